@@ -3,36 +3,36 @@
 
 pub mod api;
 pub mod applications;
-pub mod before;
+pub mod autoscaling;
+pub mod baseline;
 pub mod build;
 pub mod burst;
-pub mod classes;
-pub mod day;
+pub mod docker_comparison;
 pub mod dockerd;
 pub mod engine;
-pub mod floor;
 pub mod functions;
 pub mod handover;
-pub mod hundred;
+pub mod hundred_nodes;
 pub mod images;
 pub mod jobs;
 pub mod memory;
 pub mod network;
 pub mod plugins;
-pub mod rights;
+pub mod previous_build;
+pub mod qos_classes;
+pub mod rbac;
 pub mod rootless;
 pub mod router;
 pub mod runtime;
 pub mod s3;
 pub mod services;
 pub mod starts;
-pub mod switching;
 pub mod syslog;
 
 use std::time::{Duration, Instant};
 
 /// Measures the older build that `GANTRY_BEFORE` names first, if the variable is set.
-fn with_the_build_before(bench: &str) -> Result<(), String> {
+fn with_previous_build(bench: &str) -> Result<(), String> {
     let Some(before) = std::env::var_os("GANTRY_BEFORE") else { return Ok(()) };
     println!("before: {}", before.display());
     let own = std::env::current_exe().map_err(|e| format!("find this program: {e}"))?;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Long enough to schedule a task, pull its image and start it on a busy machine.
-pub const SOON: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a cluster with the sample image in its registry, under the name that [`image`] returns.
 pub fn up_with_image(count: usize) -> Nodes {
@@ -30,7 +30,7 @@ pub fn image(nodes: &Nodes) -> String {
 
 /// Waits until `service ls` on node `number` shows this many running tasks of the service.
 pub fn running(nodes: &Nodes, number: usize, service: &str, count: usize) {
-    wait::until(&format!("{count} tasks of {service} run"), SOON, || {
+    wait::until(&format!("{count} tasks of {service} run"), WAIT_TIMEOUT, || {
         let line = nodes.docker(number).ok_args(&[
             "service",
             "ls",
@@ -58,7 +58,7 @@ pub fn values(answers: &str, key: &str) -> BTreeSet<String> {
 pub fn remove(nodes: &Nodes, service: &str) {
     nodes.docker(1).ok(&format!("service rm {service}"));
     for docker in nodes.all() {
-        wait::until(&format!("the containers of {service} are gone"), SOON, || {
+        wait::until(&format!("the containers of {service} are gone"), WAIT_TIMEOUT, || {
             let left = docker.try_run([
                 "ps",
                 "-aq",

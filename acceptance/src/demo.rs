@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const REPLICAS: usize = 6;
 const PORT: u16 = 8080;
 /// Long enough to schedule tasks, pull their image and start them on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a step of the demo failed.
 #[derive(Debug)]
@@ -27,10 +27,10 @@ impl fmt::Display for Failure {
     }
 }
 
-type Step = Result<(), Failure>;
+type StepResult = Result<(), Failure>;
 
-fn fail<T>(why: impl Into<String>) -> Result<T, Failure> {
-    Err(Failure(why.into()))
+fn fail<T>(reason: impl Into<String>) -> Result<T, Failure> {
+    Err(Failure(reason.into()))
 }
 
 /// A running demo.
@@ -53,7 +53,7 @@ impl Demo {
     }
 
     /// Removes everything and checks that nothing is left.
-    pub fn down(self) -> Step {
+    pub fn down(self) -> StepResult {
         title("Everything goes away again");
         playground::down(&self.playground.name).map_err(|e| Failure(chain(&e)))?;
         let left = leftovers(&self.playground);
@@ -65,14 +65,14 @@ impl Demo {
     }
 
     /// Keeps the nodes running, for `--keep`, and names the address of their panel.
-    pub fn leave_running(mut self) -> Step {
+    pub fn leave_running(mut self) -> StepResult {
         println!(
             "\nThe cluster is still running. To remove it: gantry playground down --name {}",
             self.playground.name
         );
         let alive = self.alive().next().map(|node| node.number);
         let alive = alive.ok_or_else(|| Failure("no node answers".to_owned()))?;
-        let log = self.playground.start_panel(alive).map_err(|e| Failure(chain(&e)))?;
+        let log = self.playground.start_dashboard(alive).map_err(|e| Failure(chain(&e)))?;
         let address = until("the panel", || {
             let said = std::fs::read_to_string(&log).map_err(|e| e.to_string())?;
             let line = said.split_inclusive('\n').find_map(|line| line.strip_prefix("The panel is at "));
@@ -117,7 +117,7 @@ impl Demo {
     }
 
     /// Builds the sample image and pushes it to the registry on the first node.
-    pub fn push_the_sample_image(&self) -> Step {
+    pub fn push_the_sample_image(&self) -> StepResult {
         title("A sample image in Gantry's own registry");
         let archive = std::env::temp_dir().join(format!("gantry-demo-{}.tar", std::process::id()));
         std::fs::write(&archive, image::server_rootfs())
@@ -134,7 +134,7 @@ impl Demo {
     }
 
     /// Creates an attachable overlay network and a service with six replicas and a published port.
-    pub fn create_the_service(&self) -> Step {
+    pub fn create_the_service(&self) -> StepResult {
         title("An overlay network and a service of six replicas");
         self.shown(1, &["network", "create", "--driver", "overlay", "--attachable", "town"])?;
         let publish = format!("{PORT}:80");
@@ -166,7 +166,7 @@ impl Demo {
     }
 
     /// Prints the task table as the third node reports it.
-    pub fn show_tasks(&self) -> Step {
+    pub fn show_tasks(&self) -> StepResult {
         title("The tasks");
         let table = self.shown(3, &["service", "ps", "web"])?;
         let nodes: BTreeSet<&str> = (1..=3)
@@ -178,7 +178,7 @@ impl Demo {
     }
 
     /// Starts a standalone container on each node and prints what DNS answers there.
-    pub fn show_names(&self) -> Step {
+    pub fn show_names(&self) -> StepResult {
         title("Names, from a container on each node");
         for node in 1..=3 {
             let name = format!("client{node}");
@@ -210,7 +210,7 @@ impl Demo {
     }
 
     /// Sends requests to the virtual IP from each node.
-    pub fn show_virtual_ip(&self) -> Step {
+    pub fn show_virtual_ip(&self) -> StepResult {
         title("The virtual IP, from a container on each node");
         for node in 1..=3 {
             let client = format!("client{node}");
@@ -235,7 +235,7 @@ impl Demo {
     }
 
     /// Sends requests to the published port of each node from outside the cluster.
-    pub fn show_published_port(&self) -> Step {
+    pub fn show_published_port(&self) -> StepResult {
         title("The published port of each node, from outside the cluster");
         for node in &self.playground.nodes {
             let url = format!("http://{}:{PORT}/", node.address);
@@ -260,7 +260,7 @@ impl Demo {
     }
 
     /// Kills the node of the leading manager and counts the requests that fail meanwhile.
-    pub fn kill_the_leaders_node(&self) -> Step {
+    pub fn kill_the_leaders_node(&self) -> StepResult {
         title("One node dies");
         let table = self.run(1, &["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"])?;
         let leader = table
@@ -362,7 +362,7 @@ fn title(text: &str) {
     println!("\n== {text}");
 }
 
-fn check(claim: &str, holds: bool, evidence: &str) -> Step {
+fn check(claim: &str, holds: bool, evidence: &str) -> StepResult {
     if holds {
         println!("  checked: {claim}");
         return Ok(());
@@ -375,8 +375,8 @@ fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -> Result<T,
     loop {
         match ask() {
             Ok(value) => return Ok(value),
-            Err(why) if start.elapsed() > SOON => {
-                return fail(format!("waited {} s for {what}: {why}", SOON.as_secs()));
+            Err(reason) if start.elapsed() > WAIT_TIMEOUT => {
+                return fail(format!("waited {} s for {what}: {reason}", WAIT_TIMEOUT.as_secs()));
             }
             Err(_) => std::thread::sleep(Duration::from_millis(50)),
         }
@@ -386,12 +386,12 @@ fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -> Result<T,
 /// Background requests: one after the other, to each URL in turn, until stopped.
 struct Load {
     stop: Arc<AtomicBool>,
-    worker: std::thread::JoinHandle<Tally>,
+    worker: std::thread::JoinHandle<RequestCounts>,
 }
 
 /// How many requests succeeded and failed.
 #[derive(Default)]
-struct Tally {
+struct RequestCounts {
     sent: u64,
     failed: u64,
     last_failure: Option<Instant>,
@@ -404,7 +404,7 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let seen = stop.clone();
         let worker = std::thread::spawn(move || {
-            let mut tally = Tally::default();
+            let mut tally = RequestCounts::default();
             for url in urls.iter().cycle() {
                 if seen.load(Ordering::Relaxed) {
                     break;
@@ -412,10 +412,10 @@ impl Load {
                 tally.sent += 1;
                 let outcome = request::get(url);
                 tally.last_ok = outcome.is_ok();
-                if let Err(why) = outcome {
+                if let Err(reason) = outcome {
                     tally.failed += 1;
                     tally.last_failure = Some(Instant::now());
-                    tally.last_error = why;
+                    tally.last_error = reason;
                 }
                 std::thread::sleep(Duration::from_millis(10));
             }
@@ -424,7 +424,7 @@ impl Load {
         Self { stop, worker }
     }
 
-    fn stop(self) -> Tally {
+    fn stop(self) -> RequestCounts {
         self.stop.store(true, Ordering::Relaxed);
         self.worker.join().unwrap_or_default()
     }
@@ -458,9 +458,9 @@ fn leftovers(playground: &Playground) -> Vec<String> {
             }
         }
     }
-    for folder in [format!("/run/gantry-playground/{name}"), format!("/var/lib/gantry-playground/{name}")] {
-        if std::path::Path::new(&folder).exists() {
-            left.push(format!("folder {folder}"));
+    for dir in [format!("/run/gantry-playground/{name}"), format!("/var/lib/gantry-playground/{name}")] {
+        if std::path::Path::new(&dir).exists() {
+            left.push(format!("folder {dir}"));
         }
     }
     left

@@ -19,7 +19,7 @@ pub struct Docker {
 
 /// The result of a command.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct CommandOutput {
     /// Exit code, or 128 + signal if a signal killed the command.
     pub code: i32,
     /// Standard output.
@@ -82,7 +82,7 @@ impl Docker {
     }
 
     /// Runs the command and returns its result, whether it succeeds or fails.
-    pub fn try_run<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(&self, args: I) -> Answer {
+    pub fn try_run<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(&self, args: I) -> CommandOutput {
         answer(
             crate::wait::output(&mut self.command(args))
                 .unwrap_or_else(|e| panic!("run {}: {e}", self.program.display())),
@@ -110,7 +110,7 @@ impl Docker {
     }
 
     /// Runs a line that must fail, and returns its result.
-    pub fn fails(&self, line: &str) -> Answer {
+    pub fn fails(&self, line: &str) -> CommandOutput {
         let answer = self.try_run(line.split_whitespace());
         assert_ne!(
             answer.code,
@@ -124,7 +124,7 @@ impl Docker {
     }
 
     /// Runs a line with this standard input.
-    pub fn with_input(&self, line: &str, input: &[u8]) -> Answer {
+    pub fn with_input(&self, line: &str, input: &[u8]) -> CommandOutput {
         let mut child = self
             .command(line.split_whitespace())
             .stdin(Stdio::piped())
@@ -195,10 +195,10 @@ pub fn executable() -> PathBuf {
 }
 
 /// The result of a finished command.
-pub fn answer(output: Output) -> Answer {
+pub fn answer(output: Output) -> CommandOutput {
     use std::os::unix::process::ExitStatusExt;
     let code = output.status.code().unwrap_or_else(|| 128 + output.status.signal().unwrap_or(0));
-    Answer {
+    CommandOutput {
         code,
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),

@@ -18,16 +18,16 @@ const PEER_PORT: usize = 12479;
 pub struct Etcd {
     ip: String,
     flags: Vec<String>,
-    folder: TempDir,
+    dir: TempDir,
     members: Mutex<[Option<Child>; MEMBERS]>,
 }
 
 impl Etcd {
     /// Starts the members at an address that no other etcd has, and waits until they have a leader.
     pub fn start(ip: &str, flags: &[&str]) -> Self {
-        let folder = tempfile::Builder::new().prefix("gty-etcd-").tempdir().expect("a folder for etcd");
+        let dir = tempfile::Builder::new().prefix("gty-etcd-").tempdir().expect("a folder for etcd");
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
-        let etcd = Self { ip: ip.to_owned(), flags, folder, members: Mutex::default() };
+        let etcd = Self { ip: ip.to_owned(), flags, dir, members: Mutex::default() };
         etcd.make_certificates().expect("certificates for etcd");
         etcd.revive();
         etcd
@@ -50,7 +50,7 @@ impl Etcd {
 
     /// A file of this etcd: `ca.pem`, and `gantry.pem` with `gantry.key` for managers.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// `host:port` of a member.
@@ -91,7 +91,7 @@ impl Etcd {
         for (member, child) in self.lock().iter_mut().enumerate().filter(|(_, child)| child.is_none()) {
             let log = File::options().create(true).append(true).open(self.file(&format!("m{member}.log")));
             let mut command = Command::new("etcd");
-            command.args(self.identity(member)).args(&self.flags).current_dir(self.folder.path());
+            command.args(self.identity(member)).args(&self.flags).current_dir(self.dir.path());
             command.arg(format!("--listen-peer-urls=http://{}:{}", self.ip, PEER_PORT + member));
             command.args(
                 ["listen", "advertise"]
@@ -109,9 +109,13 @@ impl Etcd {
         }
         let begun = Instant::now();
         for member in 0..MEMBERS {
-            while let Err(why) = self.ask(member..member + 1, &["get", "anything"]) {
+            while let Err(reason) = self.ask(member..member + 1, &["get", "anything"]) {
                 let log = || fs::read_to_string(self.file(&format!("m{member}.log"))).unwrap_or_default();
-                assert!(begun.elapsed() < Duration::from_secs(60), "etcd does not answer: {why}\n{}", log());
+                assert!(
+                    begun.elapsed() < Duration::from_secs(60),
+                    "etcd does not answer: {reason}\n{}",
+                    log()
+                );
                 std::thread::sleep(Duration::from_millis(50));
             }
         }
@@ -135,7 +139,7 @@ impl Etcd {
         let endpoints: Vec<String> =
             members.map(|member| format!("https://{}", self.address(member))).collect();
         let mut command = Command::new("etcdctl");
-        command.current_dir(self.folder.path()).arg(format!("--endpoints={}", endpoints.join(",")));
+        command.current_dir(self.dir.path()).arg(format!("--endpoints={}", endpoints.join(",")));
         command
             .args(["--cacert=ca.pem", "--cert=root.pem", "--key=root.key", "--command-timeout=20s"])
             .args(args);
@@ -149,7 +153,7 @@ impl Etcd {
 
     /// What `etcdctl` prints.
     pub fn ctl(&self, args: &[&str]) -> Vec<u8> {
-        self.ask(0..MEMBERS, args).unwrap_or_else(|why| panic!("etcdctl {args:?}: {why}"))
+        self.ask(0..MEMBERS, args).unwrap_or_else(|reason| panic!("etcdctl {args:?}: {reason}"))
     }
 
     /// All keys.

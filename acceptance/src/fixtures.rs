@@ -44,7 +44,7 @@ pub fn directory() -> PathBuf {
 ///
 /// Concurrent callers wait for the first one. An entry whose creation was interrupted is created again.
 pub fn cached(name: &str, recipe: &str, create: impl FnOnce(&Path) + Send) -> PathBuf {
-    let entry = directory().join(format!("{name}-{}", Digest::of(recipe.as_bytes()).short()));
+    let entry = directory().join(format!("{name}-{}", Digest::from_content(recipe.as_bytes()).short()));
     // The content is created in place because conda packages contain their own absolute path.
     let (content, complete) = (entry.join(name), entry.join("complete"));
     let _lock = lock(&entry);

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 /// A response.
 #[derive(Debug, Clone)]
-pub struct Reply {
+pub struct Response {
     /// Status code.
     pub status: u16,
     /// Body, with its chunks joined.
     pub body: String,
 }
 
-impl Reply {
+impl Response {
     /// The body as JSON, or null if it is not JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_default()
@@ -22,12 +22,12 @@ impl Reply {
 }
 
 /// Sends one request with a JSON body and reads the whole response.
-pub fn request(socket: &Path, method: &str, path: &str, body: &str) -> Reply {
+pub fn request(socket: &Path, method: &str, path: &str, body: &str) -> Response {
     request_with(socket, "", method, path, body)
 }
 
 /// The same with more headers, each with the end of its line.
-pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body: &str) -> Reply {
+pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body: &str) -> Response {
     let mut stream =
         UnixStream::connect(socket).unwrap_or_else(|e| panic!("connect to {}: {e}", socket.display()));
     stream
@@ -41,14 +41,14 @@ pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body
     let _early = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body.as_bytes()));
     let mut bytes = Vec::new();
     match stream.read_to_end(&mut bytes) {
-        Err(error) if bytes.is_empty() => Reply { status: 0, body: format!("no answer: {error}") },
+        Err(error) if bytes.is_empty() => Response { status: 0, body: format!("no answer: {error}") },
         _ => parse(&bytes),
     }
 }
 
 /// Sends one request to a daemon that may be killed meanwhile. Returns `None` unless the whole response
 /// arrived.
-pub fn try_request(socket: &Path, method: &str, path: &str, kind: &str, body: &[u8]) -> Option<Reply> {
+pub fn try_request(socket: &Path, method: &str, path: &str, kind: &str, body: &[u8]) -> Option<Response> {
     let mut stream = UnixStream::connect(socket).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
     let head = format!(
@@ -74,12 +74,12 @@ fn is_whole(bytes: &[u8]) -> bool {
     }
 }
 
-fn parse(bytes: &[u8]) -> Reply {
+fn parse(bytes: &[u8]) -> Response {
     let text = String::from_utf8_lossy(bytes);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let status = head.split(' ').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    Reply { status, body: if chunked { join_chunks(body) } else { body.to_owned() } }
+    Response { status, body: if chunked { join_chunks(body) } else { body.to_owned() } }
 }
 
 fn join_chunks(mut rest: &str) -> String {

@@ -43,9 +43,9 @@ impl Rootfs {
     /// Starts with busybox under these names, and the directories and accounts that programs expect.
     pub fn with_busybox<S: AsRef<str>>(names: &[S]) -> Self {
         let mut archive = tar::Builder::new(Vec::new());
-        for folder in ["bin", "etc", "tmp", "var", "var/opt", "root", "home", "run", "usr", "usr/bin"] {
-            let mode = if folder == "tmp" { 0o1777 } else { 0o755 };
-            entry(&mut archive, folder, tar::EntryType::Directory, mode, &[], None);
+        for dir in ["bin", "etc", "tmp", "var", "var/opt", "root", "home", "run", "usr", "usr/bin"] {
+            let mode = if dir == "tmp" { 0o1777 } else { 0o755 };
+            entry(&mut archive, dir, tar::EntryType::Directory, mode, &[], None);
         }
         let mut rootfs = Self(archive);
         rootfs.file("etc/passwd", 0o644, PASSWD);

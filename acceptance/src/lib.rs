@@ -3,34 +3,34 @@
 
 pub mod bench;
 pub mod certificates;
+pub mod cgroup_layout;
+pub mod children;
 pub mod cluster;
+pub mod container;
 pub mod demo;
 pub mod docker;
 pub mod etcd;
+pub mod fake_registry;
 pub mod fixtures;
 pub mod forky;
-pub mod guest;
 pub mod http;
 pub mod image;
-pub mod layout;
 mod lease;
 pub mod machine;
-pub mod made_registry;
 pub mod nodes;
 pub mod object_store;
-pub mod pen;
 pub mod players;
 pub mod plugin;
 pub mod private_registry;
-pub mod programs;
 pub mod random;
+pub mod recorder;
 pub mod request;
+pub mod sandbox;
 pub mod service;
 pub mod suite;
 pub mod terminal;
 pub mod traffic;
 pub mod wait;
-pub mod witness;
 
 /// A path for a file that helps to debug a failed test. `cargo xtask test` empties the directory before a run.
 pub fn artifact(name: &str) -> std::path::PathBuf {

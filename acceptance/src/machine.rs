@@ -1,9 +1,9 @@
 //! A machine: one daemon in a pen, with accounts and subordinate ids that the real host never sees.
 
-use crate::docker::{Answer, Docker};
+use crate::docker::{CommandOutput, Docker};
 use crate::image::{self, Image};
 use crate::nodes::{self, IMAGE};
-use crate::pen::{Pen, finish};
+use crate::sandbox::{Sandbox, finish};
 use crate::{http, wait};
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,7 +14,7 @@ pub const USER: &str = "4242";
 /// The machine's address.
 pub const HOST: &str = "192.0.2.1";
 /// The address of its router, which runs the sample server.
-pub const FAR: &str = "192.0.2.2";
+pub const ROUTER_ADDRESS: &str = "192.0.2.2";
 
 /// Accounts, the executables where the user reaches them, and a network with a neighbour. As with systemd, everybody may ping,
 /// and make a tap device. On hosts without udev, that is for root only.
@@ -42,7 +42,7 @@ pub enum Owner {
 /// The machine. All of it is removed on drop.
 pub struct Machine {
     /// Its namespaces and its folder.
-    pub pen: Pen,
+    pub pen: Sandbox,
     /// The stock client of its daemon.
     pub docker: Docker,
     owner: Owner,
@@ -52,7 +52,7 @@ pub struct Machine {
 impl Machine {
     /// A machine whose daemon does not run yet.
     pub fn new(owner: Owner, flags: &str) -> Self {
-        let pen = Pen::new("machine");
+        let pen = Sandbox::new("machine");
         let programs = nodes::gantry().with_file_name("");
         let answer = finish(pen.command("sh").args(["-c", SETUP, "sh"]).arg(pen.path("")).arg(programs));
         assert_eq!(answer.code, 0, "set a machine up: {}", answer.err);
@@ -151,7 +151,7 @@ impl Machine {
     }
 
     /// Runs a script as the machine's root, in its folder.
-    pub fn try_sh(&self, script: &str) -> Answer {
+    pub fn try_sh(&self, script: &str) -> CommandOutput {
         finish(self.pen.command("sh").args(["-c", &format!("set -e; cd \"$HOME\"; {script}")]))
     }
 

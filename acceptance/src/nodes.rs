@@ -1,7 +1,7 @@
 //! The nodes of a test: a playground, a docker client for each node, and a temporary directory. All are
 //! removed on drop.
 
-use crate::docker::{Answer, Docker};
+use crate::docker::{CommandOutput, Docker};
 use crate::etcd::Etcd;
 use crate::image::Image;
 use crate::lease::Lease;
@@ -24,19 +24,19 @@ pub struct Setup {
     count: usize,
     flags: Vec<String>,
     gantry: PathBuf,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Setup {
     /// `count` nodes of the current build. Two or more form a cluster.
     pub fn new(count: usize) -> Self {
-        let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("create a temporary directory: {e}"));
-        Self { count, flags: flags(), gantry: gantry(), folder }
+        let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("create a temporary directory: {e}"));
+        Self { count, flags: flags(), gantry: gantry(), dir }
     }
 
     /// The same as [`Nodes::path`], for files that the daemons read when they start.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Adds flags for the daemons.
@@ -54,15 +54,15 @@ impl Setup {
 
     /// Starts the nodes.
     pub fn up(self) -> Nodes {
-        let Self { count, flags: mut daemon_flags, gantry, folder } = self;
+        let Self { count, flags: mut daemon_flags, gantry, dir } = self;
         let lease = Lease::acquire();
         // Tests must not use the host's own directories for certificates.
-        daemon_flags.push(format!("--certs-dir={}", certificates_in(folder.path()).display()));
+        daemon_flags.push(format!("--certs-dir={}", certificates_in(dir.path()).display()));
         let options = Options { name: lease.name.clone(), nodes: count, gantry, daemon_flags };
         let playground = playground::up(&options, &|line| println!("  {line}"))
             .unwrap_or_else(|e| panic!("bring up {count} nodes: {}", chain(&e)));
-        let clients = playground.nodes.iter().map(|n| Docker::new(&n.socket, folder.path())).collect();
-        Nodes { etcd: None, _lease: lease, playground: RefCell::new(playground), clients, folder }
+        let clients = playground.nodes.iter().map(|n| Docker::new(&n.socket, dir.path())).collect();
+        Nodes { etcd: None, _lease: lease, playground: RefCell::new(playground), clients, dir }
     }
 }
 
@@ -73,7 +73,7 @@ pub struct Nodes {
     _lease: Lease,
     playground: RefCell<Playground>,
     clients: Vec<Docker>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Nodes {
@@ -140,7 +140,7 @@ impl Nodes {
     }
 
     /// The folder of node `number` with what ends at a reboot.
-    pub fn run_folder(&self, number: usize) -> PathBuf {
+    pub fn run_dir(&self, number: usize) -> PathBuf {
         self.node(number).run
     }
 
@@ -152,12 +152,12 @@ impl Nodes {
 
     /// A path in the test's temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// The directory in which the daemons look for certificates of registries.
     pub fn certificates(&self) -> PathBuf {
-        certificates_in(self.folder.path())
+        certificates_in(self.dir.path())
     }
 
     /// Starts a program in the network namespace of node `number`.
@@ -235,7 +235,7 @@ impl Nodes {
     }
 
     /// Runs Gantry's own command line against a node.
-    pub fn gantry(&self, number: usize, args: &[&str]) -> Answer {
+    pub fn gantry(&self, number: usize, args: &[&str]) -> CommandOutput {
         let socket = format!("unix://{}", self.node(number).socket.display());
         let output = wait::output(Command::new(gantry()).args(["-H", &socket]).args(args));
         answer(output.unwrap_or_else(|e| panic!("start gantry: {e}")))
@@ -256,19 +256,20 @@ impl Nodes {
 
     /// Sends a request from outside that must succeed.
     pub fn from_outside(&self, url: &str) -> String {
-        self.try_from_outside(url).unwrap_or_else(|why| panic!("GET {url} from outside: {why}"))
+        self.try_from_outside(url).unwrap_or_else(|reason| panic!("GET {url} from outside: {reason}"))
     }
 
     /// Sends a datagram from outside and returns the answer.
     pub fn udp_from_outside(&self, address: &str) -> String {
         request::udp(&self.resolve(address), "ping")
-            .unwrap_or_else(|why| panic!("udp to {address} from outside: {why}"))
+            .unwrap_or_else(|reason| panic!("udp to {address} from outside: {reason}"))
     }
 
     /// Sends a request from a node itself.
     pub fn on_node(&self, number: usize, url: &str) -> String {
         let netns = self.playground.borrow().netns(number).unwrap_or_else(|e| panic!("node {number}: {e}"));
-        inside(&netns, || request::get(url)).unwrap_or_else(|why| panic!("GET {url} on node {number}: {why}"))
+        inside(&netns, || request::get(url))
+            .unwrap_or_else(|reason| panic!("GET {url} on node {number}: {reason}"))
     }
 
     /// Runs the sample server as a client in the network namespace of a container's process. This works
@@ -293,20 +294,20 @@ impl Nodes {
 
     /// Node and id of one running container of a service that must have one.
     pub fn container_of(&self, service: &str) -> (usize, String) {
-        self.try_container_of(service).unwrap_or_else(|why| panic!("{why}"))
+        self.try_container_of(service).unwrap_or_else(|reason| panic!("{reason}"))
     }
 }
 
 /// Like [`Nodes::in_container_of`], but callable from any thread, and a failure is returned.
-pub fn client_of(pid: i64, args: &[&str]) -> Answer {
+pub fn client_of(pid: i64, args: &[&str]) -> CommandOutput {
     let pid = u32::try_from(pid).unwrap_or_else(|_| panic!("no process id: {pid}"));
     let netns = NetNs::of_process(pid).unwrap_or_else(|e| panic!("process {pid}: {e}"));
     let output = inside(&netns, || wait::output(Command::new(image::sample_server()).args(&args[1..])));
     answer(output.unwrap_or_else(|e| panic!("start {args:?}: {e}")))
 }
 
-fn certificates_in(folder: &Path) -> PathBuf {
-    folder.join("certs.d")
+fn certificates_in(dir: &Path) -> PathBuf {
+    dir.join("certs.d")
 }
 
 /// Additional flags for every daemon: `GANTRY_DAEMON_FLAGS`, split at spaces.
@@ -318,8 +319,8 @@ fn inside<T: Send>(netns: &NetNs, work: impl FnOnce() -> T + Send) -> T {
     netns.run(work).unwrap_or_else(|e| panic!("enter a network namespace: {e}"))
 }
 
-fn answer(output: Output) -> Answer {
-    Answer {
+fn answer(output: Output) -> CommandOutput {
+    CommandOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),

@@ -1,7 +1,7 @@
 //! An object store: MinIO from conda-forge, on loopback of the first node. Unlike moto, it verifies signatures.
 
+use crate::children::ChildGuard;
 use crate::nodes::{Nodes, gantry};
-use crate::programs::Programs;
 use crate::{fixtures, wait};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -16,11 +16,11 @@ pub const SECRET: &str = "streng-geheim";
 /// The one bucket.
 const BUCKET: &str = "tests";
 /// How long a program may take to start.
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How a store is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Transport {
     /// By http.
     Plain,
     /// By https, with a certificate of a private authority.
@@ -31,8 +31,8 @@ pub enum Way {
 pub struct ObjectStore {
     /// Its address, with the scheme.
     pub endpoint: String,
-    _server: Programs,
-    folder: TempDir,
+    _server: ChildGuard,
+    dir: TempDir,
 }
 
 fn write(path: &Path, text: &str) {
@@ -40,13 +40,13 @@ fn write(path: &Path, text: &str) {
 }
 
 /// Starts a program on the first node, and waits for words in its log.
-fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> Programs {
+fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> ChildGuard {
     let output =
         || File::options().create(true).append(true).open(log).unwrap_or_else(|e| panic!("make a log: {e}"));
     write(log, "");
     command.stdin(Stdio::null()).stdout(output()).stderr(output());
-    let program = Programs(vec![nodes.spawn_on(1, command)]);
-    wait::until(ready, START, || {
+    let program = ChildGuard(vec![nodes.spawn_on(1, command)]);
+    wait::until(ready, START_TIMEOUT, || {
         let text = fs::read_to_string(log).unwrap_or_default();
         wait::that(text.contains(ready), text)
     });
@@ -55,54 +55,54 @@ fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> Progra
 
 impl ObjectStore {
     /// Starts it on port 9000. The test must require [`fixtures::micromamba`].
-    pub fn start(nodes: &Nodes, way: Way) -> Self {
+    pub fn start(nodes: &Nodes, way: Transport) -> Self {
         let program = fixtures::conda(&[PACKAGE]).join("bin/minio");
-        let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
-        let (objects, certificates) = (folder.path().join("objects"), folder.path().join("certificates"));
+        let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
+        let (objects, certificates) = (dir.path().join("objects"), dir.path().join("certificates"));
         for path in [&objects.join(BUCKET), &certificates] {
             fs::create_dir_all(path).unwrap_or_else(|e| panic!("make {}: {e}", path.display()));
         }
         let made = crate::private_registry::certificates("127.0.0.1");
         let made = made.unwrap_or_else(|e| panic!("make certificates: {e}"));
-        write(&folder.path().join("ca.crt"), &made.authority);
-        if way == Way::Tls {
+        write(&dir.path().join("ca.crt"), &made.authority);
+        if way == Transport::Tls {
             write(&certificates.join("public.crt"), &made.certificate);
             write(&certificates.join("private.key"), &made.key);
         }
         let mut command = Command::new(program);
         command.args(["server", "--address", "127.0.0.1:9000", "--certs-dir"]).arg(certificates).arg(objects);
         command.envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", SECRET)]);
-        command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]).env("HOME", folder.path());
-        let server = start(nodes, command, &folder.path().join("log"), "API: ");
-        let endpoint = format!("{}://127.0.0.1:9000", if way == Way::Tls { "https" } else { "http" });
-        Self { endpoint, _server: server, folder }
+        command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]).env("HOME", dir.path());
+        let server = start(nodes, command, &dir.path().join("log"), "API: ");
+        let endpoint = format!("{}://127.0.0.1:9000", if way == Transport::Tls { "https" } else { "http" });
+        Self { endpoint, _server: server, dir }
     }
 
     /// A path for the files of a case.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Gives a command the variables by which the AWS tools would find the store, and no others of theirs.
-    pub fn tell(&self, command: &mut Command) {
+    pub fn set_env(&self, command: &mut Command) {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("AWS_")) {
             command.env_remove(name);
         }
         command.envs([("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)]);
         command.env("AWS_ENDPOINT_URL", &self.endpoint).env("AWS_CA_BUNDLE", self.path("ca.crt"));
-        command.env("HOME", self.folder.path());
+        command.env("HOME", self.dir.path());
     }
 
     /// The command `gantry registry` for a port of loopback, with a data folder for that port.
     pub fn registry_command(&self, port: u16, flags: &[&str]) -> Command {
         let mut command = Command::new(gantry());
         command.args(["registry", "--listen", &format!("127.0.0.1:{port}")]).args(flags);
-        self.tell(command.arg("--data").arg(self.path(&format!("registry-{port}"))));
+        self.set_env(command.arg("--data").arg(self.path(&format!("registry-{port}"))));
         command
     }
 
     /// Starts that registry on the first node. It is killed on drop.
-    pub fn registry(&self, nodes: &Nodes, port: u16, flags: &[&str]) -> Programs {
+    pub fn registry(&self, nodes: &Nodes, port: u16, flags: &[&str]) -> ChildGuard {
         let log = self.path(&format!("registry-{port}.log"));
         start(nodes, self.registry_command(port, flags), &log, "registry is ready")
     }

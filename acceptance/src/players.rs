@@ -17,11 +17,11 @@ const ACCEPT: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 /// A text frame with the mask 0 and one letter.
 const MOVE: [u8; 7] = [0x81, 0x81, 0, 0, 0, 0, b'x'];
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The answer to one message.
 #[derive(Debug, Clone, Copy)]
-pub struct Answer {
+pub struct Response {
     /// When the message was due.
     pub due: Instant,
     /// How long the answer took from then.
@@ -35,7 +35,7 @@ pub struct Answer {
 /// Players that play.
 pub struct Players {
     stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<io::Result<Vec<Answer>>>>,
+    thread: Option<JoinHandle<io::Result<Vec<Response>>>>,
 }
 
 impl Players {
@@ -49,7 +49,7 @@ impl Players {
 
     /// Sends no more, and returns all answers. It is an error if one is missing, if a connection has broken, or if the
     /// server has forgotten a player's move.
-    pub fn stop(mut self) -> io::Result<Vec<Answer>> {
+    pub fn stop(mut self) -> io::Result<Vec<Response>> {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.thread.take().and_then(|thread| thread.join().ok());
         ended.unwrap_or_else(|| Err(io::Error::other("the players have panicked")))
@@ -62,7 +62,7 @@ impl Drop for Players {
     }
 }
 
-fn play(mut players: Vec<Player>, pause: Duration, stop: &AtomicBool) -> io::Result<Vec<Answer>> {
+fn play(mut players: Vec<Player>, pause: Duration, stop: &AtomicBool) -> io::Result<Vec<Response>> {
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     for (number, player) in (0..).zip(&players) {
         epoll::add(&epoll, &player.stream, EventData::new_u64(number), EventFlags::IN)?;
@@ -77,7 +77,7 @@ fn play(mut players: Vec<Player>, pause: Duration, stop: &AtomicBool) -> io::Res
             players[turn].open.push_back(due);
             (due, sent) = (due + pause, sent + 1);
         }
-        if due.elapsed() > PATIENCE {
+        if due.elapsed() > RESPONSE_TIMEOUT {
             return Err(io::Error::other(format!("{} of {sent} messages have an answer", answers.len())));
         }
         events.clear();
@@ -103,7 +103,7 @@ impl Player {
     fn join(address: &str) -> io::Result<Self> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13";
         let request =
             format!("GET / HTTP/1.1\r\nHost: game\r\n{upgrade}\r\nSec-WebSocket-Key: {KEY}\r\n\r\n");
@@ -129,7 +129,7 @@ impl Player {
         }
     }
 
-    fn hear(&mut self, answers: &mut Vec<Answer>) -> io::Result<()> {
+    fn hear(&mut self, answers: &mut Vec<Response>) -> io::Result<()> {
         self.read()?;
         while let Some(text) =
             self.input.get(1).and_then(|length| self.input.get(2..2 + usize::from(*length)))
@@ -139,7 +139,7 @@ impl Player {
             self.answered += 1;
             match (self.open.pop_front(), numbers.next(), numbers.next(), numbers.next()) {
                 (Some(due), Some(counter), Some(moves), Some(version)) if moves == self.answered => {
-                    answers.push(Answer { due, took: due.elapsed(), counter, version });
+                    answers.push(Response { due, took: due.elapsed(), counter, version });
                 }
                 _ => return Err(io::Error::other(format!("move {} got the answer {text:?}", self.answered))),
             }

@@ -40,8 +40,8 @@ pub fn volumes() -> Value {
 }
 
 /// Writes a folder with this configuration. Its root file system has the examples.
-pub fn write(folder: &Path, config: &Value) -> String {
-    let rootfs = folder.join("rootfs");
+pub fn write(dir: &Path, config: &Value) -> String {
+    let rootfs = dir.join("rootfs");
     let write = || {
         std::fs::create_dir_all(rootfs.join("tmp"))?;
         for name in ["bin", "sbin", "lib", "lib64"] {
@@ -50,8 +50,8 @@ pub fn write(folder: &Path, config: &Value) -> String {
         for script in std::fs::read_dir(examples())?.flatten().filter(|entry| entry.path().is_file()) {
             std::fs::copy(script.path(), rootfs.join(script.file_name()))?;
         }
-        std::fs::write(folder.join("config.json"), config.to_string())
+        std::fs::write(dir.join("config.json"), config.to_string())
     };
-    write().unwrap_or_else(|e| panic!("write {}: {e}", folder.display()));
-    folder.display().to_string()
+    write().unwrap_or_else(|e| panic!("write {}: {e}", dir.display()));
+    dir.display().to_string()
 }

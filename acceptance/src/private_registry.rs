@@ -31,20 +31,20 @@ impl PrivateRegistry {
         let address = nodes.registry();
         let address = address.rsplit_once(':').map_or(address.as_str(), |(address, _)| address).to_owned();
         let host = format!("{address}:{port}");
-        let folder = nodes.path(&format!("registry-{port}"));
-        std::fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("make {}: {e}", folder.display()));
+        let dir = nodes.path(&format!("registry-{port}"));
+        std::fs::create_dir_all(&dir).unwrap_or_else(|e| panic!("make {}: {e}", dir.display()));
         let write = |name: &str, text: &str| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::write(&path, text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
             path
         };
         let made = certificates(&address).unwrap_or_else(|e| panic!("make certificates: {e}"));
         let (certificate, key) = (write("tls.crt", &made.certificate), write("tls.key", &made.key));
         let users = write("users", ANNA);
-        let log = folder.join("log");
+        let log = dir.join("log");
         let output = std::fs::File::create(&log).unwrap_or_else(|e| panic!("make {}: {e}", log.display()));
         let mut command = Command::new(gantry());
-        command.args(["registry", "--listen", &host, "--data"]).arg(folder.join("data"));
+        command.args(["registry", "--listen", &host, "--data"]).arg(dir.join("data"));
         command.arg("--tls-cert").arg(certificate).arg("--tls-key").arg(key).arg("--htpasswd").arg(&users);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(output);
         let child = nodes.spawn_on(1, command);
@@ -85,13 +85,13 @@ impl Drop for PrivateRegistry {
     }
 }
 
-pub(crate) struct Made {
+pub(crate) struct Certificates {
     pub authority: String,
     pub certificate: String,
     pub key: String,
 }
 
-pub(crate) fn certificates(address: &str) -> Result<Made, rcgen::Error> {
+pub(crate) fn certificates(address: &str) -> Result<Certificates, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::<String>::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "private authority");
@@ -100,5 +100,5 @@ pub(crate) fn certificates(address: &str) -> Result<Made, rcgen::Error> {
     let issuer = Issuer::new(params, key);
     let key = KeyPair::generate()?;
     let signed = CertificateParams::new(vec![address.to_owned()])?.signed_by(&key, &issuer)?;
-    Ok(Made { authority, certificate: signed.pem(), key: key.serialize_pem() })
+    Ok(Certificates { authority, certificate: signed.pem(), key: key.serialize_pem() })
 }

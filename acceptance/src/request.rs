@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 /// A request fails if the answer takes longer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends a GET request. Returns the body, or a sentence that says what went wrong.
 pub fn get(url: &str) -> Result<String, String> {
@@ -16,12 +16,12 @@ pub fn get(url: &str) -> Result<String, String> {
 
 /// The same at an address that the host's name does not lead to.
 pub fn get_at(address: &str, host: &str, path: &str) -> Result<String, String> {
-    get_within(PATIENCE, address, host, path)
+    get_within(REQUEST_TIMEOUT, address, host, path)
 }
 
 /// The same with another time limit.
-pub fn get_within(patience: Duration, address: &str, host: &str, path: &str) -> Result<String, String> {
-    send(patience, address, host, &format!("GET /{path} HTTP/1.1\r\n"), "")
+pub fn get_within(timeout: Duration, address: &str, host: &str, path: &str) -> Result<String, String> {
+    send(timeout, address, host, &format!("GET /{path} HTTP/1.1\r\n"), "")
 }
 
 /// Sends a body to a host at an address.
@@ -32,12 +32,12 @@ pub fn post_at(address: &str, host: &str, path: &str, body: &str) -> Result<Stri
 }
 
 /// Sends a request that begins with these lines.
-fn send(patience: Duration, address: &str, host: &str, lines: &str, body: &str) -> Result<String, String> {
+fn send(timeout: Duration, address: &str, host: &str, lines: &str, body: &str) -> Result<String, String> {
     let fail = |e: std::io::Error| format!("{host}: {e}");
     let target =
         address.to_socket_addrs().map_err(fail)?.next().ok_or_else(|| format!("{host}: no address"))?;
-    let mut stream = TcpStream::connect_timeout(&target, PATIENCE).map_err(fail)?;
-    stream.set_read_timeout(Some(patience)).map_err(fail)?;
+    let mut stream = TcpStream::connect_timeout(&target, REQUEST_TIMEOUT).map_err(fail)?;
+    stream.set_read_timeout(Some(timeout)).map_err(fail)?;
     let request = format!("{lines}Host: {host}\r\nConnection: close\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).map_err(fail)?;
     let mut text = String::new();
@@ -69,7 +69,7 @@ fn unchunked(mut rest: &str) -> String {
 pub fn udp(address: &str, text: &str) -> Result<String, String> {
     let fail = |e: std::io::Error| format!("{address}: {e}");
     let socket = UdpSocket::bind("0.0.0.0:0").map_err(fail)?;
-    socket.set_read_timeout(Some(PATIENCE)).map_err(fail)?;
+    socket.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(fail)?;
     socket.connect(address).map_err(fail)?;
     socket.send(text.as_bytes()).map_err(fail)?;
     let mut buffer = [0u8; 2048];

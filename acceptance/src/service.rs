@@ -1,7 +1,7 @@
 //! Services and overlay networks of a case: created with only the options that matter to it, awaited, and
 //! removed at its end.
 
-use crate::cluster::{SOON, image, remove, running};
+use crate::cluster::{WAIT_TIMEOUT, image, remove, running};
 use crate::docker::Docker;
 use crate::nodes::Nodes;
 use crate::wait;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// Describes a service before it is created.
 #[must_use = "nothing is made before `create` or `submit`"]
-pub struct Wanted<'a> {
+pub struct ServiceBuilder<'a> {
     nodes: &'a Nodes,
     docker: Docker,
     name: String,
@@ -27,8 +27,8 @@ pub struct Service<'a> {
 
 impl Nodes {
     /// Describes a service with one task of the sample image.
-    pub fn service(&self, name: &str) -> Wanted<'_> {
-        Wanted {
+    pub fn service(&self, name: &str) -> ServiceBuilder<'_> {
+        ServiceBuilder {
             nodes: self,
             docker: self.docker(1).clone(),
             name: name.to_owned(),
@@ -46,7 +46,7 @@ impl Nodes {
     }
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> ServiceBuilder<'a> {
     /// Its name.
     pub fn name(&self) -> &str {
         &self.name
@@ -172,7 +172,7 @@ impl Drop for Overlay<'_> {
         if std::thread::panicking() {
             return;
         }
-        wait::until("the network can be removed", SOON, || {
+        wait::until("the network can be removed", WAIT_TIMEOUT, || {
             let answer = self.nodes.docker(1).try_run(["network", "rm", &self.name]);
             wait::that(answer.code == 0, answer.err)
         });

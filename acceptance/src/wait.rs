@@ -4,26 +4,26 @@ use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
 /// Timeout for a command that is expected to exit.
-pub const LONGEST: Duration = Duration::from_secs(5 * 60);
+pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Bounds of the interval between polls. It grows because many conditions start a client process, and these
 /// would otherwise take the CPU from the daemons that they wait for.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs a command until it exits and returns its output. Kills it after [`LONGEST`].
+/// Runs a command until it exits and returns its output. Kills it after [`COMMAND_TIMEOUT`].
 pub fn output(command: &mut Command) -> std::io::Result<Output> {
-    gantry_linux::process::output_within(command, LONGEST)
+    gantry_linux::process::output_within(command, COMMAND_TIMEOUT)
 }
 
 /// Like [`output`], for a command that is already running.
 pub fn finish(child: &mut Child) -> std::io::Result<Output> {
-    gantry_linux::process::finish_within(child, LONGEST)
+    gantry_linux::process::finish_within(child, COMMAND_TIMEOUT)
 }
 
 /// Runs a command and returns its trimmed standard output. Panics unless it succeeds.
 pub fn stdout(command: &mut Command) -> String {
-    stdout_within(command, LONGEST)
+    stdout_within(command, COMMAND_TIMEOUT)
 }
 
 /// Like [`stdout`], with another timeout.
@@ -41,7 +41,7 @@ pub fn until<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Result<T, 
     loop {
         match ask() {
             Ok(value) => return value,
-            Err(why) if start.elapsed() > limit => panic!("{what}: not within {limit:?}: {why}"),
+            Err(reason) if start.elapsed() > limit => panic!("{what}: not within {limit:?}: {reason}"),
             Err(_) => std::thread::sleep((start.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)),
         }
     }

@@ -2,32 +2,32 @@
 //! is also shown on a cluster of three.
 
 mod commands;
-mod covered;
-mod details;
+mod compose_compat;
+mod coverage;
 mod faults;
-mod habits;
 mod keys;
 mod languages;
+mod nested_keys;
 mod ports;
 mod selection;
 mod sources;
 mod specification;
 mod updates;
 
-use acceptance::docker::{Answer, Docker};
+use acceptance::docker::{CommandOutput, Docker};
 use acceptance::nodes::{Nodes, Setup};
 use acceptance::suite::{Case, Suite};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
 /// A node with the sample image.
-pub struct Bench {
+pub struct Fixture {
     nodes: Nodes,
     /// The daemons' folder for descriptions of devices. In the host's own, the nodes of other tests would find them too.
     devices: TempDir,
 }
 
-impl Bench {
+impl Fixture {
     fn new(count: usize) -> Self {
         let devices = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder for devices: {e}"));
         let flag = format!("--cdi-spec-dir={}", devices.path().display());
@@ -62,13 +62,13 @@ impl Bench {
     }
 
     /// Runs a command of `gantry compose` for the application.
-    pub fn compose(&self, words: &[&str]) -> Answer {
+    pub fn compose(&self, words: &[&str]) -> CommandOutput {
         let file = self.nodes.path("app").join("compose.yaml").display().to_string();
         self.gantry().try_run(["compose", "-f", &file].iter().chain(words))
     }
 
     /// Writes the Compose file, and runs it.
-    pub fn try_up(&self, text: &str, flags: &[&str]) -> Answer {
+    pub fn try_up(&self, text: &str, flags: &[&str]) -> CommandOutput {
         self.write("compose.yaml", text);
         self.compose(&[&["up"], flags].concat())
     }
@@ -108,24 +108,24 @@ impl Bench {
 }
 
 /// Cases that are also run on three nodes.
-const EVERYWHERE: [&[Case<Bench>]; 10] = [
+const SHARED_CASES: [&[Case<Fixture>]; 10] = [
     keys::CASES,
     specification::CASES,
-    details::CASES,
+    nested_keys::CASES,
     ports::CASES,
     commands::CASES,
-    selection::EVERYWHERE,
-    faults::EVERYWHERE,
-    habits::EVERYWHERE,
-    sources::EVERYWHERE,
-    updates::EVERYWHERE,
+    selection::SHARED_CASES,
+    faults::SHARED_CASES,
+    compose_compat::SHARED_CASES,
+    sources::SHARED_CASES,
+    updates::SHARED_CASES,
 ];
-const ALONE: [&[Case<Bench>]; 6] =
-    [covered::CASES, updates::CASES, faults::CASES, habits::CASES, sources::CASES, selection::CASES];
+const SINGLE_NODE_CASES: [&[Case<Fixture>]; 6] =
+    [coverage::CASES, updates::CASES, faults::CASES, compose_compat::CASES, sources::CASES, selection::CASES];
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
-    suite.add("applications", || Bench::new(1), &[ALONE.as_slice(), &EVERYWHERE].concat());
-    suite.add_with("applications::cluster", || Bench::new(3), &EVERYWHERE, Case::in_full_tier);
-    suite.add("applications::languages", || Bench::new(1), &[languages::CASES]);
+    suite.add("applications", || Fixture::new(1), &[SINGLE_NODE_CASES.as_slice(), &SHARED_CASES].concat());
+    suite.add_with("applications::cluster", || Fixture::new(3), &SHARED_CASES, Case::in_full_tier);
+    suite.add("applications::languages", || Fixture::new(1), &[languages::CASES]);
 }

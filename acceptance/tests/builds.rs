@@ -1,12 +1,12 @@
 //! Images from Dockerfiles, built by the clients that people have: docker with buildx and compose, docker without them, and
 //! `gantry build`.
 
-mod agents;
 mod cache;
+pub mod docker_cli;
 mod dockerfiles;
+mod emulation;
 mod faults;
 mod flags;
-mod foreign;
 mod history;
 mod language;
 mod logins;
@@ -17,8 +17,8 @@ mod projects;
 pub mod proxy;
 mod remote;
 mod sessions;
+mod ssh_agent;
 mod stages;
-pub mod stock;
 
 use acceptance::docker::Docker;
 use acceptance::fixtures;
@@ -27,16 +27,16 @@ use acceptance::suite::Suite;
 use std::path::PathBuf;
 
 /// A node with the sample image, and the stock clients.
-pub struct Bench {
+pub struct Fixture {
     nodes: Nodes,
     stock: PathBuf,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let nodes = Nodes::up(1);
         nodes.import_sample(1);
-        Self { nodes, stock: stock::clients() }
+        Self { nodes, stock: docker_cli::clients() }
     }
 
     /// Docker's client with buildx and compose.
@@ -46,7 +46,7 @@ impl Bench {
 
     /// The same client for a node that a case has started itself.
     pub fn docker_of(&self, nodes: &Nodes, number: usize) -> Docker {
-        stock::configure(&nodes.path("config.json"), &self.stock);
+        docker_cli::configure(&nodes.path("config.json"), &self.stock);
         nodes.docker(number).by(self.stock.join("docker"))
     }
 
@@ -70,7 +70,7 @@ pub fn register(suite: &mut Suite) {
         stages::CASES,
         machines::CASES,
         sessions::CASES,
-        agents::CASES,
+        ssh_agent::CASES,
         logins::CASES,
         outputs::CASES,
         flags::CASES,
@@ -79,6 +79,6 @@ pub fn register(suite: &mut Suite) {
         faults::CASES,
         projects::CASES,
     ];
-    suite.add_with("builds", Bench::new, cases, |case| case.requires(fixtures::micromamba));
-    suite.add("builds", Bench::new, &[foreign::CASES]);
+    suite.add_with("builds", Fixture::new, cases, |case| case.requires(fixtures::micromamba));
+    suite.add("builds", Fixture::new, &[emulation::CASES]);
 }

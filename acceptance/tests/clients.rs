@@ -6,9 +6,9 @@
 //! the clients' packages.
 
 mod dockerode;
-mod expected;
+mod expected_failures;
+mod fixture;
 mod images;
-mod lab;
 mod moby;
 
 use acceptance::suite::Suite;

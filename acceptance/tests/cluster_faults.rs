@@ -3,8 +3,8 @@
 
 mod daemons;
 mod managers;
+mod observer;
 mod paths;
-mod watched;
 
 use acceptance::cluster::up_with_image;
 use acceptance::suite::Suite;

@@ -9,7 +9,7 @@ mod engine;
 mod lifecycle;
 mod limits;
 mod podman;
-mod rights;
+mod privileges;
 mod terminals;
 
 use acceptance::suite::Suite;
@@ -86,6 +86,13 @@ pub fn register(suite: &mut Suite) {
     suite.add(
         "engines",
         engines,
-        &[lifecycle::CASES, terminals::CASES, limits::CASES, rights::CASES, podman::CASES, containerd::CASES],
+        &[
+            lifecycle::CASES,
+            terminals::CASES,
+            limits::CASES,
+            privileges::CASES,
+            podman::CASES,
+            containerd::CASES,
+        ],
     );
 }

@@ -1,7 +1,7 @@
 //! Twenty applications as people write them. Each starts from the same Compose file with `docker compose` and with
 //! `gantry up`, on one node. Debian's servers stand in for the official images, which are not to be had here.
 
-use crate::builds::stock;
+use crate::builds::docker_cli;
 use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup};
 use acceptance::suite::{Case, Suite, case};
@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const CASES: &[Case<Bench>] = &[
+const CASES: &[Case<Fixture>] = &[
     case("a database with backups", |bench| bench.runs("backups")),
     case("a load balancer", |bench| bench.runs("balancer")),
     case("a batch of work", |bench| bench.runs("batch")),
@@ -31,14 +31,14 @@ const CASES: &[Case<Bench>] = &[
     case("a service behind a gateway", |bench| bench.runs("sidecar")),
     case("three tiers of networks", |bench| bench.runs("tiers")),
     case("a wiki", |bench| bench.runs("wiki")),
-    case("Prometheus reads the figures of a node", figures),
+    case("Prometheus reads the figures of a node", metrics),
 ];
 
 /// Where the node tells its figures.
 const METRICS: &str = "--metrics-addr=127.0.0.1:9323";
 
 /// How long an application may take until it answers.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The servers that the applications use.
 const PACKAGES: &str = "postgresql,redis-server,nginx-light,memcached,mariadb-server,haproxy,prometheus,\
@@ -62,7 +62,7 @@ const IMAGES: [&str; 12] = [
 ];
 
 /// A node with the images, and the stock client.
-struct Bench {
+struct Fixture {
     nodes: Nodes,
     stock: PathBuf,
 }
@@ -72,7 +72,7 @@ fn beside(name: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/everyday").join(name).display().to_string()
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let nodes = Setup::new(1).flags(&[METRICS]).up();
         nodes.import_sample(1);
@@ -81,30 +81,30 @@ impl Bench {
             let target = image.split(':').next().unwrap_or(image);
             nodes.cli(1).ok(&format!("build -q --target {target} -t {image} {}", beside("images")));
         }
-        Self { nodes, stock: stock::clients() }
+        Self { nodes, stock: docker_cli::clients() }
     }
 
     /// Docker's client with compose.
     fn docker(&self) -> Docker {
-        stock::configure(&self.nodes.path("config.json"), &self.stock);
+        docker_cli::configure(&self.nodes.path("config.json"), &self.stock);
         self.nodes.docker(1).by(self.stock.join("docker"))
     }
 
     /// Starts the application with both clients, and asks it what its file `check` says: a path, and what must be in the
     /// answer.
     fn runs(&self, name: &str) {
-        let folder = beside(&format!("applications/{name}"));
-        let check = std::fs::read_to_string(format!("{folder}/check"));
+        let dir = beside(&format!("applications/{name}"));
+        let check = std::fs::read_to_string(format!("{dir}/check"));
         let check = check.unwrap_or_else(|e| panic!("read the check of {name}: {e}"));
         let (path, wanted) = check.trim_end().split_once('\n').unwrap_or_else(|| panic!("{name}: {check:?}"));
         let url = format!("http://NODE1:8080{path}");
         let answers = || {
-            wait::until("the application answers", SOON, || {
+            wait::until("the application answers", WAIT_TIMEOUT, || {
                 let answer = self.nodes.try_from_outside(&url)?;
                 wait::that(answer.contains(wanted), answer)
             });
         };
-        let file = format!("-f {folder}/compose.yaml");
+        let file = format!("-f {dir}/compose.yaml");
         self.docker().ok(&format!("compose {file} up -d"));
         answers();
         self.docker().ok(&format!("compose {file} down -v -t 1"));
@@ -114,7 +114,7 @@ impl Bench {
     }
 }
 
-fn figures(bench: &Bench) {
+fn metrics(bench: &Fixture) {
     let file = bench.nodes.path("figures.yaml");
     let text = "services:
   web: {image: 'sample:1', scale: 2}
@@ -132,7 +132,7 @@ configs:
     let (gantry, file) = (bench.nodes.cli(1), file.display());
     gantry.ok(&format!("up -q -p figures -f {file}"));
     let is = |query: &str, wanted: fn(f64) -> bool| {
-        wait::until(query, SOON, || {
+        wait::until(query, WAIT_TIMEOUT, || {
             let url = format!("http://NODE1:9090/api/v1/query?query={query}");
             let answer: Value =
                 serde_json::from_str(&bench.nodes.try_from_outside(&url)?).map_err(|e| e.to_string())?;
@@ -156,7 +156,7 @@ configs:
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
-    suite.add_with("everyday", Bench::new, &[CASES], |case| {
+    suite.add_with("everyday", Fixture::new, &[CASES], |case| {
         case.in_full_tier().requires(fixtures::micromamba)
     });
 }

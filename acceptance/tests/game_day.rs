@@ -1,16 +1,16 @@
 //! Faults on purpose on three nodes (docs/game-day.md). Each is measured from a neighbour, or by the victim's own programs.
 
-mod ends;
+mod cleanup;
 mod packets;
 mod policies;
 mod processes;
 
-use acceptance::cluster::{SOON, up_with_image};
-use acceptance::guest::Guest;
+use acceptance::cluster::{WAIT_TIMEOUT, up_with_image};
+use acceptance::container::Container;
 use acceptance::nodes::Nodes;
 use acceptance::suite::Suite;
 use acceptance::wait;
-use gantry_model::fault::{Happening, Report};
+use gantry_model::fault::{FaultEvent, Report};
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
@@ -19,7 +19,7 @@ pub fn register(suite: &mut Suite) {
         (2..=3).for_each(|number| nodes.import_quick_to_stop(number));
         nodes
     };
-    suite.add("game_day", up, &[packets::CASES, processes::CASES, policies::CASES, ends::CASES]);
+    suite.add("game_day", up, &[packets::CASES, processes::CASES, policies::CASES, cleanup::CASES]);
 }
 
 /// `gantry fault …` on the first node, which must succeed.
@@ -37,25 +37,25 @@ fn noted(
     nodes: &Nodes,
     name: &str,
     count: usize,
-    pick: impl Fn(&Happening) -> Option<&String>,
+    pick: impl Fn(&FaultEvent) -> Option<&String>,
 ) -> Vec<String> {
-    wait::until(&format!("the record of {name} grows"), SOON, || {
+    wait::until(&format!("the record of {name} grows"), WAIT_TIMEOUT, || {
         let entries = report(nodes, 1, name)?.entries;
         let picked: Vec<String> = entries.iter().filter_map(|entry| pick(&entry.what).cloned()).collect();
         if picked.len() >= count { Ok(picked) } else { Err(format!("{entries:?}")) }
     })
 }
 
-fn victim(what: &Happening) -> Option<&String> {
-    if let Happening::Began { victim, .. } = what { Some(victim) } else { None }
+fn victim(what: &FaultEvent) -> Option<&String> {
+    if let FaultEvent::Began { victim, .. } = what { Some(victim) } else { None }
 }
 
-fn why_ended(what: &Happening) -> Option<&String> {
-    if let Happening::Ended { detail, .. } = what { Some(detail) } else { None }
+fn why_ended(what: &FaultEvent) -> Option<&String> {
+    if let FaultEvent::Ended { detail, .. } = what { Some(detail) } else { None }
 }
 
-fn why_not(what: &Happening) -> Option<&String> {
-    if let Happening::HeldBack { detail, .. } | Happening::Failed { detail, .. } = what {
+fn why_not(what: &FaultEvent) -> Option<&String> {
+    if let FaultEvent::HeldBack { detail, .. } | FaultEvent::Failed { detail, .. } = what {
         Some(detail)
     } else {
         None

@@ -1,12 +1,12 @@
 //! Updates in the air, on two nodes: a new container gets the sockets and the state of the old one, or a task moves (docs/handover.md).
 
-mod moves;
+mod live_migration;
 mod sockets;
 mod state;
 
-use acceptance::cluster::{SOON, with_image};
+use acceptance::cluster::{WAIT_TIMEOUT, with_image};
 use acceptance::nodes::{Nodes, Setup};
-use acceptance::service::{Service, Wanted};
+use acceptance::service::{Service, ServiceBuilder};
 use acceptance::suite::Suite;
 use acceptance::wait;
 
@@ -14,16 +14,16 @@ use acceptance::wait;
 const HOME: usize = 2;
 
 /// Describes the game, with its socket and a port of the mesh.
-fn game(nodes: &Nodes) -> Wanted<'_> {
+fn game(nodes: &Nodes) -> ServiceBuilder<'_> {
     let wanted = nodes.service("game").publish("8080:80").runs("/sample-server game");
     let place = format!("--constraint node.hostname=={}", nodes.hostname(HOME));
     wanted.flags(&place).flags("--label gantry.sockets=80 --stop-signal SIGTERM --update-monitor 100ms")
 }
 
 /// Creates it, and waits until the other node leads to it.
-fn open<'n>(nodes: &'n Nodes, game: Wanted<'n>) -> Service<'n> {
+fn open<'n>(nodes: &'n Nodes, game: ServiceBuilder<'n>) -> Service<'n> {
     let game = game.create();
-    wait::until("the game answers", SOON, || nodes.try_from_outside("http://NODE1:8080/"));
+    wait::until("the game answers", WAIT_TIMEOUT, || nodes.try_from_outside("http://NODE1:8080/"));
     game
 }
 
@@ -33,7 +33,7 @@ fn begin_update(nodes: &Nodes, version: u64, flags: &str) {
 
 /// Waits until the update is in a state, and the game has one container.
 fn await_update(nodes: &Nodes, game: &Service<'_>, state: &str) {
-    wait::until(&format!("the update is {state}"), SOON, || {
+    wait::until(&format!("the update is {state}"), WAIT_TIMEOUT, || {
         let now = nodes.docker(1).get("services/game")?["UpdateStatus"]["State"].clone();
         wait::that(now == state && game.containers().len() == 1, format!("{now}\n{}", tasks(nodes)))
     });
@@ -53,10 +53,9 @@ fn tasks(nodes: &Nodes) -> String {
 /// Checks that no node has a network namespace or a volume any more.
 fn assert_nothing_is_left(nodes: &Nodes) {
     for (number, docker) in (1..).zip(nodes.all()) {
-        wait::until("nothing is left", SOON, || {
-            let folder = nodes.run_folder(number).join("network/netns");
-            let namespaces: Vec<_> =
-                std::fs::read_dir(&folder).map_err(|e| format!("{folder:?}: {e}"))?.collect();
+        wait::until("nothing is left", WAIT_TIMEOUT, || {
+            let dir = nodes.run_dir(number).join("network/netns");
+            let namespaces: Vec<_> = std::fs::read_dir(&dir).map_err(|e| format!("{dir:?}: {e}"))?.collect();
             let volumes = docker.ok("volume ls -q");
             wait::that(
                 namespaces.is_empty() && volumes.trim().is_empty(),
@@ -70,8 +69,8 @@ fn assert_nothing_is_left(nodes: &Nodes) {
 pub fn register(suite: &mut Suite) {
     let up = || {
         let setup = Setup::new(2);
-        let criu = format!("--criu={}", setup.path(moves::CRIU).display());
+        let criu = format!("--criu={}", setup.path(live_migration::CRIU).display());
         with_image(setup.flags(&[&criu]).up())
     };
-    suite.add("handover", up, &[sockets::CASES, state::CASES, moves::CASES]);
+    suite.add("handover", up, &[sockets::CASES, state::CASES, live_migration::CASES]);
 }

@@ -1,6 +1,6 @@
 //! Three nodes that have no IPv4 address: managers, tunnels, probes and the routing mesh all use IPv6.
 
-use acceptance::cluster::{SOON, running, values};
+use acceptance::cluster::{WAIT_TIMEOUT, running, values};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, Suite, case, full};
 use acceptance::wait;
@@ -55,13 +55,13 @@ fn both_families_pass_through_tunnels_of_ipv6(_: &()) {
     worker.ok(&format!("run -d --name client --network inner {IMAGE} sleep 300"));
     assert_eq!(worker.ok("exec client cat /sys/class/net/eth0/mtu"), "1430");
     let addresses = |name: &str, count: usize| {
-        wait::until(&format!("{count} addresses of {name}"), SOON, || {
+        wait::until(&format!("{count} addresses of {name}"), WAIT_TIMEOUT, || {
             let found = worker.try_run(["exec", "client", "/sample-server", "dns", name]).out;
             wait::that(found.lines().count() == count, found.clone()).map(|()| found)
         })
     };
     for task in addresses("tasks.web", 6).lines() {
-        wait::until(&format!("large packets reach {task}"), SOON, || {
+        wait::until(&format!("large packets reach {task}"), WAIT_TIMEOUT, || {
             let answer = worker.try_run(["exec", "client", "ping", "-c", "1", "-W", "2", "-s", "4000", task]);
             wait::that(answer.code == 0, answer.out + &answer.err)
         });
@@ -71,7 +71,7 @@ fn both_families_pass_through_tunnels_of_ipv6(_: &()) {
         let answers = worker.ok(&format!("exec client /sample-server get http://{address}/ 60"));
         assert_eq!(values(&answers, "host").len(), 3, "{answers}");
     }
-    wait::until("the doctor finds nothing", SOON, || {
+    wait::until("the doctor finds nothing", WAIT_TIMEOUT, || {
         let answer = nodes.gantry(1, &["doctor"]);
         wait::that(answer.code == 0, answer.out + &answer.err)
     });
@@ -88,7 +88,9 @@ fn an_ingress_network_with_ipv6_serves_its_clients(_: &()) {
     // The third node becomes a client outside the cluster.
     nodes.docker(3).ok("swarm leave");
     for address in ["[fd66::1]:8080", "[fd66::2]:8080"] {
-        wait::until(address, SOON, || nodes.connect_on(3, address).map_err(|error| error.to_string()));
+        wait::until(address, WAIT_TIMEOUT, || {
+            nodes.connect_on(3, address).map_err(|error| error.to_string())
+        });
         let answer = nodes.on_node(3, &format!("http://{address}/"));
         assert!(answer.contains("client=[fd66::3]:"), "{answer}");
     }

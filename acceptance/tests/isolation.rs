@@ -25,7 +25,7 @@ fn await_text(part: &str, mut text: impl FnMut() -> String) -> String {
 }
 
 /// Runs a line that must be refused for this reason.
-fn refuses(docker: &Docker, line: &str, why: &str) {
+fn refuses(docker: &Docker, line: &str, reason: &str) {
     let answer = docker.fails(line);
-    assert!(answer.err.contains(why), "{line}: {}", answer.err);
+    assert!(answer.err.contains(reason), "{line}: {}", answer.err);
 }

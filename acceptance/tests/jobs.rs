@@ -1,13 +1,13 @@
 //! Jobs on three nodes, with `gantry job` and the stock client.
 
+mod chaos;
 mod failures;
 mod records;
 mod runs;
-mod storm;
-mod times;
+mod schedules;
 
-use acceptance::cluster::SOON;
-use acceptance::docker::Answer;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::docker::CommandOutput;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::Suite;
 use acceptance::wait;
@@ -18,9 +18,9 @@ pub fn register(suite: &mut Suite) {
     suite.add(
         "jobs",
         || with_sample(Nodes::up(3)),
-        &[times::CASES, runs::CASES, records::CASES, failures::CASES],
+        &[schedules::CASES, runs::CASES, records::CASES, failures::CASES],
     );
-    suite.add("jobs", || (), &[records::ALONE, storm::CASES]);
+    suite.add("jobs", || (), &[records::STANDALONE_CASES, chaos::CASES]);
 }
 
 /// Each node has the image itself, so that it does not depend on the first one's registry.
@@ -38,7 +38,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 /// `gantry job …` on the first node.
-fn job(nodes: &Nodes, line: &str) -> Answer {
+fn job(nodes: &Nodes, line: &str) -> CommandOutput {
     nodes.gantry(1, &words(&format!("job {line}")))
 }
 
@@ -53,7 +53,7 @@ fn create(nodes: &Nodes, name: &str, flags: &str, script: &str) {
 
 /// Waits until something holds of a job's runs, the oldest first.
 fn runs(nodes: &Nodes, name: &str, what: &str, holds: impl Fn(&[Run]) -> bool) -> Vec<Run> {
-    wait::until(what, SOON * 2, || {
+    wait::until(what, WAIT_TIMEOUT * 2, || {
         let listed = nodes.docker(1).get(&format!("gantry/jobs/{name}/runs"))?;
         let mut runs: Vec<Run> = serde_json::from_value(listed.clone()).map_err(|e| e.to_string())?;
         runs.reverse();

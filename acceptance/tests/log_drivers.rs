@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
@@ -41,7 +41,7 @@ fn is_now(seconds: f64) -> bool {
 
 /// Waits for an event of a container, and returns its attributes.
 fn await_event(nodes: &Nodes, container: &str, action: &str) -> Value {
-    wait::until(&format!("the event {action} of {container}"), SOON, || {
+    wait::until(&format!("the event {action} of {container}"), WAIT_TIMEOUT, || {
         let filters = format!("--filter container={container} --filter event={action}");
         let line = format!("events --since 1 --until 0s {filters} --format json");
         let found = nodes.docker(1).ok(&line);
@@ -52,9 +52,9 @@ fn await_event(nodes: &Nodes, container: &str, action: &str) -> Value {
 
 /// Waits until the node has delivered everything of containers that do not run.
 fn await_no_queue(nodes: &Nodes) {
-    let folder = nodes.playground().nodes[0].data.join("log-queues");
-    wait::until("all queues are gone", SOON, || {
-        let count = std::fs::read_dir(&folder).expect("the queues").count();
+    let dir = nodes.playground().nodes[0].data.join("log-queues");
+    wait::until("all queues are gone", WAIT_TIMEOUT, || {
+        let count = std::fs::read_dir(&dir).expect("the queues").count();
         wait::that(count == 0, format!("there are {count}"))
     });
 }

@@ -12,20 +12,20 @@ mod config_linux;
 mod document;
 mod exceptions;
 mod features;
-mod lab;
-mod life;
+mod fixture;
+mod lifecycle;
+mod property;
 mod receiver;
-mod verdict;
 
 use acceptance::suite::{Suite, Tags};
-use lab::Runtime;
-use verdict::Property;
+use fixture::Runtime;
+use property::Property;
 
 /// The chapters in the order of the specification.
 pub const CHAPTERS: &[(&str, &[&[Property]])] = &[
     ("Configuration (config.md)", config::PROPERTIES),
     ("Configuration for Linux (config-linux.md)", config_linux::PROPERTIES),
-    ("Life cycle and operations (runtime.md, runtime-linux.md)", life::PROPERTIES),
+    ("Life cycle and operations (runtime.md, runtime-linux.md)", lifecycle::PROPERTIES),
     ("Features (features.md)", features::PROPERTIES),
     ("Command line (runc's)", command_line::PROPERTIES),
 ];
@@ -38,7 +38,7 @@ pub fn register(suite: &mut Suite) {
     });
     for runtime in Runtime::ALL {
         for property in CHAPTERS.iter().flat_map(|(_, parts)| parts.concat()) {
-            verdict::register(suite, runtime, property);
+            property::register(suite, runtime, property);
         }
     }
 }

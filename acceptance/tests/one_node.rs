@@ -2,21 +2,21 @@
 //! it.
 
 mod clients;
+mod dockerd_compat;
+mod environment;
 mod execs;
 mod faults;
 mod files;
-mod habits;
 mod images;
+mod invalid_requests;
 mod lifecycle;
 mod logs;
 mod networks;
 mod options;
-mod refusals;
 mod registries;
 mod s3;
 mod signatures;
 mod streams;
-mod surroundings;
 mod terminal;
 mod volumes;
 
@@ -36,7 +36,7 @@ pub fn register(suite: &mut Suite) {
         &[
             lifecycle::CASES,
             options::CASES,
-            surroundings::CASES,
+            environment::CASES,
             logs::CASES,
             streams::CASES,
             signatures::CASES,
@@ -45,11 +45,11 @@ pub fn register(suite: &mut Suite) {
             networks::CASES,
             volumes::CASES,
             files::CASES,
-            habits::CASES,
+            dockerd_compat::CASES,
             images::CASES,
             registries::CASES,
             s3::CASES,
-            refusals::CASES,
+            invalid_requests::CASES,
             clients::CASES,
             faults::CASES,
         ],

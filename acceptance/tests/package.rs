@@ -27,7 +27,7 @@ const CASES: &[Case<Machine>] = &[
 ];
 
 const DAEMON: &str = "systemctl show --value --property MainPID gantry.service";
-const KEEPERS: &str = "/sys/fs/cgroup/gantry.slice/gantry-containers.service/keepers/cgroup.procs";
+const HELPER_PROCS: &str = "/sys/fs/cgroup/gantry.slice/gantry-containers.service/keepers/cgroup.procs";
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
@@ -39,7 +39,7 @@ fn install(machine: &Machine) {
 }
 
 fn installed_it_runs_a_container_at_once(machine: &Machine) {
-    machine.ok(machine::TAKE_TIME);
+    machine.ok(machine::RESTORE_DPKG);
     // A machine on which apt has run before has its cache.
     machine.ok("apt-cache gencaches; sync --file-system /");
     let begun = Instant::now();
@@ -101,8 +101,8 @@ fn a_newer_deb_restarts_the_daemon_and_nothing_else(machine: &Machine) {
     let containers = machine.ok(processes);
     machine.ok("systemctl stop gantry.service");
     machine.ok(&answers);
-    let keepers = machine.ok(&format!("sort {KEEPERS}"));
-    assert_eq!(keepers.lines().count(), 5, "sleep, two monitors, resolver and router");
+    let helpers = machine.ok(&format!("sort {HELPER_PROCS}"));
+    assert_eq!(helpers.lines().count(), 5, "sleep, two monitors, resolver and router");
     assert_eq!(machine.ok(processes), containers, "the socket starts the daemon");
     for change in ["apt install --yes /srv/newer.deb", "systemctl restart gantry"] {
         let daemon = machine.ok(DAEMON);
@@ -111,7 +111,7 @@ fn a_newer_deb_restarts_the_daemon_and_nothing_else(machine: &Machine) {
         assert_eq!(machine.ok(processes), containers, "{change}");
         machine.ok(&answers);
     }
-    assert_eq!(machine.ok(&format!("sort {KEEPERS}")), keepers);
+    assert_eq!(machine.ok(&format!("sort {HELPER_PROCS}")), helpers);
     let journal = machine.journal();
     assert!(!journal.contains("left-over") && !journal.contains("remains running"), "{journal}");
     machine.ok("gantry ps -q | xargs gantry kill");

@@ -5,12 +5,12 @@ mod authorization;
 mod logs;
 mod managed;
 mod networks;
-mod others;
+mod third_party;
 mod volumes;
 
+use acceptance::children::ChildGuard;
 use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup};
-use acceptance::programs::Programs;
 use acceptance::suite::Suite;
 use acceptance::wait;
 use serde_json::Value;
@@ -19,33 +19,40 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add(
         "plugins",
         || (),
-        &[volumes::CASES, networks::CASES, logs::CASES, managed::CASES, authorization::CASES, others::CASES],
+        &[
+            volumes::CASES,
+            networks::CASES,
+            logs::CASES,
+            managed::CASES,
+            authorization::CASES,
+            third_party::CASES,
+        ],
     );
 }
 
 /// Nodes that look for plug-ins in a folder of their own, and wait four seconds for an answer.
-struct Bench {
+struct Fixture {
     nodes: Nodes,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
-impl Bench {
+impl Fixture {
     fn new(flags: &[&str]) -> Self {
-        Self::of(1, flags)
+        Self::with_nodes(1, flags)
     }
 
-    fn of(count: usize, flags: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let own = format!("--plugin-dir={}", folder.path().display());
+    fn with_nodes(count: usize, flags: &[&str]) -> Self {
+        let dir = tempfile::tempdir().expect("a folder");
+        let own = format!("--plugin-dir={}", dir.path().display());
         let nodes = Setup::new(count).flags(&[&own, "--plugin-timeout=4"]).flags(flags).up();
-        Self { nodes, folder }
+        Self { nodes, dir }
     }
 
     fn with_image(self) -> Self {
@@ -58,8 +65,10 @@ impl Bench {
     }
 
     /// Starts an example under a name, in the network of the first node.
-    fn start(&self, script: &str, name: &str, arguments: &[&str]) -> Running {
-        Running::start(script, self.folder.path(), name, arguments, |command| self.nodes.spawn_on(1, command))
+    fn start(&self, script: &str, name: &str, arguments: &[&str]) -> PluginProcess {
+        PluginProcess::start(script, self.dir.path(), name, arguments, |command| {
+            self.nodes.spawn_on(1, command)
+        })
     }
 
     /// Asserts that a command fails with all these words.
@@ -75,27 +84,29 @@ impl Bench {
 }
 
 /// An example that runs. Dropping it kills it, and leaves its socket.
-struct Running {
+struct PluginProcess {
     socket: PathBuf,
-    _process: Programs,
+    _process: ChildGuard,
 }
 
-impl Running {
+impl PluginProcess {
     fn start(
         script: &str,
-        folder: &Path,
+        dir: &Path,
         name: &str,
         arguments: &[&str],
         spawn: impl Fn(Command) -> Child,
     ) -> Self {
-        let socket = folder.join(format!("{name}.sock"));
+        let socket = dir.join(format!("{name}.sock"));
         let mut command = Command::new("/usr/bin/python3");
         command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/plugins/watched.py"));
         command.arg(acceptance::plugin::examples().join(format!("{script}.py"))).arg(&socket).args(arguments);
         // Python reports each client that has stopped waiting.
         command.stderr(Stdio::null());
-        let process = Programs(vec![spawn(command)]);
-        wait::until("the plug-in listens", SOON, || UnixStream::connect(&socket).map_err(|e| e.to_string()));
+        let process = ChildGuard(vec![spawn(command)]);
+        wait::until("the plug-in listens", WAIT_TIMEOUT, || {
+            UnixStream::connect(&socket).map_err(|e| e.to_string())
+        });
         Self { socket, _process: process }
     }
 
@@ -107,7 +118,7 @@ impl Running {
     }
 
     fn await_calls(&self, method: &str, count: usize) -> Vec<Value> {
-        wait::until(&format!("{count} calls of {method}"), SOON, || {
+        wait::until(&format!("{count} calls of {method}"), WAIT_TIMEOUT, || {
             let calls = self.calls(method);
             wait::that(calls.len() == count, format!("{calls:?}")).map(|()| calls)
         })

@@ -1,10 +1,10 @@
 //! The commands of docs/stores.md on three nodes and Debian's etcd, while a service answers requests.
 
-use acceptance::cluster::{SOON, up_with_image};
+use acceptance::cluster::{WAIT_TIMEOUT, up_with_image};
 use acceptance::docker::answer;
 use acceptance::etcd::{Etcd, MEMBERS};
 use acceptance::nodes::Nodes;
-use acceptance::object_store::{ObjectStore, Way};
+use acceptance::object_store::{ObjectStore, Transport};
 use acceptance::suite::{Case, Suite, case, full};
 use acceptance::{fixtures, wait};
 use std::process::Stdio;
@@ -31,7 +31,7 @@ fn store(nodes: &Nodes, number: usize) -> String {
 }
 
 fn await_three_managers(nodes: &Nodes, number: usize) {
-    wait::until("three managers work with one store", SOON, || {
+    wait::until("three managers work with one store", WAIT_TIMEOUT, || {
         let format = "{{range .Managers}}<{{.Error}}>{{end}}";
         let errors = nodes.cli(number).try_run(["swarm", "store", "inspect", "--format", format]);
         wait::that(errors.out.trim() == "<><><>", errors.out + &errors.err)
@@ -57,14 +57,14 @@ fn to_etcd_and_back_and_no_container_notices(nodes: &Nodes) {
     assert_eq!(store(nodes, 3), etcd.url());
 
     (0..MEMBERS).for_each(|member| etcd.kill(member));
-    wait::until("Docker's client hears what the swarm waits for", SOON, || {
+    wait::until("Docker's client hears what the swarm waits for", WAIT_TIMEOUT, || {
         let refused = nodes.docker(3).try_run(["service", "update", "-d", "--label-add", "a=b", "web"]);
         wait::that(refused.err.contains("waiting for etcd"), refused.err)
     });
     assert!(nodes.docker(3).try_run(["info"]).out.contains("waiting for etcd"));
     nodes.from_outside("http://NODE2:8080/");
     etcd.revive();
-    wait::until("the state moves back", SOON, || {
+    wait::until("the state moves back", WAIT_TIMEOUT, || {
         let answer = nodes.cli(3).try_run(["swarm", "store", "move", "embedded"]);
         wait::that(answer.code == 0, answer.err)
     });
@@ -88,15 +88,15 @@ fn a_backup_brings_a_removed_service_back(nodes: &Nodes) {
     let restored = nodes.cli(3).with_input("swarm restore --force -", &backup);
     assert!(restored.out.contains("The swarm is restored"), "{restored:?}");
     await_three_managers(nodes, 3);
-    wait::until("the service answers again", SOON, || nodes.try_from_outside("http://NODE1:8080/"));
+    wait::until("the service answers again", WAIT_TIMEOUT, || nodes.try_from_outside("http://NODE1:8080/"));
 }
 
 fn s3_holds_the_backup_of_a_swarm(nodes: &Nodes) {
-    let store = ObjectStore::start(nodes, Way::Plain);
+    let store = ObjectStore::start(nodes, Transport::Plain);
     // Only the first node reaches the store.
     let run = |line: &str| {
         let mut command = nodes.cli(1).command(line.split(' '));
-        store.tell(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+        store.set_env(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
         answer(wait::finish(&mut nodes.spawn_on(1, command)).expect("wait for gantry"))
     };
     nodes.docker(1).with_input("config create saved -", b"x");
@@ -116,7 +116,7 @@ fn a_repair_says_what_may_be_lost_and_asks(nodes: &Nodes) {
     assert!(nodes.cli(1).fails("swarm repair").err.contains("needs no repair"));
     nodes.kill_daemon(2);
     nodes.kill_daemon(3);
-    let asked = wait::until("the repair asks", SOON, || {
+    let asked = wait::until("the repair asks", WAIT_TIMEOUT, || {
         let answer = nodes.cli(1).with_input("swarm repair", b"n\n");
         if answer.out.contains("[y/N]") { Ok(answer) } else { Err(answer.err) }
     });
@@ -143,7 +143,7 @@ fn a_swarm_begins_on_etcd_and_outlives_its_manager(nodes: &Nodes) {
     std::fs::write(&key, gantry.ok("swarm store key")).unwrap_or_else(|e| panic!("keep the key: {e}"));
     assert!(docker.fails("swarm leave").err.contains("The state stays in etcd"));
     docker.ok("swarm leave --force");
-    wait::until("the swarm is restored from etcd", SOON, || {
+    wait::until("the swarm is restored from etcd", WAIT_TIMEOUT, || {
         let line = format!("swarm restore --force --key-file {} {flags} {}", key.display(), etcd.url());
         let answer = gantry.try_run(line.split(' '));
         wait::that(answer.code == 0, answer.err)

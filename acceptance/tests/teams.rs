@@ -2,7 +2,7 @@
 
 mod offers;
 
-use acceptance::cluster::{SOON, running};
+use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, Suite, case, full};
 use acceptance::wait;
@@ -34,7 +34,7 @@ fn has(text: &str, parts: &[&str]) {
 
 /// Waits until the output of a command of Gantry's client has all these parts.
 fn shows(nodes: &Nodes, line: &str, parts: &[&str]) {
-    wait::until(&format!("{line} shows {parts:?}"), SOON, || {
+    wait::until(&format!("{line} shows {parts:?}"), WAIT_TIMEOUT, || {
         let text = nodes.cli(1).ok(line);
         wait::that(parts.iter().all(|part| text.contains(part)), text)
     });
@@ -54,7 +54,7 @@ fn quotas(nodes: &Nodes) {
     running(nodes, 1, "web", 2);
     has(&gantry.ok("quota ls"), &["shop", "1 / 1", "64MiB / 256MiB", "0B / 1GiB", "1 / 2"]);
 
-    for (line, why) in [
+    for (line, reason) in [
         (
             "service scale -d web=3".to_owned(),
             "cpu is 1: its other services take 0, and web asks for 1.5 (3 × 0.5)",
@@ -68,7 +68,7 @@ fn quotas(nodes: &Nodes) {
         ),
         ("service update -d --label-rm gantry.owner web".to_owned(), "counts in the quota of shop"),
     ] {
-        has(&docker.fails(&line).err, &[why]);
+        has(&docker.fails(&line).err, &[reason]);
     }
 
     docker.ok(&create("once", &format!("{own} --mode replicated-job")));
@@ -149,7 +149,7 @@ fn windows(nodes: &Nodes) {
 
     docker.ok("node update --availability drain node3");
     // The clock ends the window. A refusal means that the machine was too slow for this date.
-    wait::until("the window is shortened", SOON, || {
+    wait::until("the window is shortened", WAIT_TIMEOUT, || {
         let answer = nodes
             .gantry(1, &["maintenance", "update", "kernel", "--duration", "2s", "--schedule", &start(0)]);
         wait::that(answer.code == 0, answer.err)

@@ -8,7 +8,7 @@ mod builds;
 mod cluster;
 mod containers;
 mod files;
-mod holdings;
+mod inventory;
 
 use acceptance::suite::Suite;
 

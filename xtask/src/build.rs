@@ -62,12 +62,12 @@ impl Profile {
 }
 
 /// The finished executables.
-pub struct Built {
+pub struct Artifacts {
     /// The directory that contains all of them.
     pub directory: PathBuf,
 }
 
-impl Built {
+impl Artifacts {
     /// Sets the environment variables by which tests and programs find the executables.
     pub fn export(&self, command: &mut Command) {
         command
@@ -80,12 +80,12 @@ impl Built {
 }
 
 /// Builds everything that a node needs.
-pub fn all(profile: Profile) -> Result<Built, String> {
+pub fn all(profile: Profile) -> Result<Artifacts, String> {
     let target = target();
     let directory = target.join(profile.directory());
     let static_directory = target.join(static_path(profile));
-    let built = Built { directory: target.join("dist").join(profile.directory()) };
-    crate::panel::bundle()?;
+    let built = Artifacts { directory: target.join("dist").join(profile.directory()) };
+    crate::dashboard::bundle()?;
     let mut command = cargo();
     profile.set_flags(&mut command, &[]);
     let (bins, flags): (&[&str], &[&str]) = match profile {

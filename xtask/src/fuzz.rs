@@ -21,13 +21,13 @@ const INSTRUMENTATION: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=
     -Cllvm-args=-sanitizer-coverage-trace-compares -Ccodegen-units=1";
 
 /// The command's arguments.
-struct Wish {
+struct Options {
     targets: Vec<&'static str>,
     seconds: u32,
 }
 
-fn wish(args: &[String]) -> Result<Wish, String> {
-    let mut wish = Wish { targets: Vec::new(), seconds: 60 };
+fn parse_options(args: &[String]) -> Result<Options, String> {
+    let mut wish = Options { targets: Vec::new(), seconds: 60 };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         if arg == "--seconds" {
@@ -46,7 +46,7 @@ fn wish(args: &[String]) -> Result<Wish, String> {
 
 /// Builds the targets and runs each for its time. Stops at the first input that makes one fail.
 pub fn fuzz(args: &[String]) -> Outcome {
-    let wish = wish(args)?;
+    let wish = parse_options(args)?;
     let built = root().join("target/fuzz");
     let mut build = cargo();
     build.current_dir(root().join("fuzz")).env("RUSTFLAGS", INSTRUMENTATION);

@@ -1,13 +1,13 @@
 //! `cargo xtask`: the commands of this workspace: check, build, package, test, demo, bench, fuzz, vm.
 
-mod before;
 mod build;
-mod circles;
+mod cycles;
+mod dashboard;
 mod dependencies;
 mod fuzz;
 mod package;
 mod packages;
-mod panel;
+mod previous_build;
 mod reproduce;
 mod rules;
 mod test;
@@ -36,10 +36,11 @@ const USAGE: &str = "cargo xtask COMMAND
                    Run tests in virtual machines with Debian's cloud kernel and cgroup v2 only. Guests: runtime, oci, selinux,
                    checkpoint, systemd, engine, engine-classes, engine-selinux. With one guest, TEXT selects
                    tests by a part of their name (for oci, by its beginning)
-  bench [NAME…]    Compare with other software, side by side. Names: runtime, engine, rootless, images, build, applications, network, memory,
-                   router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, cluster, hundred, starts (with --count N, default 10000: containers in a row),
-                   switching (or its parts switching-pulls, switching-logs, switching-idle), syslog, s3 (or s3-pulls, s3-pushes);
-                   only if named: thousand (services, with 5000 tasks), before (in turn with the build that GANTRY_BEFORE names)
+  bench [NAME…]    Compare with other software, side by side. Names: runtime, engine, rootless, images, build, applications, network,
+                   qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100 000 jobs), services, burst,
+                   plugins, rbac, decisions, planner, cluster, hundred-nodes, starts (with --count N, default 10000: containers in
+                   a row), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
+                   only if named: thousand-services (with 5000 tasks), previous-build (in turn with the build that GANTRY_BEFORE names)
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 
 fn main() -> ExitCode {
@@ -192,7 +193,7 @@ type Example = (&'static str, &'static str, &'static [&'static str]);
 
 const EXAMPLES: [Example; 3] = [
     // Ten thousand grants and a thousand users, in memory.
-    ("decisions", "gantry-rights", &["decisions"]),
+    ("decisions", "gantry-rbac", &["decisions"]),
     // Ten thousand nodes and a million tasks, in memory.
     ("planner", "gantry-planner", &["placements", "--", "10000", "1000000"]),
     // Real managers on both stores, and ten thousand agents on real connections.

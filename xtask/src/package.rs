@@ -4,10 +4,10 @@
 
 mod contents;
 mod deb;
-pub mod materials;
+pub mod sbom;
 pub mod tree;
 
-use crate::build::{self, Built, Profile};
+use crate::build::{self, Artifacts, Profile};
 use crate::{Outcome, packages, printed, root, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ pub const PRODUCTS: [&str; 3] = ["gantry.deb", "gantry-docker.deb", "gantry.tar.
 
 /// What the packages are made of, and how.
 struct Source<'a> {
-    built: &'a Built,
+    built: &'a Artifacts,
     profile: Profile,
     /// Seconds since 1970 of the last commit.
     epoch: u64,
@@ -38,8 +38,8 @@ pub fn run_all(args: &[String]) -> Outcome {
 }
 
 /// Packs finished executables. Returns the directory of the [`PRODUCTS`].
-pub fn make(built: &Built, profile: Profile) -> Result<PathBuf, String> {
-    if profile == Profile::Release && !root().join("crates/panel/dist/index.html.gz").exists() {
+pub fn make(built: &Artifacts, profile: Profile) -> Result<PathBuf, String> {
+    if profile == Profile::Release && !root().join("crates/dashboard/dist/index.html.gz").exists() {
         return Err("a package needs the panel: install npm".to_owned());
     }
     packages::install(packages::FOR_PACKAGES)?;

@@ -12,9 +12,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-linux", &[]),
     ("gantry-database", &[]),
     ("gantry-helper", &[]),
-    ("gantry-panel", &[]),
+    ("gantry-dashboard", &[]),
     ("gantry-task", &[]),
-    ("gantry-rights", &["model"]),
+    ("gantry-rbac", &["model"]),
     ("gantry-plugin", &["model", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
     ("gantry-injector", &["model", "linux"]),
@@ -23,7 +23,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-images", &["model", "linux", "database", "task"]),
     ("gantry-s3", &["model"]),
     ("gantry-api", &["model"]),
-    ("gantry-planner", &["model", "rights"]),
+    ("gantry-planner", &["model", "rbac"]),
     ("gantry-dockerfile", &["model"]),
     ("gantry-compose", &["model"]),
     ("gantry-buildkit", &["model", "task"]),
@@ -34,7 +34,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine", "task"]),
     ("gantry-registry", &["model", "images", "s3", "task"]),
-    ("gantry-cluster", &["model", "planner", "rights", "task"]),
+    ("gantry-cluster", &["model", "planner", "rbac", "task"]),
     (
         "gantry-migration",
         &["model", "api", "linux", "images", "network", "engine", "planner", "cluster", "compose", "task"],
@@ -59,21 +59,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dockerfile",
             "compose",
             "buildkit",
-            "panel",
+            "dashboard",
             "migration",
             "plugin",
             "injector",
-            "rights",
+            "rbac",
             "task",
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.
-    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3", "rights", "task"]),
+    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3", "rbac", "task"]),
     ("gantry", &["cli", "daemon", "network"]),
 ];
 
 /// Crates without a clock, I/O or async code. None of [`IMPURE_WORDS`] may appear in their sources.
-const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rights"];
+const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rbac"];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net::Tcp",
@@ -86,7 +86,7 @@ const IMPURE_WORDS: &[&str] = &[
 ];
 
 /// Crates that know containers only as `gantry_model::container`, not as Docker's API describes them.
-const BELOW_THE_EDGE: &[&str] = &["engine", "network", "images", "runtime"];
+const API_INDEPENDENT: &[&str] = &["engine", "network", "images", "runtime"];
 /// The one file in them that may use Docker's API. It reads old records, which were stored in that format.
 const OLD_FORMATS: &str = "crates/engine/src/record/format.rs";
 
@@ -111,7 +111,7 @@ pub fn check_all() -> Outcome {
         let shown = file.strip_prefix(root()).unwrap_or(file).display().to_string();
         source(&shown, text, &mut broken);
     }
-    crate::circles::check(&sources, &mut broken);
+    crate::cycles::check(&sources, &mut broken);
     if broken.is_empty() {
         eprintln!("check: all rules hold");
         return Ok(());
@@ -189,7 +189,8 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
                 seen.insert(format!("{krate} is pure: {word} does not belong here"));
             }
         }
-        if BELOW_THE_EDGE.contains(&krate) && product && shown != OLD_FORMATS && code.contains("gantry_api") {
+        if API_INDEPENDENT.contains(&krate) && product && shown != OLD_FORMATS && code.contains("gantry_api")
+        {
             seen.insert(
                 "Docker's API is read and written at the edge (crates/api, crates/daemon)".to_owned(),
             );

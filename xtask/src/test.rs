@@ -8,9 +8,9 @@ mod results;
 
 use crate::build::{self, Profile};
 use crate::package::tree;
-use crate::{Outcome, before, cargo, need_root, package, packages, printed, root, run, tools};
+use crate::{Outcome, cargo, need_root, package, packages, previous_build, printed, root, run, tools};
 use options::{Options, Tier};
-use results::Listed;
+use results::ListedTest;
 use std::process::{Command, Stdio};
 
 /// Runs the tests that the arguments select.
@@ -41,7 +41,7 @@ pub fn run_all(args: &[String]) -> Outcome {
             test.skipped = true;
         }
     }
-    let selected: Vec<&Listed> = listed.iter().filter(|test| test.in_shard).collect();
+    let selected: Vec<&ListedTest> = listed.iter().filter(|test| test.in_shard).collect();
 
     let mut command = nextest("run", &options, &unmet)?;
     let artifacts = build::target().join("test-artifacts");
@@ -64,7 +64,7 @@ pub fn run_all(args: &[String]) -> Outcome {
             package::make(&built, Profile::Dev)?;
         }
         if is_selected("the previous build") {
-            command.env("GANTRY_BEFORE", before::gantry()?);
+            command.env("GANTRY_BEFORE", previous_build::gantry()?);
         }
     }
     // nextest writes below the workspace's root, whatever cargo's target directory is.

@@ -13,7 +13,7 @@ mod kernel;
 mod programs;
 
 use crate::{Outcome, create_directory, packages, run};
-use guests::{Guest, Module, Root};
+use guests::{Guest, Root, SecurityModule};
 use initramfs::Archive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -40,8 +40,8 @@ pub fn run_all(args: &[String]) -> Outcome {
         let start = std::time::Instant::now();
         let outcome = try_guest(guest, &kernel, &built, &directory, &filter);
         println!("gantry-vm: guest {} took {} s", guest.name, start.elapsed().as_secs());
-        if let Err(why) = outcome {
-            failed.push(format!("guest {}: {why}", guest.name));
+        if let Err(reason) = outcome {
+            failed.push(format!("guest {}: {reason}", guest.name));
         }
     }
     if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
@@ -105,7 +105,7 @@ fn pack(
     for (name, text) in PROFILES {
         archive.file(&format!("/apparmor/{name}"), 0o644, &compile_profile(directory, name, text)?);
     }
-    if guest.module == Module::SeLinux {
+    if guest.module == SecurityModule::SeLinux {
         archive.file("/policy", 0o644, &compile_policy(directory)?);
     }
     archive.file("/filter", 0o644, filter.as_bytes());

@@ -33,7 +33,7 @@ pub fn stat(path: &str) -> Value {
 pub fn read(path: &str) -> Value {
     match std::fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).trim().into(),
-        Err(error) => json!({ "error": crate::attempt::name(&error) }),
+        Err(error) => json!({ "error": crate::syscalls::name(&error) }),
     }
 }
 
@@ -46,6 +46,6 @@ pub fn list(path: &str) -> Value {
             names.sort();
             names.into()
         }
-        Err(error) => json!({ "error": crate::attempt::name(&error) }),
+        Err(error) => json!({ "error": crate::syscalls::name(&error) }),
     }
 }

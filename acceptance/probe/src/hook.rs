@@ -16,9 +16,9 @@ pub fn record(name: &str, file: &str) -> io::Result<()> {
         "env": std::env::vars().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>(),
         "cwd": cwd,
         "pid": std::process::id(),
-        "namespaces": crate::look::namespaces(),
+        "namespaces": crate::introspect::namespaces(),
         "root": crate::files::list("/"),
-        "hostname": crate::look::hostname(),
+        "hostname": crate::introspect::hostname(),
         "state": state,
     });
     // The file is open for appending and the line is written at once, so the lines of several hooks keep

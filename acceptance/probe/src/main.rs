@@ -4,10 +4,10 @@
 //! The command line is a list of steps, separated by `--`. The probe prints one JSON object on one line, with
 //! a member for each step. The last step may decide how the program ends.
 
-mod attempt;
 mod files;
 mod hook;
-mod look;
+mod introspect;
+mod syscalls;
 mod wait;
 
 use serde_json::{Map, Value};
@@ -31,11 +31,11 @@ fn main() -> ExitCode {
     for step in args.split(|word| word == "--") {
         let words: Vec<&str> = step.iter().map(String::as_str).collect();
         let (name, value) = match words.as_slice() {
-            ["look"] => ("look", look::look()),
+            ["look"] => ("look", introspect::introspect()),
             ["stat", paths @ ..] => ("stat", each(paths, files::stat)),
             ["read", paths @ ..] => ("read", each(paths, files::read)),
             ["list", paths @ ..] => ("list", each(paths, files::list)),
-            ["try", calls @ ..] => ("try", each(calls, attempt::attempt)),
+            ["try", calls @ ..] => ("try", each(calls, syscalls::attempt)),
             ["hook", name, file] => return ended(hook::record(name, file)),
             ["say", text] => {
                 eprintln!("{text}");

@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 /// A request fails if the answer takes longer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends `count` requests and prints the body of each answer. All are sent, even if one fails; then the
 /// result is an error.
@@ -41,8 +41,8 @@ fn get_once(name: &str, port: u16, path: &str) -> Result<String, String> {
     };
     let target = (address, port);
     let text = |e: std::io::Error| format!("{address}:{port}: {e}");
-    let mut stream = TcpStream::connect_timeout(&target.into(), PATIENCE).map_err(text)?;
-    stream.set_read_timeout(Some(PATIENCE)).map_err(text)?;
+    let mut stream = TcpStream::connect_timeout(&target.into(), REQUEST_TIMEOUT).map_err(text)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(text)?;
     let request = format!("GET /{path} HTTP/1.1\r\nHost: {name}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).map_err(text)?;
     let mut answer = String::new();
@@ -66,7 +66,7 @@ pub fn udp(address: &str, text: &str, count: u64) -> Result<(), String> {
     for _ in 0..count {
         let fail = |e: std::io::Error| format!("{target}: {e}");
         let socket = UdpSocket::bind("0.0.0.0:0").map_err(fail)?;
-        socket.set_read_timeout(Some(PATIENCE)).map_err(fail)?;
+        socket.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(fail)?;
         // A connected socket ignores answers from any other address.
         socket.connect(target).map_err(fail)?;
         socket.send(text.as_bytes()).map_err(fail)?;

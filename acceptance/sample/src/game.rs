@@ -8,7 +8,7 @@ mod client;
 mod handover;
 mod websocket;
 
-use client::{Client, Wish};
+use client::{Action, Client};
 use gantry_linux::process::{SignalFd, inherited_fd};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -20,13 +20,13 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 
 /// All that the next version gets.
 #[derive(Default)]
-struct World {
+struct GameState {
     counter: u64,
     clients: HashMap<RawFd, Client>,
 }
 
 struct Server {
-    world: World,
+    world: GameState,
     version: String,
     epoll: OwnedFd,
     signals: SignalFd,
@@ -69,7 +69,7 @@ impl Server {
             rustix::io::retry_on_intr(|| epoll::wait(&self.epoll, spare_capacity(&mut events), None))?;
             let mut is_asked = false;
             for event in &events {
-                is_asked |= self.attend(RawFd::try_from(event.data.u64()).unwrap_or(-1))?;
+                is_asked |= self.handle_client(RawFd::try_from(event.data.u64()).unwrap_or(-1))?;
             }
             if is_asked && handover::give(&self.world) {
                 break;
@@ -79,15 +79,15 @@ impl Server {
     }
 
     /// Attends to one descriptor. Returns whether the program is asked to hand over.
-    fn attend(&mut self, fd: RawFd) -> io::Result<bool> {
+    fn handle_client(&mut self, fd: RawFd) -> io::Result<bool> {
         if let Some(client) = self.world.clients.get_mut(&fd) {
-            let wish = client.attend(&mut self.world.counter, &self.version).unwrap_or(Wish::Leave);
-            if wish != Wish::Stay {
+            let wish = client.handle_input(&mut self.world.counter, &self.version).unwrap_or(Action::Leave);
+            if wish != Action::Stay {
                 // A successor that has failed may still have a copy, which would keep it in the epoll.
                 epoll::delete(&self.epoll, &client.stream)?;
                 self.world.clients.remove(&fd);
             }
-            return Ok(wish == Wish::HandOver);
+            return Ok(wish == Action::HandOver);
         }
         if fd == self.signals.as_fd().as_raw_fd() {
             let signal = self.signals.next()?;

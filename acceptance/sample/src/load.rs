@@ -16,19 +16,19 @@ pub fn sink(port: u16) -> Result<(), String> {
         let mut first = [0u8; 4096];
         match stream.read(&mut first) {
             Ok(0 | 1) | Err(_) => {}
-            Ok(_) => drop(std::thread::spawn(move || swallow(stream))),
+            Ok(_) => drop(std::thread::spawn(move || discard(stream))),
         }
     }
     Ok(())
 }
 
-fn swallow(mut stream: TcpStream) {
+fn discard(mut stream: TcpStream) {
     let mut buffer = [0u8; 64 * 1024];
     while stream.read(&mut buffer).is_ok_and(|count| count > 0) {}
 }
 
 /// Sends for some seconds over one connection and prints Gbit/s.
-pub fn blast(target: &str, seconds: u64) -> Result<(), String> {
+pub fn send_bulk(target: &str, seconds: u64) -> Result<(), String> {
     let fail = |e: std::io::Error| format!("{target}: {e}");
     let mut stream = TcpStream::connect(target).map_err(fail)?;
     let buffer = vec![0u8; 256 * 1024];

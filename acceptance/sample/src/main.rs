@@ -6,9 +6,9 @@
 mod client;
 mod dns;
 mod game;
+mod job;
 mod load;
 mod server;
-mod work;
 
 use std::process::ExitCode;
 
@@ -37,10 +37,10 @@ fn main() -> ExitCode {
         ["dns", name, server] => dns::print_addresses(name, server),
         ["ptr", address] => dns::print_name(address, "127.0.0.11"),
         ["sink", port] => number(port).and_then(|p| load::sink(u16::try_from(p).unwrap_or(9000))),
-        ["blast", target, seconds] => number(seconds).and_then(|s| load::blast(target, s)),
+        ["blast", target, seconds] => number(seconds).and_then(|s| load::send_bulk(target, s)),
         ["connects", target, count] => number(count).and_then(|n| load::connects(target, n)),
-        ["work", folder, millis] => number(millis)
-            .and_then(|millis| work::work(folder, millis).map_err(|e| format!("work in {folder}: {e}"))),
+        ["work", dir, millis] => number(millis)
+            .and_then(|millis| job::work(dir, millis).map_err(|e| format!("work in {dir}: {e}"))),
         ["exit", code] => return ExitCode::from(code.parse().unwrap_or(1)),
         ["sleep", seconds] => number(seconds).map(|s| std::thread::sleep(std::time::Duration::from_secs(s))),
         ["cat", file] => {

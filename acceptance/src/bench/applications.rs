@@ -35,7 +35,7 @@ pub fn run() -> Result<(), String> {
         for ((name, docker, prefix), times) in sides.iter().zip(&mut times) {
             import(docker.socket(), &nodes.path("small.tar"), &nodes.path(""))?;
             let file = nodes.path(&format!("{name}.yaml")).display().to_string();
-            let act = |words: &[&str], flags: &[&str]| {
+            let operation = |words: &[&str], flags: &[&str]| {
                 // docker's flags for files stand before the command, gantry's after it.
                 let files = ["-f", file.as_str()];
                 let line: Vec<&str> = match prefix.as_slice() {
@@ -50,12 +50,12 @@ pub fn run() -> Result<(), String> {
                 }
             };
             write(Path::new(&file), &application(10, round))?;
-            let up = || act(&["up"], &["-d"]);
+            let up = || operation(&["up"], &["-d"]);
             times[0].push(timed(up)?);
             times[1].push(timed(up)?);
             write(Path::new(&file), &application(10, round + 1000))?;
             times[2].push(timed(up)?);
-            times[3].push(timed(|| act(&["down"], &[]))?);
+            times[3].push(timed(|| operation(&["down"], &[]))?);
         }
     }
     let [own, other] = &mut times;

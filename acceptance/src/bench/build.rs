@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const ROUNDS: usize = 5;
 /// The large context: so many folders with so many files of 100 bytes.
-const FOLDERS: usize = 200;
+const DIRS: usize = 200;
 const FILES: usize = 100;
 
 const CASES: [&str; 10] = [
@@ -56,7 +56,7 @@ pub fn run() -> Result<(), String> {
             side.layers(6, &nodes.path("large.tar"))?;
             side.layers(8, &debian)?;
         }
-        let small = sides[0].folder.join("small").display().to_string();
+        let small = sides[0].dir.join("small").display().to_string();
         cached.push(timed(|| expect(&own, &["build", "-t", "small", &small]))?);
     }
     let [gantry, docker] = sides.as_mut_slice() else { return Err("there are two sides".to_owned()) };
@@ -84,22 +84,22 @@ fn size(archive: &Path) -> Result<String, String> {
 /// An engine with projects of its own.
 struct Side {
     docker: Docker,
-    folder: PathBuf,
+    dir: PathBuf,
     /// By case.
     times: Vec<Vec<Duration>>,
 }
 
 impl Side {
-    fn new(docker: Docker, folder: PathBuf) -> Result<Side, String> {
+    fn new(docker: Docker, dir: PathBuf) -> Result<Side, String> {
         for number in 0..8 {
-            write(&folder.join(format!("small/f{number}")), &format!("{number}\n"))?;
+            write(&dir.join(format!("small/f{number}")), &format!("{number}\n"))?;
         }
-        write(&folder.join("tree/Dockerfile"), "FROM bench:1\nCOPY . /c\n")?;
-        for (above, file) in (0..FOLDERS).flat_map(|above| (0..FILES).map(move |file| (above, file))) {
-            let content = format!("{:.<99}\n", format!("{} {above} {file} ", folder.display()));
-            write(&folder.join(format!("tree/d{above:03}/f{file:02}")), &content)?;
+        write(&dir.join("tree/Dockerfile"), "FROM bench:1\nCOPY . /c\n")?;
+        for (above, file) in (0..DIRS).flat_map(|above| (0..FILES).map(move |file| (above, file))) {
+            let content = format!("{:.<99}\n", format!("{} {above} {file} ", dir.display()));
+            write(&dir.join(format!("tree/d{above:03}/f{file:02}")), &content)?;
         }
-        Ok(Side { docker, folder, times: vec![Vec::new(); CASES.len()] })
+        Ok(Side { docker, dir, times: vec![Vec::new(); CASES.len()] })
     }
 
     fn time(&mut self, case: usize, arguments: &[&str]) -> Result<(), String> {
@@ -109,7 +109,7 @@ impl Side {
     }
 
     fn twenty_steps(&mut self, round: usize) -> Result<(), String> {
-        let small = self.folder.join("small");
+        let small = self.dir.join("small");
         let mut text = format!("FROM bench:1\nWORKDIR /w\nRUN echo {round} >/n\n");
         for step in 0..7 {
             text += &format!("COPY f{step} /w/\nRUN echo {step} >/r{step}\n");
@@ -128,7 +128,7 @@ impl Side {
     }
 
     fn many_files(&mut self, round: usize) -> Result<(), String> {
-        let tree = self.folder.join("tree");
+        let tree = self.dir.join("tree");
         let (at, changed) = (tree.display().to_string(), tree.join("d100/f50"));
         if round == 0 {
             self.time(3, &["build", "-t", "tree", &at])?;

@@ -2,7 +2,7 @@
 //! much memory the daemon keeps afterwards. If `GANTRY_BEFORE` names the `gantry` of an older build, that
 //! build is measured first.
 
-use super::floor::{Mock, Start};
+use super::baseline::{MockDaemon, StartMode};
 use super::{api, memory, table, timed};
 use crate::cluster::{image, up_with_image};
 use crate::docker::{Docker, answer};
@@ -10,48 +10,48 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 /// Containers started at once.
-const CROWD: usize = 300;
+const BURST_SIZE: usize = 300;
 const ROUNDS: usize = 3;
 /// Pause between a round and the measurement of memory. The daemon releases what it does not need within this
 /// time.
-const REST: Duration = Duration::from_secs(15);
+const SETTLE_DELAY: Duration = Duration::from_secs(15);
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    super::with_the_build_before("burst")?;
+    super::with_previous_build("burst")?;
     let nodes = up_with_image(1);
     let (docker, image) = (nodes.docker(1), image(&nodes));
     let socket = docker.socket().to_owned();
     let resident = || {
         let daemon = memory::processes_with(&format!("{}/node1.sock", nodes.playground().name));
-        memory::sum(&daemon, memory::Part::Resident) / 1024
+        memory::sum(&daemon, memory::MemoryKind::Resident) / 1024
     };
-    api::whole_life(&socket, &image, "first")?;
+    api::full_lifecycle(&socket, &image, "first")?;
     let mut rows = vec![vec!["before".to_owned(), String::new(), String::new(), resident().to_string()]];
     for round in 1..=ROUNDS {
-        let by_client = timed(|| crowd(docker, &image))?;
+        let by_client = timed(|| run_burst(docker, &image))?;
         let begun = Instant::now();
         std::thread::scope(|scope| {
-            let lives: Vec<_> = (0..CROWD)
+            let lives: Vec<_> = (0..BURST_SIZE)
                 .map(|number| {
                     let (socket, image) = (&socket, &image);
-                    scope.spawn(move || api::whole_life(socket, image, &format!("r{round}n{number}")))
+                    scope.spawn(move || api::full_lifecycle(socket, image, &format!("r{round}n{number}")))
                 })
                 .collect();
             lives.into_iter().try_for_each(|life| life.join().map_err(|_| "a client panicked".to_owned())?)
         })?;
         let by_api = begun.elapsed();
-        std::thread::sleep(REST);
+        std::thread::sleep(SETTLE_DELAY);
         rows.push(vec![round.to_string(), seconds(by_client), seconds(by_api), resident().to_string()]);
     }
-    println!("{CROWD} containers of /bin/true at once");
+    println!("{BURST_SIZE} containers of /bin/true at once");
     table(&["round", "docker run --rm, s", "over the API, s", "daemon afterwards, MiB"], &rows);
     for (start, what) in [
-        (Start::Nothing, "starts nothing"),
-        (Start::Namespace, "only makes a network namespace and a process"),
+        (StartMode::Nothing, "starts nothing"),
+        (StartMode::Namespace, "only makes a network namespace and a process"),
     ] {
-        let mock = Mock::new(start)?;
-        let times = (0..ROUNDS).map(|_| timed(|| crowd(&mock.client(docker), &image)).map(seconds));
+        let mock = MockDaemon::new(start)?;
+        let times = (0..ROUNDS).map(|_| timed(|| run_burst(&mock.client(docker), &image)).map(seconds));
         println!("a mock daemon that {what}: {} s", times.collect::<Result<Vec<_>, _>>()?.join(", "));
     }
     Ok(())
@@ -62,8 +62,8 @@ fn seconds(time: Duration) -> String {
 }
 
 /// Starts all clients, and waits for them.
-fn crowd(docker: &Docker, image: &str) -> Result<(), String> {
-    let clients: Vec<_> = (0..CROWD)
+fn run_burst(docker: &Docker, image: &str) -> Result<(), String> {
+    let clients: Vec<_> = (0..BURST_SIZE)
         .map(|_| {
             let mut run = docker.command(["run", "--rm", image, "/bin/true"]);
             run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()

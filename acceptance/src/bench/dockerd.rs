@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// A running dockerd.
 pub struct Dockerd {
     child: Child,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Dockerd {
@@ -21,12 +21,12 @@ impl Dockerd {
 
     /// The same for the one in a folder that stands for `/`.
     pub fn start_from(tree: &Path, netns: &NetNs, insecure_registry: &str) -> Result<Self, String> {
-        let folder = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
-        let at = |name: &str| folder.path().join(name).display().to_string();
-        let log = std::fs::File::create(folder.path().join("log")).map_err(|e| format!("make a log: {e}"))?;
+        let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
+        let at = |name: &str| dir.path().join(name).display().to_string();
+        let log = std::fs::File::create(dir.path().join("log")).map_err(|e| format!("make a log: {e}"))?;
         let copy = log.try_clone().map_err(|e| format!("make a log: {e}"))?;
         let mut command = Command::new(tree.join("usr/sbin/dockerd"));
-        let programs = ["usr/bin", "usr/sbin"].map(|folder| tree.join(folder).display().to_string());
+        let programs = ["usr/bin", "usr/sbin"].map(|dir| tree.join(dir).display().to_string());
         let usual = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{usual}", programs.join(":")));
         command.args(["--data-root", &at("data"), "--exec-root", &at("exec"), "--pidfile", &at("pid")]);
@@ -40,7 +40,7 @@ impl Dockerd {
             .run(|| command.spawn())
             .map_err(|e| e.to_string())?
             .map_err(|e| format!("start dockerd: {e}"))?;
-        let mut dockerd = Self { child, folder };
+        let mut dockerd = Self { child, dir };
         dockerd.wait_until_it_answers()?;
         Ok(dockerd)
     }
@@ -55,7 +55,7 @@ impl Dockerd {
                 return Ok(());
             }
             if start.elapsed() > Duration::from_secs(60) || matches!(self.child.try_wait(), Ok(Some(_))) {
-                let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+                let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
                 return Err(format!("dockerd does not answer:\n{log}"));
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -64,7 +64,7 @@ impl Dockerd {
 
     /// Path of its API socket.
     pub fn socket(&self) -> PathBuf {
-        self.folder.path().join("sock")
+        self.dir.path().join("sock")
     }
 
     /// Process ids of dockerd and its containerd.
@@ -97,14 +97,13 @@ impl Drop for Dockerd {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        unmount_below(self.folder.path());
+        unmount_below(self.dir.path());
     }
 }
 
-fn unmount_below(folder: &Path) {
+fn unmount_below(dir: &Path) {
     let text = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let points =
-        text.lines().filter_map(|l| l.split(' ').nth(4)).filter(|p| Path::new(p).starts_with(folder));
+    let points = text.lines().filter_map(|l| l.split(' ').nth(4)).filter(|p| Path::new(p).starts_with(dir));
     for point in points.collect::<Vec<_>>().into_iter().rev() {
         // If a mount is still busy, removing the directory will fail and report it.
         let _ = gantry_linux::mount::unmount(Path::new(point));

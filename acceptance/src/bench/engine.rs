@@ -25,7 +25,7 @@ pub fn run() -> Result<(), String> {
     let mut times: Vec<Vec<Duration>> = vec![Vec::new(); 2];
     for round in 0..ROUNDS + 2 {
         for (index, (name, socket)) in sides.iter().enumerate() {
-            let taken = timed(|| api::whole_life(socket, "bench:1", &format!("bench-{name}-{round}")))?;
+            let taken = timed(|| api::full_lifecycle(socket, "bench:1", &format!("bench-{name}-{round}")))?;
             if round >= 2 {
                 times[index].push(taken);
             }

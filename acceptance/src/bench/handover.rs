@@ -1,8 +1,8 @@
 //! How long players wait while a server hands over its memory and their 500 connections, beside times without an update.
 
 use super::table;
-use crate::cluster::{SOON, up_with_image};
-use crate::players::{Answer, Players};
+use crate::cluster::{WAIT_TIMEOUT, up_with_image};
+use crate::players::{Players, Response};
 use crate::{request, wait};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -11,9 +11,9 @@ const PLAYERS: usize = 500;
 const RATE: u32 = 10_000;
 const UPDATES: u64 = 10;
 /// How long each update is watched from its command on, and each time without one.
-const SPAN: Duration = Duration::from_secs(2);
+const MEASUREMENT_WINDOW: Duration = Duration::from_secs(2);
 /// Messages that are due so soon before or after a change of the version count for the change itself.
-const AROUND: Duration = Duration::from_millis(10);
+const SWITCH_MARGIN: Duration = Duration::from_millis(10);
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
@@ -22,7 +22,7 @@ pub fn run() -> Result<(), String> {
     let labels = "--label gantry.sockets=80 --label gantry.handover=SIGUSR1 --stop-signal SIGTERM";
     let _game = nodes.service("game").publish("8080:80").flags(labels).runs("/sample-server game").create();
     let address = format!("{}:8080", nodes.address(1));
-    wait::until("the game answers", SOON, || request::post_at(&address, "game", "", ""));
+    wait::until("the game answers", WAIT_TIMEOUT, || request::post_at(&address, "game", "", ""));
     let players = Players::start(&address, PLAYERS, RATE).map_err(|e| format!("connect the players: {e}"))?;
     let (mut calm, mut updates) = (Vec::new(), Vec::new());
     for version in 2..2 + UPDATES {
@@ -32,7 +32,8 @@ pub fn run() -> Result<(), String> {
     }
     let answers = players.stop().map_err(|e| format!("play: {e}"))?;
     let first = |version| answers.iter().find(|answer| answer.version == version).map(|first| first.due);
-    let changes: Vec<_> = (2..2 + UPDATES).filter_map(first).map(|at| at - AROUND..at + AROUND).collect();
+    let changes: Vec<_> =
+        (2..2 + UPDATES).filter_map(first).map(|at| at - SWITCH_MARGIN..at + SWITCH_MARGIN).collect();
     println!("{PLAYERS} WebSockets, {RATE} messages in a second, {} hand-overs; times in ms", changes.len());
     let rows = [
         ("without an update", calm),
@@ -46,14 +47,14 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-fn watched(act: impl FnOnce()) -> Range<Instant> {
+fn watched(operation: impl FnOnce()) -> Range<Instant> {
     let begun = Instant::now();
-    act();
-    std::thread::sleep(SPAN.saturating_sub(begun.elapsed()));
+    operation();
+    std::thread::sleep(MEASUREMENT_WINDOW.saturating_sub(begun.elapsed()));
     begun..Instant::now()
 }
 
-fn row(name: &str, answers: &[Answer], spans: &[Range<Instant>]) -> Vec<String> {
+fn row(name: &str, answers: &[Response], spans: &[Range<Instant>]) -> Vec<String> {
     let within = answers.iter().filter(|answer| spans.iter().any(|span| span.contains(&answer.due)));
     let mut times: Vec<Duration> = within.map(|answer| answer.took).collect();
     times.sort_unstable();

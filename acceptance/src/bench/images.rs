@@ -78,15 +78,15 @@ pub(super) fn large() -> Result<Vec<u8>, String> {
 pub(super) fn of_this_machine(files: usize, largest: u64) -> Result<Vec<u8>, String> {
     let mut archive = tar::Builder::new(Vec::new());
     let (mut size, mut count) = (0u64, 0);
-    let mut folders =
+    let mut dirs =
         vec![std::path::PathBuf::from("/usr/lib/x86_64-linux-gnu"), "/usr/share".into(), "/usr/bin".into()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
             let path = entry.path();
             let Ok(kind) = entry.file_type() else { continue };
             let length = entry.metadata().map_or(0, |file| file.len());
             if kind.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if kind.is_file() && length <= largest && size < 200_000_000 && count < files {
                 let name = path.strip_prefix("/").unwrap_or(&path).to_owned();
                 archive

@@ -3,9 +3,9 @@
 use super::dockerd::Dockerd;
 use super::services::cost;
 use super::{api, engine, median_ms, memory, table, timed};
+use crate::children::ChildGuard;
 use crate::nodes::{IMAGE, Nodes};
-use crate::programs::Programs;
-use crate::witness::Witness;
+use crate::recorder::Recorder;
 use crate::{docker, image, wait};
 use gantry_model::job::Run;
 use jiff::{SignedDuration, Timestamp};
@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 /// Starts in each second.
 const RATE: usize = 30;
 const SECONDS: usize = 20;
-const RESTING: usize = 100_000;
+const IDLE_JOBS: usize = 100_000;
 const RESTARTS: usize = 5;
-const PATIENCE: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
@@ -49,7 +49,7 @@ pub fn run() -> Result<(), String> {
 
 /// The sorted delays of jobs that run every second.
 fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
-    let (witness, nodes) = (Witness::default(), Nodes::up(3));
+    let (witness, nodes) = (Recorder::default(), Nodes::up(3));
     (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
     for number in 0..RATE {
         let labels = json!({"gantry.job.schedule": schedule(number), "gantry.job.overlap": "allow", "gantry.job.missed": "all"});
@@ -70,7 +70,7 @@ fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
 
 /// Waits for so many pairs of a due time and a start. Returns their sorted differences in milliseconds.
 fn gather(count: usize, read: impl Fn() -> Vec<(Timestamp, Timestamp)>) -> Vec<f64> {
-    let pairs = wait::until("all have started", PATIENCE, || {
+    let pairs = wait::until("all have started", WAIT_TIMEOUT, || {
         std::thread::sleep(Duration::from_secs(1));
         let pairs = read();
         if pairs.len() >= count { Ok(pairs) } else { Err(format!("{} of {count}", pairs.len())) }
@@ -83,34 +83,34 @@ fn gather(count: usize, read: impl Fn() -> Vec<(Timestamp, Timestamp)>) -> Vec<f
 
 /// The same for one minute of Debian's cron. It runs in mounts of its own, and sees none of the machine's tables.
 fn with_cron() -> Result<Vec<f64>, String> {
-    let (witness, nodes) = (Witness::default(), Nodes::up(1));
+    let (witness, nodes) = (Recorder::default(), Nodes::up(1));
     let dockerd =
         Dockerd::start(&nodes.playground().netns(1).map_err(|e| e.to_string())?, &nodes.registry())?;
-    let (folder, archive) = (nodes.path(""), nodes.path("small.tar"));
+    let (dir, archive) = (nodes.path(""), nodes.path("small.tar"));
     std::fs::write(&archive, image::sample_rootfs()).map_err(|e| format!("write an image: {e}"))?;
-    engine::import(&dockerd.socket(), &archive, &folder)?;
+    engine::import(&dockerd.socket(), &archive, &dir)?;
     let unpack =
         "apt-get -qq -o APT::Sandbox::User=root download cron && dpkg -x cron_*.deb tree && mkdir work";
-    wait::stdout(Command::new("sh").args(["-c", unpack]).current_dir(&folder));
+    wait::stdout(Command::new("sh").args(["-c", unpack]).current_dir(&dir));
     let (client, socket) = (docker::executable().display().to_string(), dockerd.socket());
     let line = format!(
         "* * * * * root {client} -H unix://{} run --rm -v {}:/w bench:1 /sample-server work /w 0\n",
         socket.display(),
-        witness.folder()
+        witness.dir()
     );
     let lines = format!("PATH=/usr/local/bin:/usr/bin\n{}", line.repeat(RATE));
-    std::fs::write(folder.join("tree/etc/crontab"), lines).map_err(|e| format!("write a crontab: {e}"))?;
+    std::fs::write(dir.join("tree/etc/crontab"), lines).map_err(|e| format!("write a crontab: {e}"))?;
     let script = "mount -t overlay -o lowerdir=/etc,upperdir=tree/etc,workdir=work none /etc && mkdir -p /etc/cron.d \
                   && for at in /etc/cron.d /run /var/spool; do mount -t tmpfs -o mode=755 none $at; done \
                   && mkdir -p /var/spool/cron/crontabs && exec tree/usr/sbin/cron -f";
-    let cron = Command::new("unshare").args(["--mount", "sh", "-c", script]).current_dir(&folder).spawn();
-    let _cron = Programs(vec![cron.map_err(|e| format!("start cron: {e}"))?]);
+    let cron = Command::new("unshare").args(["--mount", "sh", "-c", script]).current_dir(&dir).spawn();
+    let _cron = ChildGuard(vec![cron.map_err(|e| format!("start cron: {e}"))?]);
     let minute = |at: Timestamp| Timestamp::from_second(at.as_second() / 60 * 60).unwrap_or(at);
     Ok(gather(RATE, || witness.starts().iter().map(|start| (minute(start.at), start.at)).collect()))
 }
 
 /// One of many jobs with different cron expressions, none of which is due in this month or the next.
-fn resting_job(number: usize) -> Value {
+fn idle_job(number: usize) -> Value {
     let month = (Timestamp::now() + SignedDuration::from_hours(24 * 90)).strftime("%-m");
     let schedule = format!("{} {} {} {month} *", number % 60, number / 60 % 24, 1 + number / 1440 % 28);
     let labels = json!({"gantry.job.schedule": schedule, "gantry.job.zone": (["Europe/Berlin", "Asia/Kolkata", "UTC"][number % 3])});
@@ -118,13 +118,12 @@ fn resting_job(number: usize) -> Value {
 }
 
 /// What jobs cost while none is due.
-pub fn resting() -> Result<(), String> {
+pub fn idle() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let docker = nodes.docker(1);
     docker.ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
-    let create =
-        |number| api::call(docker.socket(), "POST", "/services/create", &resting_job(number)).map(drop);
-    let created = timed(|| (0..RESTING).try_for_each(create))?;
+    let create = |number| api::call(docker.socket(), "POST", "/services/create", &idle_job(number)).map(drop);
+    let created = timed(|| (0..IDLE_JOBS).try_for_each(create))?;
     let rest = |seconds| {
         cost(&nodes, || {
             std::thread::sleep(Duration::from_secs(seconds));
@@ -136,7 +135,7 @@ pub fn resting() -> Result<(), String> {
     let share = rest(30)?.as_secs_f64() / 30.0;
     let pids = memory::processes_with(&docker.socket().display().to_string());
     let megabytes = pids.into_iter().map(memory::private_kib).sum::<u64>() / 1024;
-    let mut often = resting_job(RESTING);
+    let mut often = idle_job(IDLE_JOBS);
     often["Labels"] = json!({"gantry.job.schedule": "@every 1s"});
     api::call(docker.socket(), "POST", "/services/create", &often)?;
     let restarts: Result<Vec<_>, String> = (0..RESTARTS).map(|_| restart(&nodes)).collect();
@@ -150,7 +149,7 @@ pub fn resting() -> Result<(), String> {
         ),
         ("until it has made the run that is due", format!("{:.0} ms", median_ms(&mut planned))),
     ];
-    table(&[&format!("{RESTING} jobs"), ""], &rows.map(|(name, value)| vec![name.to_owned(), value]));
+    table(&[&format!("{IDLE_JOBS} jobs"), ""], &rows.map(|(name, value)| vec![name.to_owned(), value]));
     Ok(())
 }
 
@@ -166,14 +165,14 @@ fn restart(nodes: &Nodes) -> Result<(Duration, Duration), String> {
     let begun = Instant::now();
     nodes.start_daemon(1);
     let until = |holds: &dyn Fn() -> Result<bool, String>| {
-        while !holds()? && begun.elapsed() < PATIENCE {
+        while !holds()? && begun.elapsed() < WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(5));
         }
         Ok::<_, String>(begun.elapsed())
     };
-    let read = until(&|| Ok(get(format!("/gantry/jobs/j{}", RESTING - 1))?["Next"].is_string()))?;
+    let read = until(&|| Ok(get(format!("/gantry/jobs/j{}", IDLE_JOBS - 1))?["Next"].is_string()))?;
     let planned = until(&|| {
-        let runs = serde_json::from_value::<Vec<Run>>(get(format!("/gantry/jobs/j{RESTING}/runs"))?);
+        let runs = serde_json::from_value::<Vec<Run>>(get(format!("/gantry/jobs/j{IDLE_JOBS}/runs"))?);
         Ok(runs.map_err(|e| format!("read the runs: {e}"))?.iter().any(|run| run.due > killed))
     })?;
     Ok((read, planned))

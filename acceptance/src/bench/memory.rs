@@ -18,7 +18,7 @@ pub fn run() -> Result<(), String> {
         .map_err(|e| format!("write {}: {e}", archive.display()))?;
     let own = nodes.docker(1).socket().to_owned();
     let daemon = processes_with(&own.display().to_string());
-    let idle = (sum(&daemon, Part::Resident), sum(&dockerd.pids(), Part::Resident));
+    let idle = (sum(&daemon, MemoryKind::Resident), sum(&dockerd.pids(), MemoryKind::Resident));
     for socket in [&own, &dockerd.socket()] {
         super::engine::import(socket, &archive, nodes.path("config").as_path())?;
         for number in 0..CONTAINERS {
@@ -37,7 +37,7 @@ pub fn run() -> Result<(), String> {
     let monitors = processes_with("gantry-runtime monitor");
     let shims: Vec<u32> =
         processes_with("containerd-shim").into_iter().filter(|p| !children(*p).is_empty()).collect();
-    let each = |pids: &[u32]| sum(pids, Part::Private) / pids.len().max(1) as u64;
+    let each = |pids: &[u32]| sum(pids, MemoryKind::Private) / pids.len().max(1) as u64;
     println!("memory, {CONTAINERS} containers that sleep");
     table(
         &["what", "gantry", "dockerd + containerd"],
@@ -55,7 +55,7 @@ pub fn run() -> Result<(), String> {
 
 /// The line of smaps_rollup that is read.
 #[derive(Clone, Copy)]
-pub(super) enum Part {
+pub(super) enum MemoryKind {
     Resident,
     Private,
     /// Each page is divided among the processes that have it.
@@ -63,22 +63,22 @@ pub(super) enum Part {
 }
 
 /// The sum over all these processes, in KiB.
-pub(super) fn sum(pids: &[u32], part: Part) -> u64 {
+pub(super) fn sum(pids: &[u32], part: MemoryKind) -> u64 {
     pids.iter().map(|pid| memory(*pid, part)).sum()
 }
 
 /// The private memory of a process, in KiB.
 pub fn private_kib(pid: u32) -> u64 {
-    memory(pid, Part::Private)
+    memory(pid, MemoryKind::Private)
 }
 
 /// In KiB.
-fn memory(pid: u32, part: Part) -> u64 {
+fn memory(pid: u32, part: MemoryKind) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     let wanted: &[&str] = match part {
-        Part::Resident => &["Rss:"],
-        Part::Proportional => &["Pss:"],
-        Part::Private => &["Private_Clean:", "Private_Dirty:"],
+        MemoryKind::Resident => &["Rss:"],
+        MemoryKind::Proportional => &["Pss:"],
+        MemoryKind::Private => &["Private_Clean:", "Private_Dirty:"],
     };
     let lines = text.lines().filter(|l| wanted.iter().any(|w| l.starts_with(w)));
     lines.filter_map(|l| l.split_whitespace().nth(1)?.parse::<u64>().ok()).sum()

@@ -1,8 +1,8 @@
 //! The start of a container whose volume is a plug-in's. Both engines ask the same plug-in, the example of docs/plugins.md.
 
-use super::switching::Pair;
+use super::docker_comparison::Pair;
 use super::{api, median_ms, timed};
-use crate::programs::Programs;
+use crate::children::ChildGuard;
 use crate::{plugin, wait};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -11,16 +11,16 @@ use std::time::Duration;
 
 const ROUNDS: usize = 30;
 /// Docker looks nowhere else for sockets.
-const FOLDER: &str = "/run/docker/plugins";
+const DIR: &str = "/run/docker/plugins";
 
 /// Measures, and prints the results.
 pub fn run() -> Result<(), String> {
     let (pair, name) = (Pair::start()?, format!("gantry-bench-{}", std::process::id()));
-    let (socket, store) = (Path::new(FOLDER).join(format!("{name}.sock")), tempfile::tempdir());
+    let (socket, store) = (Path::new(DIR).join(format!("{name}.sock")), tempfile::tempdir());
     let store = store.map_err(|e| format!("make a folder: {e}"))?;
     let mut command = Command::new("/usr/bin/python3");
     command.arg("-B").arg(plugin::examples().join("volume.py")).arg(&socket).arg(store.path());
-    let _plugin = Programs(vec![command.spawn().map_err(|e| format!("start the plug-in: {e}"))?]);
+    let _plugin = ChildGuard(vec![command.spawn().map_err(|e| format!("start the plug-in: {e}"))?]);
     wait::until("the plug-in listens", Duration::from_secs(20), || wait::that(socket.exists(), "no socket"));
     let measured = measure(&pair, &name);
     std::fs::remove_file(&socket).map_err(|e| format!("remove {}: {e}", socket.display()))?;

@@ -3,18 +3,18 @@
 use super::{median_ms, table, timed};
 use crate::machine::{Machine, Owner};
 use crate::nodes::IMAGE;
-use crate::pen::finish;
+use crate::sandbox::finish;
 use crate::{fixtures, image};
 use std::time::Duration;
 
 const ROUNDS: usize = 20;
 /// Podman needs a newer C library than the system may have, so it gets a Debian of its own.
-const TREE: &str = "mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
+const BOOTSTRAP_COMMAND: &str = "mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
                     --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" --include=podman,crun,passt,uidmap \
                     forky \"$1\" http://deb.debian.org/debian";
 /// It sees the machine's accounts and the user's home. A process in a chroot may make no user namespace, so the root is moved.
 /// Its crun refuses cgroups of both versions at once.
-const ENTER: &str = r#"set -e; mount --bind "$1" /mnt; mkdir -p "/mnt$HOME"
+const ENTER_SCRIPT: &str = r#"set -e; mount --bind "$1" /mnt; mkdir -p "/mnt$HOME"
 for path in /proc /sys /dev /run /tmp /etc/passwd /etc/group /etc/subuid /etc/subgid; do mount --rbind $path /mnt$path; done
 umount -l /mnt/sys/fs/cgroup/unified || true
 cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
@@ -23,12 +23,12 @@ cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
 pub fn run() -> Result<(), String> {
     let tree = fixtures::built_by("forky-podman", |path| {
         let mut command = fixtures::with_private_mounts("sh");
-        command.args(["-c", TREE, "sh"]).arg(path);
+        command.args(["-c", BOOTSTRAP_COMMAND, "sh"]).arg(path);
         command
     });
     let mut machine = Machine::up(Owner::User, "");
     let mut holder = machine.pen.daemon("unshare");
-    machine.pen.start(holder.args(["--mount", "sh", "-c", ENTER, "sh"]).arg(&tree), "podman.log");
+    machine.pen.start(holder.args(["--mount", "sh", "-c", ENTER_SCRIPT, "sh"]).arg(&tree), "podman.log");
     let pid = crate::wait::until("Podman's root", Duration::from_secs(20), || {
         Some(machine.pen.read("podman.pid"))
             .filter(|pid| !pid.is_empty())

@@ -2,11 +2,11 @@
 //! page. All of them share the processors of this machine.
 
 use super::table;
-use crate::programs::Programs;
+use crate::children::ChildGuard;
 use crate::{fixtures, forky};
-use gantry_model::front::{FrontService, FrontTask};
+use gantry_model::http_ingress::{HttpIngressService, HttpIngressTask};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
-use gantry_router::front::{Front, FrontConfig};
+use gantry_router::http_ingress::{HttpIngress, HttpIngressConfig};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 15;
 /// How many connections wrk keeps open, and for how long it asks.
-const CLIENT: [&str; 4] = ["-t1", "-c64", "-d2s", "--latency"];
-const PAGE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 11));
-const PAGE_PORT: u16 = 8471;
+const WRK_ARGS: [&str; 4] = ["-t1", "-c64", "-d2s", "--latency"];
+const BACKEND_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 11));
+const BACKEND_PORT: u16 = 8471;
 const PORTS: [u16; 4] = [8472, 8473, 8474, 8475];
 const HOST: &str = "bench.example";
 /// What the router and traefik tell a container beside X-Forwarded-For, in haproxy's words.
@@ -41,21 +41,21 @@ const HAPROXY: [&str; 13] = [
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
-    let folder = folder.path();
-    let mut running = Programs(vec![nginx(folder)?, haproxy(folder)?]);
-    let front = router(folder)?;
+    let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
+    let dir = dir.path();
+    let mut running = ChildGuard(vec![nginx(dir)?, haproxy(dir)?]);
+    let front = router(dir)?;
     let mut sides =
         vec![("gantry", PORTS[0]), ("haproxy 3.2", PORTS[1]), ("haproxy 3.2, the same headers", PORTS[3])];
-    match traefik(folder) {
+    match traefik(dir) {
         Ok(child) => {
             running.0.push(child);
             sides.push(("traefik 3.6", PORTS[2]));
         }
-        Err(why) => println!("without traefik: {why}"),
+        Err(reason) => println!("without traefik: {reason}"),
     }
-    for port in std::iter::once(PAGE_PORT).chain(sides.iter().map(|(_, port)| *port)) {
-        let ip = if port == PAGE_PORT { PAGE } else { IpAddr::from([127, 0, 0, 1]) };
+    for port in std::iter::once(BACKEND_PORT).chain(sides.iter().map(|(_, port)| *port)) {
+        let ip = if port == BACKEND_PORT { BACKEND_IP } else { IpAddr::from([127, 0, 0, 1]) };
         listens(SocketAddr::new(ip, port))?;
     }
     let mut seen: Vec<Vec<(f64, f64)>> = vec![Vec::new(); sides.len()];
@@ -124,25 +124,25 @@ fn listens(address: SocketAddr) -> Result<(), String> {
     Ok(())
 }
 
-fn nginx(folder: &Path) -> Result<Child, String> {
-    let config = folder.join("nginx.conf");
+fn nginx(dir: &Path) -> Result<Child, String> {
+    let config = dir.join("nginx.conf");
     let text = format!(
         "daemon off; master_process off; pid {0}/nginx.pid; error_log /dev/null;
          events {{ worker_connections 4096; }}
          http {{ access_log off; keepalive_requests 100000000;
            client_body_temp_path {0}/a; proxy_temp_path {0}/b; fastcgi_temp_path {0}/c; uwsgi_temp_path {0}/d; scgi_temp_path {0}/e;
-           server {{ listen {PAGE}:{PAGE_PORT}; location / {{ return 200 \"hello\\n\"; }} }} }}\n",
-        folder.display()
+           server {{ listen {BACKEND_IP}:{BACKEND_PORT}; location / {{ return 200 \"hello\\n\"; }} }} }}\n",
+        dir.display()
     );
     write(&config, &text)?;
     spawn(Command::new("nginx").arg("-c").arg(&config))
 }
 
-fn haproxy(folder: &Path) -> Result<Child, String> {
+fn haproxy(dir: &Path) -> Result<Child, String> {
     // It needs a newer C library than this system has.
     let tree = forky::unpacked("haproxy", &HAPROXY);
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
-    let config = folder.join("haproxy.cfg");
+    let config = dir.join("haproxy.cfg");
     let front = |port: u16, more: &str| {
         format!(
             "frontend f{port}\n bind 127.0.0.1:{port}\n acl shop hdr(host) -i {HOST}\n{more} use_backend b if shop\n"
@@ -150,7 +150,7 @@ fn haproxy(folder: &Path) -> Result<Child, String> {
     };
     let text = format!(
         "global\n maxconn 4000\ndefaults\n mode http\n timeout connect 5s\n timeout client 60s\n timeout server 60s\n http-reuse always\n\
-         {}{}backend b\n option forwardfor\n server s {PAGE}:{PAGE_PORT}\n",
+         {}{}backend b\n option forwardfor\n server s {BACKEND_IP}:{BACKEND_PORT}\n",
         front(PORTS[1], ""),
         front(PORTS[3], &HEADERS.map(|header| format!(" http-request set-header {header}\n")).concat()),
     );
@@ -166,44 +166,44 @@ fn haproxy(folder: &Path) -> Result<Child, String> {
     spawn(&mut command)
 }
 
-fn traefik(folder: &Path) -> Result<Child, String> {
+fn traefik(dir: &Path) -> Result<Child, String> {
     fixtures::micromamba()?;
     let tree = fixtures::conda(&["traefik=3.6.12"]);
-    let rules = folder.join("rules.yml");
+    let rules = dir.join("rules.yml");
     let text = format!(
-        "http:\n  routers:\n    r: {{rule: 'Host(`{HOST}`)', service: s}}\n  services:\n    s: {{loadBalancer: {{servers: [{{url: 'http://{PAGE}:{PAGE_PORT}'}}]}}}}\n"
+        "http:\n  routers:\n    r: {{rule: 'Host(`{HOST}`)', service: s}}\n  services:\n    s: {{loadBalancer: {{servers: [{{url: 'http://{BACKEND_IP}:{BACKEND_PORT}'}}]}}}}\n"
     );
     write(&rules, &text)?;
     let mut command = Command::new(tree.join("bin/traefik"));
     command.arg(format!("--entrypoints.web.address=127.0.0.1:{}", PORTS[2]));
     command.arg(format!("--providers.file.filename={}", rules.display())).arg("--log.level=ERROR");
-    spawn(command.current_dir(folder).env("HOME", folder))
+    spawn(command.current_dir(dir).env("HOME", dir))
 }
 
-fn router(folder: &Path) -> Result<Front, String> {
+fn router(dir: &Path) -> Result<HttpIngress, String> {
     let gantry = std::env::var_os("GANTRY").ok_or("GANTRY names no executable")?;
-    let config = FrontConfig {
+    let config = HttpIngressConfig {
         command: vec![gantry, "router".into()],
-        dir: folder.to_owned(),
+        dir: dir.to_owned(),
         plain: Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), PORTS[0])),
         secure: None,
         access_log: None,
     };
     let id = ServiceId::parse("bench").map_err(|e| e.to_string())?;
-    let task = FrontTask {
+    let task = HttpIngressTask {
         id: TaskId::parse("task").map_err(|e| e.to_string())?,
         node: NodeId::default(),
-        addresses: vec![PAGE],
+        addresses: vec![BACKEND_IP],
     };
-    let service = FrontService {
+    let service = HttpIngressService {
         id: id.clone(),
         name: "bench".to_owned(),
         labels: [("gantry.http.host".to_owned(), HOST.to_owned())].into(),
-        ports: vec![PAGE_PORT],
+        ports: vec![BACKEND_PORT],
         tasks: vec![task],
-        ..FrontService::default()
+        ..HttpIngressService::default()
     };
-    let front = Front::new(config);
+    let front = HttpIngress::new(config);
     front.learn(|wanted| {
         wanted.is_known = true;
         wanted.services.insert(id, service.into());
@@ -215,7 +215,7 @@ fn router(folder: &Path) -> Result<Front, String> {
 /// Requests in a second, and the time within which 99 of 100 were answered, in ms.
 fn ask(port: u16) -> Result<(f64, f64), String> {
     let mut command = Command::new("wrk");
-    command.args(CLIENT).arg("-H").arg(format!("Host: {HOST}")).arg(format!("http://127.0.0.1:{port}/"));
+    command.args(WRK_ARGS).arg("-H").arg(format!("Host: {HOST}")).arg(format!("http://127.0.0.1:{port}/"));
     let output = command.output().map_err(|e| format!("start wrk: {e}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if text.contains("Non-2xx") || text.contains("Socket errors") {

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 100;
 /// Rounds that warm the caches.
-const WARM: usize = 3;
+const WARM_UP_ROUNDS: usize = 3;
 /// Containers started at once.
-const CROWD: usize = 200;
-const CROWD_ROUNDS: usize = 3;
+const BURST_SIZE: usize = 200;
+const BURST_ROUNDS: usize = 3;
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
@@ -79,16 +79,16 @@ impl Runtime {
 type Case<'c> = &'c dyn Fn(&Runtime, &str) -> Result<Duration, String>;
 
 fn measure() -> Result<(), String> {
-    let folder = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
+    let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
     let gantry = std::env::var_os("GANTRY_RUNTIME").map(PathBuf::from).ok_or("GANTRY_RUNTIME is not set")?;
     let runtimes = [
         ("gantry-runtime", gantry),
         ("crun", PathBuf::from("/usr/bin/crun")),
         ("runc", PathBuf::from("/usr/sbin/runc")),
     ]
-    .map(|(name, program)| Runtime { name, program, root: folder.path().join(name) });
+    .map(|(name, program)| Runtime { name, program, root: dir.path().join(name) });
     protects_itself_first(&runtimes[0])?;
-    let (short, long) = (folder.path().join("short"), folder.path().join("long"));
+    let (short, long) = (dir.path().join("short"), dir.path().join("long"));
     bundle::make(&short, &["/bin/true"])?;
     bundle::make(&long, &["/bin/sleep", "1000"])?;
     let (short, long) = (path(&short)?, path(&long)?);
@@ -105,11 +105,11 @@ fn measure() -> Result<(), String> {
         })?,
     ];
     rows.push(exec(&runtimes, long)?);
-    let crowd = format!("{CROWD} × run --detach at once");
-    rows.push(in_turn(&crowd, CROWD_ROUNDS, &runtimes, &|runtime, id| start_crowd(runtime, long, id))?);
+    let crowd = format!("{BURST_SIZE} × run --detach at once");
+    rows.push(in_turn(&crowd, BURST_ROUNDS, &runtimes, &|runtime, id| start_burst(runtime, long, id))?);
     println!(
         "containers of /bin/true (the crowd sleeps) from a bundle of `runc spec` with Docker's seccomp profile, no network \
-         set-up; medians in ms of {ROUNDS} rounds in turn (the crowd: {CROWD_ROUNDS})"
+         set-up; medians in ms of {ROUNDS} rounds in turn (the crowd: {BURST_ROUNDS})"
     );
     table(&["case", "gantry-runtime", "crun", "runc", "gantry / crun", "gantry / runc"], &rows);
     memory::measure(&runtimes, short, long)
@@ -139,7 +139,7 @@ fn in_turn(
     case: Case<'_>,
 ) -> Result<Vec<String>, String> {
     let mut times: [Vec<Duration>; 3] = Default::default();
-    let warm = WARM.min(rounds / 3);
+    let warm = WARM_UP_ROUNDS.min(rounds / 3);
     for round in 0..rounds + warm {
         for (runtime, times) in runtimes.iter().zip(&mut times) {
             let id = format!("gty-bench-{}-{}-{round}", runtime.name, std::process::id());
@@ -173,8 +173,8 @@ fn exec(runtimes: &[Runtime; 3], bundle: &str) -> Result<Vec<String>, String> {
 }
 
 /// The time until the last of many containers is running.
-fn start_crowd(runtime: &Runtime, bundle: &str, id: &str) -> Result<Duration, String> {
-    let names: Vec<String> = (0..CROWD).map(|number| format!("{id}-{number}")).collect();
+fn start_burst(runtime: &Runtime, bundle: &str, id: &str) -> Result<Duration, String> {
+    let names: Vec<String> = (0..BURST_SIZE).map(|number| format!("{id}-{number}")).collect();
     let begin = Instant::now();
     let children: Vec<_> = names
         .iter()
@@ -195,6 +195,6 @@ fn start_crowd(runtime: &Runtime, bundle: &str, id: &str) -> Result<Duration, St
     if failed == 0 {
         Ok(taken)
     } else {
-        Err(format!("{failed} of {CROWD} starts of {} failed", runtime.name))
+        Err(format!("{failed} of {BURST_SIZE} starts of {} failed", runtime.name))
     }
 }

@@ -5,9 +5,9 @@ mod sink;
 
 use super::images::{expect, large};
 use super::{median_ms, table, timed};
+use crate::children::ChildGuard;
 use crate::nodes::{Nodes, gantry};
-use crate::object_store::{ObjectStore, Way};
-use crate::programs::Programs;
+use crate::object_store::{ObjectStore, Transport};
 use crate::random::Random;
 use crate::wait;
 use gantry_model::digest::Digest;
@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 const ROUNDS: usize = 5;
 const CLIENTS: u8 = 50;
 /// A blob consists of pieces of a megabyte.
-const PIECE: usize = 1_000_000;
+const CHUNK_SIZE: usize = 1_000_000;
 /// Each way to a blob, with the port of its registry and the flags.
-const WAYS: [(&str, u16, &[&str]); 3] = [
+const BACKENDS: [(&str, u16, &[&str]); 3] = [
     ("folder", 5601, &[]),
     ("S3, redirected", 5602, &["--storage=s3://tests/one"]),
     ("S3, through the registry", 5603, &["--storage=s3://tests/two", "--no-redirect"]),
@@ -45,7 +45,7 @@ struct Blob {
 impl Blob {
     fn new(pieces: usize) -> Blob {
         let mut random = Random::new(1);
-        let piece: Vec<u8> = (0..PIECE).map(|_| random.below(256) as u8).collect();
+        let piece: Vec<u8> = (0..CHUNK_SIZE).map(|_| random.below(256) as u8).collect();
         let hashed = (0..pieces).fold(Sha256::new(), |hasher, _| hasher.chain_update(&piece));
         Blob { piece, pieces, hashed }
     }
@@ -56,7 +56,7 @@ impl Blob {
         let mut link = BufReader::new(connection);
         message::ask(link.get_mut(), "POST", "/v2/bench/blobs/uploads/", "x", 0)?;
         let location = Message::read(&mut link)?.with_status("202")?.header("location").to_owned();
-        message::ask(link.get_mut(), "PATCH", &location, "x", self.pieces * PIECE + 1)?;
+        message::ask(link.get_mut(), "PATCH", &location, "x", self.pieces * CHUNK_SIZE + 1)?;
         (0..self.pieces).try_for_each(|_| link.get_mut().write_all(&self.piece))?;
         link.get_mut().write_all(&[last])?;
         Message::read(&mut link)?.with_status("202")?;
@@ -68,7 +68,7 @@ impl Blob {
 /// Fetches an address, and follows a redirect.
 fn fetch(nodes: &Nodes, url: &str) -> io::Result<u64> {
     let (host, path) = url.trim_start_matches("http://").split_once('/').unwrap_or_default();
-    let mut link = BufReader::with_capacity(PIECE, nodes.connect_on(1, host)?);
+    let mut link = BufReader::with_capacity(CHUNK_SIZE, nodes.connect_on(1, host)?);
     message::ask(link.get_mut(), "GET", &format!("/{path}"), host, 0)?;
     let answer = Message::read(&mut link)?;
     match answer.header("location") {
@@ -80,13 +80,13 @@ fn fetch(nodes: &Nodes, url: &str) -> io::Result<u64> {
 /// Pulls of an image, and downloads of a blob.
 pub fn pulls() -> Result<(), String> {
     let nodes = Nodes::up(1);
-    let store = ObjectStore::start(&nodes, Way::Plain);
-    let _registries = WAYS.map(|(_, port, flags)| store.registry(&nodes, port, flags));
+    let store = ObjectStore::start(&nodes, Transport::Plain);
+    let _registries = BACKENDS.map(|(_, port, flags)| store.registry(&nodes, port, flags));
     let (docker, archive, blob) = (nodes.docker(1), nodes.path("large.tar"), Blob::new(500));
     std::fs::write(&archive, large()?).map_err(|e| format!("write {}: {e}", archive.display()))?;
     expect(docker, &["import", &archive.display().to_string(), "large"])?;
     let mut targets = Vec::new();
-    for (_, port, _) in WAYS {
+    for (_, port, _) in BACKENDS {
         let (host, name) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{port}/large:1"));
         [&["tag", "large", &name][..], &["push", &name], &["rmi", &name]]
             .iter()
@@ -106,11 +106,11 @@ pub fn pulls() -> Result<(), String> {
     let times: Vec<_> =
         targets.iter_mut().map(|(.., pulls, downloads)| (median_ms(pulls), median_ms(downloads))).collect();
     let row = |((way, ..), (pull, download)): (&(&str, u16, &[&str]), &(f64, f64))| {
-        let figures =
+        let metrics =
             [(*pull, 0), (times[0].0 / pull, 2), (500_000.0 / download, 0), (times[0].1 / download, 2)];
         [(*way).to_owned()]
             .into_iter()
-            .chain(figures.map(|(value, digits)| format!("{value:.digits$}")))
+            .chain(metrics.map(|(value, digits)| format!("{value:.digits$}")))
             .collect()
     };
     println!(
@@ -118,7 +118,7 @@ pub fn pulls() -> Result<(), String> {
     );
     println!("MinIO on the same machine, medians of {ROUNDS} rounds in turn");
     let head = ["storage", "pull, ms", "rate / folder's", "download, MB/s", "rate / folder's"];
-    table(&head, &WAYS.iter().zip(&times).map(row).collect::<Vec<_>>());
+    table(&head, &BACKENDS.iter().zip(&times).map(row).collect::<Vec<_>>());
     Ok(())
 }
 
@@ -134,7 +134,7 @@ fn megabytes(process: u32, name: &str) -> f64 {
 /// Many pushes at once, of a gigabyte each, or of `GANTRY_MEGABYTES`. No disk holds all that, so the bucket forgets the bytes.
 pub fn pushes() -> Result<(), String> {
     let failed = |e: io::Error| format!("push to a registry on S3: {e}");
-    let (folder, bucket) = (tempfile::tempdir().map_err(failed)?, sink::start().map_err(failed)?);
+    let (dir, bucket) = (tempfile::tempdir().map_err(failed)?, sink::start().map_err(failed)?);
     let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).map_err(failed)?;
     let mut command = Command::new(gantry());
     command.args([
@@ -142,11 +142,8 @@ pub fn pushes() -> Result<(), String> {
         &format!("--listen={address}"),
         &format!("--storage=s3://b?endpoint=http://{bucket}"),
     ]);
-    command
-        .arg("--data")
-        .arg(folder.path())
-        .envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")]);
-    let registry = Programs(vec![command.stdout(Stdio::null()).spawn().map_err(failed)?]);
+    command.arg("--data").arg(dir.path()).envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")]);
+    let registry = ChildGuard(vec![command.stdout(Stdio::null()).spawn().map_err(failed)?]);
     wait::until("the registry listens", Duration::from_secs(60), || {
         TcpStream::connect(address).map_err(failed)
     });
@@ -164,9 +161,9 @@ pub fn pushes() -> Result<(), String> {
     })
     .map_err(failed)?;
     println!("\n{CLIENTS} clients push {pieces} MB each at once (goal: 64 MB)");
-    let figures = [idle, megabytes(process, "VmHWM"), anonymous, began.elapsed().as_secs_f64()];
+    let metrics = [idle, megabytes(process, "VmHWM"), anonymous, began.elapsed().as_secs_f64()];
     let head =
         ["resident before, MB", "resident at most, MB", "of that not the program's file, MB", "seconds"];
-    table(&head, &[figures.map(|figure| format!("{figure:.1}")).to_vec()]);
+    table(&head, &[metrics.map(|figure| format!("{figure:.1}")).to_vec()]);
     Ok(())
 }

@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 const SIZES: [usize; 2] = [10, 500];
 const ROUNDS: usize = 7;
 /// How long processor time is still counted after the change.
-const AFTERWARDS: Duration = Duration::from_secs(2);
+const CPU_SAMPLE_WINDOW: Duration = Duration::from_secs(2);
 /// A build that slows down with the number of services needs long to create them all.
-const PATIENCE: Duration = Duration::from_secs(1500);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1500);
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    super::with_the_build_before("services")?;
+    super::with_previous_build("services")?;
     let sizes = match std::env::var("GANTRY_BENCH_SERVICES") {
         Ok(many) => {
             [SIZES[0], many.parse().map_err(|_| format!("GANTRY_BENCH_SERVICES={many} is no number"))?]
@@ -38,9 +38,9 @@ pub fn run() -> Result<(), String> {
         }
         until_running(&socket, count)?;
         let filled = begun.elapsed();
-        std::thread::sleep(AFTERWARDS);
+        std::thread::sleep(CPU_SAMPLE_WINDOW);
         let idle = cost(&nodes, || {
-            std::thread::sleep(AFTERWARDS);
+            std::thread::sleep(CPU_SAMPLE_WINDOW);
             Ok(())
         })?;
         let (mut times, mut costs) = (Vec::new(), Vec::new());
@@ -54,10 +54,11 @@ pub fn run() -> Result<(), String> {
                     std::thread::sleep(Duration::from_millis(10));
                 }
                 took = begun.elapsed();
-                std::thread::sleep(AFTERWARDS);
+                std::thread::sleep(CPU_SAMPLE_WINDOW);
                 Ok(())
             })?;
-            let at_rest = idle.mul_f64((took + AFTERWARDS).as_secs_f64() / AFTERWARDS.as_secs_f64());
+            let at_rest =
+                idle.mul_f64((took + CPU_SAMPLE_WINDOW).as_secs_f64() / CPU_SAMPLE_WINDOW.as_secs_f64());
             times.push(took);
             costs.push(spent.saturating_sub(at_rest));
         }
@@ -107,7 +108,7 @@ pub fn thousand() -> Result<(), String> {
 
 fn resident_mib(nodes: &Nodes, node: usize) -> u64 {
     let daemon = memory::processes_with(&format!("{}/node{node}.sock", name(nodes)));
-    memory::sum(&daemon, memory::Part::Resident) / 1024
+    memory::sum(&daemon, memory::MemoryKind::Resident) / 1024
 }
 
 fn name(nodes: &Nodes) -> String {
@@ -141,8 +142,8 @@ fn until_running(socket: &Path, count: usize) -> Result<(), String> {
         if running >= count {
             return Ok(());
         }
-        if begun.elapsed() > PATIENCE {
-            return Err(format!("{running} of {count} services run after {PATIENCE:?}"));
+        if begun.elapsed() > WAIT_TIMEOUT {
+            return Err(format!("{running} of {count} services run after {WAIT_TIMEOUT:?}"));
         }
         std::thread::sleep(Duration::from_secs(1));
     }

@@ -1,6 +1,6 @@
 //! Thousands of container starts in a row: none may fail, and none may leak a resource.
 
-use super::memory::{Part, processes_with, sum};
+use super::memory::{MemoryKind, processes_with, sum};
 use super::{api, table};
 use crate::image;
 use crate::nodes::Nodes;
@@ -14,9 +14,9 @@ pub const DEFAULT_COUNT: usize = 10_000;
 /// Starts before the first measurement. After them, pools, caches and tables have reached their size.
 const WARM_UP: usize = 50;
 /// The kernel removes network interfaces and namespaces some time after their last user is gone.
-const SETTLE: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// At most this many causes of failures are printed.
-const REASONS: usize = 5;
+const MAX_REASONS: usize = 5;
 
 /// Measures and prints the result. Fails if a start failed or something leaked.
 pub fn run(count: usize) -> Result<(), String> {
@@ -27,19 +27,19 @@ pub fn run(count: usize) -> Result<(), String> {
     std::fs::write(&archive, image::sample_rootfs())
         .map_err(|e| format!("write {}: {e}", archive.display()))?;
     super::engine::import(&node.socket, &archive, nodes.path("config").as_path())?;
-    let one = |number: usize| api::whole_life(&node.socket, "bench:1", &format!("start{number}"));
+    let one = |number: usize| api::full_lifecycle(&node.socket, "bench:1", &format!("start{number}"));
     (0..WARM_UP).try_for_each(one)?;
-    let before = Holdings::settled(&node, &netns, None)?;
+    let before = ResourceUsage::settled(&node, &netns, None)?;
     let began = Instant::now();
     let failures: Vec<String> = (WARM_UP..WARM_UP + count).filter_map(|number| one(number).err()).collect();
     let taken = began.elapsed().as_secs_f64();
-    let after = Holdings::settled(&node, &netns, Some(&before))?;
+    let after = ResourceUsage::settled(&node, &netns, Some(&before))?;
     let rate = count as f64 / taken;
     println!(
         "{count} times create + start + wait + remove in a row, bridge network: {rate:.1} each second, {} failed",
         failures.len()
     );
-    for reason in failures.iter().take(REASONS) {
+    for reason in failures.iter().take(MAX_REASONS) {
         println!("failed: {reason}");
     }
     let row = |(name, before, after): (&str, u64, u64)| {
@@ -54,7 +54,7 @@ pub fn run(count: usize) -> Result<(), String> {
 }
 
 /// The resources of the machine that a node uses.
-struct Holdings {
+struct ResourceUsage {
     /// Resident memory in KiB.
     memory: u64,
     descriptors: u64,
@@ -65,28 +65,28 @@ struct Holdings {
     links: u64,
 }
 
-impl Holdings {
-    /// Measures what the node holds, until it is no more than before or [`SETTLE`] has passed.
+impl ResourceUsage {
+    /// Measures what the node holds, until it is no more than before or [`SETTLE_TIMEOUT`] has passed.
     fn settled(node: &Node, netns: &NetNs, before: Option<&Self>) -> Result<Self, String> {
         let began = Instant::now();
         loop {
-            let now = Self::of(node, netns)?;
+            let now = Self::measure(node, netns)?;
             let enough =
                 before.map_or(began.elapsed() > Duration::from_secs(2), |b| b.leaked(&now).is_empty());
-            if enough || began.elapsed() > SETTLE {
+            if enough || began.elapsed() > SETTLE_TIMEOUT {
                 return Ok(now);
             }
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
-    fn of(node: &Node, netns: &NetNs) -> Result<Self, String> {
+    fn measure(node: &Node, netns: &NetNs) -> Result<Self, String> {
         let daemon = processes_with(&node.socket.display().to_string());
         let pid = *daemon.first().ok_or("the daemon does not run")?;
         let lines = |path: &str| std::fs::read_to_string(path).unwrap_or_default().lines().count() as u64;
         let links = netns.run(|| lines("/proc/thread-self/net/dev")).map_err(|e| e.to_string())?;
         Ok(Self {
-            memory: sum(&daemon, Part::Resident),
+            memory: sum(&daemon, MemoryKind::Resident),
             descriptors: entries(Path::new(&format!("/proc/{pid}/fd"))),
             processes: processes_with(&node.run.display().to_string()).len() as u64,
             files: below(&node.run) + below(&node.data),
@@ -122,28 +122,28 @@ impl Holdings {
     }
 }
 
-fn entries(folder: &Path) -> u64 {
-    std::fs::read_dir(folder).map_or(0, |entries| entries.flatten().count() as u64)
+fn entries(dir: &Path) -> u64 {
+    std::fs::read_dir(dir).map_or(0, |entries| entries.flatten().count() as u64)
 }
 
 /// Number of files and directories below a directory. Symbolic links are not followed.
-fn below(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn below(dir: &Path) -> u64 {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let each = entries.map(|entry| {
-        let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-        1 + if is_folder { below(&entry.path()) } else { 0 }
+        let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
+        1 + if is_dir { below(&entry.path()) } else { 0 }
     });
     each.sum()
 }
 
 /// Number of cgroups below the node's own, in every hierarchy.
 fn cgroups(parent: &str) -> u64 {
-    fn folders(folder: &Path) -> u64 {
-        let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    fn dirs(dir: &Path) -> u64 {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         let inner = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        inner.map(|entry| 1 + folders(&entry.path())).sum()
+        inner.map(|entry| 1 + dirs(&entry.path())).sum()
     }
     let hierarchies = std::fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten();
-    hierarchies.map(|h| folders(&h.path().join(parent))).sum::<u64>()
-        + folders(&Path::new("/sys/fs/cgroup").join(parent))
+    hierarchies.map(|h| dirs(&h.path().join(parent))).sum::<u64>()
+        + dirs(&Path::new("/sys/fs/cgroup").join(parent))
 }

@@ -1,7 +1,7 @@
 //! 100 000 lines in a second to syslog: the processor time of Gantry and of the newest Docker, both with their caches.
 
+use super::docker_comparison::Pair;
 use super::memory::processes_with;
-use super::switching::Pair;
 use crate::docker::Docker;
 use crate::random::Random;
 use std::io::Read;
@@ -17,7 +17,7 @@ const LINE: &str =
 const BURST: usize = 1000;
 const LINES: usize = 1_000_000;
 /// Datagrams may be lost, so a run ends when no line has come for this time.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
@@ -37,14 +37,14 @@ pub fn run() -> Result<(), String> {
     for (title, scheme, burst) in
         [("tcp", "tcp", &even), ("udp", "udp", &even), ("udp, 57 to 137 bytes", "udp", &uneven)]
     {
-        let mut figures = [[0.0; 2]; 3];
+        let mut metrics = [[0.0; 2]; 3];
         for (index, (side, mark)) in pair.sides.iter().zip(pair.marks()).enumerate() {
             let measured = measure(side, &mark, scheme, burst, &count)?;
-            figures.iter_mut().zip(measured).for_each(|(row, figure)| row[index] = figure);
+            metrics.iter_mut().zip(measured).for_each(|(row, figure)| row[index] = figure);
         }
         let names = ["ms of processor time", "lines that arrived", "lines in a second"]
             .map(|name| format!("{title}: {name}"));
-        let rows: Vec<_> = names.iter().map(String::as_str).zip(figures).collect();
+        let rows: Vec<_> = names.iter().map(String::as_str).zip(metrics).collect();
         pair.print(&rows, "0.5 of the time at most");
     }
     Ok(())
@@ -90,7 +90,7 @@ fn measure(
     let mut output = output.map_err(|e| format!("open the output of the container: {e}"))?;
     let processes = processes_with(mark);
     count.store(0, Ordering::Relaxed);
-    let (before, begun) = (processor_ms(&processes), Instant::now());
+    let (before, begun) = (cpu_ms(&processes), Instant::now());
     for number in 0..LINES / BURST {
         std::thread::sleep(
             (begun + Duration::from_millis(10 * number as u64)).saturating_duration_since(Instant::now()),
@@ -98,19 +98,19 @@ fn measure(
         std::io::Write::write_all(&mut output, burst.as_bytes()).map_err(|e| format!("write lines: {e}"))?;
     }
     let (mut arrived, mut last) = (0, Instant::now());
-    while arrived < LINES && last.elapsed() < SILENCE {
+    while arrived < LINES && last.elapsed() < IDLE_TIMEOUT {
         std::thread::sleep(Duration::from_millis(10));
         let now = count.load(Ordering::Relaxed);
         (arrived, last) = (now, if now > arrived { Instant::now() } else { last });
     }
-    let used = processor_ms(&processes) - before;
+    let used = cpu_ms(&processes) - before;
     drop(output);
     side.ok("rm -f talker");
     Ok([used, arrived as f64, arrived as f64 / (last - begun).as_secs_f64()])
 }
 
 /// User and system time: fields 14 and 15 of proc_pid_stat(5), in hundredths of a second.
-fn processor_ms(processes: &[u32]) -> f64 {
+fn cpu_ms(processes: &[u32]) -> f64 {
     let of = |pid: &u32| {
         let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let fields = text.rsplit(") ").next().unwrap_or_default().split(' ');

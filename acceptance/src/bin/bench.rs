@@ -2,8 +2,9 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, before, build, burst, classes, day, engine, functions, handover, hundred, images, jobs,
-    memory, network, plugins, rights, rootless, router, runtime, s3, services, starts, switching, syslog,
+    applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
+    images, jobs, memory, network, plugins, previous_build, qos_classes, rbac, rootless, router, runtime, s3,
+    services, starts, syslog,
 };
 use std::process::ExitCode;
 
@@ -18,32 +19,32 @@ const ALL: &[Bench] = &[
     ("build", build::run),
     ("applications", applications::run),
     ("network", network::run),
-    ("classes", classes::run),
+    ("qos-classes", qos_classes::run),
     ("memory", memory::run),
     ("router", router::run),
     ("functions", functions::run),
     ("handover", handover::run),
-    ("day", day::run),
+    ("autoscaling", autoscaling::run),
     ("jobs", jobs::run),
-    ("resting", jobs::resting),
+    ("idle-jobs", jobs::idle),
     ("services", services::run),
-    ("hundred", hundred::run),
+    ("hundred-nodes", hundred_nodes::run),
     ("burst", burst::run),
     ("starts", many_starts),
-    ("switching", switching::run),
+    ("docker", docker_comparison::run),
     ("syslog", syslog::run),
     ("plugins", plugins::run),
     ("s3", s3::run),
-    ("rights", rights::run),
+    ("rbac", rbac::run),
 ];
 
 /// These run only if they are named: parts of other benchmarks, and those that need an older build or many minutes.
-const PARTS: &[Bench] = &[
-    ("before", before::run),
-    ("thousand", services::thousand),
-    ("switching-pulls", switching::pulls),
-    ("switching-logs", switching::logs),
-    ("switching-idle", switching::idle),
+const OPT_IN: &[Bench] = &[
+    ("previous-build", previous_build::run),
+    ("thousand-services", services::thousand),
+    ("docker-pulls", docker_comparison::pulls),
+    ("docker-logs", docker_comparison::logs),
+    ("docker-idle", docker_comparison::idle),
     ("s3-pulls", s3::pulls),
     ("s3-pushes", s3::pushes),
 ];
@@ -67,20 +68,20 @@ fn main() -> ExitCode {
     if let Some(at) = wanted.iter().position(|w| w == "--count") {
         wanted.drain(at..wanted.len().min(at + 2));
     }
-    let known = |name: &String| ALL.iter().chain(PARTS).any(|(n, _)| n == name);
+    let known = |name: &String| ALL.iter().chain(OPT_IN).any(|(n, _)| n == name);
     if let Some(unknown) = wanted.iter().find(|w| !known(w)) {
         eprintln!(
             "bench: unknown name {unknown:?}; there are: {}",
-            ALL.iter().chain(PARTS).map(|(n, _)| *n).collect::<Vec<_>>().join(", ")
+            ALL.iter().chain(OPT_IN).map(|(n, _)| *n).collect::<Vec<_>>().join(", ")
         );
         return ExitCode::FAILURE;
     }
     let mut outcome = ExitCode::SUCCESS;
-    let named = ALL.iter().chain(PARTS).filter(|(n, _)| wanted.iter().any(|w| w == n));
+    let named = ALL.iter().chain(OPT_IN).filter(|(n, _)| wanted.iter().any(|w| w == n));
     for (name, measure) in if wanted.is_empty() { ALL.iter().collect() } else { named.collect::<Vec<_>>() } {
         println!("\n## {name}");
-        if let Err(why) = measure() {
-            eprintln!("bench {name}: {why}");
+        if let Err(reason) = measure() {
+            eprintln!("bench {name}: {reason}");
             outcome = ExitCode::FAILURE;
         }
     }

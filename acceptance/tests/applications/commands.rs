@@ -1,14 +1,14 @@
 //! The commands that people know from docker compose, on all nodes.
 
-use crate::applications::Bench;
-use acceptance::cluster::SOON;
+use crate::applications::Fixture;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::docker::answer;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("services are made, started and removed one by one", step_by_step),
     full("events and statistics come from all nodes", events_and_statistics),
     case("the end of a container is waited for", waits),
@@ -23,14 +23,14 @@ pub const CASES: &[Case<Bench>] = &[
 ];
 
 /// Two containers on each node's side, one of them with a volume without a name.
-const TWO: &str = "services:
+const TWO_SERVICES: &str = "services:
   a: {image: sample:1, command: [sleep, '1000'], volumes: [/kept, 'data:/data'], scale: 2}
   b: {image: sample:1, command: [sleep, '1000']}
 volumes: {data: {}}
 ";
 
-fn step_by_step(bench: &Bench) {
-    bench.write("compose.yaml", TWO);
+fn step_by_step(bench: &Fixture) {
+    bench.write("compose.yaml", TWO_SERVICES);
     let running = || {
         let mut names: Vec<String> =
             bench.done(&["ps", "--format", "{{.Name}}"]).lines().map(str::to_owned).collect();
@@ -53,11 +53,11 @@ fn step_by_step(bench: &Bench) {
     assert_ne!(bench.compose(&["start", "a"]).code, 0, "it is gone");
     bench.done(&["rm", "-fs", "b"]);
     assert_eq!(bench.nodes.docker(1).ok("service ls -q"), "");
-    bench.up(TWO);
+    bench.up(TWO_SERVICES);
     assert_eq!(running(), "app-a-1 app-a-2 app-b-1");
     let of_b = || bench.nodes.docker(1).ok("ps -q --filter name=app-b-1");
     let old = of_b();
-    let other = TWO
+    let other = TWO_SERVICES
         .replace("'1000']}\nvolumes", "'2000']}\n  c: {image: sample:1, command: [sleep, '1000']}\nvolumes");
     bench.write("compose.yaml", &other);
     bench.done(&["up", "--no-recreate"]);
@@ -68,8 +68,8 @@ fn step_by_step(bench: &Bench) {
     );
 }
 
-fn events_and_statistics(bench: &Bench) {
-    bench.up(TWO);
+fn events_and_statistics(bench: &Fixture) {
+    bench.up(TWO_SERVICES);
     let used = bench.done(&["stats", "--no-stream", "--format", "{{.Name}} {{.PIDs}}"]);
     let mut used: Vec<&str> = used.lines().collect();
     used.sort_unstable();
@@ -95,7 +95,7 @@ fn events_and_statistics(bench: &Bench) {
     assert!(!line.contains("com.docker.compose"), "{line}");
 }
 
-fn waits(bench: &Bench) {
+fn waits(bench: &Fixture) {
     let program = "while [ ! -e /end ]; do sleep 0.1; done; exit 3";
     bench.up(&format!("services: {{a: {{image: sample:1, command: [sh, -c, '{program}'], restart: 'no'}}}}"));
     let file = bench.nodes.path("app").join("compose.yaml").display().to_string();
@@ -112,7 +112,7 @@ fn waits(bench: &Bench) {
     assert_eq!(bench.nodes.docker(1).ok("service ls -q"), "", "the application is gone");
 }
 
-fn test_run(bench: &Bench) {
+fn test_run(bench: &Fixture) {
     let text = |command: &str| {
         format!(
             "services:
@@ -140,8 +140,8 @@ fn test_run(bench: &Bench) {
     assert!(images.contains("sample") && !images.contains("app-tests"), "{images}");
 }
 
-fn one_container(bench: &Bench) {
-    bench.up(TWO);
+fn one_container(bench: &Fixture) {
+    bench.up(TWO_SERVICES);
     let place = bench.compose(&["exec", "-T", "--index", "2", "a", "touch", "/mine"]);
     assert_eq!(place.code, 0, "{}", place.err);
     let archive = bench.nodes.path("app").join("files.tar").display().to_string();
@@ -155,7 +155,7 @@ fn one_container(bench: &Bench) {
     of_node.ok("rmi kept:1");
 }
 
-fn impatience(bench: &Bench) {
+fn impatience(bench: &Fixture) {
     // It would take its whole minute.
     let text = "services:
   deaf:
@@ -176,7 +176,7 @@ fn impatience(bench: &Bench) {
     assert_eq!(id("app-other-1"), other);
     quickly(&["restart", "-t", "0", "deaf"]);
     // On another node, the old one may still be ending.
-    wait::until("it starts again with the one that it needs", SOON, || {
+    wait::until("it starts again with the one that it needs", WAIT_TIMEOUT, || {
         wait::that(id("app-other-1") != other, "it is the same")
     });
     bench.write("compose.yaml", &text.replace("sleep 1;", "sleep 2;"));
@@ -186,7 +186,7 @@ fn impatience(bench: &Bench) {
     quickly(&["down", "-t", "0"]);
 }
 
-fn one_service(bench: &Bench) {
+fn one_service(bench: &Fixture) {
     bench.up("services:
   a: {image: sample:1, command: sleep 1000, volumes: ['own:/own', 'both:/both', /kept]}
   b: {image: sample:1, command: sleep 1000, volumes: ['both:/both']}
@@ -199,7 +199,7 @@ volumes: {own: {}, both: {}}
     assert_eq!(bench.done(&["volumes", "-q"]), "app_both", "others use it");
 }
 
-fn renewal(bench: &Bench) {
+fn renewal(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, command: sleep 1000, volumes: [/data, 'named:/named']}}
 volumes: {named: {}}");
     bench.exec("a", &["touch", "/data/old", "/named/old"]);
@@ -207,7 +207,7 @@ volumes: {named: {}}");
     assert_eq!(bench.exec("a", &["sh", "-c", "ls /data /named"]), "/data:\n\n/named:\nold");
 }
 
-fn attached(bench: &Bench) {
+fn attached(bench: &Fixture) {
     let file = bench.write(
         "compose.yaml",
         "services:
@@ -228,7 +228,7 @@ fn attached(bench: &Bench) {
     assert_eq!(bench.done(&["ps", "-q"]).lines().count(), 2);
 }
 
-fn refusals(bench: &Bench) {
+fn refusals(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, command: sleep 1000}}");
     for (words, told) in [
         (&["--dry-run", "stop"][..], "only `up`, `create` and `down`"),
@@ -245,7 +245,7 @@ fn refusals(bench: &Bench) {
     assert_eq!(bench.done(&["ps", "-q"]).lines().count(), 1, "it runs on");
 }
 
-fn aliases(bench: &Bench) {
+fn aliases(bench: &Fixture) {
     bench.up("services: {client: {image: sample:1, command: sleep 1000}}");
     bench.write(
         "compose.yaml",

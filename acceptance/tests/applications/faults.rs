@@ -1,15 +1,15 @@
 //! Wrong files, interrupted deployments, two at once, and containers that do not run.
 
-use crate::applications::Bench;
+use crate::applications::Fixture;
 use crate::applications::updates::site;
-use acceptance::cluster::SOON;
+use acceptance::children::ChildGuard;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::docker::answer;
-use acceptance::programs::Programs;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("a wrong file changes nothing, and says where it is wrong", wrong_files),
     case("a container that ends says why, with its last words", last_words),
     full("a deployment that was interrupted goes on when it is asked again", interrupted),
@@ -26,17 +26,17 @@ pub const CASES: &[Case<Bench>] = &[
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] = &[
+pub const SHARED_CASES: &[Case<Fixture>] = &[
     full("the second of two deployments waits or is refused", two_at_once),
     full("a refusal of managers or nodes names the line of the file, and changes nothing", refusals),
     full("services swap their ports, and pass them on", swapped),
     full("a folder that other nodes may lack is told before anything starts", lacking),
     full("an external volume must be there, and stays", external_volume),
     full("what one node refuses may run on another one", elsewhere),
-    full("processors are reserved where nodes can be chosen", processors),
+    full("processors are reserved where nodes can be chosen", cpus),
 ];
 
-fn wrong_files(bench: &Bench) {
+fn wrong_files(bench: &Fixture) {
     for (text, told) in [
         ("services: {a: {image: sample:1, prots: ['80']}}", "compose.yaml:1:"),
         (
@@ -64,7 +64,7 @@ fn wrong_files(bench: &Bench) {
 }
 
 /// All objects of the cluster, with their specifications.
-fn objects(bench: &Bench) -> Vec<String> {
+fn objects(bench: &Fixture) -> Vec<String> {
     let docker = bench.nodes.docker(1);
     let kinds = ["services", "secrets", "configs", "networks"];
     let all = kinds.iter().flat_map(|kind| docker.list(kind).unwrap_or_else(|e| panic!("{kind}: {e}")));
@@ -74,7 +74,7 @@ fn objects(bench: &Bench) -> Vec<String> {
     all
 }
 
-fn refusals(bench: &Bench) {
+fn refusals(bench: &Fixture) {
     bench.up("name: other\nservices: {web: {image: sample:1, ports: ['8110:80']}}");
     if !bench.is_cluster() {
         let taken = bench.try_up("services: {a: {image: sample:1, container_name: other-web-1}}", &[]);
@@ -162,7 +162,7 @@ volumes: {{data: {{driver: nope}}}}
     assert_eq!(objects(bench), before);
 }
 
-fn handed_on(bench: &Bench) {
+fn handed_on(bench: &Fixture) {
     let text = |names: [u8; 2], addresses: [u8; 2]| {
         let service = |key: &str, at: usize| {
             let (name, address) = (names[at], addresses[at]);
@@ -199,7 +199,7 @@ fn handed_on(bench: &Bench) {
     }
     let scaled = bench.compose(&["scale", "a=2"]);
     assert!(scaled.err.contains("can't have the one name second"), "{}", scaled.err);
-    wait::until("only the new one runs", SOON, || {
+    wait::until("only the new one runs", WAIT_TIMEOUT, || {
         let names = bench
             .nodes
             .docker(1)
@@ -208,14 +208,14 @@ fn handed_on(bench: &Bench) {
     });
 }
 
-fn unbuilt(bench: &Bench) {
+fn unbuilt(bench: &Fixture) {
     bench.write("Dockerfile", "FROM sample:1\n");
     bench.write("compose.yaml", "services: {a: {build: .}}");
     let told = bench.done(&["up", "--dry-run"]);
     assert!(told.contains("image app-a") && told.contains("create service a"), "{told}");
 }
 
-fn passed_on(bench: &Bench) {
+fn passed_on(bench: &Fixture) {
     let owner = || bench.nodes.docker(1).ok("service ls --format {{.Name}}{{.Ports}}");
     bench.up("services: {old: {image: sample:1, ports: ['8110:80']}}");
     bench.write("compose.yaml", "services: {new: {image: sample:1, ports: ['8110:80']}}");
@@ -228,7 +228,7 @@ fn passed_on(bench: &Bench) {
     bench.up(&format!("services: {{a: {ranged}, b: {ranged}}}"));
 }
 
-fn swapped(bench: &Bench) {
+fn swapped(bench: &Fixture) {
     let text = |a: u16, b: u16| {
         let service = |name, port| {
             format!("  {name}:\n    image: sample:1\n    hostname: is-{name}\n    ports: ['{port}:80']\n")
@@ -266,7 +266,7 @@ fn swapped(bench: &Bench) {
     answer_at(8102, 8101);
 }
 
-fn swapped_on_the_node(bench: &Bench) {
+fn swapped_on_the_node(bench: &Fixture) {
     let text = |a: &str, b: &str| {
         let service = |name, port| {
             format!("  {name}: {{image: sample:1, hostname: is-{name}, ports: [{{target: 80, {port}}}]}}\n")
@@ -275,7 +275,7 @@ fn swapped_on_the_node(bench: &Bench) {
     };
     let [one, two] = [8105, 8106].map(|port| format!("published: {port}, mode: host"));
     let has = |port: u16, name: &str| {
-        wait::until("the port has its service", SOON, || {
+        wait::until("the port has its service", WAIT_TIMEOUT, || {
             let page = bench.nodes.try_from_outside(&format!("http://NODE1:{port}/"))?;
             wait::that(page.contains(name), page)
         });
@@ -293,7 +293,7 @@ fn swapped_on_the_node(bench: &Bench) {
     has(8105, "is-c");
 }
 
-fn lacking(bench: &Bench) {
+fn lacking(bench: &Fixture) {
     let shared = bench.write("../shared/file", "there").with_file_name("");
     let text = |mount: &str| {
         format!("services:\n  a: {{image: sample:1, volumes: ['/etc/passwd:/p:ro', {mount}]}}\n")
@@ -321,7 +321,7 @@ fn lacking(bench: &Bench) {
     assert_eq!(bench.exec("a", &["cat", "/d/file"]), "there");
 }
 
-fn taken_back(bench: &Bench) {
+fn taken_back(bench: &Fixture) {
     let version = |number: u32| {
         let common = format!("image: sample:1, environment: [VERSION={number}]");
         format!(
@@ -336,14 +336,14 @@ fn taken_back(bench: &Bench) {
     };
     bench.up(&version(1));
     let file = bench.write("compose.yaml", &version(2)).display().to_string();
-    let update = Programs(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
+    let update = ChildGuard(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
     let docker = bench.nodes.docker(1);
     let versions = || {
         let ids = docker.ok("ps -q").replace('\n', " ");
         let shown = docker.try_run(format!("inspect --format {{{{.Config.Env}}}} {ids}").split(' ')).out;
         (shown.matches("VERSION=1").count(), shown.matches("VERSION=2").count())
     };
-    wait::until("one service is new, and the next one is on its way", SOON, || {
+    wait::until("one service is new, and the next one is on its way", WAIT_TIMEOUT, || {
         let versions = versions();
         wait::that(versions == (2, 2), format!("{versions:?}"))
     });
@@ -352,13 +352,13 @@ fn taken_back(bench: &Bench) {
     for service in ["first", "slow", "web"] {
         assert_eq!(bench.exec(service, &["sh", "-c", "echo $VERSION"]), "1", "{service}");
     }
-    wait::until("nothing of the update is left", SOON, || {
+    wait::until("nothing of the update is left", WAIT_TIMEOUT, || {
         let versions = versions();
         wait::that(versions == (3, 0), format!("{versions:?}"))
     });
 }
 
-fn last_words(bench: &Bench) {
+fn last_words(bench: &Fixture) {
     // Without a port to wait for, it would count as running until the managers hear of its end.
     let text = "services:
   a: {image: sample:1, command: [sh, -c, 'echo no configuration found; exit 4'], restart: 'no', expose: ['80']}
@@ -369,7 +369,7 @@ fn last_words(bench: &Bench) {
     assert!(answer.err.contains("service a: task: non-zero exit (4)"), "{}", answer.err);
 }
 
-fn interrupted(bench: &Bench) {
+fn interrupted(bench: &Fixture) {
     let text = "services:
   slow:
     image: sample:1
@@ -391,7 +391,7 @@ fn interrupted(bench: &Bench) {
     assert_eq!(docker.list("services").map(|all| all.len()), Ok(2));
 }
 
-fn two_at_once(bench: &Bench) {
+fn two_at_once(bench: &Fixture) {
     // The first one is not done until this case makes the container healthy.
     let slow = "services:
   slow:
@@ -400,9 +400,9 @@ fn two_at_once(bench: &Bench) {
     healthcheck: {test: test -f /ready, interval: 100ms, start_period: 10m, start_interval: 200ms}
 ";
     let file = bench.write("compose.yaml", slow).display().to_string();
-    let mut clients = Programs(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
+    let mut clients = ChildGuard(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
     let (node, id) =
-        wait::until("the first one has begun", SOON, || bench.nodes.try_container_of("app_slow"));
+        wait::until("the first one has begun", WAIT_TIMEOUT, || bench.nodes.try_container_of("app_slow"));
     // The other client asks another manager.
     let other = bench.nodes.cli(bench.nodes.all().len());
     let refused = other.try_run(["up", "-f", &file, "--no-wait-for-others"]);
@@ -412,7 +412,7 @@ fn two_at_once(bench: &Bench) {
     let second = other.command(["up", "-f", &file]).stderr(errors).spawn();
     clients.0.push(second.unwrap_or_else(|e| panic!("start the second one: {e}")));
     let told = || std::fs::read_to_string(&path).unwrap_or_default();
-    wait::until("the second one waits", SOON, || {
+    wait::until("the second one waits", WAIT_TIMEOUT, || {
         let told = told();
         wait::that(told.contains("waiting until somebody else"), told)
     });
@@ -423,7 +423,7 @@ fn two_at_once(bench: &Bench) {
     }
 }
 
-fn daemon_dies(bench: &Bench) {
+fn daemon_dies(bench: &Fixture) {
     bench.up(&site("one"));
     let id = bench.nodes.docker(1).ok("ps -q --no-trunc");
     bench.nodes.kill_daemon(1);
@@ -434,7 +434,7 @@ fn daemon_dies(bench: &Bench) {
     assert_eq!(bench.nodes.docker(1).ok("ps -q --no-trunc"), id, "it is still the same container");
 }
 
-fn orphans(bench: &Bench) {
+fn orphans(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1}, b: {image: sample:1}}");
     let told = bench.up("services: {a: {image: sample:1}}");
     assert!(told.contains("not in the files: b"), "{told}");
@@ -445,7 +445,7 @@ fn orphans(bench: &Bench) {
     assert_eq!(bench.nodes.docker(1).ok("service ls --format {{.Name}}"), "app_a");
 }
 
-fn failed_again(bench: &Bench) {
+fn failed_again(bench: &Fixture) {
     let version = |web: &str, worker: &str| {
         format!(
             "services:
@@ -467,7 +467,7 @@ fn failed_again(bench: &Bench) {
     assert_eq!(worker, "[sleep 1002]", "the last release was good");
 }
 
-fn homeless(bench: &Bench) {
+fn homeless(bench: &Fixture) {
     let text = "services: {a: {image: sample:1, deploy: {resources: {reservations: {memory: 9000g}}}}}";
     let begun = std::time::Instant::now();
     let answer = bench.try_up(text, &[]);
@@ -481,7 +481,7 @@ fn homeless(bench: &Bench) {
     assert!(begun.elapsed() < Duration::from_secs(20));
 }
 
-fn processors(bench: &Bench) {
+fn cpus(bench: &Fixture) {
     let text = |cpus: &str| {
         format!(
             "services: {{a: {{image: sample:1, deploy: {{resources: {{reservations: {{cpus: '{cpus}'}}}}}}}}}}"
@@ -493,8 +493,8 @@ fn processors(bench: &Bench) {
         return;
     }
     let file = bench.write("compose.yaml", &text("500")).display().to_string();
-    let waiting = Programs(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
-    wait::until("no node has so many", SOON, || {
+    let waiting = ChildGuard(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
+    wait::until("no node has so many", WAIT_TIMEOUT, || {
         let tasks = format!("{:?}", bench.nodes.docker(1).list("tasks")?);
         wait::that(tasks.contains("insufficient resources on 3 nodes"), tasks)
     });
@@ -502,7 +502,7 @@ fn processors(bench: &Bench) {
     bench.up(&text("0.5"));
 }
 
-fn elsewhere(bench: &Bench) {
+fn elsewhere(bench: &Fixture) {
     let text = |constraint: &str| {
         format!(
             "services: {{a: {{image: sample:1, volumes: ['data:/v'], deploy: {{placement: {{constraints: ['{constraint}']}}}}}}}}
@@ -535,7 +535,7 @@ volumes: {{data: {{driver_opts: {{type: tmpfs, device: tmpfs}}}}}}"
     }
 }
 
-fn external_volume(bench: &Bench) {
+fn external_volume(bench: &Fixture) {
     let last = bench.nodes.all().len();
     let text = format!(
         "services:
@@ -550,11 +550,11 @@ volumes: {{data: {{external: true, name: precious}}}}",
     bench.up(&text);
     bench.exec("a", &["touch", "/d/kept"]);
     bench.done(&["down", "--volumes"]);
-    let folder = docker.ok("volume inspect --format {{.Mountpoint}} precious");
-    assert!(std::path::Path::new(&folder).join("kept").exists(), "{folder}");
+    let dir = docker.ok("volume inspect --format {{.Mountpoint}} precious");
+    assert!(std::path::Path::new(&dir).join("kept").exists(), "{dir}");
 }
 
-fn external(bench: &Bench) {
+fn external(bench: &Fixture) {
     let docker = bench.nodes.docker(1);
     docker.ok("network create --subnet 10.99.7.0/24 lan");
     let overlaps = "services: {b: {image: sample:1, networks: [n]}}

@@ -1,6 +1,6 @@
 //! Keys for which Docker's services have no field, and those whose meaning needs a real container.
 
-use crate::applications::Bench;
+use crate::applications::Fixture;
 use acceptance::docker::answer;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -10,21 +10,21 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("services can do what containers can do", like_a_container),
     full("a port on one address answers only there", one_address),
     full("a service shares the network of another one, also after an update", shared_network),
     full("hooks run after the start and before the end", hooks),
     full("volumes without names stay with their container", nameless_volumes),
     case("secrets come from files and variables, and never into the environment", secrets),
-    full("configs and secrets may be folders, and empty", folders),
+    full("configs and secrets may be folders, and empty", dirs),
     full("long names are no obstacle", long_names),
     full("devices, programs and containers outside the file are used", outside),
     case("language models come from Docker's plug-in", models),
     case("images are built, also those that others are built on", builds),
 ];
 
-fn like_a_container(bench: &Bench) {
+fn like_a_container(bench: &Fixture) {
     bench.up("services:
   a:
     image: sample:1
@@ -68,7 +68,7 @@ fn like_a_container(bench: &Bench) {
     assert_ne!(processes("plain"), own);
 }
 
-fn one_address(bench: &Bench) {
+fn one_address(bench: &Fixture) {
     bench.up("services:
   web:
     image: sample:1
@@ -80,7 +80,7 @@ fn one_address(bench: &Bench) {
     assert!(refused.contains("refused"), "{refused}");
 }
 
-fn shared_network(bench: &Bench) {
+fn shared_network(bench: &Fixture) {
     let text = |version: &str| {
         format!(
             "services:
@@ -109,7 +109,7 @@ fn shared_network(bench: &Bench) {
     wait::until("they are again", Duration::from_secs(20), is_shared);
 }
 
-fn hooks(bench: &Bench) {
+fn hooks(bench: &Fixture) {
     let text = "services:
   a:
     image: sample:1
@@ -133,7 +133,7 @@ volumes: {log: {}}
     assert!(answer.code == 1 && answer.err.contains("exit code 3: oh no"), "{}", answer.err);
 }
 
-fn nameless_volumes(bench: &Bench) {
+fn nameless_volumes(bench: &Fixture) {
     let text = |version: &str| {
         format!(
             "services:
@@ -158,7 +158,7 @@ fn nameless_volumes(bench: &Bench) {
     }
 }
 
-fn secrets(bench: &Bench) {
+fn secrets(bench: &Fixture) {
     bench.write("token.txt", "from a file");
     let text = "services:
   a:
@@ -182,7 +182,7 @@ secrets:
     assert_eq!(bench.nodes.docker(1).list("secrets").map(|all| all.len()), Ok(0));
 }
 
-fn folders(bench: &Bench) {
+fn dirs(bench: &Fixture) {
     for (path, text) in
         [("conf/a.conf", "one"), ("conf/more/b.conf", "two"), ("conf/empty", ""), ("nothing", "")]
     {
@@ -200,10 +200,10 @@ configs: {conf: {file: ./conf}, nothing: {file: ./nothing}, bare: {file: ./bare}
 secrets: {conf: {file: ./conf}, nothing: {file: ./nothing}}
 ";
     bench.up(text);
-    for folder in ["/etc/conf.d", "/run/secrets/conf"] {
-        let script = format!("cd {folder}; cat a.conf more/b.conf; stat -c %s empty; find . -type f | wc -l");
-        assert_eq!(bench.exec("a", &["sh", "-c", &script]), "onetwo0\n3", "{folder}");
-        assert_eq!(bench.exec("a", &["ls", "-A", &format!("{folder}/sites/enabled")]), "", "an empty folder");
+    for dir in ["/etc/conf.d", "/run/secrets/conf"] {
+        let script = format!("cd {dir}; cat a.conf more/b.conf; stat -c %s empty; find . -type f | wc -l");
+        assert_eq!(bench.exec("a", &["sh", "-c", &script]), "onetwo0\n3", "{dir}");
+        assert_eq!(bench.exec("a", &["ls", "-A", &format!("{dir}/sites/enabled")]), "", "an empty folder");
     }
     assert_eq!(bench.exec("a", &["ls", "-A", "/bare"]), "");
     assert_eq!(bench.exec("a", &["stat", "-c", "%s", "/nothing", "/run/secrets/nothing"]), "0\n0");
@@ -212,7 +212,7 @@ secrets: {conf: {file: ./conf}, nothing: {file: ./nothing}}
     assert_eq!(bench.exec("a", &["cat", "/etc/conf.d/more/b.conf"]), "three");
 }
 
-fn long_names(bench: &Bench) {
+fn long_names(bench: &Fixture) {
     let (one, other) = ("a".repeat(58), format!("{}-b", "a".repeat(56)));
     let project = "p".repeat(50);
     bench.up(&format!(
@@ -236,10 +236,10 @@ secrets: {{s: {{environment: PATH}}}}
 }
 
 /// A description of a device, as vendors write them.
-struct Vendor(PathBuf);
+struct CdiSpec(PathBuf);
 
-impl Vendor {
-    fn new(bench: &Bench) -> Self {
+impl CdiSpec {
+    fn new(bench: &Fixture) -> Self {
         let path = bench.devices.path().join("gpu.yaml");
         let text = "cdiVersion: 0.6.0
 kind: gantry.test/gpu
@@ -251,28 +251,28 @@ devices:
     }
 }
 
-impl Drop for Vendor {
+impl Drop for CdiSpec {
     fn drop(&mut self) {
         let _removed = std::fs::remove_file(&self.0);
     }
 }
 
 /// Writes a program that records how it is called.
-fn program(bench: &Bench, name: &str, text: &str) -> PathBuf {
+fn program(bench: &Fixture, name: &str, text: &str) -> PathBuf {
     let path = bench.write(name, &format!("#!/bin/sh\necho \"$@\" >> $0.log\n{text}\n"));
     let runs = std::fs::set_permissions(&path, Permissions::from_mode(0o755));
     runs.unwrap_or_else(|e| panic!("make {} a program: {e}", path.display()));
     path
 }
 
-fn outside(bench: &Bench) {
+fn outside(bench: &Fixture) {
     let program = program(
         bench,
         "bin/cloud",
         "case $4 in up) echo '{\"type\":\"setenv\",\"message\":\"URL=db://far\"}';; esac",
     );
     bench.ensure_swarm();
-    let vendor = Vendor::new(bench);
+    let vendor = CdiSpec::new(bench);
     await_devices(bench, &["gantry.test/gpu=0"]);
     let text = "services:
   db: {provider: {type: cloud, options: {size: 5}}}
@@ -290,9 +290,10 @@ fn outside(bench: &Bench) {
     let file = bench.write("compose.yaml", text).display().to_string();
     let path =
         format!("{}:{}", bench.nodes.path("app/bin").display(), std::env::var("PATH").unwrap_or_default());
-    let gantry = |act: &str| {
-        let mut command = bench.gantry().command(act.split(' ').chain(["-f", &file]));
-        let output = wait::output(command.env("PATH", &path)).unwrap_or_else(|e| panic!("gantry {act}: {e}"));
+    let gantry = |operation: &str| {
+        let mut command = bench.gantry().command(operation.split(' ').chain(["-f", &file]));
+        let output =
+            wait::output(command.env("PATH", &path)).unwrap_or_else(|e| panic!("gantry {operation}: {e}"));
         let answer = answer(output);
         assert_eq!(answer.code, 0, "{}", answer.err);
         answer.out + &answer.err
@@ -332,7 +333,7 @@ compose --project-name app down --size=5 db
 }
 
 /// Waits until each node has told the managers of these devices, and of no others.
-fn await_devices(bench: &Bench, wanted: &[&str]) {
+fn await_devices(bench: &Fixture, wanted: &[&str]) {
     wait::until("each node has told of its devices", Duration::from_secs(20), || {
         let nodes = bench.nodes.docker(1).list("nodes")?;
         let has_them = |node: &Value| {
@@ -343,7 +344,7 @@ fn await_devices(bench: &Bench, wanted: &[&str]) {
     });
 }
 
-fn models(bench: &Bench) {
+fn models(bench: &Fixture) {
     let text = "services:
   a:
     image: sample:1
@@ -386,7 +387,7 @@ configure ai/small:1
     );
 }
 
-fn builds(bench: &Bench) {
+fn builds(bench: &Fixture) {
     bench.write("web/Dockerfile", "FROM base\nCOPY page /page\n");
     bench.write("web/page", "one");
     let text = "services:

@@ -1,16 +1,16 @@
 //! Sources without a Dockerfile are built and run. Packages of Debian and conda-forge stand in for the official images
 //! (`images/Dockerfile`), which are not to be had here.
 
-use crate::applications::Bench;
+use crate::applications::Fixture;
 use crate::builds::proxy::Proxy;
-use acceptance::cluster::SOON;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
 use acceptance::{fixtures, request, wait};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("a Node program is recognised and runs", node).requires(fixtures::micromamba),
     full("a Python program is recognised and runs", python).requires(fixtures::micromamba),
     case("static pages are recognised and served", pages),
@@ -36,7 +36,7 @@ const COMPILERS: System = (
 );
 
 /// Gives the node a Debian under this name.
-fn import(bench: &Bench, (name, packages): System, image: &str) {
+fn import(bench: &Fixture, (name, packages): System, image: &str) {
     let docker = bench.nodes.docker(1);
     if docker.get(&format!("images/{name}/json")).is_err() {
         docker.ok(&format!("import {} {name}", fixtures::debian(packages).display()));
@@ -45,7 +45,7 @@ fn import(bench: &Bench, (name, packages): System, image: &str) {
 }
 
 /// Lets builds reach the registries until the proxy is dropped.
-fn way_out(bench: &Bench) -> Proxy {
+fn way_out(bench: &Fixture) -> Proxy {
     let proxy = Proxy::start(bench.nodes.outside_address());
     let ways = json!({"httpProxy": proxy.to_string(), "httpsProxy": proxy.to_string()});
     bench.write("../config.json", &json!({"proxies": {"default": ways}}).to_string());
@@ -53,27 +53,27 @@ fn way_out(bench: &Bench) -> Proxy {
 }
 
 /// Builds the stand-in for an image. `tools` is a folder with programs that Debian lacks.
-fn stand_in(bench: &Bench, image: &str, system: System, tools: Option<PathBuf>) {
+fn stand_in(bench: &Fixture, image: &str, system: System, tools: Option<PathBuf>) {
     import(bench, system, system.0);
     let _proxy = way_out(bench);
     let (target, _) = image.split_once(':').unwrap_or((image, ""));
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/applications/images");
-    let tools = tools.map(|folder| format!("--build-context tools={}", folder.display())).unwrap_or_default();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/applications/images");
+    let tools = tools.map(|dir| format!("--build-context tools={}", dir.display())).unwrap_or_default();
     bench.gantry().ok(&format!(
         "build -q --target {target} -t {image} --build-arg SYSTEM={} --build-context authorities=/etc/ssl/certs {tools} {}",
         system.0,
-        folder.display()
+        dir.display()
     ));
 }
 
 /// Writes a source, and deploys it with a way to the registries. Fails unless it is taken for this kind.
-fn deploy(bench: &Bench, kind: &str, publish: &str, files: &[(&str, &str)]) {
+fn deploy(bench: &Fixture, kind: &str, publish: &str, files: &[(&str, &str)]) {
     for (name, text) in files.iter().chain(&[(".env", "PASSWORD=geheim"), (".git/config", "")]) {
         bench.write(name, text);
     }
     let _proxy = way_out(bench);
-    let folder = bench.nodes.path("app").display().to_string();
-    let answer = bench.gantry().try_run(["deploy", "--publish", publish, &folder]);
+    let dir = bench.nodes.path("app").display().to_string();
+    let answer = bench.gantry().try_run(["deploy", "--publish", publish, &dir]);
     assert!(
         answer.code == 0 && answer.err.contains(&format!("app: {kind}\n")),
         "{}{}",
@@ -83,26 +83,26 @@ fn deploy(bench: &Bench, kind: &str, publish: &str, files: &[(&str, &str)]) {
 }
 
 /// Removes the source, so that another one can take its place.
-fn clear(bench: &Bench) {
+fn clear(bench: &Fixture) {
     std::fs::remove_dir_all(bench.nodes.path("app")).expect("the source is removed");
 }
 
 /// It is asked for only once. But servers such as gunicorn listen before their workers have loaded the program.
-fn page(bench: &Bench, path: &str) -> String {
+fn page(bench: &Fixture, path: &str) -> String {
     let address = format!("{}:8080", bench.nodes.address(1));
-    let answer = request::get_within(SOON, &address, &address, path.trim_start_matches('/'));
-    answer.unwrap_or_else(|why| panic!("GET {path}: {why}")).trim().to_owned()
+    let answer = request::get_within(WAIT_TIMEOUT, &address, &address, path.trim_start_matches('/'));
+    answer.unwrap_or_else(|reason| panic!("GET {path}: {reason}")).trim().to_owned()
 }
 
 /// Fails if the application shows what is private.
-fn hides_secrets(bench: &Bench) {
+fn hides_secrets(bench: &Fixture) {
     for path in [".env", ".git/config"] {
         let answer = bench.nodes.try_from_outside(&format!("http://NODE1:8080/{path}"));
-        assert!(answer.as_ref().is_err_and(|why| why.contains("404")), "{path}: {answer:?}");
+        assert!(answer.as_ref().is_err_and(|reason| reason.contains("404")), "{path}: {answer:?}");
     }
 }
 
-fn node(bench: &Bench) {
+fn node(bench: &Fixture) {
     const PACKAGE: &str = r#"{
         "scripts": {"postinstall": "cp hours.js made.js", "build": "cp made.js built.js", "start": "node shop.js"},
         "dependencies": {"ms": "2"}
@@ -122,7 +122,7 @@ require("http").createServer((_, answer) => answer.end(text)).listen(process.env
     assert_eq!(page(bench, "/"), "28800000 false");
 }
 
-fn python(bench: &Bench) {
+fn python(bench: &Fixture) {
     const PROGRAM: &str = "import flask\napp = flask.Flask('shop')\napp.get('/')(lambda: 'apples')\n";
     stand_in(bench, "python:3-slim", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
     let styles = r#"{"scripts": {"build": "tailwindcss"}}"#;
@@ -131,7 +131,7 @@ fn python(bench: &Bench) {
     assert_eq!(page(bench, "/"), "apples");
 }
 
-fn frameworks(bench: &Bench) {
+fn frameworks(bench: &Fixture) {
     const API: &str = "import fastapi\napp = fastapi.FastAPI()\napp.get('/')(lambda: 42)\n";
     const PROJECT: &str = "[project]\nname = 'shop'\nversion = '1'\ndependencies = ['fastapi']\n";
     const SITE: &str = "from django import conf, http, urls
@@ -148,7 +148,7 @@ application = get_wsgi_application()
     assert_eq!(page(bench, "/"), "pears");
 }
 
-fn pages(bench: &Bench) {
+fn pages(bench: &Fixture) {
     stand_in(bench, "nginx:alpine", PLAIN, None);
     let tools = r#"{"devDependencies": {"prettier": "3"}}"#;
     deploy(
@@ -161,7 +161,7 @@ fn pages(bench: &Bench) {
     hides_secrets(bench);
 }
 
-fn built_pages(bench: &Bench) {
+fn built_pages(bench: &Fixture) {
     const PACKAGE: &str =
         r#"{"scripts": {"start": "vite", "build": "vite build"}, "devDependencies": {"vite": "5"}}"#;
     stand_in(bench, "node:22-slim", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
@@ -176,7 +176,7 @@ fn built_pages(bench: &Bench) {
     assert!(shown.contains("/assets/index-"), "{shown}");
 }
 
-fn go(bench: &Bench) {
+fn go(bench: &Fixture) {
     const PROGRAM: &str = r#"package main
 import ("net/http"; "os")
 func main() {
@@ -191,7 +191,7 @@ func main() {
     assert_eq!(page(bench, "/"), "plums");
 }
 
-fn rust(bench: &Bench) {
+fn rust(bench: &Fixture) {
     const PACKAGE: &str =
         "[package]\nname = \"my-shop\" # so far\nedition = \"2021\"\n[dependencies]\nitoa = \"1\"\n";
     const PROGRAM: &str = r#"
@@ -212,7 +212,7 @@ fn main() {
     assert_eq!(page(bench, "/"), "42 true");
 }
 
-fn java(bench: &Bench) {
+fn java(bench: &Fixture) {
     const PROGRAM: &str = r#"
 public class Shop {
     public static void main(String[] words) throws Exception {
@@ -258,7 +258,7 @@ public class Shop {
     assert_eq!(page(bench, "/"), "nuts");
 }
 
-fn php(bench: &Bench) {
+fn php(bench: &Fixture) {
     const COMPOSER: &str = r#"{
         "require": {"test/fruit": "1.0"},
         "repositories": [{"packagist.org": false}, {"type": "package", "package": {
@@ -285,7 +285,7 @@ fn php(bench: &Bench) {
     hides_secrets(bench);
 }
 
-fn ten_lines(bench: &Bench) {
+fn ten_lines(bench: &Fixture) {
     const PROGRAM: &str = r#"use IO::Socket::INET;
 my $listener = IO::Socket::INET->new(LocalPort => $ENV{PORT}, Listen => 5);
 while (my $client = $listener->accept) {

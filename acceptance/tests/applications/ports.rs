@@ -1,14 +1,14 @@
 //! Published ports: ranges, and where tools look for them.
 
-use crate::applications::Bench;
+use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("the first free port of a range is taken, and stays", ranges),
     case("inspections show the ports at which containers answer", inspections),
 ];
 
-fn ranges(bench: &Bench) {
+fn ranges(bench: &Fixture) {
     let text = |version: &str| {
         format!(
             "services:
@@ -34,7 +34,7 @@ fn ranges(bench: &Bench) {
     );
 }
 
-fn inspections(bench: &Bench) {
+fn inspections(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, ports: ['8104:80', '127.0.0.1:8105:81/udp']}}");
     let docker = bench.docker_of("app-a-1");
     let found = docker.inspect("app-a-1");

@@ -1,21 +1,21 @@
 //! What the command line chooses of an application: services, profiles and variables. And commands that only read.
 
-use crate::applications::Bench;
-use acceptance::cluster::SOON;
-use acceptance::programs::Programs;
+use crate::applications::Fixture;
+use acceptance::children::ChildGuard;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("up takes a service with those that it needs, profiles and a file of variables", chosen),
     full("images are pulled and files are converted without running anything", without_running),
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] = &[full("output is followed as it comes", followed)];
+pub const SHARED_CASES: &[Case<Fixture>] = &[full("output is followed as it comes", followed)];
 
-fn chosen(bench: &Bench) {
+fn chosen(bench: &Fixture) {
     let file = bench.write(
         "compose.yaml",
         "services:
@@ -38,16 +38,16 @@ fn chosen(bench: &Bench) {
     assert_eq!(bench.exec("debug", &["sh", "-c", "echo $LEVEL"]), "loud");
 }
 
-fn followed(bench: &Bench) {
+fn followed(bench: &Fixture) {
     bench.up("services:
   a: {image: sample:1, command: [sh, -c, 'echo early; exec sleep 1000'], scale: 3}
 ");
     let (file, out) = (bench.nodes.path("app/compose.yaml"), bench.nodes.path("app/shown"));
     let shown = std::fs::File::create(&out).unwrap_or_else(|e| panic!("make {}: {e}", out.display()));
     let mut command = bench.gantry().command(["compose", "-f", &file.display().to_string(), "logs", "-f"]);
-    let _following = Programs(vec![command.stdout(shown).spawn().unwrap_or_else(|e| panic!("logs: {e}"))]);
+    let _following = ChildGuard(vec![command.stdout(shown).spawn().unwrap_or_else(|e| panic!("logs: {e}"))]);
     let shows = |word: &str| {
-        wait::until(&format!("each container has said {word}"), SOON, || {
+        wait::until(&format!("each container has said {word}"), WAIT_TIMEOUT, || {
             let shown = std::fs::read_to_string(&out).unwrap_or_default();
             let has = |number| shown.matches(&format!("a-{number} | {word}\n")).count() == 1;
             wait::that((1..=3).all(has), &shown)
@@ -61,7 +61,7 @@ fn followed(bench: &Bench) {
     shows("late");
 }
 
-fn without_running(bench: &Bench) {
+fn without_running(bench: &Fixture) {
     let (docker, registry) = (bench.nodes.docker(1), bench.nodes.registry());
     let name = format!("{registry}/pulled:1");
     for line in [format!("tag sample:1 {name}"), format!("push -q {name}"), format!("rmi {name}")] {

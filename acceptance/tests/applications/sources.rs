@@ -1,14 +1,14 @@
 //! From a source to a running release, and back; an application in one file; sources that are watched.
 
-use crate::applications::Bench;
-use acceptance::cluster::SOON;
+use crate::applications::Fixture;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::docker::answer;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::process::Command;
 use std::time::Duration;
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("a source that is not understood gets a Dockerfile that would do", unknown),
     case("an application moves in one file to a node without a network", package),
     case("an application is published in a registry, and runs from there", publish),
@@ -16,7 +16,7 @@ pub const CASES: &[Case<Bench>] = &[
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] = &[
+pub const SHARED_CASES: &[Case<Fixture>] = &[
     case("a folder becomes a release, and an earlier one comes back", releases),
     case("a git push deploys", push),
     case("changed sources are carried into the containers", watch),
@@ -27,9 +27,9 @@ const DOCKERFILE: &str = "FROM sample:1\nCOPY page /www/index.html\nEXPOSE 80\n\
     HEALTHCHECK --interval=100ms CMD wget -qO- http://127.0.0.1/\n\
     CMD [\"/bin/busybox\", \"httpd\", \"-f\", \"-p\", \"80\", \"-h\", \"/www\"]\n";
 
-fn releases(bench: &Bench) {
+fn releases(bench: &Fixture) {
     bench.write("Dockerfile", DOCKERFILE);
-    let folder = bench.nodes.path("app").display().to_string();
+    let dir = bench.nodes.path("app").display().to_string();
     let count = bench.nodes.all().len();
     // Then a node that has not built the image needs it, too.
     let replicas = count.min(2);
@@ -42,11 +42,11 @@ fn releases(bench: &Bench) {
     let (gantry, other) = (bench.gantry(), bench.nodes.cli(count));
     for text in ["one", "two"] {
         bench.write("page", text);
-        gantry.ok(&format!("deploy --quiet --name site --publish 8080 --replicas {replicas} {folder}"));
+        gantry.ok(&format!("deploy --quiet --name site --publish 8080 --replicas {replicas} {dir}"));
         assert_eq!(page(), text);
     }
     // The last old container may still be answering what it was asked.
-    wait::until("each container has its own node", SOON, || {
+    wait::until("each container has its own node", WAIT_TIMEOUT, || {
         let busy = bench.nodes.all().iter().filter(|docker| !docker.ok("ps -q").is_empty()).count();
         wait::that(busy == replicas, format!("{busy} nodes have containers"))
     });
@@ -69,7 +69,7 @@ fn releases(bench: &Bench) {
 }
 
 /// Runs git in the application's folder.
-fn git(bench: &Bench, words: &[&str]) -> String {
+fn git(bench: &Fixture, words: &[&str]) -> String {
     let mut command = Command::new("git");
     command.args(["-c", "user.name=t", "-c", "user.email=t@t.test", "-c", "init.defaultBranch=main", "-C"]);
     command.arg(bench.nodes.path("app")).args(words);
@@ -79,7 +79,7 @@ fn git(bench: &Bench, words: &[&str]) -> String {
     said.out + &said.err
 }
 
-fn push(bench: &Bench) {
+fn push(bench: &Fixture) {
     bench.write("Dockerfile", DOCKERFILE);
     bench.write("page", "pushed");
     git(bench, &["init", "-q"]);
@@ -101,7 +101,7 @@ fn push(bench: &Bench) {
     assert_eq!(bench.nodes.from_outside(&format!("http://NODE{last}{address}/")), "again");
 }
 
-fn repository(bench: &Bench) {
+fn repository(bench: &Fixture) {
     let commit = |page: &str| {
         bench.write("site/page", page);
         git(bench, &["add", "."]);
@@ -134,17 +134,17 @@ fn repository(bench: &Bench) {
     assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), "of main");
 }
 
-fn unknown(bench: &Bench) {
+fn unknown(bench: &Fixture) {
     let path = bench.write("notes.txt", "");
-    let folder = path.parent().unwrap_or(&path).display().to_string();
-    let refusal = bench.gantry().fails(&format!("deploy {folder}")).err;
+    let dir = path.parent().unwrap_or(&path).display().to_string();
+    let refusal = bench.gantry().fails(&format!("deploy {dir}")).err;
     assert!(refusal.contains("package.json (Node)") && refusal.contains("FROM debian"), "{refusal}");
     bench.write("index.html", "hello");
-    let shown = bench.gantry().ok(&format!("deploy --show-dockerfile {folder}"));
+    let shown = bench.gantry().ok(&format!("deploy --show-dockerfile {dir}"));
     assert!(shown.starts_with("FROM nginx"), "{shown}");
 }
 
-fn package(bench: &Bench) {
+fn package(bench: &Fixture) {
     bench.write("conf/page", "from a folder");
     bench.write("conf/token", "geheim");
     bench.write(".env", "UNUSED=geheim");
@@ -184,13 +184,13 @@ secrets: {token: {file: '${TOKEN:-./conf/token}'}}
     assert_eq!(gantry("exec -T web cat /run/secrets/token"), "a secret");
     assert!(gantry("exec -T web env").lines().any(|line| line.strip_prefix("WORD=") == Some(word)));
     gantry("down -q");
-    let folder = bench.nodes.path("app/elsewhere").display().to_string();
+    let dir = bench.nodes.path("app/elsewhere").display().to_string();
     let token = bench.write("new", "another secret").display().to_string();
-    bench.gantry().ok(&format!("compose install -q --set PORT=8090 --set TOKEN={token} {file} {folder}"));
+    bench.gantry().ok(&format!("compose install -q --set PORT=8090 --set TOKEN={token} {file} {dir}"));
     assert_eq!(bench.nodes.from_outside("http://NODE1:8090/page"), "from a folder");
 }
 
-fn publish(bench: &Bench) {
+fn publish(bench: &Fixture) {
     let name = format!("{}/apps/shop:1", bench.nodes.registry());
     let image = format!("{}/apps/web:1", bench.nodes.registry());
     bench.write("vars.env", "FROM_FILE=yes\n");
@@ -243,7 +243,7 @@ configs: {{page: {{file: ./page}}}}
     );
 }
 
-fn watch(bench: &Bench) {
+fn watch(bench: &Fixture) {
     bench.write("src/page", "one");
     let text = "services:
   web:
@@ -275,7 +275,7 @@ fn watch(bench: &Bench) {
     let _ended = wait::finish(&mut watching);
 }
 
-fn rules(bench: &Bench) {
+fn rules(bench: &Fixture) {
     for (path, text) in
         [("src/page.html", "one"), ("src/notes.txt", "one"), ("src/draft.html", "one"), ("list", "one")]
     {

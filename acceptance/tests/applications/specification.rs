@@ -1,10 +1,10 @@
 //! The keys of the Compose Specification that no other case needs: each one arrives where it acts.
 
-use crate::applications::Bench;
+use crate::applications::Fixture;
 use acceptance::suite::{Case, case};
 use serde_json::{Value, json};
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("limits, devices and namespaces arrive", limits),
     case("programs, users, names and files arrive", programs),
     case("services use what others have", company),
@@ -21,7 +21,7 @@ fn assert_fields(found: &Value, wanted: &Value) {
     }
 }
 
-fn limits(bench: &Bench) {
+fn limits(bench: &Fixture) {
     bench.up("services:
   a:
     image: sample:1
@@ -75,7 +75,7 @@ fn limits(bench: &Bench) {
     assert_eq!(bench.exec("a", &["nproc"]), "1");
 }
 
-fn programs(bench: &Bench) {
+fn programs(bench: &Fixture) {
     bench.write("vars.env", "FROM_FILE=yes\n");
     bench.write("labels", "from.file=yes\n");
     bench.up("services:
@@ -139,7 +139,7 @@ configs: {greeting: {content: 'I am {{.Task.Slot}}', template_driver: golang}}
     assert_eq!(bench.exec("a", &["sh", "-c", script]), "yes\nI am 1\nCapBnd:\t0000000000001000");
 }
 
-fn company(bench: &Bench) {
+fn company(bench: &Fixture) {
     bench.ensure_swarm();
     bench.nodes.docker(1).ok("network create -d overlay --attachable street");
     bench.nodes.docker(1).ok("run -d --name neighbour --network street sample:1");
@@ -172,7 +172,7 @@ networks: {street: {external: true}}
     assert_ne!(bench.exec("b", &["/sample-server", "get", "http://friend/"]), "");
 }
 
-fn rules(bench: &Bench) {
+fn rules(bench: &Fixture) {
     bench.up("services:
   a:
     image: sample:1
@@ -221,7 +221,7 @@ fn rules(bench: &Bench) {
     assert_eq!(task["Resources"]["Reservations"]["MemoryBytes"], 16 << 20);
 }
 
-fn networks(bench: &Bench) {
+fn networks(bench: &Fixture) {
     bench.up("services:
   a: {image: sample:1, command: sleep 1000, networks: {n: {ipv4_address: 10.96.1.200, interface_name: lan0, aliases: [other]}}}
   b: {image: sample:1, command: sleep 1000, networks: [n]}
@@ -249,7 +249,7 @@ networks:
     assert_ne!(bench.exec("b", &["/sample-server", "dns", "other"]), "");
 }
 
-fn builds(bench: &Bench) {
+fn builds(bench: &Fixture) {
     bench.write("src/Dockerfile.other", "FROM sample:1 AS first
 ARG WHO
 RUN --mount=type=secret,id=token --mount=type=secret,id=other echo \"$WHO $(cat /run/secrets/*) $(ulimit -n) $(ulimit -Hn)\" > /made; grep db /etc/hosts >> /made; df /dev/shm | tail -1 >> /made
@@ -287,7 +287,7 @@ secrets: {token: {file: token}}
     assert_eq!(docker.ok("image inspect --format {{.Config.Labels.of}} built:2"), "image");
 }
 
-fn told(bench: &Bench) {
+fn told(bench: &Fixture) {
     let said = bench.up(&"services:
   a:
     image: sample:1

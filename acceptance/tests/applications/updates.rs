@@ -1,12 +1,12 @@
 //! An application starts in its order, and is updated without an interruption.
 
-use crate::applications::Bench;
+use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};
-use acceptance::traffic::{Ask, Traffic};
+use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::{request, wait};
 use std::time::{Duration, Instant};
 
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("an application runs on a node in no cluster without an open port", without_a_port),
     full("services start after those that they need", order),
     case("an update loses no request", update),
@@ -17,7 +17,7 @@ pub const CASES: &[Case<Bench>] = &[
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] =
+pub const SHARED_CASES: &[Case<Fixture>] =
     &[case("a service starts when others are healthy or done", conditions)];
 
 /// A web server that shows this text.
@@ -36,7 +36,7 @@ configs: {{page: {{content: '{text}'}}}}
     )
 }
 
-fn without_a_port(bench: &Bench) {
+fn without_a_port(bench: &Fixture) {
     bench.up(&site("one"));
     assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), "one");
     let info = bench.nodes.docker(1).get("info").unwrap_or_default();
@@ -52,7 +52,7 @@ fn without_a_port(bench: &Bench) {
 }
 
 /// The client sends back what it knows of the specification. That is less than there is.
-fn scaled_by_docker(bench: &Bench) {
+fn scaled_by_docker(bench: &Fixture) {
     bench.up("name: shop
 services:
   db: {image: 'sample:1', ports: ['127.0.0.1:8080:80']}
@@ -66,7 +66,7 @@ services:
     assert!(outside.is_err(), "the port is open for everybody");
 }
 
-fn order(bench: &Bench) {
+fn order(bench: &Fixture) {
     let told = bench.up("services:
   db:
     image: sample:1
@@ -93,7 +93,7 @@ volumes: {data: {}}
 }
 
 /// Each one ends for good if it starts too early.
-fn conditions(bench: &Bench) {
+fn conditions(bench: &Fixture) {
     bench.up("services:
   db:
     image: sample:1
@@ -119,16 +119,16 @@ fn conditions(bench: &Bench) {
 }
 
 /// Clients that ask all the time.
-fn visitors(bench: &Bench) -> Traffic {
+fn visitors(bench: &Fixture) -> Traffic {
     let url = format!("http://{}:8080/", bench.nodes.address(1));
-    let ask = || -> Ask {
+    let ask = || -> RequestFn {
         let url = url.clone();
         Box::new(move || request::get(&url))
     };
     Traffic::start(vec![ask(), ask()], |_, answer| answer.as_ref().err().cloned())
 }
 
-fn update(bench: &Bench) {
+fn update(bench: &Fixture) {
     bench.up(&site("one"));
     let visitors = visitors(bench);
     // The last two have no health check, as the file in docs/applications.md.
@@ -143,7 +143,7 @@ fn update(bench: &Bench) {
     assert!(asked > 50 && lost.is_empty(), "{} of {asked} requests were lost: {lost:?}", lost.len());
 }
 
-fn bad_version(bench: &Bench) {
+fn bad_version(bench: &Fixture) {
     bench.up(&site("good"));
     let visitors = visitors(bench);
     let answer = bench.try_up(&site("bad").replace("httpd", "no-such-program"), &[]);
@@ -155,7 +155,7 @@ fn bad_version(bench: &Bench) {
     bench.up(&site("good"));
 }
 
-fn becomes_a_swarm(bench: &Bench) {
+fn becomes_a_swarm(bench: &Fixture) {
     bench.up(&site("one"));
     let docker = bench.nodes.docker(1);
     let refusal = docker.fails("swarm join --token SWMTKN-1-x-y 127.0.0.1:1").err;
@@ -177,7 +177,7 @@ fn becomes_a_swarm(bench: &Bench) {
     assert!(lost.is_empty(), "{} of {asked} requests were lost: {lost:?}", lost.len());
 }
 
-fn unused_port(bench: &Bench) {
+fn unused_port(bench: &Fixture) {
     let text = |version: &str| {
         format!(
             "services: {{web: {{image: sample:1, ports: ['8080:80', '8443:443'], environment: {{VERSION: '{version}'}}}}}}"

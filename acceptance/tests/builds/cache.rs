@@ -1,6 +1,6 @@
 //! Results of steps serve later builds, until somebody removes them.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("only_what_has_changed_runs_again", only_what_has_changed_runs_again),
     full("builds_at_the_same_time_share_their_steps", builds_at_the_same_time_share_their_steps),
     case("the_cache_can_be_seen_and_removed", the_cache_can_be_seen_and_removed),
@@ -36,7 +36,7 @@ fn is_kept(docker: &Docker, word: &str) -> bool {
     records.any(|record| record["Description"].as_str().is_some_and(|text| text.contains(word)))
 }
 
-fn only_what_has_changed_runs_again(bench: &Bench) {
+fn only_what_has_changed_runs_again(bench: &Fixture) {
     let docker = bench.docker();
     let text = format!(
         "FROM {IMAGE}\nRUN echo changed-1 >/one\nCOPY a /a\nRUN echo two >/two\nCOPY b /b\nRUN echo three\n"
@@ -54,7 +54,7 @@ fn only_what_has_changed_runs_again(bench: &Bench) {
     assert_eq!(cached(&project.build(&docker, "")), 6, "the cache survives a restart");
 }
 
-fn builds_at_the_same_time_share_their_steps(bench: &Bench) {
+fn builds_at_the_same_time_share_their_steps(bench: &Fixture) {
     let docker = bench.docker();
     let text = format!(
         "FROM {IMAGE}\nRUN --mount=type=cache,target=/runs sleep 1; echo x >>/runs/shared; wc -l </runs/shared >/count\n"
@@ -71,7 +71,7 @@ fn builds_at_the_same_time_share_their_steps(bench: &Bench) {
     }
 }
 
-fn the_cache_can_be_seen_and_removed(bench: &Bench) {
+fn the_cache_can_be_seen_and_removed(bench: &Fixture) {
     let docker = bench.docker();
     let text = format!(
         "FROM {IMAGE}\nRUN echo seen-and-removed >/f\nRUN --mount=type=cache,target=/seen true\nCOPY a /a\n"
@@ -91,7 +91,7 @@ fn the_cache_can_be_seen_and_removed(bench: &Bench) {
     assert_eq!(cached(&project.build(&docker, "")), 1);
 }
 
-fn a_prune_takes_the_files_from_the_disk(bench: &Bench) {
+fn a_prune_takes_the_files_from_the_disk(bench: &Fixture) {
     let docker = bench.docker();
     let text = format!("FROM {IMAGE}\nRUN --mount=type=cache,target=/c touch /pruned-step /c/pruned-mount\n");
     Project::new(&text).build(&docker, "-o type=cacheonly");
@@ -110,15 +110,15 @@ fn a_prune_takes_the_files_from_the_disk(bench: &Bench) {
     });
 }
 
-fn caches_outside_the_node_save_the_steps_of_others(bench: &Bench) {
+fn caches_outside_the_node_save_the_steps_of_others(bench: &Fixture) {
     let registry = bench.nodes.registry();
-    let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
+    let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
     let text = format!(
         "FROM {IMAGE} AS made\nRUN sleep 0.1; echo made >/made\nRUN echo more >/more\n\
          FROM {IMAGE}\nCOPY a /a\nCOPY --from=made /made /made\nRUN echo last >/last\n"
     );
     let project = Project::new(&text).with("a", "1");
-    let local = folder.path().display();
+    let local = dir.path().display();
     for (client, docker) in [("docker", bench.docker()), ("gantry", bench.gantry())] {
         for (to, from) in [
             (
@@ -149,7 +149,7 @@ fn caches_outside_the_node_save_the_steps_of_others(bench: &Bench) {
     }
 }
 
-fn equal_inputs_give_equal_images(bench: &Bench) {
+fn equal_inputs_give_equal_images(bench: &Fixture) {
     const EPOCH: &str = "--no-cache --build-arg SOURCE_DATE_EPOCH=1600000000";
     let old = SystemTime::UNIX_EPOCH + Duration::from_secs(1_500_000_000);
     let build = |docker: &Docker, text: &str, flags: &str| {
@@ -190,14 +190,14 @@ fn outlives(docker: &Docker, flags: &str) -> bool {
     is_kept(docker, "young-and-small")
 }
 
-fn a_prune_leaves_what_is_within_its_limits(bench: &Bench) {
+fn a_prune_leaves_what_is_within_its_limits(bench: &Fixture) {
     let docker = bench.docker();
     assert!(outlives(&docker, "--filter until=1h"));
     assert!(outlives(&docker, "--max-used-space 1g"));
     assert!(!outlives(&docker, "--max-used-space 1"));
 }
 
-fn a_prune_makes_as_much_room_as_is_asked_for(bench: &Bench) {
+fn a_prune_makes_as_much_room_as_is_asked_for(bench: &Fixture) {
     let docker = bench.docker();
     assert!(outlives(&docker, "--min-free-space 1mb"));
     assert!(!outlives(&docker, "--min-free-space 1000tb"), "no disk has that much");

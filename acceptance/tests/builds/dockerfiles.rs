@@ -4,21 +4,21 @@
 //! context, and a line with `> ` has arguments for the build. The Dockerfile follows. After `---` stands what Docker 28.5.2 has made.
 //! With `GANTRY_ASK_DOCKER=1`, Debian's newest Docker builds the samples, and that part is written anew.
 
-mod seen;
+mod snapshot;
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::bench::dockerd::Dockerd;
 use acceptance::docker::Docker;
 use acceptance::image::{Image, Rootfs};
 use acceptance::suite::{Case, full};
 use acceptance::{forky, wait};
-use seen::Seen;
+use snapshot::ImageSnapshot;
 use std::path::Path;
 use std::process::Command;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("words_are_read_as_by_buildkit", |bench| samples(bench, "words.txt")),
     full("files_are_copied_as_by_buildkit", |bench| samples(bench, "copy.txt")),
     full("commands_run_as_with_buildkit", |bench| samples(bench, "run.txt")),
@@ -30,7 +30,7 @@ const RESULT: &str = "---\n";
 const APPLETS: &str =
     "sh awk cat chmod chown cp echo env false grep id ln ls mkdir mkfifo mv pwd rm sort stat touch true wc";
 
-fn samples(bench: &Bench, name: &str) {
+fn samples(bench: &Fixture, name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/builds/dockerfiles").join(name);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("read {}: {e}", path.display()));
     let text = format!("\n{text}");
@@ -59,7 +59,7 @@ fn samples(bench: &Bench, name: &str) {
 }
 
 /// The text of a file with these samples.
-fn record<'a>(bench: &Bench, samples: impl Iterator<Item = &'a str>) -> String {
+fn record<'a>(bench: &Fixture, samples: impl Iterator<Item = &'a str>) -> String {
     let tree = forky::docker();
     let netns = bench.nodes.playground().netns(1).unwrap_or_else(|e| panic!("{e}"));
     let dockerd =
@@ -72,14 +72,14 @@ fn record<'a>(bench: &Bench, samples: impl Iterator<Item = &'a str>) -> String {
     recorded.collect::<Vec<_>>().join("\n")
 }
 
-fn import_base(docker: &Docker) -> Seen {
+fn import_base(docker: &Docker) -> ImageSnapshot {
     let rootfs = Rootfs::with_busybox(&APPLETS.split(' ').collect::<Vec<_>>()).finish();
     Image::new(&rootfs).change("ENV PATH=/bin").change(r#"CMD ["sh"]"#).import(docker, "base");
-    Seen::of(docker, "base:latest")
+    ImageSnapshot::capture(docker, "base:latest")
 }
 
 /// What a sample makes, and what the client has said if it fails.
-fn build(docker: &Docker, flags: &str, sample: &str, base: &Seen) -> (String, String) {
+fn build(docker: &Docker, flags: &str, sample: &str, base: &ImageSnapshot) -> (String, String) {
     let lines = || sample.lines().skip(1);
     let marked = |mark| lines().filter_map(|line| line.strip_prefix(mark)).collect::<Vec<_>>().join("\n");
     let dockerfile = lines().filter(|line| !line.starts_with("$ ") && !line.starts_with("> "));
@@ -90,7 +90,7 @@ fn build(docker: &Docker, flags: &str, sample: &str, base: &Seen) -> (String, St
     let arguments = marked("> ").replace("CONTEXT", &project.path().display().to_string());
     let answer = project.try_build(docker, &format!("-t made {flags} {arguments}"));
     match answer.code {
-        0 => (Seen::of(docker, "made:latest").beyond(base), String::new()),
+        0 => (ImageSnapshot::capture(docker, "made:latest").beyond(base), String::new()),
         _ => ("fails\n".to_owned(), answer.err.lines().last().unwrap_or_default().to_owned()),
     }
 }

@@ -1,11 +1,11 @@
 //! Builds that are given up, or whose daemon dies, leave nothing behind.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
+use acceptance::children::ChildGuard;
 use acceptance::docker::Docker;
-use acceptance::made_registry::{Layer, MadeRegistry};
+use acceptance::fake_registry::{FakeRegistry, Layer};
 use acceptance::nodes::IMAGE;
-use acceptance::programs::Programs;
 use acceptance::random::Random;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -16,7 +16,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("a_client_that_goes_ends_its_step_at_once", a_client_that_goes_ends_its_step_at_once),
     full("a_build_goes_on_after_the_death_of_the_daemon", a_build_goes_on_after_the_death_of_the_daemon),
     full("no_kill_of_the_daemon_leaves_half_a_step", no_kill_of_the_daemon_leaves_half_a_step),
@@ -33,7 +33,7 @@ pub const CASES: &[Case<Bench>] = &[
     ),
 ];
 
-const SOON: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a build whose last step sleeps for this odd time, and waits until it does.
 fn sleeping(docker: &Docker, project: &Project, seconds: &str) -> Child {
@@ -41,28 +41,30 @@ fn sleeping(docker: &Docker, project: &Project, seconds: &str) -> Child {
     let mut command = docker.command(["build", "--progress", "plain", &path]);
     let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let child = started.unwrap_or_else(|e| panic!("start a build: {e}"));
-    wait::until("the step runs", 3 * SOON, || wait::that(wait::is_sleeping(seconds), "it does not"));
+    wait::until("the step runs", 3 * WAIT_TIMEOUT, || wait::that(wait::is_sleeping(seconds), "it does not"));
     child
 }
 
 /// Fails unless nothing of a build is mounted any more.
-fn nothing_is_left(bench: &Bench, seconds: &str) {
-    wait::until("the step has ended", SOON, || wait::that(!wait::is_sleeping(seconds), "it sleeps"));
+fn nothing_is_left(bench: &Fixture, seconds: &str) {
+    wait::until("the step has ended", WAIT_TIMEOUT, || wait::that(!wait::is_sleeping(seconds), "it sleeps"));
     let node = bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).clone();
     let drafts = node.data.join("images/tmp");
-    wait::until("its files are gone", SOON, || {
+    wait::until("its files are gone", WAIT_TIMEOUT, || {
         let left = std::fs::read_dir(&drafts).map(|list| list.flatten().count()).unwrap_or_default();
         wait::that(left == 0, format!("{left} folders in {}", drafts.display()))
     });
 }
 
-fn a_registry_that_stalls_holds_nobody(bench: &Bench) {
-    let (registry, layer) = (MadeRegistry::start(&bench.nodes), Layer::of_size("large", 4_000_000));
+fn a_registry_that_stalls_holds_nobody(bench: &Fixture) {
+    let (registry, layer) = (FakeRegistry::start(&bench.nodes), Layer::of_size("large", 4_000_000));
     let base = registry.add("stalls", &[&layer]);
     let project = Project::new(&format!("FROM {IMAGE}\nCOPY --from={base} / /got/\n"));
     registry.stall(&layer);
-    let mut waiting = Programs(vec![bench.docker().spawn(&format!("build {}", project.path().display()))]);
-    wait::until("half of the layer has come", 3 * SOON, || wait::that(!registry.will_stall(), "nobody asks"));
+    let mut waiting = ChildGuard(vec![bench.docker().spawn(&format!("build {}", project.path().display()))]);
+    wait::until("half of the layer has come", 3 * WAIT_TIMEOUT, || {
+        wait::that(!registry.will_stall(), "nobody asks")
+    });
     Project::new(&format!("FROM {IMAGE}\nRUN true meanwhile\n")).build(&bench.docker(), "-o type=cacheonly");
     let client = &mut waiting.0[0];
     kill_process(Pid::from_child(client), Signal::INT).expect("interrupt the client");
@@ -75,14 +77,15 @@ fn a_registry_that_stalls_holds_nobody(bench: &Bench) {
     assert_eq!(bench.docker().ok("run --rm stalled:1 stat -c %s /got/large"), "4000000");
 }
 
-fn a_repository_that_stalls_is_left_with_its_client(bench: &Bench) {
+fn a_repository_that_stalls_is_left_with_its_client(bench: &Fixture) {
     let netns = bench.nodes.playground().netns(1).unwrap_or_else(|e| panic!("{e}"));
     let silent = netns.run(|| TcpListener::bind("127.0.0.1:0")).expect("enter the node").expect("listen");
     let address = silent.local_addr().expect("an address");
     // buildx 0.34 goes on waiting after the first Ctrl-C.
-    let client = Programs(vec![bench.debians().spawn(&format!("build http://{address}/r.git"))]);
+    let client = ChildGuard(vec![bench.debians().spawn(&format!("build http://{address}/r.git"))]);
     silent.set_nonblocking(true).expect("accept without waiting");
-    let (mut git, _) = wait::until("git asks", 3 * SOON, || silent.accept().map_err(|e| e.to_string()));
+    let (mut git, _) =
+        wait::until("git asks", 3 * WAIT_TIMEOUT, || silent.accept().map_err(|e| e.to_string()));
     kill_process(Pid::from_child(&client.0[0]), Signal::INT).expect("interrupt the client");
     // Work that does not stop by itself is dropped after ten seconds.
     git.set_read_timeout(Some(Duration::from_secs(8))).expect("a time limit");
@@ -90,7 +93,7 @@ fn a_repository_that_stalls_is_left_with_its_client(bench: &Bench) {
     assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "git still waits");
 }
 
-fn a_client_that_goes_ends_its_step_at_once(bench: &Bench) {
+fn a_client_that_goes_ends_its_step_at_once(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN --mount=type=cache,target=/c sleep 8641\n"));
     let clients = [bench.docker(), bench.debians(), bench.gantry()];
     for (docker, signal) in clients.iter().flat_map(|docker| [(docker, Signal::INT), (docker, Signal::KILL)])
@@ -107,7 +110,7 @@ fn a_client_that_goes_ends_its_step_at_once(bench: &Bench) {
     }
 }
 
-fn a_build_goes_on_after_the_death_of_the_daemon(bench: &Bench) {
+fn a_build_goes_on_after_the_death_of_the_daemon(bench: &Fixture) {
     let docker = bench.docker();
     // What ended within the last second may be lost.
     let text = |last: &str| format!("FROM {IMAGE}\nRUN echo done-before >/f\nRUN sleep 2\n{last}\n");
@@ -122,7 +125,7 @@ fn a_build_goes_on_after_the_death_of_the_daemon(bench: &Bench) {
     assert!(told.lines().filter(|line| line.ends_with(" CACHED")).count() >= 2, "{told}");
 }
 
-fn no_kill_of_the_daemon_leaves_half_a_step(bench: &Bench) {
+fn no_kill_of_the_daemon_leaves_half_a_step(bench: &Fixture) {
     const FILES: usize = 300;
     let step = |name| format!("RUN mkdir /{name} && for n in $(seq {FILES}); do echo $n >/{name}/$n; done\n");
     let mut random = Random::new(std::process::id().into());
@@ -143,14 +146,14 @@ fn no_kill_of_the_daemon_leaves_half_a_step(bench: &Bench) {
     }
 }
 
-fn a_step_that_forks_without_end_is_killed(bench: &Bench) {
+fn a_step_that_forks_without_end_is_killed(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN (while :; do sleep 8643 & done); sleep 8643\n"));
     let answer = project.try_build(&bench.gantry(), "");
     assert!(answer.code != 0 && answer.err.contains("reached the limit of"), "{}", answer.err);
     nothing_is_left(bench, "8643");
 }
 
-fn a_dockerfile_of_ten_megabytes_harms_nobody(bench: &Bench) {
+fn a_dockerfile_of_ten_megabytes_harms_nobody(bench: &Fixture) {
     let comments = "# A line that says nothing, fifty bytes in length\n".repeat(200_000);
     Project::new(&format!("FROM {IMAGE}\n{comments}RUN true\n")).build(&bench.docker(), "");
     let many = format!("FROM {IMAGE}\n{}", "RUN true\n".repeat(1_100_000));
@@ -160,7 +163,7 @@ fn a_dockerfile_of_ten_megabytes_harms_nobody(bench: &Bench) {
     assert!(answer.code != 0 && answer.err.contains("8 MiB"), "{:.2000}", answer.err);
 }
 
-fn a_context_that_changes_while_it_is_copied_is_an_error(bench: &Bench) {
+fn a_context_that_changes_while_it_is_copied_is_an_error(bench: &Fixture) {
     let project =
         Project::new(&format!("FROM {IMAGE}\nCOPY . /app\nRUN echo begins with $(head -c 9 /app/log)\n"))
             .with("log", &"x".repeat(32 << 20));

@@ -1,9 +1,9 @@
 //! The flags of `docker build` act, and buildx's other commands answer.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
+use acceptance::children::ChildGuard;
 use acceptance::nodes::IMAGE;
-use acceptance::programs::Programs;
 use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("flags_shape_the_steps", flags_shape_the_steps),
     full(
         "an_insecure_step_has_more_capabilities_if_it_is_allowed",
@@ -36,7 +36,7 @@ fn has(text: &str, parts: &[&str]) {
     }
 }
 
-fn flags_shape_the_steps(bench: &Bench) {
+fn flags_shape_the_steps(bench: &Fixture) {
     let text = format!(
         "FROM {IMAGE} AS kept\nRUN cat /proc/sys/kernel/random/uuid >/kept\n\
          FROM kept AS anew\nRUN cat /proc/sys/kernel/random/uuid >/anew; (cat /etc/hosts /proc/mounts /proc/net/dev; ulimit -n) >/seen\n\
@@ -69,20 +69,20 @@ fn flags_shape_the_steps(bench: &Bench) {
     }
 }
 
-fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Bench) {
+fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Fixture) {
     let old = bench.debians().with("DOCKER_BUILDKIT", "0");
     let limited = Project::new(&format!(
         "FROM {IMAGE}\nRUN cd /sys/fs/cgroup; cat /proc/self/status memory.max memory/memory.limit_in_bytes >/seen; true\n"
     ));
     old.ok(&format!("build -t limited --memory 48m --cpuset-cpus 0 {}", limited.path().display()));
     has(&old.ok("run --rm limited cat /seen"), &["\n50331648", "Cpus_allowed_list:\t0\n"]);
-    for (query, why) in [
+    for (query, reason) in [
         ("squash=1", "layers are not merged"),
         ("isolation=hyperv", "Linux has only"),
         ("memory=much", "a whole number"),
     ] {
         let answer = http::request(old.socket(), "POST", &format!("/v1.41/build?{query}"), "");
-        assert!(answer.status == 400 && answer.body.contains(why), "{query}: {}", answer.body);
+        assert!(answer.status == 400 && answer.body.contains(reason), "{query}: {}", answer.body);
     }
 
     let drawn = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/drawn\n"));
@@ -97,7 +97,7 @@ fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Bench) {
     assert_eq!(old.ok("run --rm again cat /drawn"), first);
 }
 
-fn an_insecure_step_has_more_capabilities_if_it_is_allowed(bench: &Bench) {
+fn an_insecure_step_has_more_capabilities_if_it_is_allowed(bench: &Fixture) {
     let (docker, note) = (bench.docker(), "grep CapEff /proc/self/status | cut -f2");
     let project = Project::new(&format!(
         "FROM {IMAGE}\nRUN {note} >/usual\nRUN --security=insecure {note} >/insecure\n"
@@ -111,7 +111,7 @@ fn an_insecure_step_has_more_capabilities_if_it_is_allowed(bench: &Bench) {
     assert!(insecure & usual == usual && insecure != usual, "{insecure:x} beside {usual:x}");
 }
 
-fn steps_run_below_the_given_cgroup(bench: &Bench) {
+fn steps_run_below_the_given_cgroup(bench: &Fixture) {
     // What is below the node's cgroup is removed with the node.
     let parent = format!("{}/steps", bench.nodes.playground().node(1).expect("the node").cgroup);
     let project = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/self/cgroup\n"));
@@ -121,7 +121,7 @@ fn steps_run_below_the_given_cgroup(bench: &Bench) {
     assert!(told.contains(&format!(":/{parent}/")) || is_made, "{told}");
 }
 
-fn questions_are_answered_without_a_build(bench: &Bench) {
+fn questions_are_answered_without_a_build(bench: &Fixture) {
     let project = Project::new(&format!(
         "# tools makes the tools\nFROM {IMAGE} as tools\n# LEVEL says how much\nARG LEVEL=3\nRUN exit $LEVEL\n"
     ));
@@ -144,32 +144,32 @@ fn questions_are_answered_without_a_build(bench: &Bench) {
     }
 }
 
-fn a_result_goes_to_several_places_or_none(bench: &Bench) {
+fn a_result_goes_to_several_places_or_none(bench: &Fixture) {
     let (docker, project) = (bench.docker(), Project::new("FROM scratch\nCOPY f /f\n").with("f", "one"));
     let images = docker.ok("images -qa");
     project.build(&docker, "-o type=cacheonly");
     assert_eq!(docker.ok("images -qa"), images);
-    let (folder, archive) = (bench.nodes.path("several"), bench.nodes.path("several.tar"));
-    let places = format!("-o type=local,dest={} -o type=tar,dest={}", folder.display(), archive.display());
+    let (dir, archive) = (bench.nodes.path("several"), bench.nodes.path("several.tar"));
+    let places = format!("-o type=local,dest={} -o type=tar,dest={}", dir.display(), archive.display());
     has(&project.build(&docker, &format!("{places} -o type=image,name=several")), &["CACHED"]);
-    assert!(folder.join("f").exists() && archive.metadata().is_ok_and(|file| file.len() > 0));
+    assert!(dir.join("f").exists() && archive.metadata().is_ok_and(|file| file.len() > 0));
     docker.ok("rmi several");
 }
 
-fn a_step_has_the_nodes_network_if_it_is_allowed(bench: &Bench) {
+fn a_step_has_the_nodes_network_if_it_is_allowed(bench: &Fixture) {
     const ADDRESS: &str = "127.0.0.1:8420";
     let files = Project::new("").with("f", "from the node");
     let mut web = Command::new(acceptance::image::busybox());
     web.args(["httpd", "-f", "-p", ADDRESS, "-h"]).arg(files.path());
-    let _web = Programs(vec![bench.nodes.spawn_on(1, web)]);
+    let _web = ChildGuard(vec![bench.nodes.spawn_on(1, web)]);
     let connect = || bench.nodes.connect_on(1, ADDRESS).map_err(|error| error.to_string());
     wait::until("the server listens", Duration::from_secs(10), connect);
     let [usual, asking] = ["", "--network=host"]
         .map(|flag| Project::new(&format!("FROM {IMAGE}\nRUN {flag} wget -qO /f http://{ADDRESS}/f\n")));
     for docker in [bench.docker(), bench.gantry()] {
-        for (project, why) in [(&usual, "Connection refused"), (&asking, "network.host")] {
+        for (project, reason) in [(&usual, "Connection refused"), (&asking, "network.host")] {
             let refused = project.try_build(&docker, "--no-cache");
-            assert!(refused.code != 0 && refused.err.contains(why), "{why}: {}", refused.err);
+            assert!(refused.code != 0 && refused.err.contains(reason), "{reason}: {}", refused.err);
         }
         for (project, flag) in [(&usual, "--network host"), (&asking, "--allow network.host")] {
             project.build(&docker, &format!("-t near --no-cache {flag}"));
@@ -180,20 +180,20 @@ fn a_step_has_the_nodes_network_if_it_is_allowed(bench: &Bench) {
 }
 
 /// No emulator exists for this platform.
-fn a_foreign_step_says_what_to_install(bench: &Bench) {
+fn a_foreign_step_says_what_to_install(bench: &Fixture) {
     let project = Project::new("FROM scratch\nCOPY --chmod=755 program /\nRUN [\"/program\"]\n")
         .with("program", "\x7fELF");
     let answer = project.try_build(&bench.docker(), "--platform linux/mips");
     has(&answer.err, &["can't run programs for linux/mips", "qemu-user-static"]);
 }
 
-fn buildx_shows_the_builder(bench: &Bench) {
+fn buildx_shows_the_builder(bench: &Fixture) {
     let docker = bench.docker();
     has(&docker.ok("buildx ls"), &["default", "running", "linux/amd64"]);
     has(&docker.ok("buildx inspect"), &["Driver:", "linux/386"]);
 }
 
-fn progress_has_each_form(bench: &Bench) {
+fn progress_has_each_form(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN echo 42\n"));
     let line = |form: &str| format!("build --no-cache --progress {form} {}", project.path().display());
     for docker in [bench.docker(), bench.gantry()] {

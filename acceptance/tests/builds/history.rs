@@ -1,10 +1,10 @@
 //! `docker buildx history` shows builds that run, and those that have ended, also after the death of the daemon.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
+use acceptance::children::ChildGuard;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
-use acceptance::programs::Programs;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use base64::Engine as _;
@@ -13,14 +13,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
     case("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
     full("no_record_has_the_command_line_of_the_client", no_record_has_the_command_line_of_the_client),
     full("no_excerpt_of_a_dockerfile_has_a_login", no_excerpt_of_a_dockerfile_has_a_login),
 ];
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ids of builds with this status, the newest first.
 fn builds(docker: &Docker, status: &str) -> Vec<String> {
@@ -34,12 +34,13 @@ fn said(docker: &Docker, question: &str, build: &str) -> String {
 }
 
 /// The file with the record of a build.
-fn record(bench: &Bench, id: &str) -> PathBuf {
-    let name = format!("builds/history/{}.json", gantry_model::digest::Digest::of(id.as_bytes()).hex());
+fn record(bench: &Fixture, id: &str) -> PathBuf {
+    let name =
+        format!("builds/history/{}.json", gantry_model::digest::Digest::from_content(id.as_bytes()).hex());
     bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).data.join(name)
 }
 
-fn the_history_outlives_the_daemon(bench: &Bench) {
+fn the_history_outlives_the_daemon(bench: &Fixture) {
     let docker = bench.docker();
     let project = |end| {
         Project::new(&format!(
@@ -51,7 +52,7 @@ fn the_history_outlives_the_daemon(bench: &Bench) {
     assert_ne!(project("exit 7").try_build(&docker, "").code, 0);
     let (good, bad) = (builds(&docker, "completed").remove(0), builds(&docker, "error").remove(0));
     let record = |id: &str| record(bench, id);
-    wait::until("the records are written", SOON, || {
+    wait::until("the records are written", WAIT_TIMEOUT, || {
         wait::that(record(&good).exists() && record(&bad).exists(), "one is missing")
     });
     bench.nodes.kill_daemon(1);
@@ -67,11 +68,11 @@ fn the_history_outlives_the_daemon(bench: &Bench) {
     assert!(!builds(&docker, "completed").contains(&good) && !record(&good).exists());
 }
 
-fn the_history_shows_a_build_that_runs(bench: &Bench) {
+fn the_history_shows_a_build_that_runs(bench: &Fixture) {
     let docker = bench.docker();
     let project = Project::new(&format!("FROM {IMAGE}\nRUN sleep 8644\n"));
-    let mut client = Programs(vec![docker.spawn(&format!("build -q {}", project.path().display()))]);
-    wait::until("the build is listed", SOON, || {
+    let mut client = ChildGuard(vec![docker.spawn(&format!("build -q {}", project.path().display()))]);
+    wait::until("the build is listed", WAIT_TIMEOUT, || {
         wait::that(builds(&docker, "running").len() == 1, "it is not")
     });
     let build = builds(&docker, "running").remove(0);
@@ -80,12 +81,14 @@ fn the_history_shows_a_build_that_runs(bench: &Bench) {
     rustix::process::kill_process(rustix::process::Pid::from_child(&client.0[0]), interrupt)
         .expect("interrupt");
     wait::finish(&mut client.0[0]).expect("the client");
-    wait::until("the build has ended", SOON, || wait::that(builds(&docker, "running").is_empty(), "it runs"));
+    wait::until("the build has ended", WAIT_TIMEOUT, || {
+        wait::that(builds(&docker, "running").is_empty(), "it runs")
+    });
     assert!(said(&docker, "inspect", &build).contains("Canceled"));
 }
 
 /// The history keeps a failure as its client was told it.
-fn no_excerpt_of_a_dockerfile_has_a_login(bench: &Bench) {
+fn no_excerpt_of_a_dockerfile_has_a_login(bench: &Fixture) {
     // The first line gives a warning, and the second one fails.
     let project = Project::new("FROM scratch as a\nADD http://me:hush@127.0.0.1:1/f /\n");
     let check = bench.docker().try_run(["build", "--check", &project.path().display().to_string()]);
@@ -99,12 +102,12 @@ fn no_excerpt_of_a_dockerfile_has_a_login(bench: &Bench) {
     }
 }
 
-fn no_record_has_the_command_line_of_the_client(bench: &Bench) {
+fn no_record_has_the_command_line_of_the_client(bench: &Fixture) {
     let (docker, project) = (bench.docker(), Project::new(""));
     let context = "--build-context n=http://me:hush@127.0.0.1:1/a.tar?token=hush";
     assert_ne!(docker.with_input(&format!("build -f - {context} {}", project.path().display()), b"").code, 0);
     let file = record(bench, &builds(&docker, "error")[0]);
-    wait::until("the record is written", SOON, || wait::that(file.exists(), "it is missing"));
+    wait::until("the record is written", WAIT_TIMEOUT, || wait::that(file.exists(), "it is missing"));
     let text = std::fs::read_to_string(file).expect("the record");
     let record: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let failure = STANDARD.decode(record["failure"].as_str().expect("a failure")).expect("base64");

@@ -1,12 +1,12 @@
 //! What a Dockerfile says becomes an image.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("stages_give_files_to_each_other", stages_give_files_to_each_other),
     case("all_clients_build_the_same_image", all_clients_build_the_same_image),
     case("the_configuration_is_what_the_dockerfile_says", the_configuration_is_what_the_dockerfile_says),
@@ -18,7 +18,7 @@ pub const CASES: &[Case<Bench>] = &[
     full("stages_can_form_a_long_chain", stages_can_form_a_long_chain),
 ];
 
-fn stages_give_files_to_each_other(bench: &Bench) {
+fn stages_give_files_to_each_other(bench: &Fixture) {
     let docker = bench.docker();
     let project = Project::new(&format!(
         "FROM {IMAGE} AS tools\nRUN echo tool >/tool\n\
@@ -32,7 +32,7 @@ fn stages_give_files_to_each_other(bench: &Bench) {
     assert_eq!(docker.ok("run --rm stages stat -c %U:%a /own/data"), "user:640");
 }
 
-fn all_clients_build_the_same_image(bench: &Bench) {
+fn all_clients_build_the_same_image(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nCOPY a /a\nRUN cat /a >/b\nENV A=1\n")).with("a", "a");
     let stock = bench.docker();
     project.build(&stock, "-t same:stock");
@@ -47,7 +47,7 @@ fn all_clients_build_the_same_image(bench: &Bench) {
     }
 }
 
-fn the_configuration_is_what_the_dockerfile_says(bench: &Bench) {
+fn the_configuration_is_what_the_dockerfile_says(bench: &Fixture) {
     let docker = bench.docker();
     let project = Project::new(
         "ARG BASE\nFROM $BASE\nARG V=2\nENV A=$V B=\"x y\"\nLABEL l=\"$V\"\nWORKDIR /w\nUSER user\nEXPOSE 80\nVOLUME /v\n\
@@ -63,7 +63,7 @@ fn the_configuration_is_what_the_dockerfile_says(bench: &Bench) {
     assert!(docker.ok("history --no-trunc config").contains("ENTRYPOINT [\"cat\"]"));
 }
 
-fn archives_and_texts_become_files(bench: &Bench) {
+fn archives_and_texts_become_files(bench: &Fixture) {
     let docker = bench.docker();
     let project = Project::new(&format!(
         "FROM {IMAGE}\nADD files.tar /in/\nCOPY --parents a/*/c.txt /p/\nCOPY --exclude=*.md a /q/\nRUN <<EOF\nfind /in /p /q -type f | sort >/list\nEOF\n"
@@ -79,7 +79,7 @@ fn archives_and_texts_become_files(bench: &Bench) {
     assert_eq!(docker.ok("run --rm files cat /list"), "/in/e\n/p/a/b/c.txt\n/q/b/c.txt");
 }
 
-fn mounts_of_a_step_leave_nothing_in_the_image(bench: &Bench) {
+fn mounts_of_a_step_leave_nothing_in_the_image(bench: &Fixture) {
     let docker = bench.docker();
     let project = Project::new(&format!(
         "FROM {IMAGE}\nRUN --mount=type=bind,target=/ctx --mount=type=tmpfs,target=/tmpfs --mount=type=cache,target=/kept \
@@ -93,7 +93,7 @@ fn mounts_of_a_step_leave_nothing_in_the_image(bench: &Bench) {
     assert_eq!(docker.ok("run --rm mounts cat /count"), "2", "the cache outlives the build");
 }
 
-fn a_mistake_is_shown_in_its_line(bench: &Bench) {
+fn a_mistake_is_shown_in_its_line(bench: &Fixture) {
     let broken = Project::new(&format!("FROM {IMAGE}\nRUN echo before; exit 7\nCMD x\n"));
     let wrong = Project::new(&format!("FROM {IMAGE}\nFOO bar\n"));
     for docker in [bench.docker(), bench.gantry()] {
@@ -110,7 +110,7 @@ fn a_mistake_is_shown_in_its_line(bench: &Bench) {
     }
 }
 
-fn a_dockerfile_has_its_own_list_of_ignored_files(bench: &Bench) {
+fn a_dockerfile_has_its_own_list_of_ignored_files(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nCOPY *.txt /in/\n"));
     let project = project.with("a.txt", "a").with("b.txt", "b");
     let project = project.with(".dockerignore", "a.txt").with("Dockerfile.dockerignore", "b.txt");
@@ -120,7 +120,7 @@ fn a_dockerfile_has_its_own_list_of_ignored_files(bench: &Bench) {
     }
 }
 
-fn only_dockers_front_end_can_be_named(bench: &Bench) {
+fn only_dockers_front_end_can_be_named(bench: &Fixture) {
     let docker = bench.docker();
     let naming = |front_end: &str| {
         Project::new(&format!("# syntax={front_end}\nFROM {IMAGE}\nCOPY --link f /d/f\n")).with("f", "linked")
@@ -134,7 +134,7 @@ fn only_dockers_front_end_can_be_named(bench: &Bench) {
     }
 }
 
-fn stages_can_form_a_long_chain(bench: &Bench) {
+fn stages_can_form_a_long_chain(bench: &Fixture) {
     const COUNT: usize = 60;
     let mut text = format!("FROM {IMAGE} AS s0\nCOPY f /f\n");
     for number in 1..COUNT {

@@ -1,6 +1,6 @@
 //! Builds pull from and push to a registry that wants a password.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use crate::builds::remote::archive;
 use acceptance::docker::Docker;
@@ -13,7 +13,7 @@ use base64::engine::general_purpose::URL_SAFE;
 use serde_json::json;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("a_build_has_the_logins_of_its_client", a_build_has_the_logins_of_its_client),
     case("a_build_has_the_logins_of_its_request", a_build_has_the_logins_of_its_request),
 ];
@@ -45,7 +45,7 @@ fn pushed_file(docker: &Docker, registry: &PrivateRegistry, image: &str) -> Stri
     docker.ok(&format!("run --rm --pull always {image} cat /f"))
 }
 
-fn a_build_has_the_logins_of_its_client(bench: &Bench) {
+fn a_build_has_the_logins_of_its_client(bench: &Fixture) {
     let registry = PrivateRegistry::start(&bench.nodes, 5443);
     registry.trust();
     let public = Project::new(&format!("FROM {IMAGE}\nRUN echo public >/f\n"));
@@ -63,7 +63,7 @@ fn a_build_has_the_logins_of_its_client(bench: &Bench) {
     assert!(!bench.nodes.daemon_log(1).contains(PASSWORD), "the password is in the daemon's log");
 }
 
-fn a_build_has_the_logins_of_its_request(bench: &Bench) {
+fn a_build_has_the_logins_of_its_request(bench: &Fixture) {
     let (registry, docker) = (PrivateRegistry::start(&bench.nodes, 5443), bench.gantry());
     registry.trust();
     let logins = json!({ &registry.host: { "username": "anna", "password": PASSWORD } });

@@ -1,6 +1,6 @@
 //! Two nodes, each with its own daemon and files, build the same thing.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, full};
@@ -8,7 +8,7 @@ use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("two_nodes_build_equal_images_from_equal_inputs", two_nodes_build_equal_images_from_equal_inputs),
     full("a_node_uses_the_cache_that_another_has_written", a_node_uses_the_cache_that_another_has_written),
 ];
@@ -23,7 +23,7 @@ fn pair() -> (Nodes, String) {
     (nodes, base)
 }
 
-fn two_nodes_build_equal_images_from_equal_inputs(bench: &Bench) {
+fn two_nodes_build_equal_images_from_equal_inputs(bench: &Fixture) {
     let (nodes, base) = pair();
     let text = format!("FROM {base}\nCOPY a /d/a\nWORKDIR /w\nRUN mkdir /e && cp /d/a /e/b\n");
     let digests = |number: usize| {
@@ -43,9 +43,9 @@ fn two_nodes_build_equal_images_from_equal_inputs(bench: &Bench) {
     assert_eq!(digests(2), first);
 }
 
-fn a_node_uses_the_cache_that_another_has_written(bench: &Bench) {
+fn a_node_uses_the_cache_that_another_has_written(bench: &Fixture) {
     let (nodes, base) = pair();
-    let (registry, folder) = (nodes.registry(), nodes.path("cache").display().to_string());
+    let (registry, dir) = (nodes.registry(), nodes.path("cache").display().to_string());
     let [writer, reader] = [1, 2].map(|number| bench.docker_of(&nodes, number));
     for (kind, to, from) in [
         (
@@ -53,7 +53,7 @@ fn a_node_uses_the_cache_that_another_has_written(bench: &Bench) {
             format!("type=registry,ref={registry}/cache"),
             format!("type=registry,ref={registry}/cache"),
         ),
-        ("local", format!("type=local,dest={folder}"), format!("type=local,src={folder}")),
+        ("local", format!("type=local,dest={dir}"), format!("type=local,src={dir}")),
         ("inline", "type=inline".to_owned(), format!("{registry}/inline")),
     ] {
         // A step that runs again writes another number.

@@ -1,6 +1,6 @@
 //! Where the result of a build can go.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
@@ -15,13 +15,13 @@ const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 const PACKAGES: &str = "https://spdx.dev/Document";
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("results_become_files_of_the_client", results_become_files_of_the_client),
     full("images_become_archives_that_can_be_loaded", images_become_archives_that_can_be_loaded),
     full("another_compression_gives_a_warning", another_compression_gives_a_warning),
     full(
         "an_image_becomes_a_folder_with_which_a_build_begins",
-        an_image_becomes_a_folder_with_which_a_build_begins,
+        an_image_becomes_a_dir_with_which_a_build_begins,
     ),
     case("an_image_is_pushed_to_the_clusters_registry", an_image_is_pushed_to_the_clusters_registry),
     case("a_pushed_image_says_how_it_was_made", a_pushed_image_says_how_it_was_made),
@@ -30,7 +30,7 @@ pub const CASES: &[Case<Bench>] = &[
         an_image_that_is_pushed_later_still_says_how_it_was_made,
     ),
     full("what_has_no_effect_is_told", what_has_no_effect_is_told),
-    full("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_folders),
+    full("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_dirs),
     full("each_output_has_its_own_names", each_output_has_its_own_names),
     case("an_archive_has_all_platforms", an_archive_has_all_platforms),
     full("a_loaded_image_is_a_cache", a_loaded_image_is_a_cache),
@@ -38,17 +38,17 @@ pub const CASES: &[Case<Bench>] = &[
     full("images_for_several_platforms_leave_together", images_for_several_platforms_leave_together),
 ];
 
-fn results_become_files_of_the_client(bench: &Bench) {
+fn results_become_files_of_the_client(bench: &Fixture) {
     let project = Project::new(&format!(
         "FROM {IMAGE} AS make\nRUN mkdir -p /out/d && echo one >/out/one && ln /out/one /out/d/same && ln -s one /out/link\n\
          FROM scratch\nCOPY --from=make /out /\n"
     ));
     for (name, docker) in [("stock", bench.docker()), ("own", bench.gantry()), ("debians", bench.debians())] {
-        let folder = bench.nodes.path(name);
-        let archive = folder.with_extension("tar");
-        project.build(&docker, &format!("-o type=local,dest={}", folder.display()));
+        let dir = bench.nodes.path(name);
+        let archive = dir.with_extension("tar");
+        project.build(&docker, &format!("-o type=local,dest={}", dir.display()));
         let read =
-            |path: &str| std::fs::read_to_string(folder.join(path)).unwrap_or_else(|e| panic!("{path}: {e}"));
+            |path: &str| std::fs::read_to_string(dir.join(path)).unwrap_or_else(|e| panic!("{path}: {e}"));
         assert_eq!(
             (read("one"), read("d/same"), read("link")),
             ("one\n".into(), "one\n".into(), "one\n".into())
@@ -60,7 +60,7 @@ fn results_become_files_of_the_client(bench: &Bench) {
     }
 }
 
-fn images_become_archives_that_can_be_loaded(bench: &Bench) {
+fn images_become_archives_that_can_be_loaded(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN echo packed >/f\n"));
     for docker in [bench.docker(), bench.gantry()] {
         for kind in ["docker", "oci"] {
@@ -79,7 +79,7 @@ fn images_become_archives_that_can_be_loaded(bench: &Bench) {
     }
 }
 
-fn what_has_no_effect_is_told(bench: &Bench) {
+fn what_has_no_effect_is_told(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN [ $(hostname) = mine ]\n"));
     let told = |docker: &Docker, flags: &str| {
         project.build(docker, &format!("--build-arg BUILDKIT_SANDBOX_HOSTNAME=mine {flags}"))
@@ -92,32 +92,31 @@ fn what_has_no_effect_is_told(bench: &Bench) {
         let plain = told(&docker, "-t told");
         assert!(!plain.contains("no effect"), "{plain}");
     }
-    let folder = bench.nodes.path("mistyped");
-    let mode = told(&bench.gantry(), &format!("--cache-to type=local,mode=maxx,dest={}", folder.display()));
+    let dir = bench.nodes.path("mistyped");
+    let mode = told(&bench.gantry(), &format!("--cache-to type=local,mode=maxx,dest={}", dir.display()));
     assert!(mode.contains("WARNING: mode=maxx of a cache has no effect. Use min or max."), "{mode}");
     let attribute = told(&bench.docker(), "-o type=image,name=told,store=false");
     assert!(attribute.contains("store=false has no effect"), "{attribute}");
 }
 
-fn the_client_says_whether_platforms_have_folders(bench: &Bench) {
+fn the_client_says_whether_platforms_have_dirs(bench: &Fixture) {
     let project =
         Project::new("FROM scratch\nARG TARGETARCH\nARG NAME=$TARGETARCH\nCOPY f /bin/$NAME\n").with("f", "");
-    let folder = bench.nodes.path("split");
-    let (to, both) =
-        (format!("dest={},platform-split", folder.display()), "--platform linux/amd64,linux/arm64");
+    let dir = bench.nodes.path("split");
+    let (to, both) = (format!("dest={},platform-split", dir.display()), "--platform linux/amd64,linux/arm64");
     project.build(&bench.docker(), &format!("{both} -o type=local,{to}=false"));
     project.build(&bench.docker(), &format!("--platform linux/s390x -o type=local,{to}=true"));
     for file in ["bin/amd64", "bin/arm64", "linux_s390x/bin/s390x"] {
-        assert!(folder.join(file).exists(), "{file}");
+        assert!(dir.join(file).exists(), "{file}");
     }
     for kind in ["local", "tar"] {
-        let output = format!("type={kind},platform-split=false,dest={}", folder.join(kind).display());
+        let output = format!("type={kind},platform-split=false,dest={}", dir.join(kind).display());
         let clash = project.try_build(&bench.docker(), &format!("{both} --build-arg NAME=same -o {output}"));
         assert!(clash.code != 0 && clash.err.contains("several have /bin/same"), "{}", clash.err);
     }
 }
 
-fn each_output_has_its_own_names(bench: &Bench) {
+fn each_output_has_its_own_names(bench: &Fixture) {
     let project = Project::new("FROM scratch\nCOPY f /f\n").with("f", "names");
     for (client, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
         let (name, archive) = (
@@ -130,8 +129,9 @@ fn each_output_has_its_own_names(bench: &Bench) {
             format!("docker,name={name}-packed,dest={archive}"),
         ];
         project.build(&docker, &outputs.map(|output| format!("-o type={output}")).join(" "));
-        let works = |act: &str| {
-            ["public", "kept", "packed"].map(|end| docker.try_run([act, &format!("{name}-{end}")]).code == 0)
+        let works = |operation: &str| {
+            ["public", "kept", "packed"]
+                .map(|end| docker.try_run([operation, &format!("{name}-{end}")]).code == 0)
         };
         assert_eq!(
             (works("inspect"), works("pull")),
@@ -145,7 +145,7 @@ fn each_output_has_its_own_names(bench: &Bench) {
     }
 }
 
-fn an_archive_has_all_platforms(bench: &Bench) {
+fn an_archive_has_all_platforms(bench: &Fixture) {
     let project = Project::new("FROM scratch\nLABEL archived=all\nCOPY f /f\n").with("f", "all");
     let (docker, archive) = (bench.gantry(), bench.nodes.path("all.tar").display().to_string());
     project
@@ -158,7 +158,7 @@ fn an_archive_has_all_platforms(bench: &Bench) {
     }
 }
 
-fn a_loaded_image_is_a_cache(bench: &Bench) {
+fn a_loaded_image_is_a_cache(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/loaded\n"));
     let (docker, archive) = (bench.docker(), bench.nodes.path("cache.tar").display().to_string());
     project.build(&docker, "-t loaded --cache-to type=inline");
@@ -177,7 +177,7 @@ fn a_loaded_image_is_a_cache(bench: &Bench) {
     docker.ok(&format!("save -o {archive} again"));
 }
 
-fn another_compression_gives_a_warning(bench: &Bench) {
+fn another_compression_gives_a_warning(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN echo packed >/f\n"));
     for (name, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
         let archive = bench.nodes.path(&format!("zstd-{name}.tar")).display().to_string();
@@ -189,19 +189,18 @@ fn another_compression_gives_a_warning(bench: &Bench) {
     }
 }
 
-fn an_image_becomes_a_folder_with_which_a_build_begins(bench: &Bench) {
+fn an_image_becomes_a_dir_with_which_a_build_begins(bench: &Fixture) {
     let user = Project::new("FROM base\nCOPY --from=old /f /old\nRUN cat /old /f >/both\n");
     let clients = [("stock", bench.docker()), ("own", bench.gantry())];
     for ((name, writer), (_, reader)) in clients.iter().zip(clients.iter().rev()) {
-        let folder = bench.nodes.path(&format!("layout-{name}")).display().to_string();
+        let dir = bench.nodes.path(&format!("layout-{name}")).display().to_string();
         for tag in ["1", "2"] {
             let base = Project::new(&format!("FROM {IMAGE}\nENV TAG={tag}\nRUN echo {name}{tag} >/f\n"));
-            base.build(writer, &format!("-o type=oci,tar=false,dest={folder},name=base:{tag}"));
+            base.build(writer, &format!("-o type=oci,tar=false,dest={dir},name=base:{tag}"));
         }
         writer.ok("builder prune -af");
-        let contexts = format!(
-            "--build-context base=oci-layout://{folder}:2 --build-context old=oci-layout://{folder}:1"
-        );
+        let contexts =
+            format!("--build-context base=oci-layout://{dir}:2 --build-context old=oci-layout://{dir}:1");
         user.build(reader, &format!("{contexts} -t user:1"));
         assert_eq!(reader.ok("run --rm user:1 cat /both"), format!("{name}1\n{name}2"));
         assert!(reader.ok("inspect -f {{.Config.Env}} user:1").contains("TAG=2"));
@@ -209,7 +208,7 @@ fn an_image_becomes_a_folder_with_which_a_build_begins(bench: &Bench) {
         reader.ok("rmi user:1");
         writer.ok("builder prune -af");
         // The node still has the lowest layer. It is given only to those who have it themselves.
-        let blobs = std::fs::read_dir(format!("{folder}/blobs/sha256")).expect("blobs").flatten();
+        let blobs = std::fs::read_dir(format!("{dir}/blobs/sha256")).expect("blobs").flatten();
         let largest = blobs.max_by_key(|blob| blob.metadata().map_or(0, |data| data.len())).expect("a blob");
         std::fs::remove_file(largest.path()).expect("remove a blob");
         let answer = user.try_build(reader, &contexts);
@@ -218,7 +217,7 @@ fn an_image_becomes_a_folder_with_which_a_build_begins(bench: &Bench) {
     }
 }
 
-fn an_image_is_pushed_to_the_clusters_registry(bench: &Bench) {
+fn an_image_is_pushed_to_the_clusters_registry(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN echo pushed >/f\n"));
     for (tag, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
         let name = format!("{}/shop:{tag}", bench.nodes.registry());
@@ -236,7 +235,7 @@ fn packaged(line: &str) -> Project {
 }
 
 /// The statements about an image of this name in the cluster's registry, by their kind. The image leaves the node.
-fn statements(bench: &Bench, docker: &Docker, repository: &str) -> BTreeMap<String, Value> {
+fn statements(bench: &Fixture, docker: &Docker, repository: &str) -> BTreeMap<String, Value> {
     let registry = bench.nodes.registry();
     let get = |path: &str| -> Value {
         let answer = bench.nodes.on_node(1, &format!("http://{registry}/v2/{repository}/{path}"));
@@ -264,7 +263,7 @@ fn statements(bench: &Bench, docker: &Docker, repository: &str) -> BTreeMap<Stri
     statements
 }
 
-fn a_pushed_image_says_how_it_was_made(bench: &Bench) {
+fn a_pushed_image_says_how_it_was_made(bench: &Fixture) {
     let project = packaged("ARG COLOUR\n");
     for (tag, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
         let repository = format!("said/{tag}");
@@ -285,7 +284,7 @@ fn a_pushed_image_says_how_it_was_made(bench: &Bench) {
     }
 }
 
-fn an_image_that_is_pushed_later_still_says_how_it_was_made(bench: &Bench) {
+fn an_image_that_is_pushed_later_still_says_how_it_was_made(bench: &Fixture) {
     const SECRET: &str = "treasure-58c1";
     let project = packaged("RUN --mount=type=secret,id=word,env=WORD test -n \"$WORD\"\n");
     let secret = bench.nodes.path("word");
@@ -310,7 +309,7 @@ fn an_image_that_is_pushed_later_still_says_how_it_was_made(bench: &Bench) {
     }
 }
 
-fn a_client_learns_the_image(bench: &Bench) {
+fn a_client_learns_the_image(bench: &Fixture) {
     let project = Project::new(&format!("FROM {IMAGE}\nENV LEARNT=1\n"));
     for docker in [bench.docker(), bench.gantry()] {
         let (id, metadata) = (bench.nodes.path("id"), bench.nodes.path("metadata.json"));
@@ -326,15 +325,15 @@ fn a_client_learns_the_image(bench: &Bench) {
     }
 }
 
-fn images_for_several_platforms_leave_together(bench: &Bench) {
-    const BOTH: &str = "--platform linux/amd64,linux/arm64";
+fn images_for_several_platforms_leave_together(bench: &Fixture) {
+    const BOTH_PLATFORMS: &str = "--platform linux/amd64,linux/arm64";
     let project =
         Project::new("FROM --platform=$BUILDPLATFORM scratch\nARG TARGETARCH\nCOPY $TARGETARCH /machine\n")
             .with("amd64", "amd64")
             .with("arm64", "arm64");
     let name = format!("{}/machines:1", bench.nodes.registry());
     for docker in [bench.docker(), bench.gantry()] {
-        project.build(&docker, &format!("{BOTH} --push -t {name}"));
+        project.build(&docker, &format!("{BOTH_PLATFORMS} --push -t {name}"));
         docker.ok(&format!("rmi {name}"));
         for machine in ["arm64", "amd64"] {
             docker.ok(&format!("pull --platform linux/{machine} {name}"));
@@ -344,7 +343,7 @@ fn images_for_several_platforms_leave_together(bench: &Bench) {
     }
     let (docker, gantry) = (bench.docker(), bench.gantry());
     for client in [&docker, &gantry] {
-        project.build(client, &format!("{BOTH} --load -t {name}"));
+        project.build(client, &format!("{BOTH_PLATFORMS} --load -t {name}"));
         assert_eq!(docker.ok(&format!("images -q {name}")).lines().count(), 1);
         for machine in ["amd64", "arm64"] {
             let inspect =
@@ -370,10 +369,10 @@ fn images_for_several_platforms_leave_together(bench: &Bench) {
         docker.ok(&format!("pull --platform linux/arm64 {name}"));
         docker.ok(&format!("rmi {name}"));
     }
-    const DATED: &str = "--build-arg SOURCE_DATE_EPOCH=1000000000";
-    let (folder, archive) = (bench.nodes.path("machines"), bench.nodes.path("machines.tar"));
-    project.build(&docker, &format!("{BOTH} {DATED} -o {}", folder.display()));
-    project.build(&docker, &format!("{BOTH} {DATED} -o type=tar,dest={}", archive.display()));
+    const EPOCH_ARG: &str = "--build-arg SOURCE_DATE_EPOCH=1000000000";
+    let (dir, archive) = (bench.nodes.path("machines"), bench.nodes.path("machines.tar"));
+    project.build(&docker, &format!("{BOTH_PLATFORMS} {EPOCH_ARG} -o {}", dir.display()));
+    project.build(&docker, &format!("{BOTH_PLATFORMS} {EPOCH_ARG} -o type=tar,dest={}", archive.display()));
     let listed = wait::output(Command::new("tar").args(["--utc", "-tvf"]).arg(&archive));
     let listed = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     let listed = listed.unwrap_or_else(|e| panic!("list the archive: {e}"));
@@ -381,11 +380,11 @@ fn images_for_several_platforms_leave_together(bench: &Bench) {
     for machine in ["amd64", "arm64"] {
         let file = format!("linux_{machine}/machine");
         assert!(listed.contains(&file), "{listed}");
-        let made = std::fs::metadata(folder.join(&file)).and_then(|file| file.modified());
+        let made = std::fs::metadata(dir.join(&file)).and_then(|file| file.modified());
         let made = made.unwrap_or_else(|e| panic!("{file}: {e}"));
         assert_eq!(made, UNIX_EPOCH + Duration::from_secs(1_000_000_000));
     }
-    project.build(&bench.docker(), &format!("{BOTH} -o type=oci,dest={}", archive.display()));
+    project.build(&bench.docker(), &format!("{BOTH_PLATFORMS} -o type=oci,dest={}", archive.display()));
     let index = wait::output(Command::new("tar").arg("-xOf").arg(&archive).arg("index.json"));
     let index = index.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     assert!(index.as_ref().is_ok_and(|text| text.contains("image.index")), "{index:?}");

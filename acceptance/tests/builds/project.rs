@@ -1,6 +1,6 @@
 //! A project: a folder with a Dockerfile, to be built.
 
-use acceptance::docker::{Answer, Docker};
+use acceptance::docker::{CommandOutput, Docker};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -10,8 +10,8 @@ pub struct Project(tempfile::TempDir);
 impl Project {
     /// A folder with this Dockerfile.
     pub fn new(dockerfile: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
-        Self(folder).with("Dockerfile", dockerfile)
+        let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
+        Self(dir).with("Dockerfile", dockerfile)
     }
 
     /// Writes a file into it. A new one has mode 644.
@@ -31,7 +31,7 @@ impl Project {
     }
 
     /// Builds it with further arguments, and gives what the client says.
-    pub fn try_build(&self, docker: &Docker, arguments: &str) -> Answer {
+    pub fn try_build(&self, docker: &Docker, arguments: &str) -> CommandOutput {
         let mut words = vec!["build", "--progress", "plain"];
         words.extend(arguments.split_whitespace());
         let path = self.path().display().to_string();

@@ -1,6 +1,6 @@
 //! Real projects, built from start to end. Their packages come from the registries of their languages.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use crate::builds::proxy::Proxy;
 use acceptance::suite::{Case, full};
@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("a_rust_service_is_compiled_with_crates", a_rust_service_is_compiled_with_crates),
     full("a_node_application_gets_packages_from_npm", a_node_application_gets_packages_from_npm),
     full("a_python_application_gets_packages_from_pypi", a_python_application_gets_packages_from_pypi),
@@ -17,12 +17,12 @@ pub const CASES: &[Case<Bench>] = &[
 ];
 
 /// Authorities that this machine trusts. The registries may be behind a cache with its own.
-const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Time for a service to start.
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-fn a_rust_service_is_compiled_with_crates(bench: &Bench) {
+fn a_rust_service_is_compiled_with_crates(bench: &Fixture) {
     const DOCKERFILE: &str = r#"
 FROM debian:12 AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
@@ -76,7 +76,7 @@ fn main() {
     assert_eq!(served(bench), "42 pears");
 }
 
-fn a_node_application_gets_packages_from_npm(bench: &Bench) {
+fn a_node_application_gets_packages_from_npm(bench: &Fixture) {
     const DOCKERFILE: &str = r#"
 FROM debian:12
 COPY --from=node / /opt/node/
@@ -105,7 +105,7 @@ require("http").createServer((_, answer) => answer.end(`open for ${ms("8 hours")
     assert_eq!(served(bench), "closed for 28800000 ms");
 }
 
-fn a_python_application_gets_packages_from_pypi(bench: &Bench) {
+fn a_python_application_gets_packages_from_pypi(bench: &Fixture) {
     const DOCKERFILE: &str = r#"
 FROM debian:12
 COPY --from=python / /opt/python/
@@ -132,7 +132,7 @@ CMD ["python3", "shop.py"]
     assert_eq!(bench.docker().ok("run --rm shop"), "plums &amp; pears");
 }
 
-fn an_image_gets_debian_packages(bench: &Bench) {
+fn an_image_gets_debian_packages(bench: &Fixture) {
     // apt keeps what it has downloaded, as Docker's documentation recommends.
     const DOCKERFILE: &str = r#"
 FROM debian:12
@@ -154,11 +154,11 @@ CMD ["jq", ".apples", "/stock.json"]
 }
 
 /// Builds the image `shop` with a way to the registries. Gives the progress.
-fn build(bench: &Bench, project: &Project, arguments: &str) -> String {
+fn build(bench: &Fixture, project: &Project, arguments: &str) -> String {
     // It has another port each time, which must not matter to the cache.
     let proxy = Proxy::start(bench.nodes.outside_address());
     let way = format!("--build-arg HTTP_PROXY={proxy} --build-arg HTTPS_PROXY={proxy}");
-    let trust = format!("--secret id=authorities,src={AUTHORITIES}");
+    let trust = format!("--secret id=authorities,src={CA_BUNDLE}");
     project.build(&bench.docker(), &format!("-t shop {way} {trust} {arguments}"))
 }
 
@@ -170,16 +170,17 @@ fn is_cached(told: &str, step: &str) -> bool {
 }
 
 /// What the service in the image `shop` answers.
-fn served(bench: &Bench) -> String {
+fn served(bench: &Fixture) -> String {
     let docker = bench.docker();
     let id = docker.ok("run -d -p 8080:80 shop");
-    let answer =
-        wait::until("the service answers", SOON, || bench.nodes.try_from_outside("http://NODE1:8080/"));
+    let answer = wait::until("the service answers", WAIT_TIMEOUT, || {
+        bench.nodes.try_from_outside("http://NODE1:8080/")
+    });
     docker.ok(&format!("rm -f {id}"));
     answer
 }
 
 /// Gives the node the image `debian:12`.
-fn import_debian(bench: &Bench) {
+fn import_debian(bench: &Fixture) {
     bench.docker().ok(&format!("import {} debian:12", fixtures::debian("apt").display()));
 }

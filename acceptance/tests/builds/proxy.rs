@@ -17,10 +17,10 @@ const REGISTRIES: &[&str] = &[
 ];
 
 /// A longer request is refused.
-const LONGEST_HEAD: usize = 1 << 16;
+const MAX_HEAD_BYTES: usize = 1 << 16;
 
 /// A connection on which nothing comes for this long is given up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An HTTP proxy that accepts connections until it is dropped. It is shown as its URL.
 pub struct Proxy {
@@ -62,13 +62,13 @@ fn serve(listener: &TcpListener) {
 
 /// Connects a client with the registry that its first request names.
 fn carry(mut client: TcpStream) -> io::Result<()> {
-    client.set_read_timeout(Some(PATIENCE))?;
+    client.set_read_timeout(Some(IDLE_TIMEOUT))?;
     let head = head(&mut client)?;
     let Some(registry) = registry(&head) else {
         return client.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n");
     };
     let mut server = TcpStream::connect(registry)?;
-    server.set_read_timeout(Some(PATIENCE))?;
+    server.set_read_timeout(Some(IDLE_TIMEOUT))?;
     if head.starts_with(b"CONNECT ") {
         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
     } else {
@@ -88,7 +88,7 @@ fn head(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let (mut head, mut part) = (Vec::new(), [0; 4096]);
     while !head.ends_with(b"\r\n\r\n") {
         let length = client.read(&mut part)?;
-        if length == 0 || head.len() > LONGEST_HEAD {
+        if length == 0 || head.len() > MAX_HEAD_BYTES {
             return Err(ErrorKind::InvalidData.into());
         }
         head.extend_from_slice(&part[..length]);

@@ -1,8 +1,8 @@
 //! Contexts that are no folder on the daemon's machine.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
-use acceptance::docker::{Answer, answer};
+use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, case, full};
 use acceptance::{certificates, http, wait};
@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full("a_context_is_a_repository_a_url_or_the_input", a_context_is_a_repository_a_url_or_the_input),
     case("bake_reads_a_remote_definition", bake_reads_a_remote_definition),
     full("debians_client_names_a_repository_or_a_url", debians_client_names_a_repository_or_a_url),
@@ -35,13 +35,13 @@ const GIT: &str = "git://127.0.0.1:9419/shop.git";
 const WEB: &str = "http://127.0.0.1:8419";
 
 /// A project that the node reaches as a repository, as an archive, and file by file.
-struct Served {
+struct RemoteProject {
     files: Project,
     servers: [Child; 2],
 }
 
-impl Served {
-    fn start(bench: &Bench) -> Served {
+impl RemoteProject {
+    fn start(bench: &Fixture) -> RemoteProject {
         let copies = format!("FROM {IMAGE}\nCOPY f /f\n");
         let bake = r#"{"target":{"default":{"tags":["remote"]},"deep":{"context":"deep","tags":["remote"]},
             "both":{"dockerfile":"Both","contexts":{"more":"deep"},"tags":["remote"]}}}"#;
@@ -66,7 +66,8 @@ impl Served {
         git.arg(format!("--base-path={}", files.path().display())).stderr(Stdio::null());
         let mut web = Command::new(acceptance::image::busybox());
         web.args(["httpd", "-f", "-p", "127.0.0.1:8419", "-h"]).arg(files.path());
-        let served = Served { servers: [git, web].map(|server| bench.nodes.spawn_on(1, server)), files };
+        let served =
+            RemoteProject { servers: [git, web].map(|server| bench.nodes.spawn_on(1, server)), files };
         for address in ["127.0.0.1:9419", "127.0.0.1:8419"] {
             let connect = || bench.nodes.connect_on(1, address).map_err(|error| error.to_string());
             wait::until(address, Duration::from_secs(10), connect);
@@ -75,7 +76,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for RemoteProject {
     fn drop(&mut self) {
         for server in &mut self.servers {
             let _ended = server.kill().and_then(|()| server.wait());
@@ -83,8 +84,8 @@ impl Drop for Served {
     }
 }
 
-fn a_context_is_a_repository_a_url_or_the_input(bench: &Bench) {
-    let served = Served::start(bench);
+fn a_context_is_a_repository_a_url_or_the_input(bench: &Fixture) {
+    let served = RemoteProject::start(bench);
     let archive = std::fs::read(served.files.path().join("shop.tgz")).expect("the archive");
     let own = format!("FROM {IMAGE}\nCOPY deep/f /f\n");
     let named = format!("FROM {IMAGE}\nCOPY --from=more f /f\n");
@@ -111,8 +112,8 @@ fn a_context_is_a_repository_a_url_or_the_input(bench: &Bench) {
     }
 }
 
-fn bake_reads_a_remote_definition(bench: &Bench) {
-    let (_served, docker) = (Served::start(bench), bench.docker());
+fn bake_reads_a_remote_definition(bench: &Fixture) {
+    let (_served, docker) = (RemoteProject::start(bench), bench.docker());
     let (deep, both, file) = (format!("{GIT} deep"), format!("{GIT} both"), format!("{WEB}/bake.json"));
     let empty = tempfile::tempdir().expect("a folder");
     for (arguments, expected) in [(GIT, "top"), (&deep, "deep"), (&both, "deep"), (&file, "inline")] {
@@ -124,8 +125,8 @@ fn bake_reads_a_remote_definition(bench: &Bench) {
     }
 }
 
-fn debians_client_names_a_repository_or_a_url(bench: &Bench) {
-    let (_served, docker) = (Served::start(bench), bench.debians());
+fn debians_client_names_a_repository_or_a_url(bench: &Fixture) {
+    let (_served, docker) = (RemoteProject::start(bench), bench.debians());
     for (context, expected) in [(format!("{GIT}#main:deep"), "deep"), (format!("{WEB}/shop.tgz"), "top")] {
         let answer = docker.try_run(["build", "--progress=plain", "-t", "remote", &context]);
         // The client shows numbered steps only for BuildKit's messages.
@@ -135,7 +136,7 @@ fn debians_client_names_a_repository_or_a_url(bench: &Bench) {
 }
 
 /// The archive comes in a second request (`remote=upload-request`), and the secret through the session.
-fn debians_client_uploads_a_context_beside_its_secrets(bench: &Bench) {
+fn debians_client_uploads_a_context_beside_its_secrets(bench: &Fixture) {
     let text =
         format!("FROM {IMAGE}\nCOPY f /f\nRUN --mount=type=secret,id=word wc -c </run/secrets/word >>/f\n");
     let (docker, archive) = (bench.debians(), archive(&Project::new(&text).with("f", "length ")));
@@ -147,8 +148,8 @@ fn debians_client_uploads_a_context_beside_its_secrets(bench: &Bench) {
     assert_eq!(docker.ok("run --rm uploaded cat /f"), "length 7");
 }
 
-fn a_request_without_a_session_gets_buildkits_messages(bench: &Bench) {
-    let (_served, docker) = (Served::start(bench), bench.gantry());
+fn a_request_without_a_session_gets_buildkits_messages(bench: &Fixture) {
+    let (_served, docker) = (RemoteProject::start(bench), bench.gantry());
     let ask = |query: &str, body: &[u8]| {
         let path = format!("/v1.41/build?version=2&t=raw&{query}");
         http::try_request(docker.socket(), "POST", &path, "application/x-tar", body)
@@ -183,7 +184,7 @@ fn needy() -> String {
 }
 
 /// Checks and builds [`needy`]. `build` runs `gantry build` for it with the given flags.
-fn has_all_its_flags(nodes: &Nodes, build: impl Fn(&str) -> Answer) {
+fn has_all_its_flags(nodes: &Nodes, build: impl Fn(&str) -> CommandOutput) {
     let (docker, more, secrets) = (nodes.cli(1), Project::new("").with("f", "more "), Project::new(""));
     let secrets = secrets.with("word", "seven77");
     let flags = format!(
@@ -200,7 +201,7 @@ fn has_all_its_flags(nodes: &Nodes, build: impl Fn(&str) -> Answer) {
     docker.ok("rmi needy");
 }
 
-fn gantry_has_all_its_flags_over_tls(_: &Bench) {
+fn gantry_has_all_its_flags_over_tls(_: &Fixture) {
     let keys = tempfile::tempdir().expect("a folder");
     certificates::write(keys.path(), &["server", "admin"]).expect("certificates");
     let tls = |name: &str| {
@@ -221,13 +222,13 @@ fn gantry_has_all_its_flags_over_tls(_: &Bench) {
     });
 }
 
-fn gantry_has_all_its_flags_with_an_archive_as_input(bench: &Bench) {
+fn gantry_has_all_its_flags_with_an_archive_as_input(bench: &Fixture) {
     let archive = archive(&Project::new(&needy()).with("f", "own "));
     has_all_its_flags(&bench.nodes, |flags| bench.gantry().with_input(&format!("build {flags} -"), &archive));
 }
 
-fn gantry_has_all_its_flags_with_a_url(bench: &Bench) {
-    let _served = Served::start(bench);
+fn gantry_has_all_its_flags_with_a_url(bench: &Fixture) {
+    let _served = RemoteProject::start(bench);
     for url in [format!("{GIT}#main:needy"), format!("{WEB}/needy.tgz")] {
         has_all_its_flags(&bench.nodes, |flags| {
             bench.gantry().try_run(format!("build {flags} {url}").split(' '))

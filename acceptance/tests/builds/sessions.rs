@@ -1,6 +1,6 @@
 //! What only the client has: secrets, agents, further contexts, other builds.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
@@ -8,7 +8,7 @@ use acceptance::wait;
 use std::process::Command;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     case("a_secret_is_seen_by_its_step_only", a_secret_is_seen_by_its_step_only),
     full("contexts_can_have_names", contexts_can_have_names),
     full("a_file_that_is_missing_may_be_ignored", a_file_that_is_missing_may_be_ignored),
@@ -17,7 +17,7 @@ pub const CASES: &[Case<Bench>] = &[
     case("compose_builds_and_runs_an_application", compose_builds_and_runs_an_application),
 ];
 
-fn a_secret_is_seen_by_its_step_only(bench: &Bench) {
+fn a_secret_is_seen_by_its_step_only(bench: &Fixture) {
     const SECRET: &str = "treasure-7f3a91";
     let project = Project::new(&format!(
         "FROM {IMAGE}\nRUN --mount=type=secret,id=word,required=true wc -c </run/secrets/word >/length\n\
@@ -38,7 +38,7 @@ fn a_secret_is_seen_by_its_step_only(bench: &Bench) {
     assert_eq!(String::from_utf8_lossy(&found.stdout), "", "files with the secret");
 }
 
-fn contexts_can_have_names(bench: &Bench) {
+fn contexts_can_have_names(bench: &Fixture) {
     let other = Project::new("").with("f", "other").with("private", "p").with(".dockerignore", "[^f]*");
     let project = Project::new(&format!(
         "FROM {IMAGE}\nCOPY --from=more / /more\nCOPY --from=base /sample-server /s\n"
@@ -54,7 +54,7 @@ fn contexts_can_have_names(bench: &Bench) {
     }
 }
 
-fn a_file_that_is_missing_may_be_ignored(bench: &Bench) {
+fn a_file_that_is_missing_may_be_ignored(bench: &Fixture) {
     for docker in [bench.docker(), bench.gantry()] {
         for (source, is_ignored) in [("./dist/app", true), ("absent", false), ("--from=base dist/app", false)]
         {
@@ -68,22 +68,22 @@ fn a_file_that_is_missing_may_be_ignored(bench: &Bench) {
 }
 
 /// The client names a context by the last part of its path, and tells size and time of its files. All can be equal.
-fn projects_that_look_alike_keep_their_files(bench: &Bench) {
+fn projects_that_look_alike_keep_their_files(bench: &Fixture) {
     let docker = bench.docker();
     let text = format!("FROM {IMAGE}\nCOPY f /f\n");
     let projects = Project::new("").with("a/same/Dockerfile", &text).with("b/same/Dockerfile", &text);
     let projects = projects.with("a/same/f", "one").with("b/same/f", "two");
     let now = std::time::SystemTime::now();
     for (project, content) in [("a", "one"), ("b", "two")] {
-        let folder = projects.path().join(project).join("same");
-        let dated = std::fs::File::open(folder.join("f")).and_then(|file| file.set_modified(now));
+        let dir = projects.path().join(project).join("same");
+        let dated = std::fs::File::open(dir.join("f")).and_then(|file| file.set_modified(now));
         assert!(dated.is_ok(), "{dated:?}");
-        docker.ok(&format!("build -t alike {}", folder.display()));
+        docker.ok(&format!("build -t alike {}", dir.display()));
         assert_eq!(docker.ok("run --rm alike cat /f"), content);
     }
 }
 
-fn bake_builds_targets_from_each_other(bench: &Bench) {
+fn bake_builds_targets_from_each_other(bench: &Fixture) {
     let docker = bench.docker();
     let project = Project::new(&format!("FROM {IMAGE}\nRUN echo lower >/f\n"))
         .with("upper/Dockerfile", "FROM lower\nRUN cat /f /f >/g\n")
@@ -98,7 +98,7 @@ fn bake_builds_targets_from_each_other(bench: &Bench) {
     assert_eq!(docker.ok("run --rm baked cat /g"), "lower\nlower");
 }
 
-fn compose_builds_and_runs_an_application(bench: &Bench) {
+fn compose_builds_and_runs_an_application(bench: &Fixture) {
     let docker = bench.docker();
     let file = "services: {web: {build: {context: ., args: {WHO: built-for-it}}, command: cat /who}}\n";
     let project =

@@ -1,6 +1,6 @@
 //! A cache outside the node saves the stages that an image only copies from.
 
-use crate::builds::Bench;
+use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
@@ -9,7 +9,7 @@ use acceptance::wait;
 use std::process::Command;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] = &[
+pub const CASES: &[Case<Fixture>] = &[
     full(
         "a_cache_without_a_stage_saves_it_until_it_changes",
         a_cache_without_a_stage_saves_it_until_it_changes,
@@ -46,10 +46,10 @@ fn build_anew(docker: &Docker, project: &Project, flags: &str) -> (String, Strin
 
 const ALL: &str = "tools compile pack mount";
 
-fn a_cache_without_a_stage_saves_it_until_it_changes(bench: &Bench) {
-    let (folder, docker) = (tempfile::tempdir().expect("a folder"), bench.gantry());
-    let to = |name: &str| format!("--cache-to type=local,dest={}/{name}", folder.path().display());
-    let from = |name: &str| format!("--cache-from type=local,src={}/{name}", folder.path().display());
+fn a_cache_without_a_stage_saves_it_until_it_changes(bench: &Fixture) {
+    let (dir, docker) = (tempfile::tempdir().expect("a folder"), bench.gantry());
+    let to = |name: &str| format!("--cache-to type=local,dest={}/{name}", dir.path().display());
+    let from = |name: &str| format!("--cache-from type=local,src={}/{name}", dir.path().display());
     let (ran, drawn) = build_anew(&bench.docker(), &project(), &to("first"));
     assert_eq!(ran, ALL);
     // A build that runs nothing writes a cache that is as good.
@@ -64,18 +64,18 @@ fn a_cache_without_a_stage_saves_it_until_it_changes(bench: &Bench) {
     let moved = project().with("Dockerfile", &format!("FROM {IMAGE} AS other\n{moved}"));
     assert_eq!(build_anew(&docker, &moved, &from("second")), saved);
 
-    for (why, project, flags) in [
+    for (reason, project, flags) in [
         ("a file of a stage", project().with("source", "other"), ""),
         ("an argument of a stage", project(), "--build-arg LEVEL=2"),
         ("a layer below the copy", project().with("first", "2"), ""),
         ("a stage that must run", project(), "--no-cache-filter tools"),
     ] {
         let (ran, drawn) = build_anew(&docker, &project, &format!("{} {flags}", from("second")));
-        assert!(ran == ALL && drawn != saved.1, "{why}: {ran}");
+        assert!(ran == ALL && drawn != saved.1, "{reason}: {ran}");
     }
 
     // The cache lists layers that have gone.
-    let blobs = std::fs::read_dir(folder.path().join("second/blobs/sha256")).expect("the blobs");
+    let blobs = std::fs::read_dir(dir.path().join("second/blobs/sha256")).expect("the blobs");
     for path in blobs.flatten().map(|blob| blob.path()) {
         if !std::fs::read(&path).expect("a blob").starts_with(b"{") {
             std::fs::remove_file(&path).expect("remove a layer");
@@ -96,11 +96,11 @@ fn two_copies(second: &str) -> Project {
     Project::new(&text).with("between", "1")
 }
 
-fn an_image_has_files_of_one_run_of_a_stage(bench: &Bench) {
-    let (folder, docker) = (tempfile::tempdir().expect("a folder"), bench.gantry());
+fn an_image_has_files_of_one_run_of_a_stage(bench: &Fixture) {
+    let (dir, docker) = (tempfile::tempdir().expect("a folder"), bench.gantry());
     let drawn = |project: &Project, cache: &str| {
         docker.ok("builder prune --all --force");
-        project.build(&docker, &format!("-t staged {cache}={}", folder.path().display()));
+        project.build(&docker, &format!("-t staged {cache}={}", dir.path().display()));
         let drawn = ["first", "second"].map(|file| docker.ok(&format!("run --rm staged cat /{file}")));
         docker.ok("rmi staged");
         drawn
@@ -114,21 +114,21 @@ fn an_image_has_files_of_one_run_of_a_stage(bench: &Bench) {
     }
 }
 
-fn a_stage_on_the_node_counts_before_a_cache(bench: &Bench) {
-    let (folder, docker) = (tempfile::tempdir().expect("a folder"), bench.gantry());
+fn a_stage_on_the_node_counts_before_a_cache(bench: &Fixture) {
+    let (dir, docker) = (tempfile::tempdir().expect("a folder"), bench.gantry());
     let drawn = |flags: &str| {
         project().build(&docker, &format!("-t staged {flags}"));
         docker.ok("run --rm staged cat /drawn")
     };
-    let old = drawn(&format!("--cache-to type=local,dest={}", folder.path().display()));
+    let old = drawn(&format!("--cache-to type=local,dest={}", dir.path().display()));
     let new = drawn("--no-cache");
     assert_ne!(new, old);
-    assert_eq!(drawn(&format!("--cache-from type=local,src={}", folder.path().display())), new);
+    assert_eq!(drawn(&format!("--cache-from type=local,src={}", dir.path().display())), new);
 }
 
-fn only_mode_max_has_the_layers_of_other_stages(bench: &Bench) {
-    let (folder, docker) = (tempfile::tempdir().expect("a folder"), bench.docker());
-    let place = |name: &str| format!("{}/{name}", folder.path().display());
+fn only_mode_max_has_the_layers_of_other_stages(bench: &Fixture) {
+    let (dir, docker) = (tempfile::tempdir().expect("a folder"), bench.docker());
+    let place = |name: &str| format!("{}/{name}", dir.path().display());
     let has_source = |name: &str| {
         let mut search = Command::new("sh");
         search.args(["-c", "zcat -f \"$0\"/blobs/sha256/* | grep -c private-source; true", &place(name)]);

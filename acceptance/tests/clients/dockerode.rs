@@ -1,9 +1,9 @@
 //! dockerode, for Node.js. Its package contains no tests, so `dockerode.js` uses the library as its
 //! documentation shows. The tests of dockerode-compose, by the same author, use it too.
 
-use super::expected::{Outcome, compare};
+use super::expected_failures::{Outcome, compare};
+use super::fixture::Fixture;
 use super::images::Kind;
-use super::lab::Lab;
 use super::packages;
 use acceptance::suite::{Case, full, require};
 use std::path::{Path, PathBuf};
@@ -51,12 +51,12 @@ fn dockerode_passes_its_own_tests(_: &()) {
     compare("dockerode", &outcomes, include_str!("dockerode.txt"));
 }
 
-fn run(folder: &Path, tests: &str, flags: &[&str]) -> Vec<Outcome> {
-    let lab = Lab::new(IMAGES);
+fn run(dir: &Path, tests: &str, flags: &[&str]) -> Vec<Outcome> {
+    let lab = Fixture::new(IMAGES);
     let packages = packages::node();
     let reporter = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/record.js");
     let mut mocha = Command::new("node");
     mocha.arg(packages.join("mocha/bin/mocha.js")).arg("--exit").arg("--reporter").arg(reporter);
     mocha.args(flags).arg(tests).env("NODE_PATH", packages);
-    lab.run(folder, &mocha, Duration::from_secs(300))
+    lab.run(dir, &mocha, Duration::from_secs(300))
 }

@@ -64,9 +64,9 @@ impl Drop for Mirror {
 fn provide(nodes: &Nodes, name: &str, kind: Kind) {
     let docker = nodes.docker(1);
     if kind == Kind::Plugin {
-        let (folder, there) =
+        let (dir, there) =
             (plugin::write(&nodes.path("plugin"), &plugin::volumes()), format!("{MIRROR}/{name}"));
-        for line in [format!("create {there} {folder}"), format!("push {there}"), format!("rm {there}")] {
+        for line in [format!("create {there} {dir}"), format!("push {there}"), format!("rm {there}")] {
             docker.ok(&format!("plugin {line}"));
         }
         return;
@@ -116,8 +116,8 @@ fn add_python(rootfs: &mut Rootfs) {
     // Python prints a warning if this directory is missing.
     rootfs.file(&format!("{}/lib-dynload/empty", library.trim_start_matches('/')), 0o644, b"");
     for part in ["", "encodings", "collections", "importlib", "re", "json"] {
-        let folder = Path::new(library).join(part);
-        let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("read {}: {e}", folder.display()));
+        let dir = Path::new(library).join(part);
+        let entries = std::fs::read_dir(&dir).unwrap_or_else(|e| panic!("read {}: {e}", dir.display()));
         for path in entries.flatten().map(|entry| entry.path()) {
             if path.extension().is_some_and(|end| end == "py") {
                 add(rootfs, &path, path.to_string_lossy().trim_start_matches('/'));

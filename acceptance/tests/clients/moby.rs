@@ -3,9 +3,9 @@
 
 mod programs;
 
-use super::expected::{self, Outcome};
+use super::expected_failures::{self, Outcome};
+use super::fixture::Fixture;
 use super::images::Kind;
-use super::lab::Lab;
 use acceptance::nodes::gantry;
 use acceptance::suite::{Case, full};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// If set, only the tests run whose names contain one of these words, and all their output is printed.
-const CHOICE: &str = "MOBY_TESTS";
+const FILTER_ENV: &str = "MOBY_TESTS";
 const PACKAGES: &[&str] = &[
     "container",
     "image",
@@ -48,30 +48,30 @@ const IMAGES: &[(&str, Kind)] = &[
     ("debian:bookworm-slim", Kind::Bash),
 ];
 /// How long one test may take.
-const LIMIT: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub const CASES: &[Case<()>] = &[full("moby_passes_its_own_tests", moby_passes_its_own_tests).serial()];
 
 fn moby_passes_its_own_tests(_: &()) {
-    let (integration, choice) = (programs::compiled(PACKAGES), std::env::var(CHOICE).ok());
+    let (integration, choice) = (programs::compiled(PACKAGES), std::env::var(FILTER_ENV).ok());
     let list = include_str!("moby.txt");
     let is_chosen = |test: &str| match &choice {
         Some(words) => words.split(',').any(|word| test.contains(word)),
-        None => !expected::is_left_out(list, test),
+        None => !expected_failures::is_left_out(list, test),
     };
-    let lab = Lab::new(IMAGES);
+    let lab = Fixture::new(IMAGES);
     let stand_ins = put_dockerd_stand_in(&lab);
     let mut outcomes = Vec::new();
     for package in PACKAGES {
-        let folder = integration.join(package);
-        let names = run(&lab, &folder, "-test.list=^Test", Place::Apart, &stand_ins);
+        let dir = integration.join(package);
+        let names = run(&lab, &dir, "-test.list=^Test", Isolation::Apart, &stand_ins);
         assert!(names.contains("\nTest"), "moby's {package} lists no tests: {names}");
         let tests = names.lines().filter(|line| line.starts_with("Test"));
         for (name, test) in
             tests.map(|name| (name, format!("{package} {name}"))).filter(|it| is_chosen(&it.1))
         {
-            let place = if ON_THE_NODE.contains(&name) { Place::Node } else { Place::Apart };
-            let said = run(&lab, &folder, &format!("-test.run=^{name}$"), place, &stand_ins);
+            let place = if ON_THE_NODE.contains(&name) { Isolation::Node } else { Isolation::Apart };
+            let said = run(&lab, &dir, &format!("-test.run=^{name}$"), place, &stand_ins);
             choice.iter().for_each(|_| println!("## {test}\n{said}"));
             let trouble = trouble(name, &said);
             outcomes.push(Outcome { test, trouble });
@@ -79,29 +79,29 @@ fn moby_passes_its_own_tests(_: &()) {
         println!("  moby: {package} has run");
     }
     let chosen = list.lines().filter(|line| !line.starts_with(' ') || is_chosen(line.trim()));
-    expected::compare("moby", &outcomes, &chosen.collect::<Vec<_>>().join("\n"));
+    expected_failures::compare("moby", &outcomes, &chosen.collect::<Vec<_>>().join("\n"));
 }
 
 /// Whose network, mounts and processes a test sees.
 #[derive(Clone, Copy)]
-enum Place {
+enum Isolation {
     Node,
     Apart,
 }
 
 /// Runs a package's program with an argument, and returns what it has printed.
-fn run(lab: &Lab, folder: &Path, argument: &str, place: Place, stand_ins: &Path) -> String {
+fn run(lab: &Fixture, dir: &Path, argument: &str, place: Isolation, stand_ins: &Path) -> String {
     let node = lab.nodes.playground().nodes[0].holder().to_string();
     let (program, flags, machine) = match place {
-        Place::Node => ("nsenter", vec!["--mount", "--wd=.", "--target", &node], ""),
+        Isolation::Node => ("nsenter", vec!["--mount", "--wd=.", "--target", &node], ""),
         // All processes end with the shell, which is the first one.
-        Place::Apart => (
+        Isolation::Apart => (
             "unshare",
             vec!["--net", "--uts", "--pid", "--kill-child", "--mount-proc"],
             include_str!("moby/machine.sh"),
         ),
     };
-    let limit = LIMIT.as_secs();
+    let limit = TEST_TIMEOUT.as_secs();
     let script = format!(
         "{machine}\n./tests -test.v -test.timeout={limit}s \"$0\" > \"$GANTRY_RECORD\" 2>&1; exit $?"
     );
@@ -109,7 +109,7 @@ fn run(lab: &Lab, folder: &Path, argument: &str, place: Place, stand_ins: &Path)
     tests.args(flags).args(["sh", "-c", &script, argument]);
     tests.env("PATH", format!("{}:{}", stand_ins.display(), std::env::var("PATH").unwrap_or_default()));
     tests.env("DOCKER_INTEGRATION_DAEMON_DEST", lab.nodes.path("daemons"));
-    let record = lab.record_of(folder, &tests, 2 * LIMIT);
+    let record = lab.record_of(dir, &tests, 2 * TEST_TIMEOUT);
     String::from_utf8_lossy(&std::fs::read(record).unwrap_or_default()).into_owned()
 }
 
@@ -125,7 +125,7 @@ fn trouble(name: &str, said: &str) -> Option<String> {
 
 /// Creates a `dockerd` for tests that start their own daemon. It runs Gantry's daemon, without the flags for containerd. Its
 /// cgroups are removed with the playground's.
-fn put_dockerd_stand_in(lab: &Lab) -> PathBuf {
+fn put_dockerd_stand_in(lab: &Fixture) -> PathBuf {
     let script = format!(
         "#!/bin/bash
 flags=()

@@ -21,15 +21,15 @@ const NODE: &[&str] = &[
 
 /// Directory of the Python packages, for `PYTHONPATH`.
 pub fn python() -> PathBuf {
-    fixtures::cached("python-clients", PYTHON, |folder| {
-        std::fs::create_dir(folder).unwrap_or_else(|e| panic!("create {}: {e}", folder.display()));
-        let list = folder.join("packages.txt");
+    fixtures::cached("python-clients", PYTHON, |dir| {
+        std::fs::create_dir(dir).unwrap_or_else(|e| panic!("create {}: {e}", dir.display()));
+        let list = dir.join("packages.txt");
         std::fs::write(&list, PYTHON).unwrap_or_else(|e| panic!("write {}: {e}", list.display()));
         // The list is complete, so pip need not resolve dependencies.
         wait::stdout(
             pip("install")
                 .args(["--root-user-action=ignore", "--no-deps", "--no-compile", "--target"])
-                .arg(folder)
+                .arg(dir)
                 .arg("-r")
                 .arg(list),
         );
@@ -39,14 +39,14 @@ pub fn python() -> PathBuf {
 /// Directory of a client's source package, which contains its tests. `package` is written as in the list,
 /// `NAME==VERSION`.
 pub fn python_source(package: &str) -> PathBuf {
-    let folder = fixtures::cached("python-source", package, |folder| {
+    let dir = fixtures::cached("python-source", package, |dir| {
         wait::stdout(
-            pip("download").args(["--no-deps", "--no-binary", ":all:", "--dest"]).arg(folder).arg(package),
+            pip("download").args(["--no-deps", "--no-binary", ":all:", "--dest"]).arg(dir).arg(package),
         );
-        let archive = folder.join(format!("{}.tar.gz", package.replace("==", "-")));
-        wait::stdout(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(folder));
+        let archive = dir.join(format!("{}.tar.gz", package.replace("==", "-")));
+        wait::stdout(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(dir));
     });
-    folder.join(package.replace("==", "-"))
+    dir.join(package.replace("==", "-"))
 }
 
 /// Directory of the Node.js packages, for `NODE_PATH`.
@@ -54,8 +54,8 @@ pub fn node() -> PathBuf {
     fixtures::npm("node-clients", NODE).join("node_modules")
 }
 
-fn pip(act: &str) -> Command {
+fn pip(operation: &str) -> Command {
     let mut command = Command::new("python3");
-    command.args(["-m", "pip", act, "--quiet", "--disable-pip-version-check"]);
+    command.args(["-m", "pip", operation, "--quiet", "--disable-pip-version-check"]);
     command
 }

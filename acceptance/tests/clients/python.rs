@@ -1,8 +1,8 @@
 //! docker-py and aiodocker: runs pytest on the tests in their source packages.
 
-use super::expected::{Outcome, compare};
+use super::expected_failures::{Outcome, compare};
+use super::fixture::Fixture;
 use super::images::Kind;
-use super::lab::Lab;
 use super::packages;
 use acceptance::suite::{Case, full};
 use std::path::{Path, PathBuf};
@@ -34,12 +34,13 @@ const FOR_AIODOCKER: &[(&str, Kind)] = &[
 /// More than there are processors, because the tests spend most of their time waiting.
 const NODES: u32 = 3;
 /// Time limit for one test file.
-const LIMIT: Duration = Duration::from_secs(240);
+const TEST_FILE_TIMEOUT: Duration = Duration::from_secs(240);
 
 fn docker_py_passes_its_own_tests(_: &()) {
     let source = packages::python_source("docker==7.0.0");
     let files = test_files(&source, "tests/integration", "_test.py");
-    let outcomes = spread(FOR_DOCKER_PY, files, &|lab, file| lab.run(&source, pytest().arg(file), LIMIT));
+    let outcomes =
+        spread(FOR_DOCKER_PY, files, &|lab, file| lab.run(&source, pytest().arg(file), TEST_FILE_TIMEOUT));
     compare("docker-py", &outcomes, include_str!("docker-py.txt"));
 }
 
@@ -60,7 +61,7 @@ fn aiodocker_passes_its_own_tests(_: &()) {
         tests
             .env("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
             .env("TESTCONTAINERS_HOST_OVERRIDE", "localhost");
-        lab.run(&source, &tests, LIMIT)
+        lab.run(&source, &tests, TEST_FILE_TIMEOUT)
     });
     compare("aiodocker", &outcomes, include_str!("aiodocker.txt"));
 }
@@ -69,12 +70,12 @@ fn aiodocker_passes_its_own_tests(_: &()) {
 fn spread(
     images: &[(&str, Kind)],
     files: Vec<PathBuf>,
-    run: &(dyn Fn(&Lab, &Path) -> Vec<Outcome> + Sync),
+    run: &(dyn Fn(&Fixture, &Path) -> Vec<Outcome> + Sync),
 ) -> Vec<Outcome> {
     let files = Mutex::new(files);
     let next = || files.lock().unwrap_or_else(|e| panic!("{e}")).pop();
     let work = || {
-        let lab = Lab::new(images);
+        let lab = Fixture::new(images);
         std::iter::from_fn(next).flat_map(|file| run(&lab, &file)).collect::<Vec<Outcome>>()
     };
     std::thread::scope(|scope| {
@@ -100,19 +101,19 @@ fn pytest() -> Command {
 }
 
 /// The test files of a client. The slowest come last, because files are taken from the end.
-fn test_files(source: &Path, folder: &str, end: &str) -> Vec<PathBuf> {
-    const LONG: &[&str] = &["networks", "services", "service", "images", "container", "containers"];
-    let entries = std::fs::read_dir(source.join(folder)).unwrap_or_else(|e| panic!("read {folder}: {e}"));
+fn test_files(source: &Path, dir: &str, end: &str) -> Vec<PathBuf> {
+    const SLOW_FILES: &[&str] = &["networks", "services", "service", "images", "container", "containers"];
+    let entries = std::fs::read_dir(source.join(dir)).unwrap_or_else(|e| panic!("read {dir}: {e}"));
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
     let mut names: Vec<String> =
         names.filter(|name| name.contains("test") && name != "conftest.py" && name.ends_with(end)).collect();
-    names.sort_by_key(|name| LONG.iter().position(|long| name.contains(&format!("_{long}"))));
-    names.into_iter().map(|name| Path::new(folder).join(name)).collect()
+    names.sort_by_key(|name| SLOW_FILES.iter().position(|long| name.contains(&format!("_{long}"))));
+    names.into_iter().map(|name| Path::new(dir).join(name)).collect()
 }
 
 /// aiodocker tests services against a Docker that compose starts in a container. Here the node takes that
 /// role: this `docker` reports so, and passes every other command to the real one.
-fn put_compose_stand_in(lab: &Lab) -> PathBuf {
+fn put_compose_stand_in(lab: &Fixture) -> PathBuf {
     let script = format!(
         "#!/bin/sh
 case \"$*\" in
@@ -122,7 +123,7 @@ case \"$*\" in
   *) PATH=${{PATH#*:}}; exec {} \"$@\" ;;
 esac
 ",
-        super::lab::TCP,
+        super::fixture::TCP,
         acceptance::docker::executable().display()
     );
     lab.put_program("docker", &script)

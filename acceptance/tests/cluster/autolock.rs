@@ -1,6 +1,6 @@
 //! Locked managers: after a restart the daemon waits for the key, while its containers keep running.
 
-use acceptance::cluster::SOON;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -44,7 +44,7 @@ impl<'a> Locked<'a> {
         assert!(text.contains("Swarm updated") && text.contains("docker swarm unlock"), "{text}");
         let key = docker.ok("swarm unlock-key -q");
         assert!(key.starts_with("SWMKEY-1-") && text.contains(&key), "{key}\n{text}");
-        wait::until("the data key is locked", SOON, || {
+        wait::until("the data key is locked", WAIT_TIMEOUT, || {
             let text = data_key(nodes);
             wait::that(text.contains("\"locked\":true"), text)
         });
@@ -58,7 +58,7 @@ impl Drop for Locked<'_> {
             return;
         }
         assert!(self.nodes.docker(1).ok("swarm update --autolock=false").contains("Swarm updated"));
-        wait::until("the data key is open", SOON, || {
+        wait::until("the data key is open", WAIT_TIMEOUT, || {
             let text = data_key(self.nodes);
             wait::that(text.contains("\"locked\":false"), text)
         });
@@ -80,7 +80,7 @@ fn autolock_asks_for_the_key_after_a_restart(nodes: &Nodes) {
     assert!(wrong.code != 0 && wrong.err.contains("invalid key"), "{wrong:?}");
     let open = nodes.docker(NODE).with_input("swarm unlock", format!("{}\n", locked.key).as_bytes());
     assert_eq!(open.code, 0, "{open:?}");
-    wait::until("the manager is back", SOON, || {
+    wait::until("the manager is back", WAIT_TIMEOUT, || {
         let answer = nodes.docker(NODE).try_run([
             "node",
             "ls",
@@ -105,7 +105,7 @@ fn a_new_unlock_key_replaces_the_old_one(nodes: &Nodes) {
     let kept = data_key(nodes);
     let new = docker.ok("swarm unlock-key -q --rotate");
     assert_ne!(new, locked.key);
-    wait::until("the node took the new key", SOON, || {
+    wait::until("the node took the new key", WAIT_TIMEOUT, || {
         wait::that(data_key(nodes) != kept, "still the old one")
     });
     restart(nodes);
@@ -114,7 +114,7 @@ fn a_new_unlock_key_replaces_the_old_one(nodes: &Nodes) {
     // Gantry's own command line also asks for the key.
     let open = nodes.cli(NODE).with_input("swarm unlock", format!("{new}\n").as_bytes());
     assert_eq!(open.code, 0, "{open:?}");
-    wait::until("the node is active", SOON, || {
+    wait::until("the node is active", WAIT_TIMEOUT, || {
         let state = state(nodes);
         wait::that(state == "active", state)
     });
@@ -124,7 +124,7 @@ fn without_autolock_a_manager_starts_by_itself(nodes: &Nodes) {
     let kept = nodes.service("kept").global().runs("sleep 600").create();
     drop(Locked::new(nodes));
     restart(nodes);
-    wait::until("the node is active", SOON, || {
+    wait::until("the node is active", WAIT_TIMEOUT, || {
         let state = state(nodes);
         wait::that(state == "active", state)
     });

@@ -1,6 +1,6 @@
 //! Managers: the list of nodes, join tokens, roles, and that every manager answers requests.
 
-use acceptance::cluster::SOON;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -52,12 +52,12 @@ fn node_labels_availability_inspect(nodes: &Nodes) {
 fn demote_and_promote(nodes: &Nodes) {
     let name = nodes.hostname(3);
     nodes.docker(1).ok(&format!("node demote {name}"));
-    wait::until("node 3 is a worker", SOON, || {
+    wait::until("node 3 is a worker", WAIT_TIMEOUT, || {
         let answer = nodes.docker(3).try_run(["node", "ls"]);
         wait::that(answer.err.contains("not a swarm manager"), format!("{answer:?}"))
     });
     nodes.docker(2).ok(&format!("node promote {name}"));
-    wait::until("node 3 is a manager", SOON, || {
+    wait::until("node 3 is a manager", WAIT_TIMEOUT, || {
         let answer = nodes.docker(3).try_run(["node", "ls", "--format", "{{.ManagerStatus}}"]);
         wait::that(
             answer.code == 0

@@ -1,6 +1,6 @@
 //! Leaving and joining the cluster with the commands that a user types.
 
-use acceptance::cluster::{SOON, image};
+use acceptance::cluster::{WAIT_TIMEOUT, image};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -18,14 +18,14 @@ fn leave(nodes: &Nodes) {
     assert!(refused.err.contains("--force"), "{}", refused.err);
     let name = nodes.hostname(3);
     docker.ok(&format!("node demote {name}"));
-    wait::until("node 3 is a worker", SOON, || {
+    wait::until("node 3 is a worker", WAIT_TIMEOUT, || {
         let answer = gone.try_run(["info", "--format", "{{.Swarm.ControlAvailable}}"]);
         wait::that(answer.out.trim() == "false", answer.out)
     });
     assert!(docker.fails(&format!("node rm {name}")).err.contains("not down"));
     assert!(gone.ok("swarm leave").contains("Node left the swarm"));
     assert_eq!(gone.ok_args(&["info", "--format", "{{.Swarm.LocalNodeState}}"]), "inactive");
-    wait::until("node 3 is down", SOON, || {
+    wait::until("node 3 is down", WAIT_TIMEOUT, || {
         let answer = docker.try_run(["node", "rm", &name]);
         wait::that(answer.code == 0, answer.err)
     });
@@ -47,14 +47,14 @@ fn it_joins_again_by_the_printed_line_and_works(nodes: &Nodes) {
         .find_map(|l| l.trim().strip_prefix("docker "))
         .unwrap_or_else(|| panic!("no line: {text}"));
     assert!(nodes.docker(3).ok(line).contains("joined a swarm as a worker"));
-    wait::until("three nodes are ready", SOON, || {
+    wait::until("three nodes are ready", WAIT_TIMEOUT, || {
         let table =
             docker.ok_args(&["node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}"]);
         wait::that(table.lines().filter(|l| l.contains(" Ready")).count() == 3, table)
     });
     let _everyone = nodes.service("everyone").global().publish("8090:80").create();
     for number in 1..=3 {
-        wait::until("the mesh has the node again", SOON, || {
+        wait::until("the mesh has the node again", WAIT_TIMEOUT, || {
             nodes.try_from_outside(&format!("http://NODE{number}:8090/"))
         });
     }
@@ -63,7 +63,7 @@ fn it_joins_again_by_the_printed_line_and_works(nodes: &Nodes) {
     let _shared = nodes.overlay("shared", "--attachable");
     nodes.docker(3).ok(&format!("run -d --name from-worker --network shared {} sleep 300", image(nodes)));
     docker.ok(&format!("run -d --name from-manager --network shared {} sleep 300", image(nodes)));
-    wait::until("they find each other", SOON, || {
+    wait::until("they find each other", WAIT_TIMEOUT, || {
         let answer = docker.try_run(["exec", "from-manager", "ping", "-c", "1", "-W", "1", "from-worker"]);
         wait::that(answer.code == 0, answer.err)
     });

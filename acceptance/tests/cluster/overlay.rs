@@ -1,6 +1,6 @@
 //! Overlay networks: names, virtual IPs and standalone containers across nodes.
 
-use acceptance::cluster::{SOON, image, values};
+use acceptance::cluster::{WAIT_TIMEOUT, image, values};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -43,7 +43,7 @@ fn a_service_has_addresses_of_both_families(nodes: &Nodes) {
             vips.lines().find(|ip| ip.starts_with("fd95::")).unwrap_or_else(|| panic!("no IPv6: {vips}"));
         assert_eq!(vips.lines().count(), 2, "{vips}");
         assert!(exec(&format!("ptr {six}")).starts_with("both."));
-        wait::until("six tasks by name", SOON, || {
+        wait::until("six tasks by name", WAIT_TIMEOUT, || {
             let found = exec("dns tasks.both");
             wait::that(found.lines().count() == 12, found)
         });
@@ -82,17 +82,17 @@ fn services_have_addresses_of_the_lan(nodes: &Nodes) {
         ]);
         assert!(address.starts_with(&format!("{a}.{b}.{c}.")), "{address}");
         // Any machine on the LAN can reach the task, as it can reach the nodes.
-        wait::until("the task answers in the LAN", SOON, || {
+        wait::until("the task answers in the LAN", WAIT_TIMEOUT, || {
             nodes.try_from_outside(&format!("http://{address}:80/"))
         });
     }
     drop(street);
-    wait::until("the network can be removed", SOON, || {
+    wait::until("the network can be removed", WAIT_TIMEOUT, || {
         let answer = docker.try_run(["network", "rm", "lan"]);
         wait::that(answer.code == 0, answer.err)
     });
     for number in 1..=3 {
-        wait::until("nothing of it stays on the nodes", SOON, || {
+        wait::until("nothing of it stays on the nodes", WAIT_TIMEOUT, || {
             let answer = nodes.docker(number).try_run(["network", "rm", "lan-here"]);
             let left = nodes.docker(number).ok_args(&[
                 "network",
@@ -122,7 +122,7 @@ fn overlay_create_ls_inspect_rm(nodes: &Nodes) {
     assert!(nodes.docker(1).fails("network rm wide").err.contains("in use"));
     nodes.docker(2).ok("rm -f guest");
     assert!(nodes.docker(2).fails("network create -d overlay wide").err.contains("already exists"));
-    wait::until("the network can be removed", SOON, || {
+    wait::until("the network can be removed", WAIT_TIMEOUT, || {
         let answer = nodes.docker(3).try_run(["network", "rm", "wide"]);
         wait::that(answer.code == 0, answer.err)
     });
@@ -137,7 +137,7 @@ fn a_service_is_reached_by_name_from_every_node(nodes: &Nodes) {
         docker.ok(&format!("run -d --name probe{number} --network mesh1 {} sleep 300", image(nodes)));
         let exec = |args: &str| docker.ok(&format!("exec probe{number} /sample-server {args}"));
         assert_eq!(exec("dns echo").lines().count(), 1);
-        wait::until("six tasks by name", SOON, || {
+        wait::until("six tasks by name", WAIT_TIMEOUT, || {
             let found = exec("dns tasks.echo");
             wait::that(found.lines().count() == 6, found)
         });
@@ -171,7 +171,7 @@ fn plain_containers_join_and_find_each_other(nodes: &Nodes) {
     for from in 1..=3 {
         for to in 1..=3 {
             for name in [format!("plain{to}"), format!("alias{to}")] {
-                wait::until(&format!("{name} answers node {from}"), SOON, || {
+                wait::until(&format!("{name} answers node {from}"), WAIT_TIMEOUT, || {
                     let answer = nodes.docker(from).try_run([
                         "exec",
                         &format!("plain{from}"),
@@ -185,7 +185,7 @@ fn plain_containers_join_and_find_each_other(nodes: &Nodes) {
         }
     }
     nodes.docker(2).ok("rm -f plain2");
-    wait::until("the name is gone everywhere", SOON, || {
+    wait::until("the name is gone everywhere", WAIT_TIMEOUT, || {
         let answer = nodes.docker(1).try_run(["exec", "plain1", "/sample-server", "dns", "plain2"]);
         wait::that(answer.code != 0, answer.out)
     });
@@ -219,7 +219,7 @@ fn a_vip_follows_its_tasks(nodes: &Nodes) {
     let _mesh = nodes.overlay("mesh3", "");
     let follow = nodes.service("follow").replicas(3).flags("--restart-delay 0s").network("mesh3").create();
     docker.ok(&format!("run -d --name watcher --network mesh3 {} sleep 300", IMAGE));
-    let before = wait::until("three answer", SOON, || {
+    let before = wait::until("three answer", WAIT_TIMEOUT, || {
         let answers =
             docker.try_run(["exec", "watcher", "/sample-server", "get", "http://follow/", "30"]).out;
         let hosts = values(&answers, "host");
@@ -227,7 +227,7 @@ fn a_vip_follows_its_tasks(nodes: &Nodes) {
     });
     let (number, id) = follow.container();
     nodes.docker(number).ok(&format!("kill {id}"));
-    wait::until("another task took its place, and only living ones answer", SOON, || {
+    wait::until("another task took its place, and only living ones answer", WAIT_TIMEOUT, || {
         let answer = docker.try_run(["exec", "watcher", "/sample-server", "get", "http://follow/", "30"]);
         let hosts = values(&answer.out, "host");
         wait::that(
@@ -236,7 +236,7 @@ fn a_vip_follows_its_tasks(nodes: &Nodes) {
         )
     });
     docker.ok("service scale -d follow=1");
-    wait::until("one answers", SOON, || {
+    wait::until("one answers", WAIT_TIMEOUT, || {
         let answer = docker.try_run(["exec", "watcher", "/sample-server", "get", "http://follow/", "10"]);
         wait::that(
             answer.code == 0 && values(&answer.out, "host").len() == 1,
@@ -259,7 +259,7 @@ fn tasks_are_found_by_the_host_names_that_they_have(nodes: &Nodes) {
     let (number, id) = nameless.container();
     names.push(nodes.docker(number).ok(&format!("exec {id} hostname")));
     for name in names {
-        wait::until(&name, SOON, || {
+        wait::until(&name, WAIT_TIMEOUT, || {
             let found = docker.try_run(["exec", "caller", "/sample-server", "dns", &name]);
             wait::that(
                 found.code == 0 && found.out.lines().count() == 1,
@@ -282,7 +282,7 @@ fn dnsrr_answers_with_the_tasks(nodes: &Nodes) {
     let _rr = rr.flags("--endpoint-mode dnsrr").create();
     docker.ok(&format!("run -d --name asker --network mesh4 {} sleep 300", IMAGE));
     for name in ["rr", "round"] {
-        wait::until(name, SOON, || {
+        wait::until(name, WAIT_TIMEOUT, || {
             let found = docker.try_run(["exec", "asker", "/sample-server", "dns", name]).out;
             wait::that(found.lines().count() == 3, found)
         });
@@ -294,7 +294,7 @@ fn large_packets_pass(nodes: &Nodes) {
     let _mesh = nodes.overlay("mesh5", "");
     nodes.docker(1).ok(&format!("run -d --name big1 --network mesh5 {} sleep 300", IMAGE));
     nodes.docker(2).ok(&format!("run -d --name big2 --network mesh5 {} sleep 300", image(nodes)));
-    wait::until("large pings pass", SOON, || {
+    wait::until("large pings pass", WAIT_TIMEOUT, || {
         let answer =
             nodes.docker(1).try_run(["exec", "big1", "ping", "-c", "2", "-W", "2", "-s", "4000", "big2"]);
         wait::that(answer.out.contains("2 packets received"), format!("{}{}", answer.out, answer.err))

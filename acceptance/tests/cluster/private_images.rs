@@ -1,6 +1,6 @@
 //! Images from a private registry: each node pulls with the credentials that the service was created with.
 
-use acceptance::cluster::{SOON, image};
+use acceptance::cluster::{WAIT_TIMEOUT, image};
 use acceptance::nodes::Nodes;
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
 use acceptance::suite::{Case, case};
@@ -31,7 +31,7 @@ fn credentials_of_a_service_reach_its_nodes(nodes: &Nodes) {
     docker.ok(&format!("push {other}"));
     let there = format!("--constraint node.hostname=={}", nodes.hostname(2));
     let denied = nodes.service("denied").flags(&there).image(&other).submit();
-    wait::until("the task says that credentials are missing", SOON, || {
+    wait::until("the task says that credentials are missing", WAIT_TIMEOUT, || {
         let table = docker.try_run(["service", "ps", "--no-trunc", "denied"]).out;
         wait::that(table.contains("no basic auth credentials"), table)
     });

@@ -1,6 +1,6 @@
 //! Services: create, list, scale, constrain, inspect, logs, remove.
 
-use acceptance::cluster::{SOON, image, remove, running};
+use acceptance::cluster::{WAIT_TIMEOUT, image, remove, running};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -86,7 +86,7 @@ fn scale_up_and_down(nodes: &Nodes) {
     docker.ok("service scale scaled=5");
     running(nodes, 3, "scaled", 5);
     docker.ok("service scale scaled=1");
-    wait::until("one container is left", SOON, || {
+    wait::until("one container is left", WAIT_TIMEOUT, || {
         let left = scaled.containers();
         wait::that(left.len() == 1, format!("{left:?}"))
     });
@@ -98,7 +98,7 @@ fn tasks_that_are_removed_while_they_are_made_leave_nothing(nodes: &Nodes) {
     for _ in 0..6 {
         drop(nodes.service("brief").replicas(9).runs("sleep 300").submit());
     }
-    wait::until("no container of the removed tasks is left", SOON, || {
+    wait::until("no container of the removed tasks is left", WAIT_TIMEOUT, || {
         let left = nodes
             .all()
             .iter()
@@ -140,12 +140,12 @@ fn constraints_and_preferences_place(nodes: &Nodes) {
 fn a_task_that_cannot_be_placed_says_why(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let nowhere = nodes.service("nowhere").flags("--constraint node.labels.zone==moon").submit();
-    wait::until("the reason is shown", SOON, || {
+    wait::until("the reason is shown", WAIT_TIMEOUT, || {
         let table = docker.ok("service ps --no-trunc nowhere");
         wait::that(table.contains("no suitable node") && table.contains("constraint"), table)
     });
     docker.ok("service update -d --constraint-rm node.labels.zone==moon --reserve-memory 100000g nowhere");
-    wait::until("the new reason is shown", SOON, || {
+    wait::until("the new reason is shown", WAIT_TIMEOUT, || {
         let table = docker.ok("service ps --no-trunc nowhere");
         wait::that(table.contains("insufficient resources"), table)
     });
@@ -157,13 +157,13 @@ fn a_task_that_cannot_start_says_why(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let once = "--restart-condition none";
     let _broken = nodes.service("broken").flags(once).runs("/no/such/program").submit();
-    wait::until("the whole reason is shown", SOON, || {
+    wait::until("the whole reason is shown", WAIT_TIMEOUT, || {
         let table = docker.ok("service ps --no-trunc broken");
         wait::that(table.contains("/no/such/program") && table.contains("o such file"), table)
     });
     let missing = format!("{}/nothing:here", nodes.registry());
     let _unpullable = nodes.service("unpullable").flags(once).image(&missing).submit();
-    wait::until("the pull's reason is shown", SOON, || {
+    wait::until("the pull's reason is shown", WAIT_TIMEOUT, || {
         let table = docker.ok("service ps --no-trunc unpullable");
         wait::that(
             table.contains("nothing") && (table.contains("not found") || table.contains("unknown")),
@@ -235,11 +235,11 @@ fn services_use_the_network_of_the_node(nodes: &Nodes) {
     let _exporter = server.runs("/sample-server serve 8075").create();
     for number in 1..=3 {
         let url = format!("http://NODE{number}:8075/");
-        wait::until(&url, SOON, || nodes.try_from_outside(&url));
+        wait::until(&url, WAIT_TIMEOUT, || nodes.try_from_outside(&url));
     }
     assert_eq!(docker.inspect("exporter")["Spec"]["TaskTemplate"]["Networks"][0]["Target"], "host");
     docker.ok("service update -d --network-rm host exporter");
-    wait::until("the port is closed", SOON, || match nodes.try_from_outside("http://NODE1:8075/") {
+    wait::until("the port is closed", WAIT_TIMEOUT, || match nodes.try_from_outside("http://NODE1:8075/") {
         Ok(answer) => Err(answer),
         Err(_) => Ok(()),
     });
@@ -250,7 +250,7 @@ fn an_image_that_is_not_there_is_tried_at_the_restart_delay(nodes: &Nodes) {
     let began = Instant::now();
     let missing = format!("{}/none:1", nodes.registry());
     let _patient = nodes.service("patient").flags("--restart-delay 2s").image(&missing).submit();
-    wait::until("four were rejected", SOON, || {
+    wait::until("four were rejected", WAIT_TIMEOUT, || {
         let table = docker.ok("service ps patient --no-trunc");
         wait::that(table.lines().filter(|line| line.contains("Rejected")).count() >= 4, table)
     });
@@ -264,7 +264,7 @@ fn restart_policy_makes_new_tasks(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let twice = nodes.service("flaky").flags("--restart-delay 100ms --restart-max-attempts 2");
     let _flaky = twice.runs("/sample-server exit 3").submit();
-    wait::until("three tasks were tried", SOON, || {
+    wait::until("three tasks were tried", WAIT_TIMEOUT, || {
         let table = docker.ok_args(&[
             "service",
             "ps",
@@ -300,7 +300,7 @@ fn logs_come_from_all_nodes(nodes: &Nodes) {
     let docker = nodes.docker(3);
     let _talk =
         nodes.service("talk").by(docker).global().runs_script("echo I am on $(hostname); sleep 300").create();
-    wait::until("all three speak", SOON, || {
+    wait::until("all three speak", WAIT_TIMEOUT, || {
         let logs = docker.ok("service logs talk");
         let speakers: std::collections::BTreeSet<&str> =
             logs.lines().filter_map(|l| l.split('@').nth(1)?.split([' ', '|']).next()).collect();
@@ -317,7 +317,7 @@ fn health_checks_gate_running(nodes: &Nodes) {
         .flags("--health-interval 300ms --health-retries 200")
         .runs("sleep 300")
         .submit();
-    let (number, id) = wait::until("a container is there", SOON, || nodes.try_container_of("slow"));
+    let (number, id) = wait::until("a container is there", WAIT_TIMEOUT, || nodes.try_container_of("slow"));
     let state = docker.ok_args(&["service", "ps", "slow", "--format", "{{.CurrentState}}"]);
     assert!(state.starts_with("Starting"), "{state}");
     nodes.docker(number).ok(&format!("exec {id} touch /tmp/well"));
@@ -330,10 +330,10 @@ fn draining_moves_tasks_without_a_gap(nodes: &Nodes) {
     let (number, _) = moving.container();
     let entry = if number == 1 { 2 } else { 1 };
     let url = format!("http://NODE{entry}:8070/");
-    wait::until("the port answers", SOON, || nodes.try_from_outside(&url));
+    wait::until("the port answers", WAIT_TIMEOUT, || nodes.try_from_outside(&url));
     docker.ok(&format!("node update --availability drain {}", nodes.hostname(number)));
     let mut failures = 0;
-    wait::until("the task is elsewhere", SOON, || {
+    wait::until("the task is elsewhere", WAIT_TIMEOUT, || {
         failures += usize::from(nodes.try_from_outside(&url).is_err());
         let now = nodes.try_container_of("moving");
         let left = moving.containers_on(number);

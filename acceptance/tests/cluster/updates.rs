@@ -1,9 +1,9 @@
 //! Rolling updates, their failure actions, and rollback.
 
-use acceptance::cluster::{SOON, image, values};
+use acceptance::cluster::{WAIT_TIMEOUT, image, values};
 use acceptance::nodes::{Nodes, client_of};
 use acceptance::suite::{Case, case, full};
-use acceptance::traffic::{Ask, Traffic};
+use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::{request, wait};
 use std::time::Duration;
 
@@ -74,17 +74,17 @@ fn update_replaces_and_rollback_returns(nodes: &Nodes) {
 }
 
 fn what_is_built_and_pushed_replaces_the_tasks_of_another_node(nodes: &Nodes) {
-    let (name, folder) = (format!("{}/shop", nodes.registry()), tempfile::tempdir().expect("a folder"));
+    let (name, dir) = (format!("{}/shop", nodes.registry()), tempfile::tempdir().expect("a folder"));
     let publish = |version: u32| {
         let text = format!(
             "FROM {}\nRUN echo {version} >/version\nCMD VERSION=$(cat /version) exec /sample-server\n",
             image(nodes)
         );
-        std::fs::write(folder.path().join("Dockerfile"), text).expect("a Dockerfile");
-        nodes.cli(1).ok(&format!("build -t {name} --push {}", folder.path().display()));
+        std::fs::write(dir.path().join("Dockerfile"), text).expect("a Dockerfile");
+        nodes.cli(1).ok(&format!("build -t {name} --push {}", dir.path().display()));
     };
     let answers = |version: u32| {
-        wait::until(&format!("version {version} answers"), SOON, || {
+        wait::until(&format!("version {version} answers"), WAIT_TIMEOUT, || {
             let answer = nodes.try_from_outside("http://NODE2:8096/")?;
             wait::that(answer.contains(&format!(" version={version} ")), answer)
         });
@@ -103,7 +103,7 @@ fn a_failing_update_pauses(nodes: &Nodes) {
     let flags = "--update-delay 2s --update-monitor 1s --restart-delay 200ms";
     let careful = nodes.service("careful").replicas(2).flags(flags).runs("sleep 300").create();
     docker.ok("service update -d --args false careful");
-    wait::until("the update is paused", SOON, || {
+    wait::until("the update is paused", WAIT_TIMEOUT, || {
         let seen = docker.inspect("careful")["UpdateStatus"].clone();
         wait::that(
             seen["State"] == "paused" && seen["Message"].as_str().is_some_and(|m| m.contains("paused")),
@@ -118,7 +118,7 @@ fn a_failing_update_rolls_back(nodes: &Nodes) {
     let flags = "--update-failure-action rollback --update-monitor 1s --restart-delay 200ms";
     let brave = nodes.service("brave").replicas(2).flags(flags).runs("sleep 300").create();
     docker.ok("service update -d --args false brave");
-    wait::until("the update is rolled back", SOON, || {
+    wait::until("the update is rolled back", WAIT_TIMEOUT, || {
         let seen = docker.inspect("brave");
         let back = seen["UpdateStatus"]["State"] == "rollback_completed"
             && seen["Spec"]["TaskTemplate"]["ContainerSpec"]["Args"] == serde_json::json!(["sleep", "300"]);
@@ -131,14 +131,16 @@ fn start_first_keeps_answering(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let flags = "--env VERSION=1 --update-order start-first --update-monitor 500ms --stop-grace-period 1s";
     let _steady = nodes.service("steady").publish("8072:80").flags(flags).create();
-    wait::until("the port answers", SOON, || nodes.try_from_outside("http://NODE2:8072/"));
+    wait::until("the port answers", WAIT_TIMEOUT, || nodes.try_from_outside("http://NODE2:8072/"));
     docker.ok("service update -d --env-add VERSION=2 steady");
     let mut failures = Vec::new();
-    wait::until("the new version answers", SOON, || match nodes.try_from_outside("http://NODE2:8072/") {
-        Ok(answer) => wait::that(values(&answer, "version").contains("2"), answer),
-        Err(why) => {
-            failures.push(why.clone());
-            Err(why)
+    wait::until("the new version answers", WAIT_TIMEOUT, || {
+        match nodes.try_from_outside("http://NODE2:8072/") {
+            Ok(answer) => wait::that(values(&answer, "version").contains("2"), answer),
+            Err(reason) => {
+                failures.push(reason.clone());
+                Err(reason)
+            }
         }
     });
     assert!(failures.is_empty(), "requests failed during the update: {failures:?}");
@@ -153,12 +155,12 @@ fn requests_are_finished_by_the_tasks_that_are_replaced(nodes: &Nodes) {
     docker.ok(&format!("run -d --name patron --network polite {} sleep 300", image(nodes)));
     let id = docker.ok("ps -q --no-trunc --filter name=patron");
     let pid = docker.inspect(&id)["State"]["Pid"].as_i64().unwrap_or_default();
-    let vip = wait::until("the name is known", SOON, || {
+    let vip = wait::until("the name is known", WAIT_TIMEOUT, || {
         let found = docker.try_run(["exec", "patron", "/sample-server", "dns", "waiter"]);
         if found.code == 0 { Ok(found.out.trim().to_owned()) } else { Err(found.err) }
     });
     for number in 1..=3 {
-        wait::until("the port answers", SOON, || {
+        wait::until("the port answers", WAIT_TIMEOUT, || {
             nodes.try_from_outside(&format!("http://NODE{number}:8066/"))
         });
     }
@@ -175,13 +177,13 @@ fn requests_are_finished_by_the_tasks_that_are_replaced(nodes: &Nodes) {
         }))
         .collect();
     docker.ok("service update -d --force --update-order start-first --update-parallelism 0 waiter");
-    wait::until("others serve", SOON, || {
+    wait::until("others serve", WAIT_TIMEOUT, || {
         let answer = nodes.try_from_outside("http://NODE1:8066/")?;
         wait::that(values(&answer, "host").is_disjoint(&before), answer)
     });
     for request in requests {
         let answer = request.join().unwrap_or_else(|_| panic!("a client panicked"));
-        let answer = answer.unwrap_or_else(|why| panic!("a request was cut off: {why}"));
+        let answer = answer.unwrap_or_else(|reason| panic!("a request was cut off: {reason}"));
         assert!(!values(&answer, "host").is_disjoint(&before), "{answer} is none of {before:?}");
     }
     docker.ok("rm -f patron");
@@ -202,16 +204,16 @@ fn no_connection_hangs_while_a_service_is_updated(nodes: &Nodes) {
     let _roll = roll.flags("--update-order start-first --update-monitor 200ms").create();
     docker.ok(&format!("run -d --name roller --network rolls {} sleep 300", image(nodes)));
     let pid = docker.inspect("roller")["State"]["Pid"].as_i64().unwrap_or_default();
-    let vip = wait::until("the name is known", SOON, || {
+    let vip = wait::until("the name is known", WAIT_TIMEOUT, || {
         let found = docker.try_run(["exec", "roller", "/sample-server", "dns", "roll"]);
         if found.code == 0 { Ok(found.out.trim().to_owned()) } else { Err(found.err) }
     });
     for number in 1..=3 {
-        wait::until("the port answers", SOON, || {
+        wait::until("the port answers", WAIT_TIMEOUT, || {
             nodes.try_from_outside(&format!("http://NODE{number}:8067/"))
         });
     }
-    let mut asks: Vec<Ask> = Vec::new();
+    let mut asks: Vec<RequestFn> = Vec::new();
     for number in 1..=3 {
         let url = format!("http://{}:8067/", nodes.address(number));
         asks.push(Box::new(move || request::get(&url)));
@@ -224,7 +226,7 @@ fn no_connection_hangs_while_a_service_is_updated(nodes: &Nodes) {
     let traffic = Traffic::start(asks, hung);
     for _ in 0..4 {
         docker.ok("service update -d --force roll");
-        wait::until("the update is through", SOON, || {
+        wait::until("the update is through", WAIT_TIMEOUT, || {
             let status = docker.inspect("roll")["UpdateStatus"].to_string();
             wait::that(status.contains("completed"), status)
         });
@@ -245,11 +247,11 @@ fn an_update_that_never_gets_healthy_leaves_the_very_same_tasks(nodes: &Nodes) {
         .create();
     let before = sound.containers();
     docker.ok("service update -d --health-cmd false sound");
-    wait::until("it is rolled back", SOON, || {
+    wait::until("it is rolled back", WAIT_TIMEOUT, || {
         let status = docker.inspect("sound")["UpdateStatus"].to_string();
         wait::that(status.contains("rollback_completed"), status)
     });
-    wait::until("the very same tasks run, and no others", SOON, || {
+    wait::until("the very same tasks run, and no others", WAIT_TIMEOUT, || {
         let now = sound.containers();
         wait::that(now == before, format!("{before:?} became {now:?}"))
     });

@@ -1,7 +1,7 @@
 //! SIGKILL to a daemon in a cluster: its tasks keep running and are not replaced.
 
-use crate::cluster_faults::watched::{Eye, Watched};
-use acceptance::cluster::{SOON, running, values};
+use crate::cluster_faults::observer::{ObservedService, Observer};
+use acceptance::cluster::{WAIT_TIMEOUT, running, values};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -17,7 +17,7 @@ pub const CASES: &[Case<Nodes>] = &[
 
 fn a_killed_daemon_keeps_its_tasks(nodes: &Nodes) {
     let docker = nodes.docker(1);
-    let stay = Watched::new(nodes, nodes.service("stay").replicas(3).publish("8050:80"));
+    let stay = ObservedService::new(nodes, nodes.service("stay").replicas(3).publish("8050:80"));
     let tasks = docker.ok_args(&["service", "ps", "-q", "--no-trunc", "stay"]);
     let eye = stay.from(3);
     nodes.kill_daemon(3);
@@ -27,11 +27,11 @@ fn a_killed_daemon_keeps_its_tasks(nodes: &Nodes) {
     let outside: Vec<String> = (0..40).map(|_| nodes.from_outside("http://NODE3:8050/")).collect();
     assert_eq!(values(&outside.join("\n"), "host").len(), 3);
     let away = Instant::now();
-    wait::until("some heartbeats are missed", SOON, || {
+    wait::until("some heartbeats are missed", WAIT_TIMEOUT, || {
         wait::that(away.elapsed() > Duration::from_secs(3), "waiting")
     });
     nodes.start_daemon(3);
-    wait::until("node 3 is ready", SOON, || {
+    wait::until("node 3 is ready", WAIT_TIMEOUT, || {
         let table = docker.ok_args(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
         wait::that(table.contains(&format!("{} Ready", nodes.hostname(3))), table)
     });
@@ -54,12 +54,12 @@ fn daemons_that_die_are_not_called_blocked_ports(nodes: &Nodes) {
     }
     // Then an outage that is long enough to be noticed.
     nodes.kill_daemon(2);
-    wait::until("the other nodes miss node 2", SOON, || {
+    wait::until("the other nodes miss node 2", WAIT_TIMEOUT, || {
         let log = nodes.daemon_log(3);
         wait::that(log[before[2]..].contains("node2 (") && log[before[2]..].contains("does not answer"), log)
     });
     nodes.start_daemon(2);
-    wait::until("all nodes are ready and manage", SOON, || {
+    wait::until("all nodes are ready and manage", WAIT_TIMEOUT, || {
         let table = nodes.docker(1).try_run(["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"]).out;
         let good = |line: &&str| line.starts_with("Ready ") && !line.ends_with("Unreachable");
         wait::that(table.lines().filter(good).count() == 3, table)
@@ -72,7 +72,7 @@ fn daemons_that_die_are_not_called_blocked_ports(nodes: &Nodes) {
 
 /// Sends requests to a service until it is told to stop. Returns the number of requests, and those that
 /// failed.
-fn requests(eye: &Eye, stop: &AtomicBool) -> (usize, Vec<String>) {
+fn requests(eye: &Observer, stop: &AtomicBool) -> (usize, Vec<String>) {
     let (mut count, mut failed) = (0, Vec::new());
     while !stop.load(Ordering::Relaxed) {
         let answer = eye.ask(50);
@@ -86,7 +86,7 @@ fn requests(eye: &Eye, stop: &AtomicBool) -> (usize, Vec<String>) {
 
 fn no_request_fails_while_nodes_are_drained(nodes: &Nodes) {
     let docker = nodes.docker(1);
-    let stay = Watched::new(nodes, nodes.service("stay").replicas(3).publish("8050:80"));
+    let stay = ObservedService::new(nodes, nodes.service("stay").replicas(3).publish("8050:80"));
     let eyes = [stay.from(1), stay.from(2), stay.from(3)];
     let stop = AtomicBool::new(false);
     let results: Vec<_> = std::thread::scope(|scope| {
@@ -97,7 +97,7 @@ fn no_request_fails_while_nodes_are_drained(nodes: &Nodes) {
             // clients.
             for drained in [3, 2, 3, 2] {
                 docker.ok(&format!("node update --availability drain {}", nodes.hostname(drained)));
-                wait::until("the drained node is empty", SOON, || {
+                wait::until("the drained node is empty", WAIT_TIMEOUT, || {
                     let left = stay.service.containers_on(drained);
                     wait::that(left.is_empty(), format!("{left:?}"))
                 });

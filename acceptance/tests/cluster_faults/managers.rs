@@ -1,7 +1,7 @@
 //! Loss of managers: of one, of two, and of one permanently.
 
-use crate::cluster_faults::watched::Watched;
-use acceptance::cluster::{SOON, running, values};
+use crate::cluster_faults::observer::ObservedService;
+use acceptance::cluster::{WAIT_TIMEOUT, running, values};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -36,7 +36,7 @@ fn one_of_three_managers_lost_others_write_within_5_s(nodes: &Nodes) {
     assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     println!("  a write was taken {:.1} s after the leader was killed", start.elapsed().as_secs_f64());
     nodes.start_daemon(lost);
-    wait::until("three managers again", SOON, || {
+    wait::until("three managers again", WAIT_TIMEOUT, || {
         let answer = nodes.docker(lost).try_run(["node", "ls", "--format", "{{.ManagerStatus}}"]);
         wait::that(
             answer.out.lines().filter(|l| *l == "Reachable" || *l == "Leader").count() == 3,
@@ -46,7 +46,7 @@ fn one_of_three_managers_lost_others_write_within_5_s(nodes: &Nodes) {
 }
 
 fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
-    let base = Watched::new(nodes, nodes.service("base").replicas(3));
+    let base = ObservedService::new(nodes, nodes.service("base").replicas(3));
     // With etcd, it is etcd's majority that counts.
     match nodes.etcd() {
         Some(etcd) => (0..2).for_each(|member| etcd.kill(member)),
@@ -54,7 +54,7 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
     }
     let cause = if nodes.etcd().is_some() { "it has no majority" } else { "too few managers" };
     let docker = nodes.docker(1);
-    wait::until("writes fail with a clear error", SOON, || {
+    wait::until("writes fail with a clear error", WAIT_TIMEOUT, || {
         let start = Instant::now();
         let answer = docker.try_run(["service", "scale", "-d", "base=4"]);
         let said = format!("{}{}", answer.out, answer.err);
@@ -78,7 +78,7 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
         Some(etcd) => etcd.revive(),
         None => (2..=3).for_each(|number| nodes.start_daemon(number)),
     }
-    wait::until("writes are taken again", SOON, || {
+    wait::until("writes are taken again", WAIT_TIMEOUT, || {
         let answer = docker.try_run(["service", "scale", "-d", "base=4"]);
         wait::that(answer.code == 0 && answer.err.is_empty(), answer.err)
     });
@@ -87,10 +87,10 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
 
 /// Eight seconds until the tasks run elsewhere, plus the time that a busy machine needs to answer the
 /// queries.
-const REPLACED: Duration = Duration::from_secs(10);
+const RESCHEDULE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn a_node_that_dies_is_replaced_by_the_others(nodes: &Nodes) {
-    let base = Watched::new(nodes, nodes.service("base").replicas(4));
+    let base = ObservedService::new(nodes, nodes.service("base").replicas(4));
     // Docker's default heartbeat. The leader is killed unless it is node 1, which has the registry.
     nodes.docker(1).ok("swarm update --dispatcher-heartbeat 5s");
     let leader = leader(nodes, 1);
@@ -115,8 +115,8 @@ fn a_node_that_dies_is_replaced_by_the_others(nodes: &Nodes) {
     });
     let took = start.elapsed();
     println!("  the tasks ran elsewhere {:.1} s after the node died", took.as_secs_f64());
-    assert!(took <= REPLACED, "the tasks ran elsewhere only {took:?} after the node died");
-    wait::until("only living tasks answer", SOON, || {
+    assert!(took <= RESCHEDULE_TIMEOUT, "the tasks ran elsewhere only {took:?} after the node died");
+    wait::until("only living tasks answer", WAIT_TIMEOUT, || {
         let look = &base.from(1).container;
         let answer = nodes.docker(1).try_run(["exec", look, "/sample-server", "get", "http://base/", "40"]);
         wait::that(

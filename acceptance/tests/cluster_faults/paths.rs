@@ -1,7 +1,7 @@
 //! Broken paths between nodes: they are reported within seconds, and no outdated state remains when they
 //! heal.
 
-use crate::cluster_faults::watched::Watched;
+use crate::cluster_faults::observer::ObservedService;
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, full};
 use acceptance::wait;
@@ -19,7 +19,7 @@ pub const CASES: &[Case<Nodes>] = &[
 ];
 
 /// Ten seconds to report the path, plus the time that a busy machine needs to answer the queries.
-const NAMED: Duration = Duration::from_secs(12);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Waits until every place where an operator would look names both nodes and the cause: the status of each
 /// node, the list of nodes, `gantry doctor`, and the logs on both ends. The two ends notice the fault
@@ -29,7 +29,7 @@ fn named(nodes: &Nodes, cause: &str) {
     // `docker node inspect --pretty` prints messages in lower case.
     let cause = cause.to_ascii_lowercase();
     let says = |place: &str, look: &dyn Fn() -> String| {
-        wait::until(&format!("{place} names {one}, {two} and {cause}"), NAMED, || {
+        wait::until(&format!("{place} names {one}, {two} and {cause}"), REPORT_TIMEOUT, || {
             let text = look();
             let small = text.to_ascii_lowercase();
             wait::that(small.contains(&one) && small.contains(&two) && small.contains(&cause), text)
@@ -48,7 +48,7 @@ fn named(nodes: &Nodes, cause: &str) {
 }
 
 fn healed(nodes: &Nodes) {
-    wait::until("no path is named any more", NAMED, || {
+    wait::until("no path is named any more", REPORT_TIMEOUT, || {
         let seen = [1, 2, 3]
             .map(|n| nodes.docker(3).inspect(&nodes.hostname(n))["Status"]["Message"].to_string())
             .concat();
@@ -80,7 +80,7 @@ fn roles(nodes: &Nodes) -> (usize, usize, usize) {
 }
 
 fn two_nodes_cut_off_from_each_other_heal_without_stale_names(nodes: &Nodes) {
-    let watched = Watched::new(nodes, nodes.service("part").replicas(3).flags("--restart-delay 0s"));
+    let watched = ObservedService::new(nodes, nodes.service("part").replicas(3).flags("--restart-delay 0s"));
     // The third manager hears nothing from the other managers meanwhile, and its tasks are replaced.
     let (leader, third, lost) = roles(nodes);
     nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
@@ -96,20 +96,20 @@ fn two_nodes_cut_off_from_each_other_heal_without_stale_names(nodes: &Nodes) {
     watched.is_right_soon(Instant::now(), &truth);
 }
 
-/// How often the path flaps. Each time it is cut for [`CUT`], then whole for [`WHOLE`].
+/// How often the path flaps. Each time it is cut for [`DOWN_DURATION`], then whole for [`UP_DURATION`].
 const FLAPS: usize = 12;
-const CUT: Duration = Duration::from_millis(700);
-const WHOLE: Duration = Duration::from_millis(400);
+const DOWN_DURATION: Duration = Duration::from_millis(700);
+const UP_DURATION: Duration = Duration::from_millis(400);
 
 fn a_path_that_flaps_leaves_no_stale_names(nodes: &Nodes) {
-    let watched = Watched::new(nodes, nodes.service("flap").replicas(3).flags("--restart-delay 0s"));
+    let watched = ObservedService::new(nodes, nodes.service("flap").replicas(3).flags("--restart-delay 0s"));
     let (leader, third, lost) = roles(nodes);
     for _ in 0..FLAPS {
         nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
         // These sleeps are the durations of the flaps. No condition is awaited here.
-        std::thread::sleep(CUT);
+        std::thread::sleep(DOWN_DURATION);
         nodes.playground().heal(leader, lost).unwrap_or_else(|e| panic!("{e}"));
-        std::thread::sleep(WHOLE);
+        std::thread::sleep(UP_DURATION);
     }
     // The last cut lasts until the others have reached their decisions.
     nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));

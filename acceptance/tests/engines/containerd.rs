@@ -1,8 +1,8 @@
 //! containerd with its own client ctr. Its runc shim calls our runtime.
 
 use crate::engines::Engines;
-use acceptance::docker::Answer;
-use acceptance::pen::{Pen, finish};
+use acceptance::docker::CommandOutput;
+use acceptance::sandbox::{Sandbox, finish};
 use acceptance::suite::{Case, case, full};
 use acceptance::{image, terminal, wait};
 use std::path::Path;
@@ -23,14 +23,14 @@ const IMAGE: &str = "docker.io/library/sample:1";
 
 /// A running containerd.
 pub struct Containerd {
-    pen: Pen,
+    pen: Sandbox,
     runtime: String,
 }
 
 impl Containerd {
     /// Starts containerd and imports the image.
     pub fn new(runtime: &Path) -> Self {
-        let mut pen = Pen::new("containerd");
+        let mut pen = Sandbox::new("containerd");
         let at = |name: &str| pen.path(name).display().to_string();
         let config = format!(
             "version = 2\nroot = {:?}\nstate = {:?}\ndisabled_plugins = [\"io.containerd.grpc.v1.cri\"]\n\
@@ -60,7 +60,7 @@ impl Containerd {
         command
     }
 
-    fn ctr(&self, args: &[&str]) -> Answer {
+    fn ctr(&self, args: &[&str]) -> CommandOutput {
         finish(&mut self.command(args))
     }
 
@@ -90,7 +90,7 @@ impl Containerd {
         words
     }
 
-    fn run(&self, options: &str, name: &str, program: &[&str]) -> Answer {
+    fn run(&self, options: &str, name: &str, program: &[&str]) -> CommandOutput {
         let words = self.run_words(options, name, program);
         self.ctr(&words.iter().map(String::as_str).collect::<Vec<_>>())
     }

@@ -1,8 +1,8 @@
 //! An engine with the command line of `docker run`: Debian's dockerd or Podman, in a pen, configured to use
 //! one runtime.
 
-use acceptance::docker::{self, Answer};
-use acceptance::pen::{Pen, finish};
+use acceptance::docker::{self, CommandOutput};
+use acceptance::sandbox::{Sandbox, finish};
 use acceptance::{image, terminal, wait};
 use std::path::Path;
 use std::process::Command;
@@ -36,7 +36,7 @@ const ADD_USER: &str = "\
 pub struct Engine {
     /// Which one.
     pub kind: Kind,
-    pen: Pen,
+    pen: Sandbox,
     runtime: String,
     /// Whether it runs as an unprivileged user.
     rootless: bool,
@@ -45,7 +45,7 @@ pub struct Engine {
 impl Engine {
     /// Starts Debian's dockerd with this runtime as its default.
     pub fn dockerd(runtime: &Path) -> Self {
-        let mut pen = Pen::new("dockerd");
+        let mut pen = Sandbox::new("dockerd");
         let at = |name: &str| pen.path(name).display().to_string();
         let mut command = pen.daemon("/usr/sbin/dockerd");
         command.args(["--data-root", &at("data"), "--exec-root", &at("exec"), "--pidfile", &at("pid")]);
@@ -66,7 +66,7 @@ impl Engine {
 
     /// Prepares Podman with this runtime.
     pub fn podman(runtime: &Path) -> Self {
-        let pen = Pen::new("podman");
+        let pen = Sandbox::new("podman");
         set_up_podman(&pen, "");
         let engine =
             Self { kind: Kind::Podman, pen, runtime: runtime.display().to_string(), rootless: false };
@@ -76,7 +76,7 @@ impl Engine {
 
     /// Prepares Podman for an unprivileged user, with this runtime.
     pub fn rootless(runtime: &Path) -> Self {
-        let pen = Pen::new("rootless");
+        let pen = Sandbox::new("rootless");
         set_up_podman(&pen, "user/");
         // The unprivileged user may have no access to the build directory.
         let copy = pen.path("runtime");
@@ -155,12 +155,12 @@ impl Engine {
     }
 
     /// Runs a line, split at spaces, and returns its result, whether it succeeds or fails.
-    pub fn run(&self, line: &str) -> Answer {
+    pub fn run(&self, line: &str) -> CommandOutput {
         self.run_args(&line.split_whitespace().collect::<Vec<_>>())
     }
 
     /// Like [`Engine::run`], for arguments that contain spaces.
-    pub fn run_args(&self, args: &[&str]) -> Answer {
+    pub fn run_args(&self, args: &[&str]) -> CommandOutput {
         finish(&mut self.command(args))
     }
 
@@ -196,12 +196,12 @@ impl Engine {
 
     /// Starts a container that does nothing until it is told to stop. It is removed when the guard is
     /// dropped.
-    pub fn sleeper<'e>(&'e self, name: &'e str, options: &str) -> Guard<'e> {
+    pub fn sleeper<'e>(&'e self, name: &'e str, options: &str) -> ContainerGuard<'e> {
         let script = "trap 'exit 0' TERM; echo ready; while true; do sleep 1 & wait; done";
         let mut args = vec!["run", "-d", "--name", name];
         args.extend(options.split_whitespace());
         args.extend([IMAGE, "sh", "-c", script]);
-        let guard = Guard { engine: self, name };
+        let guard = ContainerGuard { engine: self, name };
         self.ok_args(&args);
         self.await_ready(name, 1);
         guard
@@ -238,29 +238,29 @@ impl Engine {
 }
 
 /// Writes Podman's configuration, with its storage below a directory of the pen.
-fn set_up_podman(pen: &Pen, folder: &str) {
+fn set_up_podman(pen: &Sandbox, dir: &str) {
     // By default Podman requests a million file descriptors and processes, which a machine without
     // CAP_SYS_RESOURCE cannot grant.
     let settings = "[containers]\ndefault_ulimits=[\"nofile=1024:1024\",\"nproc=4096:4096\"]\nnetns=\"none\"\n[engine]\nevents_logger=\"file\"\n";
     write(pen, "containers.conf", settings);
-    let at = |name: &str| pen.path(&format!("{folder}{name}"));
+    let at = |name: &str| pen.path(&format!("{dir}{name}"));
     let storage = format!("[storage]\ndriver=\"vfs\"\ngraphroot={:?}\nrunroot={:?}\n", at("root"), at("run"));
     write(pen, "storage.conf", &storage);
     write(pen, "policy.json", "{\"default\":[{\"type\":\"insecureAcceptAnything\"}]}");
 }
 
-fn write(pen: &Pen, name: &str, text: &str) {
+fn write(pen: &Sandbox, name: &str, text: &str) {
     let path = pen.path(name);
     std::fs::write(&path, text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
 }
 
 /// A container that is removed at the end of its case.
-pub struct Guard<'e> {
+pub struct ContainerGuard<'e> {
     engine: &'e Engine,
     name: &'e str,
 }
 
-impl Drop for Guard<'_> {
+impl Drop for ContainerGuard<'_> {
     fn drop(&mut self) {
         // This fails if the case itself has removed the container.
         self.engine.run(&format!("rm -f {}", self.name));

@@ -30,8 +30,8 @@ fn exit_code_and_both_outputs_come_back(engine: &Engine) {
 fn a_program_that_is_not_there_or_not_executable_has_its_own_exit_code(engine: &Engine) {
     let missing = engine.run(&format!("run --rm {IMAGE} nosuch"));
     assert_eq!(missing.code, 127, "{}", missing.err);
-    let folder = engine.run(&format!("run --rm {IMAGE} /tmp"));
-    assert_eq!(folder.code, 126, "{}", folder.err);
+    let dir = engine.run(&format!("run --rm {IMAGE} /tmp"));
+    assert_eq!(dir.code, 126, "{}", dir.err);
     let plain = engine.run(&format!("run --rm {IMAGE} /etc/passwd"));
     assert_eq!(plain.code, 126, "{}", plain.err);
 }
@@ -41,7 +41,7 @@ fn input_reaches_the_program(engine: &Engine) {
     let file = tempfile::NamedTempFile::new().unwrap_or_else(|e| panic!("make a file: {e}"));
     std::fs::write(file.path(), "through the runtime\n").unwrap_or_else(|e| panic!("write: {e}"));
     let input = std::fs::File::open(file.path()).unwrap_or_else(|e| panic!("open: {e}"));
-    let answer = acceptance::pen::finish(command.stdin(input));
+    let answer = acceptance::sandbox::finish(command.stdin(input));
     assert_eq!((answer.code, answer.out.as_str()), (0, "THROUGH THE RUNTIME\n"), "{}", answer.err);
 }
 
@@ -174,7 +174,7 @@ fn many_start_at_once(engine: &Engine) {
         let started: Vec<_> = (0..6)
             .map(|_| {
                 let mut command = engine.command(&line.split_whitespace().collect::<Vec<_>>());
-                scope.spawn(move || acceptance::pen::finish(&mut command))
+                scope.spawn(move || acceptance::sandbox::finish(&mut command))
             })
             .collect();
         for thread in started {

@@ -1,7 +1,7 @@
 //! Faults of the network, as a neighbour measures them.
 
-use crate::game_day::{Guest, during, fault, has, inject, noted, why_not};
-use acceptance::cluster::SOON;
+use crate::game_day::{Container, during, fault, has, inject, noted, why_not};
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes, client_of};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -20,9 +20,12 @@ pub const CASES: &[Case<Nodes>] = &[
 ];
 
 /// Two containers in a network of the first node.
-fn pair(nodes: &Nodes) -> (Guest, Guest) {
+fn pair(nodes: &Nodes) -> (Container, Container) {
     nodes.docker(1).ok("network create --ipv6 yard");
-    (Guest::run(nodes, 1, "neighbour", "--network yard"), Guest::run(nodes, 1, "victim", "--network yard"))
+    (
+        Container::run(nodes, 1, "neighbour", "--network yard"),
+        Container::run(nodes, 1, "victim", "--network yard"),
+    )
 }
 
 /// What has come back of numbered datagrams, in the order of arrival: their numbers, and how long they took in ms.
@@ -35,13 +38,13 @@ pub struct Pings {
     /// So many in a millisecond.
     pub pace: u32,
     /// For so long after the last one, answers count.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Pings {
-    pub const FEW: Self = Self { port: 7, count: 50, pace: 1, patience: Duration::from_millis(700) };
+    pub const FEW: Self = Self { port: 7, count: 50, pace: 1, timeout: Duration::from_millis(700) };
 
-    pub fn send(&self, from: &Guest, to: &Guest, address: IpAddr) -> Echoes {
+    pub fn send(&self, from: &Container, to: &Container, address: IpAddr) -> Echoes {
         let open = |port| {
             let socket = UdpSocket::bind(("::", port)).expect("a socket");
             sockopt::set_socket_recv_buffer_size_force(&socket, 32 << 20).expect("a buffer");
@@ -50,7 +53,7 @@ impl Pings {
         };
         let (own, echo) = (from.inside(|| open(0)), to.inside(|| open(self.port)));
         let begin = Instant::now();
-        let end = begin + Duration::from_millis(u64::from(self.count / self.pace)) + self.patience;
+        let end = begin + Duration::from_millis(u64::from(self.count / self.pace)) + self.timeout;
         // The threads inherit this. Other work on this machine would count as latency.
         let nice = |value| rustix::process::setpriority_process(None, value).expect("a priority");
         let usual = rustix::process::getpriority_process(None).expect("a priority");
@@ -108,14 +111,14 @@ impl Echoes {
 }
 
 /// How many of a few datagrams come back.
-pub fn answered(from: &Guest, to: &Guest) -> usize {
+pub fn answered(from: &Container, to: &Container) -> usize {
     Pings::FEW.send(from, to, to.ip()).0.len()
 }
 
 fn latency(nodes: &Nodes) {
     let (neighbour, victim) = pair(nodes);
     let measure = |ms: u64| {
-        Pings { count: 10_000, pace: 10, patience: Duration::from_millis(ms + 700), ..Pings::FEW }.send(
+        Pings { count: 10_000, pace: 10, timeout: Duration::from_millis(ms + 700), ..Pings::FEW }.send(
             &neighbour,
             &victim,
             victim.ip(),
@@ -150,7 +153,7 @@ fn latency(nodes: &Nodes) {
 fn parts(nodes: &Nodes) {
     let (neighbour, victim) = pair(nodes);
     let both = || {
-        let pings = Pings { count: 2000, pace: 5, patience: Duration::from_millis(500), ..Pings::FEW };
+        let pings = Pings { count: 2000, pace: 5, timeout: Duration::from_millis(500), ..Pings::FEW };
         ["IPAddress", "GlobalIPv6Address"].map(|field| pings.send(&neighbour, &victim, victim.address(field)))
     };
     // The first packets find the neighbours.
@@ -167,7 +170,7 @@ fn parts(nodes: &Nodes) {
 
 fn bandwidth(nodes: &Nodes) {
     let (neighbour, victim) = pair(nodes);
-    let rate = |from: &Guest, to: &Guest| from.flow_to(&to.listen()).rate(Duration::from_secs(2));
+    let rate = |from: &Container, to: &Container| from.flow_to(&to.listen()).rate(Duration::from_secs(2));
     let both = || [rate(&neighbour, &victim), rate(&victim, &neighbour)];
     // After a loss TCP hands over at once what it has kept back, so one try may show too much or too little.
     let shows = |flags: &str, wanted: [Range<f64>; 2]| {
@@ -179,7 +182,7 @@ fn bandwidth(nodes: &Nodes) {
                 format!("{rates:?}"),
             )
         };
-        during(nodes, flags, || wait::until(flags, SOON, once));
+        during(nodes, flags, || wait::until(flags, WAIT_TIMEOUT, once));
     };
     shows("--bandwidth 20mbit", [14.0..23.0, 14.0..23.0]);
     shows("--bandwidth 5mbit --direction out", [50.0..f64::MAX, 3.5..6.0]);
@@ -193,15 +196,15 @@ fn cut(nodes: &Nodes) {
     // A refused connection would come back at once. A cut says nothing.
     let reach = |name: &str| -> Vec<bool> {
         let all = (1..=3).flat_map(|node| {
-            web.containers_on(node).into_iter().map(move |id| Guest::find(nodes, node, &id))
+            web.containers_on(node).into_iter().map(move |id| Container::find(nodes, node, &id))
         });
-        let try_it = |guest: Guest| {
+        let try_it = |guest: Container| {
             guest.sh(&format!("busybox timeout 1 /sample-server get http://{name}/")).contains("host=")
         };
         all.map(try_it).collect()
     };
     let sees = |name: &str, expected: &[bool]| {
-        wait::until(&format!("web reaches {name}: {expected:?}"), SOON, || {
+        wait::until(&format!("web reaches {name}: {expected:?}"), WAIT_TIMEOUT, || {
             wait::that(reach(name) == expected, "not yet")
         });
     };
@@ -212,7 +215,7 @@ fn cut(nodes: &Nodes) {
     nodes.docker(1).ok("service update -d --force --update-delay 0s db");
     web.await_tasks(3);
     noted(nodes, "split", 3, crate::game_day::victim);
-    wait::until("db has a new task", SOON, || {
+    wait::until("db has a new task", WAIT_TIMEOUT, || {
         wait::that(nodes.docker(1).ok("service ps -q db").lines().count() == 2, "no")
     });
     db.await_tasks(1);
@@ -233,7 +236,7 @@ fn zones(nodes: &Nodes) {
     }
     let probes = [1, 2, 3].map(|node| {
         nodes.docker(node).ok(&format!("run -d --name probe --network host {IMAGE} sleep 600"));
-        Guest::find(nodes, node, "probe")
+        Container::find(nodes, node, "probe")
     });
     let reaches = |from: usize, to: usize| {
         !Pings::FEW.send(&probes[from - 1], &probes[to - 1], nodes.address(to).into()).0.is_empty()
@@ -243,7 +246,7 @@ fn zones(nodes: &Nodes) {
     assert_eq!(hit, [format!("node {}", nodes.hostname(a))]);
     assert_eq!([reaches(a, b), reaches(a, other), reaches(b, other)], [false, true, true]);
     fault(nodes, "stop zones");
-    wait::until("the zones reach each other", SOON, || wait::that(reaches(a, b), "not yet"));
+    wait::until("the zones reach each other", WAIT_TIMEOUT, || wait::that(reaches(a, b), "not yet"));
 }
 
 fn dns(nodes: &Nodes) {

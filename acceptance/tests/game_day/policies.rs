@@ -1,11 +1,11 @@
 //! Budgets, schedules, files and reports.
 
 use crate::game_day::{fault, has, inject, noted, report, victim, why_ended, why_not};
-use acceptance::cluster::SOON;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
-use gantry_model::fault::{FaultState, Happening};
+use gantry_model::fault::{FaultEvent, FaultState};
 
 pub const CASES: &[Case<Nodes>] = &[
     full("a budget is shared by all faults, and holds when a task dies by itself", budget),
@@ -38,7 +38,7 @@ fn budget(nodes: &Nodes) {
 }
 
 /// Writes a file, and plays it.
-fn play(nodes: &Nodes, text: &str) -> acceptance::docker::Answer {
+fn play(nodes: &Nodes, text: &str) -> acceptance::docker::CommandOutput {
     let path = nodes.path("day.yml");
     std::fs::write(&path, text).expect("the file");
     nodes.gantry(1, &["fault", "run", path.to_str().expect("a path")])
@@ -51,7 +51,7 @@ fn game_day(nodes: &Nodes) {
         .flags("--label gantry.http.host=shop.example.org --restart-delay 0s")
         .create();
     let ask = || acceptance::request::get_at(&format!("{}:80", nodes.address(2)), "shop.example.org", "");
-    wait::until("the shop answers", SOON, ask);
+    wait::until("the shop answers", WAIT_TIMEOUT, ask);
     let document = include_str!("../../../docs/game-day.md");
     let file = document
         .split("```yaml\n# game-day.yml\n")
@@ -68,7 +68,7 @@ fn game_day(nodes: &Nodes) {
     println!("{}{}", played.err, played.out);
     assert_eq!((played.code, played.out.matches("PASSED").count()), (0, 2));
     let [slow, crash] = ["day.slow", "day.crash"].map(|name| report(nodes, 3, name).expect("a report"));
-    let rounds = slow.entries.iter().filter(|entry| matches!(entry.what, Happening::Began { .. })).count();
+    let rounds = slow.entries.iter().filter(|entry| matches!(entry.what, FaultEvent::Began { .. })).count();
     let [probe, later] = [&slow, &crash].map(|report| {
         report.requests.iter().find(|row| row.subject.starts_with("http://")).expect("the probe")
     });
@@ -140,33 +140,33 @@ fn node_down(nodes: &Nodes) {
     let (other, name) = (leader % 3 + 1, nodes.hostname(leader));
     let ask = |line: &str| nodes.cli(other).ok(&format!("fault {line}"));
     ask(&format!("create dead --target node={name} --node-down --for 5m"));
-    wait::until("the node is down", SOON * 2, || {
+    wait::until("the node is down", WAIT_TIMEOUT * 2, || {
         let state = nodes.docker(other).try_run(["node", "inspect", &name, "-f", "{{.Status.State}}"]).out;
         wait::that(state.trim() == "down", state)
     });
-    wait::until("its task runs elsewhere", SOON, || {
+    wait::until("its task runs elsewhere", WAIT_TIMEOUT, || {
         let elsewhere: usize =
             (1..=3).filter(|node| *node != leader).map(|node| web.containers_on(node).len()).sum();
         wait::that(elsewhere == 3 && web.containers_on(leader).is_empty(), elsewhere.to_string())
     });
     ask(&format!("create second --target node={} --node-down --for 5m", nodes.hostname(other)));
-    wait::until("the new leader keeps the majority", SOON, || {
+    wait::until("the new leader keeps the majority", WAIT_TIMEOUT, || {
         let entries = report(nodes, other, "second")?.entries;
         wait::that(
-            entries.iter().filter_map(|entry| why_not(&entry.what)).any(|why| why.contains("majority")),
+            entries.iter().filter_map(|entry| why_not(&entry.what)).any(|reason| reason.contains("majority")),
             format!("{entries:?}"),
         )
     });
     ask("rm second");
     // The button of the node that is cut off.
     assert_eq!(nodes.gantry(leader, &["fault", "stop", "--all"]).out.trim(), "dead");
-    wait::until("the cluster learns of the stop", SOON * 2, || {
+    wait::until("the cluster learns of the stop", WAIT_TIMEOUT * 2, || {
         let report = report(nodes, other, "dead")?;
         let is_whole = report.warnings.is_empty()
             && report
                 .entries
                 .iter()
-                .any(|entry| entry.node != name && matches!(entry.what, Happening::Health { .. }));
+                .any(|entry| entry.node != name && matches!(entry.what, FaultEvent::Health { .. }));
         wait::that(report.fault.state == FaultState::Stopped && is_whole, format!("{report:?}"))
     });
 }

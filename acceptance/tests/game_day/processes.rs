@@ -1,7 +1,7 @@
 //! Faults of disks, processors, memory, clocks and processes.
 
-use crate::game_day::{Guest, during, fault, has, inject, noted, victim, why_ended, why_not};
-use acceptance::cluster::SOON;
+use crate::game_day::{Container, during, fault, has, inject, noted, victim, why_ended, why_not};
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes, client_of};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -24,7 +24,7 @@ pub const CASES: &[Case<Nodes>] = &[
 
 fn full_disk(nodes: &Nodes) {
     let [neighbour, victim] =
-        ["neighbour", "victim"].map(|name| Guest::run(nodes, 1, name, "-v store:/store"));
+        ["neighbour", "victim"].map(|name| Container::run(nodes, 1, name, "-v store:/store"));
     victim.sh("echo old > /store/file");
     during(nodes, "--disk-full /store", || {
         for script in [
@@ -45,7 +45,7 @@ fn full_disk(nodes: &Nodes) {
 }
 
 /// How long it takes to write two megabytes past the cache.
-pub fn write_time(guest: &Guest) -> Duration {
+pub fn write_time(guest: &Container) -> Duration {
     let begin = Instant::now();
     has(
         &guest.sh("busybox dd if=/dev/zero of=/store/file bs=64k count=32 oflag=direct"),
@@ -56,21 +56,21 @@ pub fn write_time(guest: &Guest) -> Duration {
 
 /// A folder on a real disk, as flags of `run`. The nodes may have their data in memory.
 pub fn on_disk() -> (tempfile::TempDir, String) {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    let flags = format!("-v {}:/store", folder.path().display());
-    (folder, flags)
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let flags = format!("-v {}:/store", dir.path().display());
+    (dir, flags)
 }
 
 /// Waits until writing is not slowed down. Two megabytes at 512k take four seconds.
-pub fn writes_fast(guest: &Guest) {
-    wait::until("the disk is fast", SOON, || {
+pub fn writes_fast(guest: &Container) {
+    wait::until("the disk is fast", WAIT_TIMEOUT, || {
         wait::that(write_time(guest) < Duration::from_secs(3), "it is slow")
     });
 }
 
 fn slow_disk(nodes: &Nodes) {
-    let (_folder, flags) = on_disk();
-    let [neighbour, victim] = ["neighbour", "victim"].map(|name| Guest::run(nodes, 1, name, &flags));
+    let (_dir, flags) = on_disk();
+    let [neighbour, victim] = ["neighbour", "victim"].map(|name| Container::run(nodes, 1, name, &flags));
     for flags in ["--disk-rate 512k", "--disk-iops 6"] {
         during(nodes, flags, || {
             assert!(write_time(&victim) > Duration::from_secs(3), "{flags}");
@@ -81,10 +81,10 @@ fn slow_disk(nodes: &Nodes) {
 }
 
 fn pressure(nodes: &Nodes) {
-    let guest = Guest::run(nodes, 1, "victim", "--cpus 0.3 --memory 128m");
+    let guest = Container::run(nodes, 1, "victim", "--cpus 0.3 --memory 128m");
     let stats = || guest.docker.get("containers/victim/stats?stream=0&one-shot=1").expect("statistics");
     let reaches = |what: &str, path: &str, holds: &dyn Fn(u64) -> bool| {
-        wait::until(what, SOON, || {
+        wait::until(what, WAIT_TIMEOUT, || {
             let value = stats().pointer(path).and_then(serde_json::Value::as_u64).expect(path);
             wait::that(holds(value), value.to_string())
         });
@@ -108,15 +108,15 @@ fn hours_ahead(seconds: &str) -> i64 {
 }
 
 /// A container whose first process writes the time again and again, and starts programs that do.
-pub fn ticker(nodes: &Nodes, node: usize, name: &str) -> Guest {
+pub fn ticker(nodes: &Nodes, node: usize, name: &str) -> Container {
     let script = r#"BEGIN { while (1) { print systime() > "/tmp/new"; close("/tmp/new"); system("busybox date +%s >> /tmp/new; busybox mv /tmp/new /tmp/now; busybox usleep 20000") } }"#;
     nodes.docker(node).ok_args(&["run", "-d", "--name", name, IMAGE, "busybox", "awk", script]);
-    Guest::find(nodes, node, name)
+    Container::find(nodes, node, name)
 }
 
 /// Waits until both times of a ticker are so many hours ahead. It needs no daemon.
-pub fn ticks_ahead(guest: &Guest, hours: i64) {
-    wait::until(&format!("the clock is {hours} hours ahead"), SOON, || {
+pub fn ticks_ahead(guest: &Container, hours: i64) {
+    wait::until(&format!("the clock is {hours} hours ahead"), WAIT_TIMEOUT, || {
         let text = std::fs::read_to_string(format!("/proc/{}/root/tmp/now", guest.pid))
             .map_err(|error| error.to_string())?;
         wait::that(text.lines().map(hours_ahead).eq([hours; 2]), text.clone())
@@ -136,7 +136,7 @@ fn clock(nodes: &Nodes) {
 }
 
 fn pause(nodes: &Nodes) {
-    let [neighbour, victim] = ["neighbour", "victim"].map(|name| Guest::run(nodes, 1, name, ""));
+    let [neighbour, victim] = ["neighbour", "victim"].map(|name| Container::run(nodes, 1, name, ""));
     let script = format!("busybox timeout 1 /sample-server get http://{}/", victim.ip());
     assert!(!during(nodes, "--pause", || neighbour.sh(&script)).contains("host="));
     has(
@@ -149,7 +149,7 @@ fn pause(nodes: &Nodes) {
 }
 
 fn kill(nodes: &Nodes) {
-    let guest = Guest::run(nodes, 2, "victim", "--restart always");
+    let guest = Container::run(nodes, 2, "victim", "--restart always");
     let played = nodes.gantry(
         1,
         &"fault create crash --wait --target container=victim --kill KILL --every 3s --duration 6s"
@@ -163,16 +163,16 @@ fn kill(nodes: &Nodes) {
 
 fn dead_count(nodes: &Nodes) {
     let labels = "-l com.docker.compose.project=p -l com.docker.compose.service=w -l tier";
-    let _all = ["w1", "w2", "w3"].map(|name| Guest::run(nodes, 1, name, labels));
+    let _all = ["w1", "w2", "w3"].map(|name| Container::run(nodes, 1, name, labels));
     fault(nodes, "create crash --wait --target label=tier --kill KILL --every 2s --duration 6s");
     assert_eq!(nodes.docker(1).ok("ps -q -f label=tier").lines().count(), 2);
 }
 
 fn awkward(nodes: &Nodes) {
-    let (folder, volume) = on_disk();
+    let (dir, volume) = on_disk();
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/game_day/awkward.c");
     let mut compiler = std::process::Command::new("cc");
-    compiler.args(["-static", "-pthread", source, "-o"]).arg(folder.path().join("awkward"));
+    compiler.args(["-static", "-pthread", source, "-o"]).arg(dir.path().join("awkward"));
     assert!(compiler.status().expect("run cc").success());
     let docker = nodes.docker(1);
     let start = |name: &str, effect: &str| {
@@ -180,7 +180,7 @@ fn awkward(nodes: &Nodes) {
         inject(nodes, name, 1, &format!("--target container={name} {effect}"));
     };
     let shows = |line: &str, wanted: &str| {
-        wait::until(line, SOON, || {
+        wait::until(line, WAIT_TIMEOUT, || {
             let shown = docker.ok(line);
             wait::that(shown == wanted, shown)
         });
@@ -193,7 +193,7 @@ fn awkward(nodes: &Nodes) {
     shows("logs --tail 1 leave", "2");
     docker.ok("exec leave busybox touch /go");
     let stat = format!("/proc/{}/stat", docker.ok("inspect -f {{.State.Pid}} leave"));
-    wait::until("the first thread ends", SOON, || {
+    wait::until("the first thread ends", WAIT_TIMEOUT, || {
         wait::that(std::fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") Z")), "it runs")
     });
     fault(nodes, "stop leave");
@@ -204,7 +204,7 @@ fn awkward(nodes: &Nodes) {
     fault(nodes, "stop filter");
     shows("logs --tail 1 filter", "written");
 
-    let victim = Guest::run(nodes, 1, "victim", &volume);
+    let victim = Container::run(nodes, 1, "victim", &volume);
     inject(nodes, "exec", 1, "--target container=victim --clock 2h");
     assert_eq!(victim.sh("for n in $(busybox seq 500); do /store/awkward exec; done; echo done"), "done");
     fault(nodes, "stop exec");

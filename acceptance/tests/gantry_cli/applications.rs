@@ -7,14 +7,11 @@ use acceptance::suite::{Case, case, full};
 pub const CASES: &[Case<Nodes>] = &[
     case("an_image_that_was_built_on_one_node_runs_on_all", an_image_that_was_built_on_one_node_runs_on_all),
     full("commands_reach_every_node_through_a_manager", commands_reach_every_node_through_a_manager),
-    full(
-        "a_folder_that_other_nodes_lack_is_refused_before",
-        a_folder_that_other_nodes_lack_is_refused_before,
-    ),
+    full("a_folder_that_other_nodes_lack_is_refused_before", a_dir_that_other_nodes_lack_is_refused_before),
 ];
 
 /// Bytes that do not fit in any buffer on the way.
-const MUCH: usize = 5_000_000;
+const LARGE_OUTPUT_BYTES: usize = 5_000_000;
 
 /// Writes a Compose file, and returns its path.
 fn file(nodes: &Nodes, text: &str) -> String {
@@ -41,7 +38,7 @@ services:
     nodes.cli(2).ok("down -q -p everywhere");
 }
 
-fn a_folder_that_other_nodes_lack_is_refused_before(nodes: &Nodes) {
+fn a_dir_that_other_nodes_lack_is_refused_before(nodes: &Nodes) {
     let text = "services: {web: {image: sample:1, volumes: ['./conf:/conf']}}";
     let file = file(nodes, text);
     let refusal = nodes.cli(1).fails(&format!("up -f {file}")).err;
@@ -67,10 +64,14 @@ volumes: {data: {}}
         // Much input, much output and the exit code arrive.
         for _ in 0..5 {
             // The last piece arrives although the program has ended.
-            let copied = cli.with_input(&format!("{there} exec -i {container} cat"), &[b'x'; MUCH]);
-            assert_eq!((copied.code, copied.out.len()), (0, MUCH), "{}", copied.err);
+            let copied =
+                cli.with_input(&format!("{there} exec -i {container} cat"), &[b'x'; LARGE_OUTPUT_BYTES]);
+            assert_eq!((copied.code, copied.out.len()), (0, LARGE_OUTPUT_BYTES), "{}", copied.err);
         }
-        assert_eq!(cli.ok(&format!("{there} exec {container} head -c {MUCH} /dev/zero")).len(), MUCH);
+        assert_eq!(
+            cli.ok(&format!("{there} exec {container} head -c {LARGE_OUTPUT_BYTES} /dev/zero")).len(),
+            LARGE_OUTPUT_BYTES
+        );
         let failed =
             cli.try_run(["--node", &nodes.hostname(number), "exec", &container, "sh", "-c", "exit 7"]);
         assert_eq!(failed.code, 7, "{}", failed.err);

@@ -1,6 +1,6 @@
 //! Gantry's client under the name `docker`, beside the stock client and with the stock plug-ins of Debian's newest suite.
 
-use acceptance::docker::{Answer, answer};
+use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
 use acceptance::suite::{Case, case, full};
@@ -26,7 +26,7 @@ pub const CASES: &[Case<Nodes>] = &[
 
 /// A user's home. In its path `docker` is Gantry, and `stock` is Docker's client. `$NODE` is the first node's address.
 struct Home {
-    folder: TempDir,
+    dir: TempDir,
     node: String,
 }
 
@@ -34,27 +34,27 @@ impl Home {
     fn new(nodes: &Nodes) -> Self {
         let tree = forky::docker();
         let node = format!("unix://{}", nodes.docker(1).socket().display());
-        let home = Self { folder: tempfile::tempdir().expect("a folder"), node };
+        let home = Self { dir: tempfile::tempdir().expect("a folder"), node };
         home.ok("mkdir .docker");
         for (name, target) in [
             ("docker", gantry()),
             ("stock", tree.join("usr/bin/docker")),
             (".docker/cli-plugins", tree.join("usr/libexec/docker/cli-plugins")),
         ] {
-            symlink(target, home.folder.path().join(name)).expect("a link");
+            symlink(target, home.dir.path().join(name)).expect("a link");
         }
         home
     }
 
     fn write(&self, name: &str, text: &str) {
-        let path = self.folder.path().join(name);
+        let path = self.dir.path().join(name);
         fs::write(&path, text)
             .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o700)))
             .expect(name);
     }
 
-    fn try_run(&self, script: &str) -> Answer {
-        let home = self.folder.path();
+    fn try_run(&self, script: &str) -> CommandOutput {
+        let home = self.dir.path();
         let mut command = Command::new("/bin/sh");
         command.args(["-ec", script]).current_dir(home).stdin(Stdio::null()).env_clear();
         command
@@ -65,7 +65,7 @@ impl Home {
     }
 
     fn ok(&self, script: &str) -> String {
-        let Answer { code, out, err } = self.try_run(script);
+        let CommandOutput { code, out, err } = self.try_run(script);
         assert_eq!(code, 0, "{script}\nout: {out}\nerr: {err}");
         out.trim_end().to_owned()
     }

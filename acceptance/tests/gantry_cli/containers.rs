@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
     full("logs_follow_tail_and_stamp", logs_follow_tail_and_stamp),
-    full("exec_passes_codes_users_and_folders", exec_passes_codes_users_and_folders),
+    full("exec_passes_codes_users_and_folders", exec_passes_codes_users_and_dirs),
     case("cp_goes_both_ways_and_through_pipes", cp_goes_both_ways_and_through_pipes),
     full("inspect_takes_json_and_go_templates", inspect_takes_json_and_go_templates),
     full("events_stream_until_their_end", events_stream_until_their_end),
@@ -45,7 +45,7 @@ fn logs_follow_tail_and_stamp(nodes: &Nodes) {
     gantry.ok("rm -f chatty");
 }
 
-fn exec_passes_codes_users_and_folders(nodes: &Nodes) {
+fn exec_passes_codes_users_and_dirs(nodes: &Nodes) {
     let gantry = nodes.cli(1);
     gantry.ok(&format!("run -d --name worker {IMAGE} sleep 300"));
     let out = gantry.ok_args(&[

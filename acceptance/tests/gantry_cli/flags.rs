@@ -18,7 +18,7 @@ pub const CASES: &[Case<()>] = &[
 ];
 
 /// Flags without a meaning on Linux, or for features that this version lacks: cluster volumes, checkpoints.
-const WITHOUT: [(&str, &str); 24] = [
+const UNSUPPORTED_FLAGS: [(&str, &str); 24] = [
     ("", "cpu-count"),
     ("", "cpu-percent"),
     ("", "io-maxbandwidth"),
@@ -111,7 +111,7 @@ fn every_flag_of_the_stock_client_exists_here(_: &()) {
         for (short, long) in flags_of_docker(&words) {
             seen += 1;
             if long.starts_with("topology-")
-                || WITHOUT.iter().any(|(of, flag)| *flag == long && (of.is_empty() || *of == name))
+                || UNSUPPORTED_FLAGS.iter().any(|(of, flag)| *flag == long && (of.is_empty() || *of == name))
             {
                 continue;
             }

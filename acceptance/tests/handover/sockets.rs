@@ -1,11 +1,11 @@
 //! Listening sockets that belong to a slot.
 
 use crate::handover::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
-use acceptance::cluster::{SOON, image};
+use acceptance::cluster::{WAIT_TIMEOUT, image};
 use acceptance::nodes::{Nodes, client_of};
 use acceptance::service::Service;
 use acceptance::suite::{Case, case, full};
-use acceptance::traffic::{Ask, Traffic};
+use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::{request, wait};
 use std::path::PathBuf;
 
@@ -32,12 +32,12 @@ fn socket(nodes: &Nodes, service: &Service<'_>) -> PathBuf {
     std::fs::read_link(format!("/proc/{}/fd/3", pid(nodes, service))).expect("a descriptor 3")
 }
 
-fn at(nodes: &Nodes, number: usize, port: u16) -> Ask {
+fn at(nodes: &Nodes, number: usize, port: u16) -> RequestFn {
     let url = format!("http://{}:{port}/", nodes.address(number));
     Box::new(move || request::get(&url))
 }
 
-fn traffic(asks: Vec<Ask>) -> Traffic {
+fn traffic(asks: Vec<RequestFn>) -> Traffic {
     Traffic::start(asks, |_, answer| answer.clone().err())
 }
 
@@ -50,7 +50,7 @@ fn none_refused(nodes: &Nodes) {
     let (first, inside) = (socket(nodes, &game), pid(nodes, &neighbour));
     let vip = nodes.in_container_of(inside, &["sample-server", "dns", "game"]);
     let (url, entry) = (format!("http://{}/", vip.trim()), nodes.address(1));
-    let asks: Vec<Ask> = vec![
+    let asks: Vec<RequestFn> = vec![
         at(nodes, 1, 8080),
         at(nodes, HOME, 8080),
         at(nodes, HOME, 8081),
@@ -61,7 +61,7 @@ fn none_refused(nodes: &Nodes) {
             answer => Err(answer.err),
         }),
     ];
-    asks.iter().for_each(|ask| drop(wait::until("each way leads to the game", SOON, ask)));
+    asks.iter().for_each(|ask| drop(wait::until("each way leads to the game", WAIT_TIMEOUT, ask)));
     let traffic = traffic(asks);
     update(nodes, &game, 2, "--update-order stop-first");
     update(nodes, &game, 3, "--update-order start-first");
@@ -80,7 +80,7 @@ fn protocol(nodes: &Nodes) {
     let script =
         "echo $LISTEN_FDS $LISTEN_FDNAMES $(($LISTEN_PID - $$)) $(ls /proc/$$/fd | wc -l); exec sleep 600";
     let says = |service: &Service<'_>, expected: &str| {
-        wait::until("the program has its sockets", SOON, || {
+        wait::until("the program has its sockets", WAIT_TIMEOUT, || {
             let (number, id) = service.container();
             let said = nodes.docker(number).ok(&format!("logs {id}"));
             wait::that(said.trim().starts_with(expected), said)
@@ -110,14 +110,16 @@ fn daemon_dies(nodes: &Nodes) {
     let traffic = traffic(vec![at(nodes, 1, 8080), at(nodes, HOME, 8080)]);
     nodes.kill_daemon(HOME);
     nodes.start_daemon(HOME);
-    wait::until("the managers are back", SOON, || {
+    wait::until("the managers are back", WAIT_TIMEOUT, || {
         nodes.docker(1).call("GET", "nodes", &serde_json::Value::Null)
     });
     update(nodes, &game, 2, "--update-order stop-first");
     assert_eq!(traffic.stop_after(100).1, [""; 0]);
     assert_eq!(socket(nodes, &game), first);
     begin_update(nodes, 3, "--entrypoint /missing");
-    wait::until("the new task fails", SOON, || wait::that(tasks(nodes).contains("/missing"), tasks(nodes)));
+    wait::until("the new task fails", WAIT_TIMEOUT, || {
+        wait::that(tasks(nodes).contains("/missing"), tasks(nodes))
+    });
     // The service is still there, but the managers may give its task's address to others.
     assert_nothing_is_left(nodes);
 }
@@ -132,8 +134,10 @@ fn composed(nodes: &Nodes) {
     );
     std::fs::write(&file, text).expect("the Compose file");
     nodes.cli(1).ok(&format!("up -f {}", file.display()));
-    wait::until("the game answers", SOON, at(nodes, 1, 8080));
-    wait::until("it answers datagrams", SOON, || request::udp(&format!("{}:8080", nodes.address(1)), "ping"));
+    wait::until("the game answers", WAIT_TIMEOUT, at(nodes, 1, 8080));
+    wait::until("it answers datagrams", WAIT_TIMEOUT, || {
+        request::udp(&format!("{}:8080", nodes.address(1)), "ping")
+    });
     nodes.cli(1).ok(&format!("compose -f {} down", file.display()));
     assert_nothing_is_left(nodes);
 }

@@ -1,9 +1,9 @@
 //! State that goes from one program to the next.
 
 use crate::handover::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
-use acceptance::cluster::{SOON, image};
+use acceptance::cluster::{WAIT_TIMEOUT, image};
 use acceptance::nodes::Nodes;
-use acceptance::players::{Answer, Players};
+use acceptance::players::{Players, Response};
 use acceptance::suite::{Case, case, full};
 use acceptance::{request, wait};
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ fn players(nodes: &Nodes, number: usize, port: u16, count: usize) -> Players {
 /// Stops the players, and checks that the counter has never begun anew. Returns the versions that have answered.
 fn versions(all: impl IntoIterator<Item = Players>) -> Vec<u64> {
     let stop = |players: Players| players.stop().unwrap_or_else(|e| panic!("play: {e}"));
-    let mut answers: Vec<Answer> = all.into_iter().flat_map(stop).collect();
+    let mut answers: Vec<Response> = all.into_iter().flat_map(stop).collect();
     let counters: BTreeSet<u64> = answers.iter().map(|answer| answer.counter).collect();
     assert_eq!(counters.len(), answers.len(), "a number was given twice");
     answers.sort_unstable_by_key(|answer| answer.counter);
@@ -36,7 +36,7 @@ fn versions(all: impl IntoIterator<Item = Players>) -> Vec<u64> {
 
 fn five_hundred(nodes: &Nodes) {
     let game = open(nodes, game(nodes).flags(BY_SIGNAL).flags("--label gantry.http.host=game"));
-    wait::until("the router knows the game", SOON, || {
+    wait::until("the router knows the game", WAIT_TIMEOUT, || {
         request::get_at(&format!("{}:80", nodes.address(1)), "game", "")
     });
     let all = [players(nodes, 1, 8080, 200), players(nodes, HOME, 8080, 200), players(nodes, 1, 80, 100)];
@@ -59,15 +59,17 @@ fn new_one_fails(nodes: &Nodes) {
             .flags("--update-failure-action rollback --stop-grace-period 1s"),
     );
     let (old, players) = (game.containers(), players(nodes, 1, 8080, 50));
-    for (trouble, why) in [
+    for (trouble, reason) in [
         ("CRASH_BEFORE=ready", "the new program has ended with exit code 3"),
         ("CRASH_BEFORE=taken", "hand-over: "),
         ("WAIT_BEFORE=ready", "the new program was not ready within 2s"),
         ("WAIT_BEFORE=taken", "the new program did not take the state within 1s"),
     ] {
-        let failures = tasks(nodes).matches(why).count();
+        let failures = tasks(nodes).matches(reason).count();
         begin_update(nodes, 2, &format!("--env-add {trouble}"));
-        wait::until(why, SOON, || wait::that(tasks(nodes).matches(why).count() > failures, tasks(nodes)));
+        wait::until(reason, WAIT_TIMEOUT, || {
+            wait::that(tasks(nodes).matches(reason).count() > failures, tasks(nodes))
+        });
         await_update(nodes, &game, "rollback_completed");
         assert_eq!(game.containers(), old, "{trouble}");
     }
@@ -83,7 +85,7 @@ fn daemon_dies(nodes: &Nodes) {
     for (version, step, mark) in [(2, "ready", "socket"), (3, "taken", "done")] {
         let old = game.containers();
         begin_update(nodes, version, &format!("--env-add WAIT_BEFORE={step}"));
-        let new = wait::until("the new program waits", SOON, || {
+        let new = wait::until("the new program waits", WAIT_TIMEOUT, || {
             let new = game.containers().difference(&old).next().cloned().ok_or("it does not run")?;
             let found = docker.try_run(["exec", &new, "ls", &format!("/run/handover/next/{mark}")]);
             wait::that(found.code == 0, found.err).map(|()| docker.inspect(&new)["State"]["Pid"].clone())
@@ -104,7 +106,7 @@ fn overtaken(nodes: &Nodes) {
     let game = open(nodes, game(nodes).flags(BY_SIGNAL).flags("--stop-signal SIGWINCH").runs_script(script));
     let (old, players, docker) = (game.containers(), players(nodes, 1, 8080, 10), nodes.docker(HOME));
     let next = |known: &BTreeSet<String>| {
-        wait::until("another program runs", SOON, || {
+        wait::until("another program runs", WAIT_TIMEOUT, || {
             game.containers().difference(known).next().cloned().ok_or("none".to_owned())
         })
     };
@@ -115,7 +117,7 @@ fn overtaken(nodes: &Nodes) {
     let outcome = docker.ok_args(&["exec", &second, "sh", "-c", "busybox readlink $GANTRY_HANDOVER/outcome"]);
     assert_eq!(outcome.trim(), "kept");
     docker.ok(&format!("exec {third} busybox touch /tmp/go"));
-    wait::until("the third one answers", SOON, || {
+    wait::until("the third one answers", WAIT_TIMEOUT, || {
         wait::that(nodes.from_outside("http://NODE2:8080/").ends_with("version=3\n"), "no")
     });
     assert_eq!(versions([players])[0], 1);
@@ -141,7 +143,7 @@ fn script(nodes: &Nodes) {
         );
         std::fs::write(&file, text).expect("the Compose file");
         nodes.cli(1).ok(&format!("compose -f {} up", file.display()));
-        wait::until("one container runs, and says its generation", SOON, || {
+        wait::until("one container runs, and says its generation", WAIT_TIMEOUT, || {
             let (number, id) = nodes.try_container_of("app_count")?;
             let said = nodes.docker(number).ok(&format!("logs {id}"));
             wait::that(said.trim() == format!("generation {version}"), said).map(|()| (number, id))

@@ -1,8 +1,8 @@
 //! The daemon of an ordinary user.
 
 use crate::isolation::{await_text, refuses};
-use acceptance::machine::{FAR, HOST, Machine, Owner, USER};
-use acceptance::pen::finish;
+use acceptance::machine::{HOST, Machine, Owner, ROUTER_ADDRESS, USER};
+use acceptance::sandbox::finish;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub const CASES: &[Case<()>] = &[
 ];
 
 /// More clients than the forwarder has places. Each takes an answer only from the host's second address, which it has asked.
-const ASKERS: &str = "import socket
+const UDP_CLIENTS_SCRIPT: &str = "import socket
 for port in range(20000, 21500):
     with socket.socket(type=socket.SOCK_DGRAM) as asker:
         asker.settimeout(10)
@@ -46,11 +46,13 @@ fn networks((): &()) {
     assert!(from_far(&format!("get http://{HOST}:8080/")).out.contains("host="));
     assert_ne!(from_far(&format!("get http://{HOST}:8081/")).code, 0, "it is published for the host alone");
     assert!(from_far(&format!("udp {HOST}:8082 hello")).out.contains("text=hello"));
-    machine.write("askers.py", ASKERS);
+    machine.write("askers.py", UDP_CLIENTS_SCRIPT);
     machine.sh("python3 askers.py");
-    let client = format!("ping -c1 {FAR} > /dev/null; wget -qO- web/health {FAR}/health {HOST}:8080/health");
+    let client = format!(
+        "ping -c1 {ROUTER_ADDRESS} > /dev/null; wget -qO- web/health {ROUTER_ADDRESS}/health {HOST}:8080/health"
+    );
     assert_eq!(machine.run("--network net", &client), "ok\nok\nok");
-    assert_eq!(machine.run("--user 1000", crate::isolation::users::PINGERS), "0 65536");
+    assert_eq!(machine.run("--user 1000", crate::isolation::users::PRINT_PING_GROUPS), "0 65536");
     assert_eq!(machine.run("--network host", "wget -qO- 127.0.0.1:8081/health"), "ok");
     refuses(&docker, "run --rm -p 8080:80 sample:1 true", "port is already allocated");
 
@@ -61,7 +63,9 @@ fn networks((): &()) {
     kill(&machine, "^forwarder$");
     kill(&machine, "^--config-net$");
     await_text("ok", || get(&machine, "127.0.0.1:8080"));
-    await_text("ok", || docker.try_run(["exec", "web", "wget", "-qO-", &format!("{FAR}/health")]).out);
+    await_text("ok", || {
+        docker.try_run(["exec", "web", "wget", "-qO-", &format!("{ROUTER_ADDRESS}/health")]).out
+    });
     docker.ok("restart web");
     await_text("ok", || get(&machine, "127.0.0.1:8080"));
 

@@ -1,8 +1,8 @@
 //! User namespaces: root in a container is nobody on the host, and all owners are as without them.
 
 use crate::isolation::{await_text, refuses};
-use acceptance::machine::{FAR, HOST, Machine, Owner};
-use acceptance::pen::finish;
+use acceptance::machine::{HOST, Machine, Owner, ROUTER_ADDRESS};
+use acceptance::sandbox::finish;
 use acceptance::suite::{Case, case, full};
 
 pub const CASES: &[Case<()>] = &[
@@ -14,7 +14,7 @@ pub const CASES: &[Case<()>] = &[
 ];
 
 /// The groups that may ping without a capability. Busybox knows only the way with one.
-pub const PINGERS: &str = "echo $(cat /proc/sys/net/ipv4/ping_group_range) > /dev/stdout";
+pub const PRINT_PING_GROUPS: &str = "echo $(cat /proc/sys/net/ipv4/ping_group_range) > /dev/stdout";
 const REMAP: &str = "--userns-remap tenant";
 
 fn remapped((): &()) {
@@ -29,9 +29,9 @@ fn remapped((): &()) {
     let script = "ip address add 10.9.9.9/32 dev eth0; echo $(id -u) /sys/class/net/* > /dev/stdout";
     assert_eq!(machine.exec("web", script), "0 /sys/class/net/eth0 /sys/class/net/lo");
     await_text("host=", || machine.try_sh("bin/sample-server get http://127.0.0.1:8080/").out);
-    let client = format!("ping -c1 {FAR} > /dev/stderr; wget -qO- web/health");
+    let client = format!("ping -c1 {ROUTER_ADDRESS} > /dev/stderr; wget -qO- web/health");
     assert_eq!(machine.run("--network net", &client), "ok");
-    assert_eq!(machine.run("--user 1000", PINGERS), "0 65535");
+    assert_eq!(machine.run("--user 1000", PRINT_PING_GROUPS), "0 65535");
     assert_eq!(machine.run("--network container:web", "wget -qO- 10.9.9.9/health"), "ok");
     assert_eq!(machine.run("--pid container:web --ipc container:web", "ps | grep -c '[s]ample-server'"), "2");
     assert_eq!(machine.run("-t --device /dev/zero:/dev/mine", "head -c3 /dev/mine | wc -c"), "3");

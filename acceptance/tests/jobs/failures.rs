@@ -1,11 +1,11 @@
 //! Jobs while daemons, nodes and paths fail.
 
 use crate::jobs::{attempts, begins, create, has, job, ok, runs};
-use acceptance::cluster::SOON;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::recorder::Recorder;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
-use acceptance::witness::Witness;
 use gantry_model::job::AttemptState::{Interrupted, Running, Succeeded};
 use gantry_model::job::RunState;
 use jiff::{SignedDuration, Timestamp};
@@ -43,9 +43,8 @@ fn failover(nodes: &Nodes) {
 }
 
 fn restart(nodes: &Nodes) {
-    let witness = Witness::default();
-    let there =
-        format!("--constraint node.hostname==node3 --mount type=bind,src={},dst=/w", witness.folder());
+    let witness = Recorder::default();
+    let there = format!("--constraint node.hostname==node3 --mount type=bind,src={},dst=/w", witness.dir());
     let work = "echo begun; until [ -e /w/go ]; do sleep 0.1; done; echo ended";
     create(nodes, "long", &format!("{there} --singleton"), work);
     create(
@@ -56,10 +55,12 @@ fn restart(nodes: &Nodes) {
     );
     for name in ["long", "warm"] {
         ok(nodes, &format!("run -d {name}"));
-        wait::until("it has begun", SOON, || wait::that(ok(nodes, &format!("logs {name}")) == "begun", name));
+        wait::until("it has begun", WAIT_TIMEOUT, || {
+            wait::that(ok(nodes, &format!("logs {name}")) == "begun", name)
+        });
     }
     nodes.kill_daemon(3);
-    std::fs::write(format!("{}/go", witness.folder()), "").expect("the file");
+    std::fs::write(format!("{}/go", witness.dir()), "").expect("the file");
     nodes.start_daemon(3);
     assert_eq!(begins(nodes, "long", "succeeded")[0].attempts().count(), 1);
     assert_eq!(ok(nodes, "logs long"), "begun\nended");
@@ -81,7 +82,7 @@ fn monitor(nodes: &Nodes) {
         status().lines().find_map(|line| Pid::from_raw(line.strip_prefix("PPid:")?.trim().parse().ok()?));
     nodes.kill_daemon(3);
     kill_process(parent.expect("a monitor"), Signal::KILL).expect("it is killed");
-    wait::until("the program has ended", SOON, || {
+    wait::until("the program has ended", WAIT_TIMEOUT, || {
         wait::that(status().is_empty() || status().contains("zombie"), status())
     });
     nodes.start_daemon(3);
@@ -95,7 +96,7 @@ fn missed(nodes: &Nodes) {
     create(nodes, "last", &times, "true");
     create(nodes, "drop", &format!("{times} --missed drop --deadline 1s"), "true");
     (1..=3).for_each(|number| nodes.kill_daemon(number));
-    wait::until("the times have passed", SOON, || {
+    wait::until("the times have passed", WAIT_TIMEOUT, || {
         wait::that(Timestamp::now().duration_since(first).as_secs() > 3, "")
     });
     (1..=3).for_each(|number| nodes.start_daemon(number));
@@ -107,13 +108,13 @@ fn missed(nodes: &Nodes) {
 }
 
 fn fenced(nodes: &Nodes, fault: impl FnOnce()) {
-    let witness = Witness::default();
+    let witness = Recorder::default();
     let others = |availability: &str| {
         ["node1", "node2"]
             .map(|node| nodes.docker(1).ok(&format!("node update --availability {availability} {node}")))
     };
     let started = |count| {
-        wait::until("all have started", SOON * 2, || {
+        wait::until("all have started", WAIT_TIMEOUT * 2, || {
             wait::that(witness.starts().len() == count, format!("{:?}", witness.starts()))
         })
     };

@@ -1,7 +1,7 @@
 //! What is kept and told of runs: history, logs, web hooks, alerts, figures, the trace.
 
 use crate::jobs::{create, has, job, ok, runs, with_sample};
-use acceptance::cluster::SOON;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
@@ -17,7 +17,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("jobs that fail, are stuck or late are named by the doctor and in the figures", troubles),
 ];
 
-pub const ALONE: &[Case<()>] = &[
+pub const STANDALONE_CASES: &[Case<()>] = &[
     case("a single machine runs a job, keeps its image, and writes the trace as lines", lines),
     full("all managers write one trace into PostgreSQL, also what it has missed", postgres),
 ];
@@ -33,9 +33,9 @@ fn history(nodes: &Nodes) {
     assert_eq!(ok(nodes, "logs counted 2").lines().count(), 20000);
     assert_eq!(ok(nodes, "logs --tail 2 counted"), "19999\n20000");
     has(&job(nodes, "logs counted 1").err, &["run 1 of job counted not found"]);
-    let folders: Vec<_> = nodes.playground().nodes.iter().map(|node| node.data.join("run-logs.1")).collect();
-    wait::until("two logs are left", SOON, || {
-        let files: Vec<_> = folders.iter().flat_map(std::fs::read_dir).flatten().collect();
+    let dirs: Vec<_> = nodes.playground().nodes.iter().map(|node| node.data.join("run-logs.1")).collect();
+    wait::until("two logs are left", WAIT_TIMEOUT, || {
+        let files: Vec<_> = dirs.iter().flat_map(std::fs::read_dir).flatten().collect();
         wait::that(files.len() == 2, format!("{files:?}"))
     });
 }
@@ -52,7 +52,7 @@ fn webhook(nodes: &Nodes) {
     assert_eq!([job(nodes, "run hooked").code, job(nodes, "run hooked").code], [0, 1]);
     for status in ["500 No", "200 OK"] {
         let (stream, _) =
-            wait::until("the hook is called", SOON, || hook.accept().map_err(|e| e.to_string()));
+            wait::until("the hook is called", WAIT_TIMEOUT, || hook.accept().map_err(|e| e.to_string()));
         let mut reader = BufReader::new(&stream);
         (&mut reader).lines().map_while(Result::ok).find(String::is_empty);
         let message: Value =
@@ -61,21 +61,21 @@ fn webhook(nodes: &Nodes) {
         write!(&stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
             .expect("an answer");
     }
-    runs(nodes, "hooked", "nothing is left to tell", |runs| runs.iter().all(|run| !run.untold));
+    runs(nodes, "hooked", "nothing is left to tell", |runs| runs.iter().all(|run| !run.unnotified));
 }
 
 fn troubles(nodes: &Nodes) {
     create(nodes, "hangs", "-s '@every 2s'", "[ $GANTRY_RUN = 1 ] || sleep 600");
     create(nodes, "homeless", "-s '@every 2s' --constraint node.labels.gpu==yes", "true");
     create(nodes, "broken", "-s '@every 5s'", "exit 3");
-    wait::until("the doctor names all three", SOON * 3, || {
+    wait::until("the doctor names all three", WAIT_TIMEOUT * 3, || {
         let alerts = nodes.docker(2).get("gantry/alerts")?.to_string();
         wait::that(["JobFails", "JobStuck", "JobLate"].iter().all(|rule| alerts.contains(rule)), alerts)
     });
     has(&nodes.gantry(2, &["doctor"]).out, &["broken is failing", "hangs is stuck", "homeless is late"]);
-    let figures = http::request(nodes.docker(3).socket(), "GET", "/metrics", "").body;
+    let metrics = http::request(nodes.docker(3).socket(), "GET", "/metrics", "").body;
     has(
-        &figures,
+        &metrics,
         &[
             r#"name="broken",trouble="failing""#,
             r#"name="hangs",trouble="stuck""#,
@@ -90,15 +90,15 @@ fn troubles(nodes: &Nodes) {
 }
 
 fn lines((): &()) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("trace").display().to_string();
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().join("trace").display().to_string();
     let nodes = with_sample(Setup::new(1).flags(&["--job-trace", &path]).up());
     create(&nodes, "backup", "", "true");
     let mut expected = String::new();
     for run in 1..=2 {
         ok(&nodes, "run backup");
         expected += &format!(r#"{run} "run" "running",{run} "attempt" "succeeded",{run} "run" "succeeded","#);
-        wait::until("the trace has each event once", SOON, || {
+        wait::until("the trace has each event once", WAIT_TIMEOUT, || {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             let events = text.lines().flat_map(serde_json::from_str::<Value>);
             let seen: String = events
@@ -138,7 +138,7 @@ impl Postgres {
     }
 
     fn answers(&self, query: &str, expected: &str) {
-        wait::until(query, SOON, || {
+        wait::until(query, WAIT_TIMEOUT, || {
             let output =
                 wait::output(&mut self.command("psql", &["-Atc", query])).map_err(|e| e.to_string())?;
             wait::that(output.stdout.trim_ascii() == expected.as_bytes(), format!("{output:?}"))
@@ -168,7 +168,7 @@ fn postgres((): &()) {
     );
     server.stop();
     job(&nodes, "run import");
-    wait::until("the trouble is told", SOON, || {
+    wait::until("the trouble is told", WAIT_TIMEOUT, || {
         wait::that(nodes.daemon_log(1).contains("JobTraceFails"), "")
     });
     server.start();

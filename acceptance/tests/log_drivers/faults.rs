@@ -1,7 +1,7 @@
 //! Receivers that are gone or stall, and a daemon that is killed.
 
-use crate::log_drivers::receivers::{Hidden, Receiver};
-use crate::log_drivers::{SOON, await_event, await_no_queue, log_flags, run};
+use crate::log_drivers::receivers::{MaskedDir, Receiver};
+use crate::log_drivers::{WAIT_TIMEOUT, await_event, await_no_queue, log_flags, run};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -34,14 +34,14 @@ fn lines_outlast_everything(nodes: &Nodes) {
     run(nodes, "--rm --name removed", TCP, "seq 3000");
     let failed = await_event(nodes, "removed", "log_failed");
     assert_eq!(failed["error"], "connect to log receiver tcp://127.0.0.1:5514: Connection refused");
-    let folder = nodes.path("gate");
-    std::fs::create_dir_all(&folder).expect("a folder");
+    let dir = nodes.path("gate");
+    std::fs::create_dir_all(&dir).expect("a folder");
     let script =
         "seq 1000; until [ -e /gate/open ]; do sleep 0.05; done; seq 1001 2000; touch /gate/done; sleep 600";
-    run(nodes, &format!("-d --name running -v {}:/gate", folder.display()), TCP, script);
+    run(nodes, &format!("-d --name running -v {}:/gate", dir.display()), TCP, script);
     nodes.kill_daemon(1);
-    std::fs::write(folder.join("open"), "").expect("a file");
-    wait::until("the lines are written", SOON, || wait::that(folder.join("done").exists(), "not yet"));
+    std::fs::write(dir.join("open"), "").expect("a file");
+    wait::until("the lines are written", WAIT_TIMEOUT, || wait::that(dir.join("done").exists(), "not yet"));
     let rsyslog = Receiver::rsyslog(nodes);
     nodes.start_daemon(1);
     assert_counts_to(&numbers(&rsyslog.await_count("removed", 3000)), 3000);
@@ -129,10 +129,10 @@ fn only_a_blocking_container_waits(nodes: &Nodes) {
 }
 
 fn on_a_full_disk(nodes: &Nodes) {
-    let folder = nodes.playground().nodes[0].data.join("log-queues").display().to_string();
-    let disk = Hidden::new(nodes, &folder);
+    let dir = nodes.playground().nodes[0].data.join("log-queues").display().to_string();
+    let disk = MaskedDir::new(nodes, &dir);
     let shell = |script: String| wait::stdout(&mut disk.command(&script));
-    shell(format!("mount -o remount,size=256k {folder}"));
+    shell(format!("mount -o remount,size=256k {dir}"));
     run(
         nodes,
         "--name full",
@@ -141,11 +141,11 @@ fn on_a_full_disk(nodes: &Nodes) {
     );
     let dropped =
         await_event(nodes, "full", "log_dropped")["lines"].as_str().and_then(|text| text.parse::<u64>().ok());
-    let files = shell(format!("ls {folder}/*"));
+    let files = shell(format!("ls {dir}/*"));
     assert!(files.lines().count() < 10, "{files}");
     let (rsyslog, kept) = (Receiver::rsyslog(nodes), 100_100 - dropped.expect("a number"));
-    wait::until("the queue is gone", SOON, || {
-        wait::that(shell(format!("ls {folder}")).is_empty(), "not yet")
+    wait::until("the queue is gone", WAIT_TIMEOUT, || {
+        wait::that(shell(format!("ls {dir}")).is_empty(), "not yet")
     });
     assert_counts_to(&numbers(&rsyslog.await_count("full", kept as usize)), kept);
 }

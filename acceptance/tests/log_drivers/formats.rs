@@ -1,7 +1,7 @@
 //! What each kind of receiver gets, and where the choice of a driver comes from.
 
 use crate::log_drivers::receivers::{Journal, Receiver};
-use crate::log_drivers::{SOON, await_event, await_no_queue, is_now, log_flags, run};
+use crate::log_drivers::{WAIT_TIMEOUT, await_event, await_no_queue, is_now, log_flags, run};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -21,9 +21,9 @@ pub const CASES: &[Case<Nodes>] = &[
     full("the_daemons_default_counts_for_containers_services_and_compose", the_default_counts),
 ];
 
-const BOTH: &str = "echo out; echo 'err ü' >&2";
+const PRINT_BOTH_STREAMS: &str = "echo out; echo 'err ü' >&2";
 /// 20 000 bytes that can't be compressed much.
-const LONG: &str = "head -c 15000 /dev/urandom | base64 | tr -d '\\n'; echo";
+const PRINT_LONG_LINE: &str = "head -c 15000 /dev/urandom | base64 | tr -d '\\n'; echo";
 
 /// Asserts that an object has these fields, among others.
 #[track_caller]
@@ -34,20 +34,24 @@ fn has(found: &Value, wanted: &Value) {
 }
 
 fn rsyslog_reads_each_format(nodes: &Nodes) {
-    let (rsyslog, folder) = (Receiver::rsyslog(nodes), nodes.path("").display().to_string());
-    let tls = format!(
-        "tcp+tls://127.0.0.1:6514 syslog-tls-cert={folder}client.crt syslog-tls-key={folder}client.key"
-    );
+    let (rsyslog, dir) = (Receiver::rsyslog(nodes), nodes.path("").display().to_string());
+    let tls =
+        format!("tcp+tls://127.0.0.1:6514 syslog-tls-cert={dir}client.crt syslog-tls-key={dir}client.key");
     let ways = [
         ("udp://localhost:5514".to_owned(), "rfc3164"),
         ("tcp://127.0.0.1:5514".to_owned(), "rfc5424"),
-        (format!("{tls} syslog-tls-ca-cert={folder}ca.crt"), "rfc5424micro"),
+        (format!("{tls} syslog-tls-ca-cert={dir}ca.crt"), "rfc5424micro"),
         (format!("{tls} syslog-tls-skip-verify=true"), "rfc3164"),
-        (format!("unixgram://{folder}rsyslog.sock"), ""),
+        (format!("unixgram://{dir}rsyslog.sock"), ""),
     ];
     for (number, (address, format)) in ways.into_iter().enumerate() {
         let log = format!("syslog syslog-address={address} syslog-format={format} syslog-facility=local3");
-        run(nodes, &format!("--rm --name way{number}"), &format!("{log} tag=app-{{{{.Name}}}}"), BOTH);
+        run(
+            nodes,
+            &format!("--rm --name way{number}"),
+            &format!("{log} tag=app-{{{{.Name}}}}"),
+            PRINT_BOTH_STREAMS,
+        );
         let mut found = rsyslog.await_count(&format!("app-way{number}"), 2);
         found.sort_by_key(|message| message["severity"] == "err");
         let (version, space) = if format.starts_with("rfc5424") { ("1", "") } else { ("0", " ") };
@@ -85,7 +89,12 @@ fn tls_fails_with_a_stranger(nodes: &Nodes) {
 fn the_journal_has_dockers_fields(nodes: &Nodes) {
     let journal = Journal::start(nodes);
     let flags = "-d --name noted -l com.example.tier=front -e COLOUR=red -e SECRET=x";
-    let id = run(nodes, flags, "journald labels-regex=^com env=COLOUR", &format!("{LONG}; echo err >&2"));
+    let id = run(
+        nodes,
+        flags,
+        "journald labels-regex=^com env=COLOUR",
+        &format!("{PRINT_LONG_LINE}; echo err >&2"),
+    );
     let mut found = journal.await_count("noted", 3);
     found.sort_by_key(|entry| entry["PRIORITY"] == "3");
     let short = &id[..12];
@@ -124,7 +133,7 @@ fn fluentd_gets_records(nodes: &Nodes) {
     let address = format!("fluentd-address=unix://{}", nodes.path("fluentd.sock").display());
     let log =
         format!("fluentd {address} fluentd-request-ack=true fluentd-sub-second-precision=true tag=long");
-    let line = run(nodes, "--rm", &log, LONG);
+    let line = run(nodes, "--rm", &log, PRINT_LONG_LINE);
     let found = servers.await_count("long", 2);
     let (first, last) = (&found[0]["record"], &found[1]["record"]);
     has(
@@ -161,7 +170,7 @@ fn gelf_arrives(nodes: &Nodes) {
             found["first"] == first_byte && is_now(found["record"]["timestamp"].as_f64().expect("a time")),
             "{found}"
         );
-        let line = run(nodes, &format!("--rm --name long-{name}"), &log, LONG);
+        let line = run(nodes, &format!("--rm --name long-{name}"), &log, PRINT_LONG_LINE);
         let found = servers.await_count(&format!("long-{name}"), 2);
         assert!(found.iter().any(|message| message["record"]["short_message"] == line[..16384]));
     }
@@ -270,7 +279,7 @@ fn the_default_counts(nodes: &Nodes) {
     let flags = "-d --name talker --restart-condition none --no-resolve-image --log-driver syslog --log-opt tag=service";
     docker.ok(&format!("service create {flags} {IMAGE} echo task"));
     assert_eq!(rsyslog.await_count("service", 1)[0]["text"], " task");
-    wait::until("the log of the service", SOON, || {
+    wait::until("the log of the service", WAIT_TIMEOUT, || {
         let shown = docker.ok("service logs --raw talker");
         wait::that(shown == "task", shown)
     });

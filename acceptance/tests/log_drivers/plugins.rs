@@ -1,7 +1,7 @@
 //! A log plug-in: the example of the documents.
 
-use crate::log_drivers::receivers::{Hidden, Receiver};
-use crate::log_drivers::{SOON, await_event, await_no_queue, run};
+use crate::log_drivers::receivers::{MaskedDir, Receiver};
+use crate::log_drivers::{WAIT_TIMEOUT, await_event, await_no_queue, run};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case};
 use acceptance::wait;
@@ -11,10 +11,10 @@ pub const CASES: &[Case<Nodes>] =
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/plugins/log.py");
 
-fn start(nodes: &Nodes, hidden: &Hidden) -> Receiver {
+fn start(nodes: &Nodes, hidden: &MaskedDir) -> Receiver {
     wait::stdout(&mut hidden.command("rm -f /run/docker/plugins/prefix.sock"));
     let plugin = Receiver::start(nodes, hidden.command(&format!("exec python3 {EXAMPLE}")));
-    wait::until("the plug-in listens", SOON, || {
+    wait::until("the plug-in listens", WAIT_TIMEOUT, || {
         let found = hidden.command("grep -q '00010000 .*/prefix.sock' /proc/net/unix").status();
         wait::that(found.is_ok_and(|status| status.success()), "there is no socket")
     });
@@ -22,7 +22,7 @@ fn start(nodes: &Nodes, hidden: &Hidden) -> Receiver {
 }
 
 fn a_plugin_gets_all_lines(nodes: &Nodes) {
-    let (docker, hidden) = (nodes.docker(1), Hidden::new(nodes, "/run/docker"));
+    let (docker, hidden) = (nodes.docker(1), MaskedDir::new(nodes, "/run/docker"));
     let without_option = format!("run --rm --log-driver prefix {IMAGE} true");
     assert!(docker.fails(&without_option).err.contains("no log driver named 'prefix'"));
     let plugin = start(nodes, &hidden);

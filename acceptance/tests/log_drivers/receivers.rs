@@ -1,8 +1,8 @@
 //! The receivers, on the node's loopback. Each writes what it has understood to a file, as one JSON object on each line.
 
-use crate::log_drivers::SOON;
+use crate::log_drivers::WAIT_TIMEOUT;
+use acceptance::children::ChildGuard;
 use acceptance::nodes::Nodes;
-use acceptance::programs::Programs;
 use acceptance::{fixtures, wait};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,7 +16,7 @@ const NODE: [&str; 2] = ["@fluent-org/logger@1.0.10", "graygelf@2.0.0"];
 
 /// A receiver that runs until it is dropped.
 pub struct Receiver {
-    programs: Programs,
+    programs: ChildGuard,
     file: PathBuf,
 }
 
@@ -39,8 +39,8 @@ pub fn make_certificates(nodes: &Nodes) {
 impl Receiver {
     /// rsyslog: UDP and TCP at 5514, TLS for clients with a certificate at 6514, and the socket `rsyslog.sock`.
     pub fn rsyslog(nodes: &Nodes) -> Receiver {
-        let folder = nodes.path("").display().to_string();
-        fs::write(nodes.path("rsyslog.conf"), include_str!("rsyslog.conf").replace("FOLDER/", &folder))
+        let dir = nodes.path("").display().to_string();
+        fs::write(nodes.path("rsyslog.conf"), include_str!("rsyslog.conf").replace("FOLDER/", &dir))
             .expect("a file");
         let mut command = Command::new("/usr/sbin/rsyslogd");
         command.args(["-n", "-iNONE", "-f"]).arg(nodes.path("rsyslog.conf"));
@@ -67,7 +67,7 @@ impl Receiver {
         let file = nodes.path("received");
         let _none = fs::remove_file(&file);
         command.stdin(Stdio::null()).stdout(File::create(&file).expect("a file"));
-        Receiver { programs: Programs(vec![nodes.spawn_on(1, command)]), file }
+        Receiver { programs: ChildGuard(vec![nodes.spawn_on(1, command)]), file }
     }
 
     pub fn signal(&self, signal: Signal) {
@@ -81,7 +81,7 @@ impl Receiver {
 
     /// Waits until the messages with a tag are as wanted.
     pub fn await_that(&self, tag: &str, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
-        wait::until(&format!("the messages of {tag}"), SOON, || {
+        wait::until(&format!("the messages of {tag}"), WAIT_TIMEOUT, || {
             let text = fs::read_to_string(&self.file).unwrap_or_default();
             let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             let found: Vec<Value> = all.filter(|message| message["tag"] == tag).collect();
@@ -95,23 +95,23 @@ impl Receiver {
 fn await_port(nodes: &Nodes, port: u16) {
     // A connection that says nothing would make a TLS server complain.
     let table = format!("/proc/{}/net/tcp", nodes.playground().nodes[0].holder());
-    wait::until(&format!("a receiver at port {port}"), SOON, || {
+    wait::until(&format!("a receiver at port {port}"), WAIT_TIMEOUT, || {
         let sockets = fs::read_to_string(&table).unwrap_or_default();
         wait::that(sockets.contains(&format!(":{port:04X} 00000000:0000 0A")), "nobody listens")
     });
 }
 
 /// An empty folder in place of the host's, for the node alone.
-pub struct Hidden {
+pub struct MaskedDir {
     holder: String,
-    folder: String,
+    dir: String,
 }
 
-impl Hidden {
-    pub fn new(nodes: &Nodes, folder: &str) -> Hidden {
+impl MaskedDir {
+    pub fn new(nodes: &Nodes, dir: &str) -> MaskedDir {
         let hidden =
-            Hidden { holder: nodes.playground().nodes[0].holder().to_string(), folder: folder.to_owned() };
-        wait::stdout(&mut hidden.command(&format!("mkdir -p {folder} && mount -t tmpfs hidden {folder}")));
+            MaskedDir { holder: nodes.playground().nodes[0].holder().to_string(), dir: dir.to_owned() };
+        wait::stdout(&mut hidden.command(&format!("mkdir -p {dir} && mount -t tmpfs hidden {dir}")));
         hidden
     }
 
@@ -123,33 +123,33 @@ impl Hidden {
     }
 }
 
-impl Drop for Hidden {
+impl Drop for MaskedDir {
     fn drop(&mut self) {
-        let _gone = self.command(&format!("umount --lazy {}", self.folder)).status();
+        let _gone = self.command(&format!("umount --lazy {}", self.dir)).status();
     }
 }
 
 /// systemd's journal, which only the node sees.
 pub struct Journal {
-    _programs: Programs,
-    hidden: Hidden,
+    _programs: ChildGuard,
+    hidden: MaskedDir,
 }
 
 impl Journal {
     pub fn start(nodes: &Nodes) -> Journal {
-        let hidden = Hidden::new(nodes, "/run/systemd");
+        let hidden = MaskedDir::new(nodes, "/run/systemd");
         // It gets a /run of its own, because the node has the host's.
         let script = "mkdir /run/systemd/journal /run/systemd/run && exec unshare --mount sh -c \
             'cd /run/systemd && mkdir run/systemd && mount --bind . run/systemd && mount --rbind run /run \
             && exec /lib/systemd/systemd-journald'";
         let journald = hidden.command(script).stdout(Stdio::null()).spawn().expect("journald");
-        Journal { _programs: Programs(vec![journald]), hidden }
+        Journal { _programs: ChildGuard(vec![journald]), hidden }
     }
 
     /// Waits for so many entries of a container.
     pub fn await_count(&self, name: &str, count: usize) -> Vec<Value> {
         let line = format!("journalctl -D /run/systemd/run/log/journal --all -o json CONTAINER_NAME={name}");
-        wait::until("the entries of the journal", SOON, || {
+        wait::until("the entries of the journal", WAIT_TIMEOUT, || {
             let answer = acceptance::docker::answer(
                 wait::output(&mut self.hidden.command(&line)).expect("journalctl"),
             );

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::oci::lab::{self, Lab};
+use crate::oci::fixture::{self, Fixture};
 
 /// Time limit for a command of the runtime, and for any condition that is awaited.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Output and exit code of a command.
 #[derive(Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     /// Exit code. `None`: a signal killed the command.
     pub code: Option<i32>,
     /// Standard output.
@@ -25,7 +25,7 @@ pub struct Ended {
     pub err: String,
 }
 
-impl Ended {
+impl CommandOutput {
     /// Returns the output of a command that must have succeeded.
     #[track_caller]
     pub fn ok(self) -> String {
@@ -46,8 +46,8 @@ impl Ended {
 
 /// Whether an error message says that the container does not exist, either in runc's words, which engines
 /// look for, or in the kernel's.
-pub fn says_missing(complaint: &str) -> bool {
-    complaint.contains("does not exist") || complaint.contains("No such file or directory")
+pub fn says_missing(warning: &str) -> bool {
+    warning.contains("does not exist") || warning.contains("No such file or directory")
 }
 
 /// One bundle and its container. Both are removed on drop, even if the case fails.
@@ -57,14 +57,14 @@ pub struct Bundle {
     /// Name of the container.
     pub id: String,
     program: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Bundle {
     /// Creates a directory and a configuration like that of `runc spec`, without a terminal.
-    pub fn new(lab: &Lab, parent: &Path, number: u32) -> Bundle {
-        let folder = parent.join(number.to_string());
-        let root = folder.join("bundle/rootfs");
+    pub fn new(lab: &Fixture, parent: &Path, number: u32) -> Bundle {
+        let dir = parent.join(number.to_string());
+        let root = dir.join("bundle/rootfs");
         for name in ["bin", "dev", "etc", "proc", "sys", "tmp"] {
             fs::create_dir_all(root.join(name)).expect("make the root file system");
         }
@@ -72,13 +72,13 @@ impl Bundle {
             fs::hard_link(parent.join(name), root.join(place)).expect("link a program into the root");
         }
         let id = format!("gty-oci-{}-{number}", std::process::id());
-        let config = ordinary(&format!("{}/{id}", lab::cgroup_parent()));
-        Bundle { config, id, program: lab.program.clone(), folder }
+        let config = ordinary(&format!("{}/{id}", fixture::cgroup_parent()));
+        Bundle { config, id, program: lab.program.clone(), dir }
     }
 
     /// The bundle's directory.
     pub fn path(&self) -> PathBuf {
-        self.folder.join("bundle")
+        self.dir.join("bundle")
     }
 
     /// A path in the root file system, as the host sees it.
@@ -88,7 +88,7 @@ impl Bundle {
 
     /// A path beside the bundle, for files that are not part of it.
     pub fn beside(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 
     /// Makes the container run the probe with these steps.
@@ -193,22 +193,22 @@ impl Bundle {
     /// A command of the runtime with its `--root` option, started in the bundle.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.arg("--root").arg(self.folder.join("state")).args(args).current_dir(self.path());
+        command.arg("--root").arg(self.dir.join("state")).args(args).current_dir(self.path());
         command.stdin(Stdio::null());
         command
     }
 
     /// Runs a command of the runtime until it exits.
     #[track_caller]
-    pub fn runtime(&self, args: &[&str]) -> Ended {
+    pub fn runtime(&self, args: &[&str]) -> CommandOutput {
         self.finish(&mut self.command(args))
     }
 
     /// Runs a command until it exits. Its output goes to files, because with a pipe this would also wait for
     /// every process that inherited it.
     #[track_caller]
-    pub fn finish(&self, command: &mut Command) -> Ended {
-        let (out, err) = (self.folder.join("command.out"), self.folder.join("command.err"));
+    pub fn finish(&self, command: &mut Command) -> CommandOutput {
+        let (out, err) = (self.dir.join("command.out"), self.dir.join("command.err"));
         for path in [&out, &err] {
             // A process of an earlier command may still write to the old file.
             let _ = fs::remove_file(path);
@@ -218,12 +218,12 @@ impl Bundle {
         let mut child = command.spawn().expect("start the runtime");
         let code = await_end(&mut child);
         let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
-        Ended { code, out: read(&out), err: read(&err) }
+        CommandOutput { code, out: read(&out), err: read(&err) }
     }
 
     /// Runs the container in the foreground.
     #[track_caller]
-    pub fn run(&self) -> Ended {
+    pub fn run(&self) -> CommandOutput {
         self.save();
         self.runtime(&["run", &self.id])
     }
@@ -243,18 +243,18 @@ impl Bundle {
 
     /// `create`. The container's own output goes to a file, which [`Bundle::printed`] reads.
     #[track_caller]
-    pub fn create(&self) -> Ended {
+    pub fn create(&self) -> CommandOutput {
         self.create_with(&[])
     }
 
     /// `create` with additional options.
     #[track_caller]
-    pub fn create_with(&self, options: &[&str]) -> Ended {
+    pub fn create_with(&self, options: &[&str]) -> CommandOutput {
         self.save();
         let args: Vec<&str> = ["create"].iter().chain(options).copied().chain([self.id.as_str()]).collect();
         let mut command = self.command(&args);
-        let out = self.folder.join("container.out");
-        let err = self.folder.join("container.err");
+        let out = self.dir.join("container.out");
+        let err = self.dir.join("container.err");
         for path in [&out, &err] {
             // A process of an earlier command may still write to the old file.
             let _ = fs::remove_file(path);
@@ -262,7 +262,7 @@ impl Bundle {
         command.stdout(fs::File::create(&out).expect("make a file for output"));
         command.stderr(fs::File::create(&err).expect("make a file for errors"));
         let code = await_end(&mut command.spawn().expect("start the runtime"));
-        Ended { code, out: String::new(), err: fs::read_to_string(err).unwrap_or_default() }
+        CommandOutput { code, out: String::new(), err: fs::read_to_string(err).unwrap_or_default() }
     }
 
     /// `create`, then `start`.
@@ -286,7 +286,7 @@ impl Bundle {
 
     /// What the created container has written to standard output.
     pub fn printed(&self) -> String {
-        fs::read_to_string(self.folder.join("container.out")).unwrap_or_default()
+        fs::read_to_string(self.dir.join("container.out")).unwrap_or_default()
     }
 
     /// Output of `state`, or `null` if it fails.
@@ -316,7 +316,7 @@ impl Bundle {
 
     /// `exec` of a command. The options come before the id.
     #[track_caller]
-    pub fn exec(&self, options: &[&str], command: &[&str]) -> Ended {
+    pub fn exec(&self, options: &[&str], command: &[&str]) -> CommandOutput {
         let args: Vec<&str> = ["exec"].iter().chain(options).copied().chain([self.id.as_str()]).collect();
         self.runtime(&[&args, command].concat())
     }
@@ -348,13 +348,13 @@ pub fn parse(printed: &str) -> Value {
 #[track_caller]
 fn await_end(child: &mut Child) -> Option<i32> {
     let pidfd = gantry_linux::process::pidfd(child.id().cast_signed()).expect("watch the command");
-    let limit = rustix::event::Timespec { tv_sec: PATIENCE.as_secs().cast_signed(), tv_nsec: 0 };
+    let limit = rustix::event::Timespec { tv_sec: WAIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
     let watched = rustix::event::PollFd::from_borrowed_fd(pidfd.as_fd(), rustix::event::PollFlags::IN);
     if let Ok(0) = rustix::event::poll(&mut [watched], Some(&limit)) {
         // The child has not been reaped yet, so its process id is still valid.
         let _ = child.kill();
         let _ = child.wait();
-        panic!("the runtime did not end within {PATIENCE:?}");
+        panic!("the runtime did not end within {WAIT_TIMEOUT:?}");
     }
     child.wait().expect("wait for the command").code()
 }
@@ -362,12 +362,12 @@ fn await_end(child: &mut Child) -> Option<i32> {
 /// Calls `ask` until it returns a value.
 #[track_caller]
 pub fn await_value<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < end, "not within {WAIT_TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -6,7 +6,7 @@ mod general;
 mod run;
 mod show;
 
-use crate::oci::verdict::Property;
+use crate::oci::property::Property;
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] =

@@ -9,7 +9,7 @@ mod properties;
 mod seccomp;
 mod user_namespace;
 
-use crate::oci::verdict::Property;
+use crate::oci::property::Property;
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[

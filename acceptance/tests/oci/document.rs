@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::oci::exceptions::{Exception, known};
-use crate::oci::lab::Runtime;
-use crate::oci::verdict::Property;
+use crate::oci::fixture::Runtime;
+use crate::oci::property::Property;
 
 const BEGIN: &str = "<!-- made by the suite: GANTRY_OCI_DOCUMENT=write -->\n";
 const END: &str = "<!-- end of what the suite makes -->\n";

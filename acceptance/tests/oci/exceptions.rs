@@ -1,7 +1,7 @@
 //! Known deviations and their reasons. Every run checks each entry: it is a failure if a listed property
 //! holds after all.
 
-use crate::oci::lab::Runtime;
+use crate::oci::fixture::Runtime;
 
 /// How reliably a property fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::oci::bundle::parse;
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[&[
@@ -18,7 +18,7 @@ pub const PROPERTIES: &[&[Property]] = &[&[
     property("features/mountExtensions", "what it says of id-mapped mounts is true", idmap),
 ]];
 
-fn features(lab: &Lab) -> Value {
+fn features(lab: &Fixture) -> Value {
     let output = acceptance::wait::output(lab.command().arg("features")).expect("run features");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -32,7 +32,7 @@ fn assert_lists(list: &Value, names: &[&str]) {
     }
 }
 
-fn versions(lab: &Lab) {
+fn versions(lab: &Fixture) {
     let features = features(lab);
     for member in ["ociVersionMin", "ociVersionMax"] {
         let version = features[member].as_str().unwrap_or_else(|| panic!("no {member}"));
@@ -40,12 +40,12 @@ fn versions(lab: &Lab) {
     }
 }
 
-fn hooks(lab: &Lab) {
+fn hooks(lab: &Fixture) {
     let all = ["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"];
     assert_lists(&features(lab)["hooks"], &all);
 }
 
-fn mount_options(lab: &Lab) {
+fn mount_options(lab: &Fixture) {
     let list = features(lab)["mountOptions"].clone();
     assert_lists(
         &list,
@@ -75,28 +75,28 @@ fn mount_options(lab: &Lab) {
     assert_eq!(bundle.look()["pid"], 1);
 }
 
-fn namespaces(lab: &Lab) {
+fn namespaces(lab: &Fixture) {
     assert_lists(
         &features(lab)["linux"]["namespaces"],
         &["cgroup", "ipc", "mount", "network", "pid", "user", "uts"],
     );
 }
 
-fn capabilities(lab: &Lab) {
+fn capabilities(lab: &Fixture) {
     assert_lists(
         &features(lab)["linux"]["capabilities"],
         &["CAP_CHOWN", "CAP_KILL", "CAP_SYS_ADMIN", "CAP_BPF"],
     );
 }
 
-fn cgroup(lab: &Lab) {
+fn cgroup(lab: &Fixture) {
     let cgroup = features(lab)["linux"]["cgroup"].clone();
     assert_eq!(cgroup["v1"], true);
     assert_eq!(cgroup["v2"], true);
     assert!(cgroup["systemd"].is_boolean() && cgroup["systemdUser"].is_boolean(), "{cgroup}");
 }
 
-fn seccomp(lab: &Lab) {
+fn seccomp(lab: &Fixture) {
     let seccomp = features(lab)["linux"]["seccomp"].clone();
     assert_eq!(seccomp["enabled"], true);
     assert_lists(
@@ -107,7 +107,7 @@ fn seccomp(lab: &Lab) {
     assert_lists(&seccomp["archs"], &["SCMP_ARCH_X86_64"]);
 }
 
-fn idmap(lab: &Lab) {
+fn idmap(lab: &Fixture) {
     let said = features(lab)["linux"]["mountExtensions"]["idmap"]["enabled"].clone();
     let mut bundle = lab.bundle();
     let source = bundle.beside("source");

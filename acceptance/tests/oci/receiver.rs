@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
-use crate::oci::bundle::PATIENCE;
+use crate::oci::bundle::WAIT_TIMEOUT;
 
 /// The socket.
 pub struct Receiver {
@@ -58,7 +58,7 @@ impl Receiver {
 /// Waits until the descriptor is readable.
 #[track_caller]
 pub fn await_readable(fd: impl AsFd, what: &str) {
-    let limit = Timespec { tv_sec: PATIENCE.as_secs().cast_signed(), tv_nsec: 0 };
+    let limit = Timespec { tv_sec: WAIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
     let mut watched = [PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN)];
-    assert_ne!(poll(&mut watched, Some(&limit)).expect("poll"), 0, "not within {PATIENCE:?}: {what}");
+    assert_ne!(poll(&mut watched, Some(&limit)).expect("poll"), 0, "not within {WAIT_TIMEOUT:?}: {what}");
 }

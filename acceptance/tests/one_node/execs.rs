@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    case("exec_runs_with_environment_user_and_folder", exec_runs_with_environment_user_and_folder),
+    case("exec_runs_with_environment_user_and_folder", exec_runs_with_environment_user_and_dir),
     case("exec_passes_exit_codes_and_errors", exec_passes_exit_codes_and_errors),
     full("exec_detached_goes_on", exec_detached_goes_on),
     full("exec_takes_input", exec_takes_input),
@@ -21,7 +21,7 @@ fn with_container(nodes: &Nodes, name: &str, body: impl FnOnce()) {
     docker.ok(&format!("rm -f {name}"));
 }
 
-fn exec_runs_with_environment_user_and_folder(nodes: &Nodes) {
+fn exec_runs_with_environment_user_and_dir(nodes: &Nodes) {
     let docker = nodes.docker(1);
     with_container(nodes, "host1", || {
         assert_eq!(

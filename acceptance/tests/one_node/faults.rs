@@ -17,13 +17,13 @@ pub const CASES: &[Case<Nodes>] = &[
 ];
 
 /// A second daemon in its own mount namespace, with its data on a small file system.
-struct Small<'a> {
+struct SmallDiskDaemon<'a> {
     docker: acceptance::docker::Docker,
     daemon: std::process::Child,
     nodes: &'a Nodes,
 }
 
-impl<'a> Small<'a> {
+impl<'a> SmallDiskDaemon<'a> {
     fn up(nodes: &'a Nodes) -> Self {
         let (data, run, socket) = (nodes.path("small"), nodes.path("small-run"), nodes.path("small.sock"));
         // The reset of the playground also removes these cgroups.
@@ -51,7 +51,7 @@ impl<'a> Small<'a> {
     }
 }
 
-impl Drop for Small<'_> {
+impl Drop for SmallDiskDaemon<'_> {
     fn drop(&mut self) {
         let all = self.docker.try_run(["ps", "-aq"]).out;
         for id in all.split_whitespace() {
@@ -69,7 +69,7 @@ impl Drop for Small<'_> {
 /// On a full disk, requests that need space fail with that reason, and requests that free space succeed.
 /// Afterwards everything works as before.
 fn a_full_disk_is_survived(nodes: &Nodes) {
-    let small = Small::up(nodes);
+    let small = SmallDiskDaemon::up(nodes);
     let docker = &small.docker;
     let rootfs = acceptance::image::sample_rootfs();
     acceptance::image::Image::new(&rootfs).change("ENV PATH=/usr/bin:/bin").import(docker, IMAGE);

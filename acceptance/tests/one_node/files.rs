@@ -9,7 +9,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("cp_does_not_leave_the_container", cp_does_not_leave_the_container),
     full(
         "cp_of_a_folders_content_makes_the_folder_that_was_named",
-        cp_of_a_folders_content_makes_the_folder_that_was_named,
+        cp_of_a_dirs_content_makes_the_dir_that_was_named,
     ),
     case("diff_commit_and_run_the_result", diff_commit_and_run_the_result),
     case("export_and_import", export_and_import),
@@ -36,7 +36,7 @@ fn cp_both_ways_running_and_stopped(nodes: &Nodes) {
     docker.ok("rm box");
 }
 
-fn cp_of_a_folders_content_makes_the_folder_that_was_named(nodes: &Nodes) {
+fn cp_of_a_dirs_content_makes_the_dir_that_was_named(nodes: &Nodes) {
     let docker = nodes.docker(1);
     docker.ok_args(&[
         "run",

@@ -88,9 +88,9 @@ fn logs_rotate_by_size(nodes: &Nodes) {
         "for i in $(seq 3000); do echo line $i; done",
     ]);
     let path = docker.inspect("chatty")["LogPath"].as_str().unwrap_or_default().to_owned();
-    let folder = std::path::Path::new(&path).parent().unwrap_or_else(|| panic!("log path {path}"));
-    let sizes: Vec<u64> = std::fs::read_dir(folder)
-        .unwrap_or_else(|e| panic!("list {}: {e}", folder.display()))
+    let dir = std::path::Path::new(&path).parent().unwrap_or_else(|| panic!("log path {path}"));
+    let sizes: Vec<u64> = std::fs::read_dir(dir)
+        .unwrap_or_else(|e| panic!("list {}: {e}", dir.display()))
         .flatten()
         .filter(|e| e.file_name().to_string_lossy().contains(".log"))
         .filter_map(|e| e.metadata().ok().map(|m| m.len()))

@@ -1,8 +1,8 @@
 //! Registries on S3 under the docker client, and backups of volumes.
 
-use acceptance::docker::{Answer, answer};
+use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
-use acceptance::object_store::{ObjectStore, SECRET, Way};
+use acceptance::object_store::{ObjectStore, SECRET, Transport};
 use acceptance::suite::{Case, case, full};
 use acceptance::{fixtures, wait};
 use rustix::fs::{XattrFlags, setxattr};
@@ -23,15 +23,15 @@ pub const CASES: &[Case<Nodes>] = &[
     ),
 ];
 
-const LONG: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-fn on_node(nodes: &Nodes, mut command: Command) -> Answer {
+fn on_node(nodes: &Nodes, mut command: Command) -> CommandOutput {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     answer(wait::finish(&mut nodes.spawn_on(1, command)).expect("wait for a command"))
 }
 
 fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
-    let (store, docker) = (ObjectStore::start(nodes, Way::Plain), nodes.docker(1));
+    let (store, docker) = (ObjectStore::start(nodes, Transport::Plain), nodes.docker(1));
     let storage = "--storage=s3://tests/images?part-size=5m";
     let origin = store.registry(nodes, 5601, &[storage, "--replicate-to=127.0.0.1:5602"]);
     // A layer of several parts.
@@ -42,7 +42,7 @@ fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
     docker.ok("rmi 127.0.0.1:5601/team/app:1");
     let runs_from = |port: u16| {
         let name = format!("127.0.0.1:{port}/team/app:1");
-        wait::until("the image is pulled", LONG, || {
+        wait::until("the image is pulled", WAIT_TIMEOUT, || {
             let pulled = docker.try_run(["pull", &name]);
             wait::that(pulled.code == 0, pulled.err)
         });
@@ -66,7 +66,7 @@ fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
     runs_from(5603);
 
     let mut collect = Command::new(gantry());
-    store.tell(collect.args(["registry", "gc", "--data"]).arg(store.path("registry-5601")));
+    store.set_env(collect.args(["registry", "gc", "--data"]).arg(store.path("registry-5601")));
     let collected = on_node(nodes, collect);
     assert!(collected.out.starts_with("Removed 0 manifests, 0 blobs"), "{collected:?}");
     // The collection has given the lease back.
@@ -91,15 +91,15 @@ fn within(nodes: &Nodes, volume: &str, script: &str) -> String {
     ])
 }
 
-fn folder_of(nodes: &Nodes, volume: &str) -> PathBuf {
+fn dir_of(nodes: &Nodes, volume: &str) -> PathBuf {
     nodes.docker(1).ok(&format!("volume inspect -f {{{{.Mountpoint}}}} {volume}")).into()
 }
 
 fn s3_holds_the_backup_of_a_volume(nodes: &Nodes) {
-    let store = ObjectStore::start(nodes, Way::Tls);
+    let store = ObjectStore::start(nodes, Transport::Tls);
     let run = |line: &str, variables: &[(&str, &str)]| {
         let mut command = nodes.cli(1).command(line.split(' '));
-        store.tell(&mut command);
+        store.set_env(&mut command);
         command.envs(variables.iter().copied());
         on_node(nodes, command)
     };
@@ -130,7 +130,7 @@ fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
         chown 70:71 . a/file; chown -h 5:6 link; chmod 4750 a/file; chmod 2700 .; touch -d '2020-02-02 02:02:02' a/file a";
     within(nodes, "source", make);
     for path in ["", "a/file"] {
-        setxattr(folder_of(nodes, "source").join(path), "user.colour", b"green", XattrFlags::empty())
+        setxattr(dir_of(nodes, "source").join(path), "user.colour", b"green", XattrFlags::empty())
             .expect("set");
     }
     let show = "find . | sort | xargs stat -c '%N %F %a %u %g %h %Y'; cat second";
@@ -139,7 +139,7 @@ fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
     assert_eq!(within(nodes, "copy", show), within(nodes, "source", show));
     assert_eq!(docker.inspect("copy")["Labels"]["tier"], "gold");
     for path in ["", "a/file"] {
-        let attribute = gantry_linux::root::Root::open(folder_of(nodes, "copy")).expect("open");
+        let attribute = gantry_linux::root::Root::open(dir_of(nodes, "copy")).expect("open");
         let attribute = attribute.get_xattr(path, gantry_linux::root::Links::Keep, "user.colour".as_ref());
         assert_eq!(attribute.expect("read").as_deref(), Some(&b"green"[..]), "{path}");
     }
@@ -165,13 +165,13 @@ fn a_damaged_or_interrupted_backup_restores_nothing(nodes: &Nodes) {
     within(nodes, "former", "echo former > former");
     let backup =
         wait::output(&mut cli.command(["volume", "backup", "source", "-"])).expect("a backup").stdout;
-    let leaving = folder_of(nodes, "former").ancestors().nth(3).expect("the data folder").join("leaving");
+    let leaving = dir_of(nodes, "former").ancestors().nth(3).expect("the data folder").join("leaving");
     let staged = |name: &str| -> usize {
         let stages = leaving.read_dir().expect("list").flatten();
         stages.filter(|stage| stage.path().join(Path::new(name)).exists()).count()
     };
     let nothing_has_changed = || {
-        wait::until("nothing is left", LONG, || wait::that(staged("") == 0, "files of a restore"));
+        wait::until("nothing is left", WAIT_TIMEOUT, || wait::that(staged("") == 0, "files of a restore"));
         assert_eq!(within(nodes, "former", "ls -A"), "former");
         docker.fails("volume inspect new");
     };
@@ -191,7 +191,7 @@ fn a_damaged_or_interrupted_backup_restores_nothing(nodes: &Nodes) {
     let begin = |target: &str| {
         let mut client = cli.spawn(&format!("volume restore {target} -"));
         client.stdin.as_mut().expect("a pipe").write_all(&backup[..backup.len() / 2]).expect("write");
-        wait::until("a file is unpacked", LONG, || wait::that(staged("_data/first") == 1, "none"));
+        wait::until("a file is unpacked", WAIT_TIMEOUT, || wait::that(staged("_data/first") == 1, "none"));
         client
     };
     let mut client = begin("--force former");

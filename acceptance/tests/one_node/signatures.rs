@@ -1,11 +1,11 @@
 //! Signed images, with signatures that the real cosign and notation have made. Each case has a node with a policy of its own.
 
-mod desk;
+mod fixture;
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::{fixtures, plugin, wait};
-use desk::Desk;
+use fixture::Fixture;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -17,78 +17,84 @@ pub const CASES: &[Case<Nodes>] = &[
     full("signatures_are_needed_of_plugins_caches_applications_and_mirrors_too", plugins_caches_and_mirrors),
 ];
 
-const OLD: &str = "--new-bundle-format=false";
+const LEGACY_FORMAT_FLAG: &str = "--new-bundle-format=false";
 
 fn signatures_of_cosign(_: &Nodes) {
-    let desk = Desk::new();
-    desk.cosign("import-key-pair --key anna.key --output-key-prefix sealed");
+    let worker_load = Fixture::new();
+    worker_load.cosign("import-key-pair --key anna.key --output-key-prefix sealed");
     let sign = |repository: &str, flags: &str| {
-        let image = desk.push(repository);
-        desk.cosign(&format!("sign {} --key sealed.key {flags} {image}", desk::OFFLINE));
+        let image = worker_load.push(repository);
+        worker_load.cosign(&format!("sign {} --key sealed.key {flags} {image}", fixture::OFFLINE));
         image
     };
-    let tagged = sign("tagged", &format!("{OLD} --certificate anna.crt --certificate-chain chain.crt"));
+    let tagged =
+        sign("tagged", &format!("{LEGACY_FORMAT_FLAG} --certificate anna.crt --certificate-chain chain.crt"));
     let bundled = sign("bundled", "--certificate anna.crt");
-    let referring = sign("referring", &format!("{OLD} --registry-referrers-mode oci-1-1"));
-    desk.needs(json!([{"key": "bert.pub"}, {"key": "anna.pub"}]));
+    let referring = sign("referring", &format!("{LEGACY_FORMAT_FLAG} --registry-referrers-mode oci-1-1"));
+    worker_load.needs(json!([{"key": "bert.pub"}, {"key": "anna.pub"}]));
     for (image, format) in [(&tagged, "cosign"), (&bundled, "cosign bundle"), (&referring, "cosign")] {
-        assert!(desk.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
+        assert!(worker_load.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
     }
-    desk.needs(json!([{"key": "bert.pub"}]));
-    desk.is_refused(&bundled, "is not by bert.pub: the key does not fit");
+    worker_load.needs(json!([{"key": "bert.pub"}]));
+    worker_load.is_refused(&bundled, "is not by bert.pub: the key does not fit");
 
     // A bundle has no room for the certificates between.
-    desk.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
-    assert!(desk.verify(&tagged).ends_with("Signed by anna@example.test (cosign)"));
-    desk.is_refused(&referring, "it has no certificate");
-    desk.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
-    desk.verify(&bundled);
-    desk.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
-    desk.is_refused(&tagged, "its certificate is that of");
-    desk.needs(json!([{"authority": "bert.crt"}]));
-    desk.is_refused(&tagged, "its certificate is not trusted");
+    worker_load.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
+    assert!(worker_load.verify(&tagged).ends_with("Signed by anna@example.test (cosign)"));
+    worker_load.is_refused(&referring, "it has no certificate");
+    worker_load.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
+    worker_load.verify(&bundled);
+    worker_load.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
+    worker_load.is_refused(&tagged, "its certificate is that of");
+    worker_load.needs(json!([{"authority": "bert.crt"}]));
+    worker_load.is_refused(&tagged, "its certificate is not trusted");
     let both =
         [json!({"authority": "root.crt", "identity": "anna@example.test"}), json!({"key": "anna.pub"})];
-    desk.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
-    desk.is_refused(&tagged, "fits anna.pub, but its key counts for another signer");
+    worker_load.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
+    worker_load.is_refused(&tagged, "fits anna.pub, but its key counts for another signer");
 
-    desk.needs(json!([{"key": "anna.pub"}]));
-    desk.nodes.docker(1).ok(&format!("pull --all-tags {}", desk.name("tagged")));
-    assert!(desk.verify(&format!("--format json {tagged}")).contains(r#""Signer":"anna.pub""#));
-    let other = desk.push_other("tagged");
-    let place = |tag: &str| format!("tagged/manifests/{}.sig", desk.digest("tagged", tag).replace(':', "-"));
-    desk.put(&place("other"), &desk.get(&place("1")));
-    desk.is_refused(&other, "a signature is for another image");
+    worker_load.needs(json!([{"key": "anna.pub"}]));
+    worker_load.nodes.docker(1).ok(&format!("pull --all-tags {}", worker_load.name("tagged")));
+    assert!(worker_load.verify(&format!("--format json {tagged}")).contains(r#""Signer":"anna.pub""#));
+    let other = worker_load.push_other("tagged");
+    let place =
+        |tag: &str| format!("tagged/manifests/{}.sig", worker_load.digest("tagged", tag).replace(':', "-"));
+    worker_load.put(&place("other"), &worker_load.get(&place("1")));
+    worker_load.is_refused(&other, "a signature is for another image");
 
     // The signature of a platform's manifest counts in any index, for that platform alone.
     let entry = |tag: &str, architecture: &str| {
-        let text = desk.get(&format!("tagged/manifests/{tag}"));
+        let text = worker_load.get(&format!("tagged/manifests/{tag}"));
         let kind = &serde_json::from_str::<Value>(&text).expect("a manifest")["mediaType"];
         let platform = json!({"os": "linux", "architecture": architecture});
-        json!({"mediaType": kind, "digest": desk.digest("tagged", tag), "size": text.len(), "platform": platform})
+        json!({"mediaType": kind, "digest": worker_load.digest("tagged", tag), "size": text.len(), "platform": platform})
     };
     let manifests = [entry("1", "riscv64"), entry("other", "s390x")];
     let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
-    desk.put("tagged/manifests/both", &index.to_string());
-    let both = desk.name("tagged:both");
-    assert!(desk.verify(&format!("--platform linux/riscv64 {both}")).ends_with(&desk.digest("tagged", "1")));
-    desk.is_refused(&format!("--platform linux/s390x {both}"), "needs a signature by anna.pub");
-    desk.cosign(&format!("sign {} --key sealed.key {both}", desk::OFFLINE));
-    desk.verify(&format!("--platform linux/s390x {both}"));
+    worker_load.put("tagged/manifests/both", &index.to_string());
+    let both = worker_load.name("tagged:both");
+    assert!(
+        worker_load
+            .verify(&format!("--platform linux/riscv64 {both}"))
+            .ends_with(&worker_load.digest("tagged", "1"))
+    );
+    worker_load.is_refused(&format!("--platform linux/s390x {both}"), "needs a signature by anna.pub");
+    worker_load.cosign(&format!("sign {} --key sealed.key {both}", fixture::OFFLINE));
+    worker_load.verify(&format!("--platform linux/s390x {both}"));
 
-    let attested = desk.push("attested");
-    desk.write("predicate.json", "{}");
+    let attested = worker_load.push("attested");
+    worker_load.write("predicate.json", "{}");
     let flags = "--key sealed.key --predicate predicate.json --type https://example.test/is-bad";
-    desk.cosign(&format!("attest {} {flags} {attested}", desk::OFFLINE));
-    desk.is_refused(&attested, "needs a signature by anna.pub");
+    worker_load.cosign(&format!("attest {} {flags} {attested}", fixture::OFFLINE));
+    worker_load.is_refused(&attested, "needs a signature by anna.pub");
 }
 
 fn signatures_of_notation(_: &Nodes) {
-    let desk = Desk::new();
-    desk.notation("cert generate-test rsa");
+    let worker_load = Fixture::new();
+    worker_load.notation("cert generate-test rsa");
     let sign = |repository: &str, flags: &str| {
-        let image = desk.push(repository);
-        desk.notation(&format!("sign --insecure-registry {flags} {image}"));
+        let image = worker_load.push(repository);
+        worker_load.notation(&format!("sign --insecure-registry {flags} {image}"));
         image
     };
     let (anna, rsa) = (
@@ -97,21 +103,21 @@ fn signatures_of_notation(_: &Nodes) {
     );
     for (format, shown) in [("jws", "JWS"), ("cose", "COSE")] {
         let image = sign(format, &format!("--key anna --signature-format {format} --expiry 1h"));
-        desk.needs(json!([anna]));
-        assert!(desk.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
-        desk.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
-        desk.is_refused(&image, "its certificate is that of");
+        worker_load.needs(json!([anna]));
+        assert!(worker_load.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
+        worker_load.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
+        worker_load.is_refused(&image, "its certificate is that of");
 
-        desk.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
-        desk.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");
+        worker_load.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
+        worker_load.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");
         sign(format, &format!("--key rsa --signature-format {format}"));
-        assert_eq!(desk.verify(&image).matches("Signed by").count(), 2);
+        assert_eq!(worker_load.verify(&image).matches("Signed by").count(), 2);
 
         let brief =
             sign(&format!("brief-{format}"), &format!("--key anna --signature-format {format} --expiry 1s"));
-        desk.needs(json!([anna]));
+        worker_load.needs(json!([anna]));
         wait::until("the signature expires", Duration::from_secs(10), || {
-            let answer = desk.nodes.cli(1).try_run(["image", "verify", &brief]);
+            let answer = worker_load.nodes.cli(1).try_run(["image", "verify", &brief]);
             wait::that(answer.err.contains("a signature has expired"), answer.err)
         });
     }
@@ -119,24 +125,25 @@ fn signatures_of_notation(_: &Nodes) {
 
 fn no_way_to_pull_without_signatures(plain: &Nodes) {
     assert!(plain.cli(1).fails("image verify app").err.contains("has no signature policy"));
-    let desk = Desk::new();
-    let (docker, pushed, (old, asked)) = (desk.nodes.docker(1), desk.push("team/app"), desk.old_registry());
+    let worker_load = Fixture::new();
+    let (docker, pushed, (old, asked)) =
+        (worker_load.nodes.docker(1), worker_load.push("team/app"), worker_load.old_registry());
     let image = format!("{old}/team/app:1");
     docker.ok("image prune --all --force");
     let free = json!({"images": format!("{old}/free"), "needs": "nothing"});
     let team = json!({"images": format!("{old}/team/*"), "signers": [{"name": "Anna", "key": "anna.pub"}]});
-    desk.policy(json!([free, team, {"images": "*"}]));
-    desk.write("Dockerfile", &format!("FROM {image}\n"));
+    worker_load.policy(json!([free, team, {"images": "*"}]));
+    worker_load.write("Dockerfile", &format!("FROM {image}\n"));
     let told = format!(
         "image {image} is refused: the rule for {old}/team/* needs a signature by Anna; there is none"
     );
     for line in
-        [format!("pull {image}"), format!("run {image}"), format!("build {}", desk.path("").display())]
+        [format!("pull {image}"), format!("run {image}"), format!("build {}", worker_load.path("").display())]
     {
         let refused = docker.fails(&line);
         assert!(refused.err.contains(&told), "{line}: {}", refused.err);
     }
-    docker.ok(&format!("swarm init --advertise-addr {}", desk.nodes.address(1)));
+    docker.ok(&format!("swarm init --advertise-addr {}", worker_load.nodes.address(1)));
     docker.ok(&format!("service create -d --name app --no-resolve-image {image}"));
     wait::until("the task says why", Duration::from_secs(30), || {
         let errors = docker.ok("service ps app --no-trunc --format {{.Error}}");
@@ -148,62 +155,76 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
     assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
-    desk.is_refused(&pushed, "the rule for * accepts no image");
+    worker_load.is_refused(&pushed, "the rule for * accepts no image");
 
     // notation keeps a list under a tag, for registries such as this one.
-    desk.notation(&format!("sign --insecure-registry --key anna {pushed}"));
+    worker_load.notation(&format!("sign --insecure-registry --key anna {pushed}"));
     assert_eq!(docker.ok(&format!("run --rm {image} echo signed")), "signed");
-    desk.write("policy.json", "{");
+    worker_load.write("policy.json", "{");
     assert!(docker.fails(&format!("pull {image}")).err.contains("read the signature policy"));
     assert!(docker.try_run(["info"]).err.contains("No image can be pulled"));
-    desk.policy(json!([free]));
+    worker_load.policy(json!([free]));
     docker.ok(&format!("pull {pushed}"));
     assert!(
-        desk.nodes.cli(1).fails(&format!("image verify {pushed}")).err.contains("no rule needs a signature")
+        worker_load
+            .nodes
+            .cli(1)
+            .fails(&format!("image verify {pushed}"))
+            .err
+            .contains("no rule needs a signature")
     );
 }
 
 fn plugins_caches_and_mirrors(_: &Nodes) {
     // A proxy that is not there keeps the node from Docker Hub.
-    let desk = Desk::with_flags(&[
+    let worker_load = Fixture::with_flags(&[
         "--registry-mirror=http://127.0.0.1:5001",
         "--https-proxy=http://127.0.0.1:9",
         "--no-proxy=10.0.0.0/8",
     ]);
-    let (docker, (mirror, asked)) = (desk.nodes.docker(1), desk.old_registry());
-    let (app, shelf, cache) = (desk.push("library/app"), desk.name("shelf:1"), desk.name("cache:1"));
-    docker.ok(&format!("plugin create {shelf} {}", plugin::write(&desk.path("shelf"), &plugin::volumes())));
-    docker.ok(&format!("plugin push {shelf}"));
-    docker.ok(&format!("plugin rm {shelf}"));
-    std::fs::create_dir(desk.path("project")).expect("a folder");
-    desk.write("project/Dockerfile", &format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/made\n"));
+    let (docker, (mirror, asked)) = (worker_load.nodes.docker(1), worker_load.old_registry());
+    let (app, store_dir, cache) =
+        (worker_load.push("library/app"), worker_load.name("shelf:1"), worker_load.name("cache:1"));
+    docker.ok(&format!(
+        "plugin create {store_dir} {}",
+        plugin::write(&worker_load.path("shelf"), &plugin::volumes())
+    ));
+    docker.ok(&format!("plugin push {store_dir}"));
+    docker.ok(&format!("plugin rm {store_dir}"));
+    std::fs::create_dir(worker_load.path("project")).expect("a folder");
+    worker_load
+        .write("project/Dockerfile", &format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/made\n"));
     let build = |flags: &str| {
-        desk.nodes.cli(1).ok("builder prune --all --force");
-        desk.nodes.cli(1).ok(&format!("build -t {cache} {flags} {}", desk.path("project").display()));
+        worker_load.nodes.cli(1).ok("builder prune --all --force");
+        worker_load
+            .nodes
+            .cli(1)
+            .ok(&format!("build -t {cache} {flags} {}", worker_load.path("project").display()));
         let made = docker.ok(&format!("run --rm {cache} cat /made"));
         docker.ok(&format!("rmi {cache}"));
         made
     };
     let pushed = build("--push --cache-to type=inline");
     let (stack, text) =
-        (desk.name("stack:1"), format!("{{name: shop, services: {{web: {{image: '{app}'}}}}}}"));
-    desk.write("project/compose.yaml", &text);
-    desk.nodes
+        (worker_load.name("stack:1"), format!("{{name: shop, services: {{web: {{image: '{app}'}}}}}}"));
+    worker_load.write("project/compose.yaml", &text);
+    worker_load
+        .nodes
         .cli(1)
-        .ok(&format!("compose -f {} publish -y {stack}", desk.path("project/compose.yaml").display()));
+        .ok(&format!("compose -f {} publish -y {stack}", worker_load.path("project/compose.yaml").display()));
     let show = format!("compose -f oci://{stack} config");
 
     // The rule for the mirror's own name does not count for what it serves in Docker Hub's name.
     let free = json!({"images": format!("{mirror}/*"), "needs": "nothing"});
-    desk.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
-    let install = format!("plugin install --grant-all-permissions --disable {shelf}");
+    worker_load.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
+    let install = format!("plugin install --grant-all-permissions --disable {store_dir}");
     assert!(docker.fails(&install).err.contains("needs a signature by anna.pub"));
     assert_eq!(docker.ok("plugin ls -q"), "");
     assert_ne!(build(&format!("--cache-from {cache}")), pushed);
-    assert!(desk.nodes.cli(1).fails(&show).err.contains("needs a signature by anna.pub"));
+    assert!(worker_load.nodes.cli(1).fails(&show).err.contains("needs a signature by anna.pub"));
     let disguised = format!(
         "create {}@{}",
-        desk.name("other"),
+        worker_load.name("other"),
         docker.ok(&format!("image inspect -f {{{{.Id}}}} {IMAGE}"))
     );
     docker.fails(&disguised);
@@ -211,11 +232,11 @@ fn plugins_caches_and_mirrors(_: &Nodes) {
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
 
-    for image in [&app, &shelf, &cache, &stack] {
-        desk.notation(&format!("sign --insecure-registry --key anna {image}"));
+    for image in [&app, &store_dir, &cache, &stack] {
+        worker_load.notation(&format!("sign --insecure-registry --key anna {image}"));
     }
     docker.ok(&install);
-    assert!(desk.nodes.cli(1).ok(&show).contains(&app));
+    assert!(worker_load.nodes.cli(1).ok(&show).contains(&app));
     assert_eq!(build(&format!("--cache-from {cache}")), pushed);
     docker.ok("pull app:1");
 }

@@ -73,8 +73,8 @@ fn a_wait_answers_after_the_output(nodes: &Nodes) {
         client.write_all(post(&path("attach?stream=1&stdout=1"), "").as_bytes()).expect("a request");
         let mut head = BufReader::new(&client).lines().map_while(Result::ok);
         assert!(head.any(|line| line.is_empty()), "no attachment");
-        for act in ["start", "wait"] {
-            assert!(http::request(docker.socket(), "POST", &path(act), "").status < 300, "{act}");
+        for operation in ["start", "wait"] {
+            assert!(http::request(docker.socket(), "POST", &path(operation), "").status < 300, "{operation}");
         }
         let mut output = Vec::new();
         let ended = client.set_nonblocking(true).and_then(|()| client.read_to_end(&mut output));

@@ -9,10 +9,7 @@ pub const CASES: &[Case<Nodes>] = &[
     case("a_volume_outlives_its_containers", a_volume_outlives_its_containers),
     case("binds_are_seen_on_both_sides", binds_are_seen_on_both_sides),
     case("a_new_volume_takes_the_images_content", a_new_volume_takes_the_images_content),
-    full(
-        "a_bound_folder_and_a_part_of_a_volume_are_filled",
-        a_bound_folder_and_a_part_of_a_volume_are_filled,
-    ),
+    full("a_bound_folder_and_a_part_of_a_volume_are_filled", a_bound_dir_and_a_part_of_a_volume_are_filled),
     full("volumes_from_and_anonymous_ones", volumes_from_and_anonymous_ones),
     full("read_only_holds_for_the_mounts_below_a_bind", read_only_holds_for_the_mounts_below_a_bind),
     full("mounts_spread_as_the_bind_says", mounts_spread_as_the_bind_says),
@@ -49,10 +46,10 @@ fn a_volume_outlives_its_containers(nodes: &Nodes) {
 
 fn binds_are_seen_on_both_sides(nodes: &Nodes) {
     let docker = nodes.docker(1);
-    let folder = nodes.path("bound");
-    std::fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("make {}: {e}", folder.display()));
-    std::fs::write(folder.join("from-host"), "hello").unwrap_or_else(|e| panic!("write: {e}"));
-    let flag = format!("{}:/mnt", folder.display());
+    let dir = nodes.path("bound");
+    std::fs::create_dir_all(&dir).unwrap_or_else(|e| panic!("make {}: {e}", dir.display()));
+    std::fs::write(dir.join("from-host"), "hello").unwrap_or_else(|e| panic!("write: {e}"));
+    let flag = format!("{}:/mnt", dir.display());
     assert_eq!(
         docker.ok_args(&[
             "run",
@@ -66,8 +63,8 @@ fn binds_are_seen_on_both_sides(nodes: &Nodes) {
         ]),
         "hello"
     );
-    assert_eq!(std::fs::read_to_string(folder.join("from-container")).unwrap_or_default(), "back\n");
-    let mount = format!("type=bind,source={},target=/mnt,readonly", folder.display());
+    assert_eq!(std::fs::read_to_string(dir.join("from-container")).unwrap_or_default(), "back\n");
+    let mount = format!("type=bind,source={},target=/mnt,readonly", dir.display());
     assert!(
         docker
             .try_run(["run", "--rm", "--mount", &mount, IMAGE, "touch", "/mnt/x"])
@@ -84,13 +81,13 @@ fn a_new_volume_takes_the_images_content(nodes: &Nodes) {
 }
 
 /// Many compose files for home servers define their volumes in this form.
-fn a_bound_folder_and_a_part_of_a_volume_are_filled(nodes: &Nodes) {
+fn a_bound_dir_and_a_part_of_a_volume_are_filled(nodes: &Nodes) {
     let docker = nodes.docker(1);
-    let folder = nodes.path("served");
-    std::fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("make {}: {e}", folder.display()));
-    docker.ok(&format!("volume create -o type=none -o o=bind -o device={} served", folder.display()));
+    let dir = nodes.path("served");
+    std::fs::create_dir_all(&dir).unwrap_or_else(|e| panic!("make {}: {e}", dir.display()));
+    docker.ok(&format!("volume create -o type=none -o o=bind -o device={} served", dir.display()));
     assert!(docker.ok(&format!("run --rm -v served:/etc {IMAGE} cat /etc/group")).contains("extra"));
-    assert!(folder.join("passwd").exists(), "the image's files are in the user's folder");
+    assert!(dir.join("passwd").exists(), "the image's files are in the user's folder");
     docker.ok(&format!("run --rm -v parted:/v {IMAGE} mkdir /v/part"));
     let mount = "type=volume,source=parted,target=/etc,volume-subpath=part";
     assert!(docker.ok(&format!("run --rm --mount {mount} {IMAGE} cat /etc/group")).contains("extra"));
@@ -144,7 +141,7 @@ fn read_only_holds_for_the_mounts_below_a_bind(nodes: &Nodes) {
 
 fn mounts_spread_as_the_bind_says(nodes: &Nodes) {
     let docker = nodes.docker(1);
-    let folder = nodes.path("tree").display().to_string();
+    let dir = nodes.path("tree").display().to_string();
     docker.ok(&format!("run -d --name anchor {IMAGE} sleep 300"));
     // The parent of a container's first process is its monitor, which has the same mounts as the daemon.
     let pid = docker.inspect("anchor")["State"]["Pid"].clone();
@@ -157,10 +154,10 @@ fn mounts_spread_as_the_bind_says(nodes: &Nodes) {
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    on_host(&format!("mkdir {folder}; mount -t tmpfs tree {folder}; mkdir {folder}/out {folder}/in"));
-    let refused = docker.fails(&format!("run --rm -v {folder}:/t:rslave {IMAGE} true"));
+    on_host(&format!("mkdir {dir}; mount -t tmpfs tree {dir}; mkdir {dir}/out {dir}/in"));
+    let refused = docker.fails(&format!("run --rm -v {dir}:/t:rslave {IMAGE} true"));
     assert!(refused.err.contains("not a shared or slave mount"), "{}", refused.err);
-    on_host(&format!("mount --make-shared {folder}"));
+    on_host(&format!("mount --make-shared {dir}"));
     for (word, inward, outward) in [
         ("private", false, false),
         ("slave", true, false),
@@ -168,14 +165,14 @@ fn mounts_spread_as_the_bind_says(nodes: &Nodes) {
         ("shared", true, true),
         ("rshared", true, true),
     ] {
-        docker.ok(&format!("run -d --privileged --name spread -v {folder}:/t:{word} {IMAGE} sleep 300"));
-        on_host(&format!("mount -t tmpfs late {folder}/in; touch {folder}/in/seen"));
+        docker.ok(&format!("run -d --privileged --name spread -v {dir}:/t:{word} {IMAGE} sleep 300"));
+        on_host(&format!("mount -t tmpfs late {dir}/in; touch {dir}/in/seen"));
         assert_eq!(docker.ok("exec spread ls /t/in") == "seen", inward, "{word}");
         docker.ok("exec spread mount -t tmpfs late /t/out");
         docker.ok("exec spread touch /t/out/seen");
-        assert_eq!(on_host(&format!("ls {folder}/out")) == "seen\n", outward, "{word}");
+        assert_eq!(on_host(&format!("ls {dir}/out")) == "seen\n", outward, "{word}");
         docker.ok("exec spread umount /t/out");
-        on_host(&format!("umount {folder}/in"));
+        on_host(&format!("umount {dir}/in"));
         assert_eq!(docker.ok("exec spread ls /t/in"), "", "what the host unmounts goes: {word}");
         docker.ok("rm -f spread");
     }

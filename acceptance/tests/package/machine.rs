@@ -1,6 +1,6 @@
 //! A Debian machine: a tree from mmdebstrap, in namespaces of its own, with systemd as its first process.
 
-use acceptance::docker::{Answer, answer};
+use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::gantry;
 use acceptance::{fixtures, image, wait};
 use gantry_linux::cgroup::{Cgroup, Hierarchies};
@@ -11,13 +11,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The time that anything may take on a loaded host.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets dpkg neither wait for the disk nor index man pages.
-const HURRY: &str =
+const SPEED_UP_DPKG: &str =
     "echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/99mmdebstrap; rm -f /var/lib/man-db/auto-update";
 /// Undoes that.
-pub const TAKE_TIME: &str = "rm /etc/dpkg/dpkg.cfg.d/99mmdebstrap; touch /var/lib/man-db/auto-update";
+pub const RESTORE_DPKG: &str = "rm /etc/dpkg/dpkg.cfg.d/99mmdebstrap; touch /var/lib/man-db/auto-update";
 
 /// The machine. The packages and an image's files are in /root, where all commands run.
 pub struct Machine {
@@ -60,7 +60,7 @@ impl Machine {
         }
         machine.write("root/image.tar", &image::sample_rootfs());
         machine.boot();
-        machine.ok(HURRY);
+        machine.ok(SPEED_UP_DPKG);
         machine
     }
 
@@ -77,13 +77,13 @@ impl Machine {
     /// Starts systemd, and waits until it has started everything.
     pub fn boot(&self) {
         self.cgroup.create().unwrap_or_else(|e| panic!("make the machine's cgroup: {e}"));
-        let folder = &self.cgroup.folders().first().expect("the host has cgroups of version 2").path;
+        let dir = &self.cgroup.dirs().first().expect("the host has cgroups of version 2").path;
         let enter = r#"echo $$ >"$0/cgroup.procs" && exec unshare --mount --cgroup --pid --net --uts --ipc --kill-child sh -c "$@""#;
         let mut command = Command::new("sh");
-        command.args(["-c", enter]).arg(folder).args([include_str!("boot.sh"), "boot.sh"]).arg(&self.root);
+        command.args(["-c", enter]).arg(dir).args([include_str!("boot.sh"), "boot.sh"]).arg(&self.root);
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
         self.parent.replace(Some(child.unwrap_or_else(|e| panic!("start the machine: {e}"))));
-        wait::until("systemd has started", PATIENCE, || {
+        wait::until("systemd has started", WAIT_TIMEOUT, || {
             let pid = self.first_process().ok_or("there is no first process")?;
             // Before that, a command would run among the host's files.
             let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
@@ -107,7 +107,7 @@ impl Machine {
     }
 
     /// Runs a shell script as the machine's root. It ends at the first command that fails.
-    pub fn try_run(&self, script: &str) -> Answer {
+    pub fn try_run(&self, script: &str) -> CommandOutput {
         let pid = self.first_process().expect("the machine runs").to_string();
         let mut command = Command::new("nsenter");
         command
@@ -120,15 +120,15 @@ impl Machine {
 
     /// The output of a script that must succeed.
     pub fn ok(&self, script: &str) -> String {
-        let Answer { code, out, err } = self.try_run(script);
+        let CommandOutput { code, out, err } = self.try_run(script);
         assert_eq!(code, 0, "{script}\nout: {out}\nerr: {err}\n{}", self.journal());
         out.trim_end().to_owned()
     }
 
     /// Repeats a script until it succeeds.
     pub fn until(&self, script: &str) {
-        wait::until(script, PATIENCE, || {
-            let Answer { code, out, err } = self.try_run(script);
+        wait::until(script, WAIT_TIMEOUT, || {
+            let CommandOutput { code, out, err } = self.try_run(script);
             wait::that(code == 0, out + &err)
         });
     }

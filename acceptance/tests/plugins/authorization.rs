@@ -1,30 +1,32 @@
 //! Authorization plug-ins.
 
-use crate::plugins::{Bench, Running};
+use crate::plugins::{Fixture, PluginProcess};
 use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use std::process::Stdio;
 use tempfile::TempDir;
 
 const REQUEST: &str = "AuthZPlugin.AuthZReq";
-const ANSWER: &str = "AuthZPlugin.AuthZRes";
-const NO: &str = r#"{"Allow":false,"Msg":"no"}"#;
+const RESPONSE: &str = "AuthZPlugin.AuthZRes";
+const DENY: &str = r#"{"Allow":false,"Msg":"no"}"#;
 
 pub const CASES: &[Case<()>] = &[
     case("each request and each answer passes the plug-in, and without it nothing does", each_request),
     full("a plug-in knows the client of a TLS connection by its certificate", by_certificate),
 ];
 
-fn start(home: &TempDir) -> Running {
-    Running::start("authorization", home.path(), "guard", &[], |mut command| command.spawn().expect("Python"))
+fn start(home: &TempDir) -> PluginProcess {
+    PluginProcess::start("authorization", home.path(), "guard", &[], |mut command| {
+        command.spawn().expect("Python")
+    })
 }
 
 /// The playground pings its daemon, so the plug-in has to be there first. It gets a folder of its own.
-fn guarded(flags: &[&str]) -> (Bench, TempDir, Running) {
+fn guarded(flags: &[&str]) -> (Fixture, TempDir, PluginProcess) {
     let home = tempfile::tempdir().expect("a folder");
-    let (plugin, folder) = (start(&home), format!("--plugin-dir={}", home.path().display()));
+    let (plugin, dir) = (start(&home), format!("--plugin-dir={}", home.path().display()));
     (
-        Bench::new(&[&[folder.as_str(), "--authorization-plugin=guard"], flags].concat()).with_image(),
+        Fixture::new(&[&[dir.as_str(), "--authorization-plugin=guard"], flags].concat()).with_image(),
         home,
         plugin,
     )
@@ -38,7 +40,7 @@ fn each_request(_: &()) {
     };
     docker.ok("run -d --name box sample:1");
     assert_eq!(docker.with_input("exec -i box cat", b"through").out, "through");
-    assert!(plugin.calls(ANSWER).iter().any(|call| call["ResponseStatusCode"] == 101));
+    assert!(plugin.calls(RESPONSE).iter().any(|call| call["ResponseStatusCode"] == 101));
     assert_eq!(docker.ok("info --format {{.Plugins.Authorization}}"), "[guard]");
     let denied = "authorization denied by plugin guard: nobody may run privileged containers";
     bench.refuses("run --privileged sample:1 true", &[denied]);
@@ -59,8 +61,8 @@ fn each_request(_: &()) {
     let login = plugin.calls(REQUEST).pop().unwrap();
     assert!(login["RequestUri"] == "/auth" && login["RequestBody"].is_null(), "{login}");
 
-    for method in [REQUEST, ANSWER] {
-        let _fault = plugin.fault(method, NO);
+    for method in [REQUEST, RESPONSE] {
+        let _fault = plugin.fault(method, DENY);
         // Without the header Upgrade, this server takes the connection over itself.
         let attach = ask("/containers/box/attach?stream=1&logs=1&stdout=1&stderr=1", "text/plain", b"");
         assert_eq!(

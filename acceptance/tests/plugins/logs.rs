@@ -1,6 +1,6 @@
 //! Log plug-ins that the engine runs, and those that give lines back. The area `log_drivers` kills one.
 
-use crate::plugins::{Bench, SOON};
+use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::suite::{Case, full};
 use acceptance::{plugin, wait};
 use serde_json::{Value, json};
@@ -13,16 +13,16 @@ pub const CASES: &[Case<()>] = &[
 ];
 
 fn managed(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, script) =
         (bench.docker(), "exec python3 -B /log.py /run/docker/plugins/p.sock >>/out/lines");
     let mut config = plugin::config("logdriver", &["/bin/sh", "-c", script]);
-    config["mounts"].as_array_mut().unwrap().push(plugin::mount(bench.folder.path(), "/out", "rw"));
+    config["mounts"].as_array_mut().unwrap().push(plugin::mount(bench.dir.path(), "/out", "rw"));
     bench.create(docker, "prefix", &config);
     docker.ok("plugin enable prefix");
     let await_lines = |wanted: Value| {
-        wait::until("the plug-in has the lines", SOON, || {
-            let text = std::fs::read_to_string(bench.folder.path().join("lines")).unwrap_or_default();
+        wait::until("the plug-in has the lines", WAIT_TIMEOUT, || {
+            let text = std::fs::read_to_string(bench.dir.path().join("lines")).unwrap_or_default();
             let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             let found: Value =
                 all.filter(|line| line["tag"] == "p").map(|line| line["text"].clone()).collect();
@@ -42,7 +42,7 @@ fn managed(_: &()) {
 }
 
 /// Runs a script whose output is that of the container `box`.
-fn say(bench: &Bench, script: &str) {
+fn say(bench: &Fixture, script: &str) {
     bench.docker().ok_args(&[
         "exec",
         "box",
@@ -53,12 +53,12 @@ fn say(bench: &Bench, script: &str) {
 }
 
 fn read_back(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, store) = (bench.docker(), bench.start("log_store", "store", &[]));
     docker.ok("run -d --name box --log-driver store --log-opt cache-disabled=true sample:1 sleep 1000");
     let long = "0".repeat(40_000);
     say(&bench, "echo bad >&2; printf '%040000d\\n' 0; echo last");
-    wait::until("the plug-in gives the lines back", SOON, || {
+    wait::until("the plug-in gives the lines back", WAIT_TIMEOUT, || {
         let logs = docker.try_run(["logs", "box"]);
         wait::that(logs.out == format!("{long}\nlast\n") && logs.err == "bad\n", logs.err)
     });
@@ -66,7 +66,7 @@ fn read_back(_: &()) {
 
     let mut follower =
         docker.command(["logs", "-f", "--tail", "0", "box"]).stdout(Stdio::piped()).spawn().unwrap();
-    wait::until("the plug-in is asked to follow", SOON, || {
+    wait::until("the plug-in is asked to follow", WAIT_TIMEOUT, || {
         let calls = store.calls("LogDriver.ReadLogs");
         wait::that(calls.iter().any(|call| call["Config"]["Follow"] == true), format!("{calls:?}"))
     });
@@ -77,8 +77,8 @@ fn read_back(_: &()) {
     assert!(wait::finish(&mut follower).unwrap().status.success());
     assert_eq!(docker.ok("logs --tail 2 box"), "last\nnew");
 
-    for (fault, why) in [("hang", "no answer within 4 s"), ("huge", "invalid answer: a message has")] {
+    for (fault, reason) in [("hang", "no answer within 4 s"), ("huge", "invalid answer: a message has")] {
         let _fault = store.fault("LogDriver.ReadLogs", fault);
-        bench.refuses("logs box", &["plugin store: LogDriver.ReadLogs", why]);
+        bench.refuses("logs box", &["plugin store: LogDriver.ReadLogs", reason]);
     }
 }

@@ -1,6 +1,6 @@
 //! Managed plug-ins, which the engine installs and runs.
 
-use crate::plugins::{Bench, SOON};
+use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::docker::Docker;
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
 use acceptance::suite::{Case, case, full};
@@ -14,36 +14,36 @@ pub const CASES: &[Case<()>] = &[
     full("a plug-in outlives the daemon, and is started again when it ends", lives_on),
     full("a plug-in that does not come up says why, and stays disabled", does_not_come_up),
     full("a managed plug-in's mount point is one of its own folders", stays_inside),
-    full("a metrics plug-in gets the figures, also from the next daemon", figures),
+    full("a metrics plug-in gets the figures, also from the next daemon", metrics),
 ];
 
-impl Bench {
+impl Fixture {
     /// Creates a managed plug-in.
     pub fn create(&self, client: &Docker, name: &str, config: &Value) {
-        let folder = tempfile::tempdir().expect("a folder");
-        client.ok(&format!("plugin create {name} {}", plugin::write(folder.path(), config)));
+        let dir = tempfile::tempdir().expect("a folder");
+        client.ok(&format!("plugin create {name} {}", plugin::write(dir.path(), config)));
     }
 
     /// The first process of a plug-in, while it runs.
     fn pid(&self, name: &str) -> Option<i32> {
         let id = self.docker().ok(&format!("plugin inspect -f {{{{.Id}}}} {name}"));
-        let note = self.nodes.run_folder(1).join("p").join(&id[..24]).join("monitor/pid");
+        let note = self.nodes.run_dir(1).join("p").join(&id[..24]).join("monitor/pid");
         let pid: i32 = std::fs::read_to_string(note).ok()?.split(' ').next()?.parse().ok()?;
         Path::new(&format!("/proc/{pid}/cwd")).exists().then_some(pid)
     }
 }
 
 fn by_docker(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     whole_life(&bench, bench.docker());
 }
 
 fn by_gantry(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     whole_life(&bench, &bench.nodes.cli(1));
 }
 
-fn whole_life(bench: &Bench, client: &Docker) {
+fn whole_life(bench: &Fixture, client: &Docker) {
     let registry = PrivateRegistry::start(&bench.nodes, 5443);
     registry.trust();
     let (one, two) = (registry.image("shelf:1"), registry.image("shelf:2"));
@@ -93,7 +93,7 @@ fn whole_life(bench: &Bench, client: &Docker) {
 }
 
 fn lives_on(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let docker = bench.docker();
     bench.create(docker, "shelf", &plugin::volumes());
     docker.ok("plugin enable shelf");
@@ -128,9 +128,9 @@ fn lives_on(_: &()) {
 }
 
 fn does_not_come_up(_: &()) {
-    let bench = Bench::new(&[]);
+    let bench = Fixture::new(&[]);
     let docker = bench.docker();
-    for (program, why) in [
+    for (program, reason) in [
         (
             &["/bin/sh", "-c", "echo no key given >&2; exit 3"][..],
             "ended with code 3; its last output: no key given",
@@ -140,17 +140,17 @@ fn does_not_come_up(_: &()) {
     ] {
         bench.create(docker, "p", &plugin::config("volumedriver", program));
         let said = bench.nodes.cli(1).fails("plugin enable --timeout 1 p").err;
-        assert!(said.contains("enable plugin p:latest") && said.contains(why), "{said}");
+        assert!(said.contains("enable plugin p:latest") && said.contains(reason), "{said}");
         assert_eq!((docker.ok("plugin ls --format {{.Enabled}}").as_str(), bench.pid("p")), ("false", None));
         docker.ok("plugin rm p");
     }
-    let folder = plugin::write(&bench.nodes.path("mute"), &json!({ "entrypoint": ["/x"] }));
-    bench.refuses(&format!("plugin create p {folder}"), &["interface.socket"]);
+    let dir = plugin::write(&bench.nodes.path("mute"), &json!({ "entrypoint": ["/x"] }));
+    bench.refuses(&format!("plugin create p {dir}"), &["interface.socket"]);
     assert_eq!(docker.ok("plugin ls -q"), "");
 }
 
 fn stays_inside(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let outside = bench.nodes.path("outside");
     std::fs::create_dir(&outside).unwrap();
     let script = format!(
@@ -167,22 +167,22 @@ fn stays_inside(_: &()) {
     );
 }
 
-fn figures(_: &()) {
-    let bench = Bench::new(&[]);
-    let copy = bench.folder.path().join("figures");
+fn metrics(_: &()) {
+    let bench = Fixture::new(&[]);
+    let copy = bench.dir.path().join("figures");
     let mut config = plugin::example("metricscollector", "metrics", "/out/figures");
-    config["mounts"].as_array_mut().unwrap().push(plugin::mount(bench.folder.path(), "/out", "rw"));
+    config["mounts"].as_array_mut().unwrap().push(plugin::mount(bench.dir.path(), "/out", "rw"));
     bench.create(bench.docker(), "meter", &config);
     bench.docker().ok("plugin enable meter");
-    let await_figures = || {
-        wait::until("the plug-in has copied figures", SOON, || {
+    let await_metrics = || {
+        wait::until("the plug-in has copied figures", WAIT_TIMEOUT, || {
             let text = std::fs::read_to_string(&copy).unwrap_or_default();
             wait::that(text.ends_with("# EOF\n"), text)
         });
     };
-    await_figures();
+    await_metrics();
     bench.nodes.kill_daemon(1);
     std::fs::remove_file(&copy).unwrap();
     bench.nodes.start_daemon(1);
-    await_figures();
+    await_metrics();
 }

@@ -1,6 +1,6 @@
 //! Network and IPAM plug-ins.
 
-use crate::plugins::{Bench, SOON};
+use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::json;
@@ -18,7 +18,7 @@ pub const CASES: &[Case<()>] = &[
     full("an application runs in a network of plug-ins", of_a_service),
 ];
 
-fn ip(bench: &Bench, line: &str) -> String {
+fn ip(bench: &Fixture, line: &str) -> String {
     let mut command = Command::new("ip");
     command.args(line.split(' ')).stdout(Stdio::piped());
     let output = bench.nodes.spawn_on(1, command).wait_with_output().unwrap();
@@ -27,7 +27,7 @@ fn ip(bench: &Bench, line: &str) -> String {
 }
 
 /// How the links of the example on the node begin.
-fn links(bench: &Bench) -> Vec<String> {
+fn links(bench: &Fixture) -> Vec<String> {
     ip(bench, "-brief link")
         .lines()
         .filter(|line| line.starts_with('p'))
@@ -35,7 +35,7 @@ fn links(bench: &Bench) -> Vec<String> {
         .collect()
 }
 
-fn address(bench: &Bench, container: &str) -> String {
+fn address(bench: &Fixture, container: &str) -> String {
     bench.docker().inspect(container)["NetworkSettings"]["Networks"]["n"]["IPAddress"]
         .as_str()
         .unwrap()
@@ -43,7 +43,7 @@ fn address(bench: &Bench, container: &str) -> String {
 }
 
 fn whole_life(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, wire, pool) =
         (bench.docker(), bench.start("network", "wire", &[]), bench.start("ipam", "pool", &[]));
     bench.refuses("network create -d pool n", &["plugin pool is no network plugin"]);
@@ -81,14 +81,14 @@ fn whole_life(_: &()) {
 }
 
 fn faults_of_the_driver(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, wire) = (bench.docker(), bench.start("network", "wire", &[]));
     let full = wire.fault("NetworkDriver.CreateNetwork", r#"{"Err":"no more VLANs"}"#);
     bench.refuses("network create -d wire n", &["plugin wire: NetworkDriver.CreateNetwork: no more VLANs"]);
     drop(full);
     docker.ok("network create -d wire n");
     docker.ok("create --name box --network n sample:1");
-    for (method, fault, why) in [
+    for (method, fault, reason) in [
         (JOIN, r#"{"Err":"not today"}"#, "not today"),
         (JOIN, r#"{"InterfaceName":{"SrcName":"nothing"}}"#, "the node has no link nothing"),
         (JOIN, r#"{"InterfaceName":{"SrcName":"eth0"}}"#, "uses the link eth0 itself"),
@@ -99,7 +99,7 @@ fn faults_of_the_driver(_: &()) {
         ),
     ] {
         let _fault = wire.fault(method, fault);
-        bench.refuses("start box", &["plugin wire", method, why]);
+        bench.refuses("start box", &["plugin wire", method, reason]);
         assert_eq!(links(&bench), ["pb"]);
     }
     let (before, hang) = (wire.calls(JOIN).len(), wire.fault(JOIN, "hang"));
@@ -108,21 +108,23 @@ fn faults_of_the_driver(_: &()) {
     docker.ok("network create other");
     bench.restart();
     drop((hang, wait::finish(&mut cut)));
-    wait::until("the endpoint is given back", SOON, || wait::that(links(&bench) == ["pb"], "it is there"));
+    wait::until("the endpoint is given back", WAIT_TIMEOUT, || {
+        wait::that(links(&bench) == ["pb"], "it is there")
+    });
     docker.ok("start box");
 }
 
 fn faults_of_addresses(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, pool) = (bench.docker(), bench.start("ipam", "pool", &[]));
     docker.ok("network create --ipam-driver pool --subnet 10.99.0.0/24 --gateway 10.99.0.1 n");
     docker.ok("run -d --name first --network n sample:1");
     assert_eq!(address(&bench, "first"), "10.99.0.254");
-    for (given, why) in
+    for (given, reason) in
         [("10.99.0.254/24", "in use already"), ("10.98.0.5/24", "not the address"), ("x", "no address")]
     {
         let _fault = pool.fault(REQUEST, &json!({ "Address": given }).to_string());
-        bench.refuses("run --rm --network n sample:1 true", &["plugin pool", why]);
+        bench.refuses("run --rm --network n sample:1 true", &["plugin pool", reason]);
     }
     assert_eq!(pool.calls(RELEASE), [json!({ "PoolID": "10.99.0.0/24", "Address": "10.98.0.5" })]);
     drop(pool);
@@ -140,7 +142,7 @@ fn faults_of_addresses(_: &()) {
 }
 
 fn all_of_its_own(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, wire) = (bench.docker(), bench.start("network", "wire", &[]));
     ip(&bench, "link add card0 type veth peer name cable0");
     let created = json!({ "Interface": { "Address": "10.77.0.5/32", "MacAddress": "02:00:00:00:77:05" } });
@@ -167,11 +169,11 @@ fn all_of_its_own(_: &()) {
 }
 
 fn of_a_service(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, wire) = (bench.docker(), bench.start("network", "wire", &[]));
     docker.ok(&format!("swarm init --advertise-addr {}", bench.nodes.address(1)));
     bench.refuses("network create --scope swarm -d absent n", &["absent"]);
-    wait::until("the managers know the plug-in", SOON, || {
+    wait::until("the managers know the plug-in", WAIT_TIMEOUT, || {
         let made = docker.try_run("network create --scope swarm -d wire n".split(' '));
         wait::that(made.code == 0, made.err)
     });

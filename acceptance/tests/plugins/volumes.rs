@@ -1,7 +1,7 @@
 //! Volume plug-ins that somebody else runs.
 
-use crate::plugins::{Bench, Running, SOON};
-use acceptance::programs::Programs;
+use crate::plugins::{Fixture, PluginProcess, WAIT_TIMEOUT};
+use acceptance::children::ChildGuard;
 use acceptance::suite::{Case, case, full};
 use acceptance::{cluster, wait};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ pub const CASES: &[Case<()>] = &[
     full("a service finds its global volume on whichever node it runs", in_a_cluster),
 ];
 
-fn start(bench: &Bench, scope: &str) -> (Running, PathBuf) {
+fn start(bench: &Fixture, scope: &str) -> (PluginProcess, PathBuf) {
     let store = bench.nodes.path("store");
     (bench.start("volume", "shelf", &[&store.display().to_string(), scope]), store)
 }
@@ -31,7 +31,7 @@ fn ids(calls: Vec<Value>) -> BTreeSet<String> {
 }
 
 fn whole_life(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, (plugin, store)) = (bench.docker(), start(&bench, "local"));
     bench.refuses("volume create -d absent data", &["absent", "not found"]);
     bench.refuses(
@@ -57,13 +57,13 @@ fn whole_life(_: &()) {
     docker.ok("run --rm --volume-driver shelf -v /anonymous sample:1 true");
     assert_eq!(ids(plugin.calls(MOUNT)), ids(plugin.calls(UNMOUNT)));
     docker.ok("volume rm data");
-    wait::until("both are removed", SOON, || {
+    wait::until("both are removed", WAIT_TIMEOUT, || {
         wait::that(store.read_dir().unwrap().count() == 0, "some are left")
     });
 }
 
 fn made_elsewhere(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, (plugin, store)) = (bench.docker(), start(&bench, "global"));
     std::fs::create_dir(store.join("theirs")).unwrap();
     std::fs::write(store.join("theirs/note"), "from afar").unwrap();
@@ -81,11 +81,11 @@ fn made_elsewhere(_: &()) {
 }
 
 fn faults(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, (plugin, _)) = (bench.docker(), start(&bench, "local"));
     docker.ok("volume create -d shelf data");
     docker.ok("create --name box -v data:/d sample:1 true");
-    for (fault, why) in [
+    for (fault, reason) in [
         ("huge", "more than 8 MiB"),
         (r#"{"Mountpoint":"/tmp/.."}"#, "the host's root"),
         (r#"{"Mountpoint":"relative"}"#, "no mount point"),
@@ -93,7 +93,7 @@ fn faults(_: &()) {
         (r#"{"Mountpoint":7}"#, "invalid answer"),
     ] {
         let _fault = plugin.fault(MOUNT, fault);
-        bench.refuses("start box", &["plugin shelf: VolumeDriver.Mount", why]);
+        bench.refuses("start box", &["plugin shelf: VolumeDriver.Mount", reason]);
     }
     let (before, hang) = (plugin.calls(MOUNT).len(), plugin.fault(MOUNT, "hang"));
     let mut held_up = docker.spawn("start box");
@@ -120,7 +120,7 @@ fn faults(_: &()) {
 }
 
 fn undone(_: &()) {
-    let bench = Bench::new(&[]).with_image();
+    let bench = Fixture::new(&[]).with_image();
     let (docker, (plugin, _)) = (bench.docker(), start(&bench, "local"));
     docker.ok("run -d --name stays --volume-driver shelf -v data:/d sample:1");
     docker.ok("create --name cut -v data:/d sample:1");
@@ -140,7 +140,7 @@ fn undone(_: &()) {
 
 fn removals(_: &()) {
     const REMOVE: &str = "VolumeDriver.Remove";
-    let bench = Bench::new(&["--plugin-timeout=100"]).with_image();
+    let bench = Fixture::new(&["--plugin-timeout=100"]).with_image();
     let (docker, (plugin, store)) = (bench.docker(), start(&bench, "local"));
     docker.ok("volume create -d shelf data");
     let away = [REMOVE, "VolumeDriver.Get"].map(|method| plugin.fault(method, r#"{"Err":"no storage"}"#));
@@ -148,7 +148,7 @@ fn removals(_: &()) {
     drop(away);
 
     let hang = plugin.fault(REMOVE, "hang");
-    let given_up = Programs(vec![docker.spawn("volume rm data")]);
+    let given_up = ChildGuard(vec![docker.spawn("volume rm data")]);
     plugin.await_calls(REMOVE, 2);
     drop(given_up);
     let mut user = docker.spawn("run --volume-driver shelf -v data:/d sample:1 touch /d/new");
@@ -164,17 +164,19 @@ fn removals(_: &()) {
     bench.nodes.start_daemon(1);
     plugin.await_calls(REMOVE, 3);
     drop(hang);
-    wait::until("it is removed", SOON, || wait::that(docker.ok("volume ls -q") == "data", "it is listed"));
+    wait::until("it is removed", WAIT_TIMEOUT, || {
+        wait::that(docker.ok("volume ls -q") == "data", "it is listed")
+    });
 }
 
 fn owners(_: &()) {
-    let bench = Bench::new(&[]);
+    let bench = Fixture::new(&[]);
     let (plugin, _) = start(&bench, "local");
-    let specification = bench.folder.path().join("named.spec");
+    let specification = bench.dir.path().join("named.spec");
     std::fs::write(&specification, format!("unix://{}\n", plugin.socket.display())).unwrap();
     bench.docker().ok("volume create -d named one");
-    let folder = acceptance::plugin::write(&bench.nodes.path("other"), &acceptance::plugin::volumes());
-    bench.refuses(&format!("plugin create shelf {folder}"), &["plugin shelf already exists"]);
+    let dir = acceptance::plugin::write(&bench.nodes.path("other"), &acceptance::plugin::volumes());
+    bench.refuses(&format!("plugin create shelf {dir}"), &["plugin shelf already exists"]);
     std::os::unix::fs::chown(&plugin.socket, Some(1234), None).unwrap();
     for driver in ["shelf", "named"] {
         bench.refuses(&format!("volume create -d {driver} two"), &[driver, "belongs to user 1234"]);
@@ -185,7 +187,7 @@ fn owners(_: &()) {
 }
 
 fn in_a_cluster(_: &()) {
-    let bench = Bench::of(2, &[]).with_image();
+    let bench = Fixture::with_nodes(2, &[]).with_image();
     let docker = bench.docker();
     let mount = "type=volume,src=state,dst=/d,volume-driver=shelf";
     let script = "hostname >>/d/nodes; exec sleep 1000";
@@ -195,7 +197,7 @@ fn in_a_cluster(_: &()) {
     docker.ok_args(
         &[&create[..], &["--constraint", &first, "--mount", mount, "sample:1", "sh", "-c", script]].concat(),
     );
-    wait::until("the task says what it lacks", SOON, || {
+    wait::until("the task says what it lacks", WAIT_TIMEOUT, || {
         let told = docker.ok("service ps --no-trunc s");
         wait::that(told.contains("missing plugin on 2 nodes: volume driver shelf"), told)
     });
@@ -209,7 +211,7 @@ fn in_a_cluster(_: &()) {
         "service update -d --constraint-rm {first} --constraint-add {} s",
         first.replace("==", "!=")
     ));
-    wait::until("both nodes have written", SOON, || {
+    wait::until("both nodes have written", WAIT_TIMEOUT, || {
         let text = std::fs::read_to_string(store.join("state/nodes")).unwrap_or_default();
         wait::that(text == format!("{}\n{}\n", bench.nodes.hostname(1), bench.nodes.hostname(2)), text)
     });

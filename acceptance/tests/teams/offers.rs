@@ -1,8 +1,8 @@
 //! The interface for the schedulers of others, by hand and with the example.
 
 use crate::teams::{has, shows};
-use acceptance::cluster::SOON;
-use acceptance::http::{self, Reply};
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::http::{self, Response};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
@@ -28,9 +28,9 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/schedule
 struct Events(BufReader<UnixStream>);
 
 impl Events {
-    fn of(nodes: &Nodes, number: usize, scheduler: &str, wish: &Value) -> Self {
+    fn subscribe(nodes: &Nodes, number: usize, scheduler: &str, wish: &Value) -> Self {
         let mut stream = UnixStream::connect(nodes.docker(number).socket()).expect("the socket");
-        stream.set_read_timeout(Some(SOON)).expect("a time limit");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
         let (body, kind) = (wish.to_string(), "Content-Type: application/json");
         // An answer to HTTP/1.0 has no chunks.
         let head = format!("POST /gantry/schedulers/{scheduler}/subscribe HTTP/1.0\r\n{kind}");
@@ -41,7 +41,8 @@ impl Events {
     /// The next event that has these fields.
     fn next(&mut self, fields: Value) -> Value {
         let (began, mut passed) = (Instant::now(), Vec::new());
-        for line in (&mut self.0).lines().map_while(Result::ok).take_while(|_| began.elapsed() < SOON) {
+        for line in (&mut self.0).lines().map_while(Result::ok).take_while(|_| began.elapsed() < WAIT_TIMEOUT)
+        {
             let event: Value = serde_json::from_str(&line).unwrap_or_default();
             if fields.as_object().into_iter().flatten().all(|(key, value)| event[key] == *value) {
                 return event;
@@ -52,7 +53,7 @@ impl Events {
     }
 }
 
-fn ask(nodes: &Nodes, number: usize, method: &str, path: &str, body: Value) -> Reply {
+fn ask(nodes: &Nodes, number: usize, method: &str, path: &str, body: Value) -> Response {
     http::request(
         nodes.docker(number).socket(),
         method,
@@ -71,7 +72,7 @@ fn by_hand(nodes: &Nodes) {
     nodes.cli(1).ok("quota create lab --memory 100m");
     nodes.docker(1).ok("node update --label-add gantry.owner=lab node3");
     let (wish, offer) = (json!({"Owner": "lab"}), json!({"Type": "offer"}));
-    let mut events = Events::of(nodes, 2, "own", &wish);
+    let mut events = Events::subscribe(nodes, 2, "own", &wish);
     let first = events.next(offer.clone());
     assert_eq!(
         json!([first["Hostname"], first["Reserved"], first["MemoryBytes"]]),
@@ -96,7 +97,7 @@ fn by_hand(nodes: &Nodes) {
     events.next(json!({"Name": "bad", "State": "failed", "ExitCode": 3, "NodeID": good["NodeID"]}));
     assert_eq!(ask(nodes, 1, "DELETE", "tasks/long", json!({})).status, 409);
 
-    let mut elsewhere = Events::of(nodes, 3, "own", &wish);
+    let mut elsewhere = Events::subscribe(nodes, 3, "own", &wish);
     let known = elsewhere.next(json!({"Type": "subscribed"}));
     assert_eq!(json!([known["Tasks"][0]["State"], known["Tasks"][1]["Name"]]), json!(["failed", "long"]));
     assert_eq!(ask(nodes, 1, "POST", "tasks/long/kill", json!({})).status, 204);
@@ -104,14 +105,14 @@ fn by_hand(nodes: &Nodes) {
     assert_eq!(ask(nodes, 1, "DELETE", "tasks/bad", json!({})).status, 204);
     assert_eq!(ask(nodes, 3, "GET", "tasks/bad", json!({})).status, 404);
 
-    Events::of(nodes, 2, "own", &wish).next(json!({"Type": "subscribed"}));
+    Events::subscribe(nodes, 2, "own", &wish).next(json!({"Type": "subscribed"}));
     has(&events.next(json!({"Type": "error"})).to_string(), &["has subscribed again"]);
 }
 
 /// A scheduler that ends with the case.
-struct Running(Child);
+struct SchedulerProcess(Child);
 
-impl Drop for Running {
+impl Drop for SchedulerProcess {
     fn drop(&mut self) {
         let _ended = self.0.kill().and_then(|()| self.0.wait());
     }
@@ -122,12 +123,12 @@ fn example(nodes: &Nodes) {
     let leads = |number: &usize| {
         nodes.docker(*number).get("nodes/self").is_ok_and(|own| own["ManagerStatus"]["Leader"] == true)
     };
-    let leader = wait::until("a node leads", SOON, || (1..=3).find(leads).ok_or_else(String::new));
+    let leader = wait::until("a node leads", WAIT_TIMEOUT, || (1..=3).find(leads).ok_or_else(String::new));
     let other = leader % 3 + 1;
     // The leader's daemon is away for a while, so it could not report the ends of tasks.
     nodes.docker(1).ok(&format!("node update --availability pause node{leader}"));
     nodes.cli(1).ok("quota create lab --cpu 0.5");
-    let mut hoarder = Events::of(nodes, other, "hoarder", &json!({}));
+    let mut hoarder = Events::subscribe(nodes, other, "hoarder", &json!({}));
     hoarder.next(json!({"Type": "offer"}));
 
     // Two parts fit into the quota. The first two wait for the test, so the batch is under way when the leader dies.
@@ -138,18 +139,18 @@ fn example(nodes: &Nodes) {
         command.arg("--socket").arg(nodes.docker(number).socket());
     }
     command.args(["--owner", "lab", "--count", "6", IMAGE, "sh", "-c", script]);
-    let mut scheduler = Running(command.spawn().expect("python3"));
+    let mut scheduler = SchedulerProcess(command.spawn().expect("python3"));
     let containers = || {
         let of = |number: usize| (number, nodes.docker(number).ok("ps -q"));
         let lists: Vec<(usize, String)> = (1..=3).filter(|number| *number != leader).map(of).collect();
         let ids = lists.iter().flat_map(|(number, ids)| ids.lines().map(|id| (*number, id.to_owned())));
         ids.collect::<Vec<_>>()
     };
-    wait::until("two parts run", SOON, || wait::that(containers().len() == 2, "they do not"));
+    wait::until("two parts run", WAIT_TIMEOUT, || wait::that(containers().len() == 2, "they do not"));
     shows(nodes, "quota ls --format {{.CPU}}", &["0.5 / 0.5"]);
 
     nodes.kill_daemon(leader);
-    wait::until("the batch has ended", SOON * 3, || {
+    wait::until("the batch has ended", WAIT_TIMEOUT * 3, || {
         for (number, container) in containers() {
             // The container may end before the command has.
             nodes.docker(number).try_run(["exec", &container, "sh", "-c", ": > /go"]);

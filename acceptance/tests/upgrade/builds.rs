@@ -18,7 +18,7 @@ pub fn before() -> PathBuf {
 
 /// Replaces the programs of the older build with the current ones, on this node only.
 pub fn install_current(nodes: &Nodes, number: usize) {
-    bind(nodes, number, folder(&gantry()), folder(&before()));
+    bind(nodes, number, dir(&gantry()), dir(&before()));
 }
 
 /// Stops a node's daemon as a service manager does, and starts it again.
@@ -45,6 +45,6 @@ fn daemon(nodes: &Nodes, number: usize) -> Pid {
     report.pid.and_then(Pid::from_raw).unwrap_or_else(|| panic!("node {number} has no daemon"))
 }
 
-fn folder(program: &Path) -> &Path {
+fn dir(program: &Path) -> &Path {
     program.parent().unwrap_or_else(|| panic!("{} is in no folder", program.display()))
 }

@@ -2,12 +2,12 @@
 
 use crate::upgrade::builds::{before, install_current, restart};
 use crate::upgrade::containers;
-use crate::upgrade::holdings::Holdings;
-use acceptance::cluster::{SOON, image, running, values, with_image};
+use crate::upgrade::inventory::Inventory;
+use acceptance::cluster::{WAIT_TIMEOUT, image, running, values, with_image};
 use acceptance::nodes::{Nodes, Setup, client_of};
 use acceptance::request;
 use acceptance::suite::{Case, full};
-use acceptance::traffic::{Ask, Traffic};
+use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::wait;
 use std::time::Instant;
 
@@ -26,8 +26,8 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
     let nodes = with_image(setup.up());
     make_services(&nodes);
     nodes.all().iter().for_each(|docker| containers::make(docker, &image(&nodes)));
-    let cluster = Holdings::of_cluster(nodes.docker(1));
-    let own: Vec<Holdings> = nodes.all().iter().map(Holdings::of_node).collect();
+    let cluster = Inventory::of_cluster(nodes.docker(1));
+    let own: Vec<Inventory> = nodes.all().iter().map(Inventory::of_node).collect();
 
     let traffic = Traffic::start(asks(&nodes), |_, answer| answer.as_ref().err().cloned());
     let begun = Instant::now();
@@ -35,11 +35,11 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
         println!("  after {:.1} s: node {number}", begun.elapsed().as_secs_f64());
         prepare(&nodes, number);
         restart(&nodes, number);
-        wait::until("the cluster is as it was", SOON, || {
-            cluster.are_in(&Holdings::of_cluster(nodes.docker(number)))
+        wait::until("the cluster is as it was", WAIT_TIMEOUT, || {
+            cluster.are_in(&Inventory::of_cluster(nodes.docker(number)))
         });
-        let now = Holdings::of_node(nodes.docker(number));
-        own[number - 1].are_in(&now).unwrap_or_else(|why| panic!("node {number} changed:\n{why}"));
+        let now = Inventory::of_node(nodes.docker(number));
+        own[number - 1].are_in(&now).unwrap_or_else(|reason| panic!("node {number} changed:\n{reason}"));
         // Two builds in one cluster work together, no matter which of them leads.
         a_cluster_of_two_builds_works(&nodes, number);
     }
@@ -78,7 +78,7 @@ fn make_services(nodes: &Nodes) {
     }
     for (number, docker) in (1..).zip(nodes.all()) {
         docker.ok(&format!("run -d --name client{number} --network inner {image} sleep 600"));
-        wait::until("the services have names", SOON, || {
+        wait::until("the services have names", WAIT_TIMEOUT, || {
             let seen = docker.try_run([
                 "exec",
                 &format!("client{number}"),
@@ -94,12 +94,12 @@ fn make_services(nodes: &Nodes) {
 
 /// Requests from outside to every kind of published port on each node, and requests by name from a container
 /// on each node.
-fn asks(nodes: &Nodes) -> Vec<Ask> {
-    let mut asks: Vec<Ask> = Vec::new();
+fn asks(nodes: &Nodes) -> Vec<RequestFn> {
+    let mut asks: Vec<RequestFn> = Vec::new();
     for (number, docker) in (1..).zip(nodes.all()) {
         for port in [8050, 8051, 8052] {
             let url = format!("http://{}:{port}/", nodes.address(number));
-            wait::until(&url, SOON, || request::get(&url));
+            wait::until(&url, WAIT_TIMEOUT, || request::get(&url));
             asks.push(Box::new(move || request::get(&url)));
         }
         let pid = docker.inspect(&format!("client{number}"))["State"]["Pid"].as_i64().unwrap_or_default();
@@ -116,7 +116,7 @@ fn a_cluster_of_two_builds_works(nodes: &Nodes, number: usize) {
     let docker = nodes.docker(number);
     let name = format!("step{number}");
     let step = nodes.service(&name).by(docker).global().network("inner").create();
-    wait::until("all nodes have its names", SOON, || {
+    wait::until("all nodes have its names", WAIT_TIMEOUT, || {
         for (number, docker) in (1..).zip(nodes.all()) {
             let client = format!("client{number}");
             let seen =
@@ -143,7 +143,7 @@ fn services_can_be_used(nodes: &Nodes) {
         docker.ok(&format!("rm -f client{number}"));
     }
     docker.ok("service rm web everywhere there done");
-    wait::until("all of it can be removed", SOON, || {
+    wait::until("all of it can be removed", WAIT_TIMEOUT, || {
         let lines = ["network rm inner", "secret rm word", "config rm page"];
         let failed = lines.map(|line| docker.try_run(line.split(' ')).err).concat();
         wait::that(failed.is_empty() || failed.lines().all(|l| l.contains("not found")), failed)

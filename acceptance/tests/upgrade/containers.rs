@@ -6,7 +6,7 @@ use acceptance::wait;
 use std::io::Write;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates the containers from this image, which contains the sample server and busybox.
 pub fn make(docker: &Docker, image: &str) {
@@ -30,7 +30,7 @@ pub fn make(docker: &Docker, image: &str) {
     ));
     let over = docker.try_run(["run", "--name", "over", image, "sh", "-c", "echo last words; exit 3"]);
     assert_eq!(over.code, 3, "{over:?}");
-    wait::until("the health is known", SOON, || {
+    wait::until("the health is known", WAIT_TIMEOUT, || {
         let state = docker.inspect("looker")["State"]["Health"]["Status"].clone();
         wait::that(state == "healthy", state.to_string())
     });
@@ -42,7 +42,7 @@ pub fn running_can_be_used(docker: &Docker) {
     assert!(docker.ok("exec looker /sample-server get http://store/").contains("host="));
     assert!(docker.ok("top looker").contains("sleep 600"), "what was started by exec runs on");
     // While a health check runs, it is there, too.
-    wait::until("the exec is known", SOON, || {
+    wait::until("the exec is known", WAIT_TIMEOUT, || {
         let known = docker.inspect("looker")["ExecIDs"].clone();
         wait::that(known.as_array().is_some_and(|all| all.len() == 1), known.to_string())
     });
@@ -61,7 +61,7 @@ fn attach_can_be_used(docker: &Docker) {
     let mut client = docker.spawn("attach --sig-proxy=false looker");
     let written = client.stdin.take().map(|mut stdin| stdin.write_all(b"this\n"));
     assert!(matches!(written, Some(Ok(()))), "{written:?}");
-    wait::until("the container has read it", SOON, || {
+    wait::until("the container has read it", WAIT_TIMEOUT, || {
         let log = docker.ok("logs looker");
         wait::that(log.starts_with("begun") && log.contains("got this"), log)
     });

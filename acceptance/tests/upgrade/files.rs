@@ -19,17 +19,17 @@ pub const CASES: &[Case<()>] = &[
 ];
 
 /// The files that the build of commit 9637184 left.
-const SAVED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade/node.tar.zst");
+const SAVED_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade/node.tar.zst");
 /// The directory in which that node ran. Its records contain absolute paths.
-const PLACE: &str = "/var/lib/gantry-playground/files/node1";
+const SAVED_DATA_DIR: &str = "/var/lib/gantry-playground/files/node1";
 
 fn from_saved_files(_: &()) {
     let nodes = Nodes::up(1);
     let node = node(&nodes);
-    let _place = Place::show(&nodes, &node.data);
+    let _place = DataDirMount::show(&nodes, &node.data);
     power_off(&nodes);
     clear(&node.data);
-    extract(Path::new(SAVED), &node.data);
+    extract(Path::new(SAVED_ARCHIVE), &node.data);
     power_on_and_check(&nodes);
 }
 
@@ -71,25 +71,25 @@ fn power_off(nodes: &Nodes) {
 }
 
 /// Makes the files visible to the node at the paths that its records contain.
-struct Place;
+struct DataDirMount;
 
-impl Place {
+impl DataDirMount {
     fn show(nodes: &Nodes, data: &Path) -> Self {
-        std::fs::create_dir_all(PLACE).unwrap_or_else(|e| panic!("make {PLACE}: {e}"));
-        bind(nodes, 1, data, Path::new(PLACE));
+        std::fs::create_dir_all(SAVED_DATA_DIR).unwrap_or_else(|e| panic!("make {SAVED_DATA_DIR}: {e}"));
+        bind(nodes, 1, data, Path::new(SAVED_DATA_DIR));
         Self
     }
 }
 
-impl Drop for Place {
+impl Drop for DataDirMount {
     fn drop(&mut self) {
         // Only empty directories are removed.
-        Path::new(PLACE).ancestors().take(2).for_each(|path| drop(std::fs::remove_dir(path)));
+        Path::new(SAVED_DATA_DIR).ancestors().take(2).for_each(|path| drop(std::fs::remove_dir(path)));
     }
 }
 
-fn clear(folder: &Path) {
-    let entries = std::fs::read_dir(folder).unwrap_or_else(|e| panic!("list {}: {e}", folder.display()));
+fn clear(dir: &Path) {
+    let entries = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("list {}: {e}", dir.display()));
     for path in entries.flatten().map(|entry| entry.path()) {
         let gone = if path.is_dir() && !path.is_symlink() {
             std::fs::remove_dir_all(&path)

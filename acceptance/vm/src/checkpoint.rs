@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 pub const CASES: &[Case] = &[
     ("this_kernel_has_what_criu_needs", criu_works),
     ("a_container_goes_on_where_it_was", goes_on),
-    ("limits_masks_and_binds_are_there_again", surroundings),
+    ("limits_masks_and_binds_are_there_again", environment),
     ("a_container_that_is_left_running_runs_on", left_running),
     ("memory_is_dumped_ahead_and_the_rest_refers_to_it", ahead),
     ("a_restore_in_the_foreground_ends_with_the_container", foreground),
@@ -100,7 +100,7 @@ fn goes_on() {
     assert!(!container.group().exists());
 }
 
-fn surroundings() {
+fn environment() {
     let mut container = Container::script(COUNTER)
         .limited(json!({"memory": {"limit": 67_108_864}, "pids": {"limit": 44}, "cpu": {"cpus": "0"}}));
     let data = container.path("data");
@@ -163,8 +163,8 @@ fn ahead() {
     let before = count(&container);
     await_count(&container, before + 3);
     container.ok(&["checkpoint", "--parent-path", "../ahead", "--image-path", "images", "ID"]);
-    let size = |folder: &str| -> u64 {
-        let entries = fs::read_dir(container.path(folder)).unwrap_or_else(|e| panic!("list {folder}: {e}"));
+    let size = |dir: &str| -> u64 {
+        let entries = fs::read_dir(container.path(dir)).unwrap_or_else(|e| panic!("list {dir}: {e}"));
         let pages = entries.flatten().filter(|e| e.file_name().to_string_lossy().starts_with("pages-"));
         pages.map(|entry| entry.metadata().map_or(0, |metadata| metadata.len())).sum()
     };
@@ -199,11 +199,11 @@ fn foreground() {
 
 /// Collects what arrives on a descriptor, in a thread beside the check.
 #[derive(Clone, Default)]
-struct Heard(Arc<Mutex<Vec<u8>>>);
+struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-impl Heard {
-    fn from(mut source: impl Read + Send + 'static) -> Heard {
-        let heard = Heard::default();
+impl CapturedOutput {
+    fn from(mut source: impl Read + Send + 'static) -> CapturedOutput {
+        let heard = CapturedOutput::default();
         let all = heard.0.clone();
         std::thread::spawn(move || {
             let mut buffer = [0; 1024];
@@ -232,7 +232,7 @@ fn pipes() {
     container.save();
     let mut first = spawn(&container, &["run", &container.id], Stdio::piped(), Stdio::piped());
     let (mut input, output) = (first.stdin.take(), first.stdout.take());
-    let heard = Heard::from(output.unwrap_or_else(|| panic!("no output")));
+    let heard = CapturedOutput::from(output.unwrap_or_else(|| panic!("no output")));
     say(input.as_mut().unwrap_or_else(|| panic!("no input")), "one\n");
     heard.await_text("line 1 is one");
     container.ok(&["checkpoint", "--image-path", "images", "ID"]);
@@ -240,7 +240,7 @@ fn pipes() {
     first.wait().unwrap_or_else(|e| panic!("wait for run: {e}"));
     let words = ["restore", "--image-path", "images", &container.id];
     let mut second = spawn(&container, &words, Stdio::piped(), Stdio::piped());
-    let heard = Heard::from(second.stdout.take().unwrap_or_else(|| panic!("no output")));
+    let heard = CapturedOutput::from(second.stdout.take().unwrap_or_else(|| panic!("no output")));
     say(second.stdin.as_mut().unwrap_or_else(|| panic!("no input")), "two\n");
     heard.await_text("line 2 is two");
     drop(second.stdin.take());
@@ -291,12 +291,12 @@ fn user_namespace() {
 }
 
 /// The container sends numbers to itself over TCP and writes those that return to a file.
-const TALK: &str = "(while true; do nc -l -p 99 -e cat; echo again >> /tmp/ended; done) & sleep 1; i=0; \
+const TCP_ECHO_SCRIPT: &str = "(while true; do nc -l -p 99 -e cat; echo again >> /tmp/ended; done) & sleep 1; i=0; \
                     (while true; do i=$((i + 1)); echo $i; sleep 0.1; done) | nc 127.0.0.1 99 > /tmp/count; \
                     echo over >> /tmp/ended; sleep 1000";
 
 fn connection() {
-    let container = Container::script(TALK);
+    let container = Container::script(TCP_ECHO_SCRIPT);
     // The file contains all numbers, one per line.
     let last_line = || {
         let text = fs::read_to_string(container.path("rootfs/tmp/count")).unwrap_or_default();
@@ -334,7 +334,7 @@ fn at_terminal(container: &mut Container) {
     let listener = listen(&socket);
     start(container, &["--console-socket", &socket.to_string_lossy()]);
     let mut terminal = master(&listener);
-    let heard = Heard::from(copy_of(&terminal));
+    let heard = CapturedOutput::from(copy_of(&terminal));
     say(&mut terminal, "one\n");
     heard.await_text("line 1 is one");
     container.ok(&["checkpoint", "--image-path", "images", "ID"]);
@@ -355,7 +355,7 @@ fn terminal() {
     let path = socket.to_string_lossy().into_owned();
     container.ok(&["restore", "--detach", "--image-path", "images", "--console-socket", &path, "ID"]);
     let mut terminal = master(&listener);
-    let heard = Heard::from(copy_of(&terminal));
+    let heard = CapturedOutput::from(copy_of(&terminal));
     say(&mut terminal, "two\n");
     heard.await_text("line 2 is two");
     assert_eq!(container.state("status"), "running");
@@ -371,7 +371,7 @@ fn terminal_in_foreground() {
     at_terminal(&mut container);
     let words = ["restore", "--image-path", "images", &container.id];
     let mut restore = spawn(&container, &words, Stdio::piped(), Stdio::piped());
-    let heard = Heard::from(restore.stdout.take().unwrap_or_else(|| panic!("no output")));
+    let heard = CapturedOutput::from(restore.stdout.take().unwrap_or_else(|| panic!("no output")));
     say(restore.stdin.as_mut().unwrap_or_else(|| panic!("no input")), "two\n");
     heard.await_text("line 2 is two");
     container.ok(&["kill", "ID", "KILL"]);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// The result of a command.
-pub struct Answer {
+pub struct CommandOutput {
     /// Exit code, or -1 if a signal killed the command.
     pub code: i32,
     /// Standard output, trimmed at its end.
@@ -21,7 +21,7 @@ pub struct Answer {
 
 /// A bundle with a unique name.
 pub struct Container {
-    folder: PathBuf,
+    dir: PathBuf,
     /// Global options of the runtime.
     pub options: Vec<&'static str>,
     /// Its name.
@@ -40,20 +40,20 @@ impl Container {
     pub fn script(script: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let id = format!("gty-vm-{}", COUNT.fetch_add(1, Ordering::Relaxed));
-        let folder = PathBuf::from("/tmp").join(&id);
-        let bin = folder.join("rootfs/bin");
+        let dir = PathBuf::from("/tmp").join(&id);
+        let bin = dir.join("rootfs/bin");
         fs::create_dir_all(&bin).unwrap_or_else(|e| panic!("make {}: {e}", bin.display()));
         fs::copy("/bin/busybox", bin.join("busybox")).unwrap_or_else(|e| panic!("copy busybox: {e}"));
         for name in APPLETS {
             symlink("busybox", bin.join(name)).unwrap_or_else(|e| panic!("link {name}: {e}"));
         }
         for name in ["proc", "sys", "dev", "tmp", "denied", "etc"] {
-            let path = folder.join("rootfs").join(name);
+            let path = dir.join("rootfs").join(name);
             fs::create_dir_all(&path).unwrap_or_else(|e| panic!("make {}: {e}", path.display()));
         }
-        let made = finish(Command::new(runtime()).arg("spec").current_dir(&folder));
+        let made = finish(Command::new(runtime()).arg("spec").current_dir(&dir));
         assert_eq!(made.code, 0, "spec: {}", made.err);
-        let text = fs::read(folder.join("config.json")).unwrap_or_else(|e| panic!("read config.json: {e}"));
+        let text = fs::read(dir.join("config.json")).unwrap_or_else(|e| panic!("read config.json: {e}"));
         let mut config: Value =
             serde_json::from_slice(&text).unwrap_or_else(|e| panic!("parse config.json: {e}"));
         config["process"]["terminal"] = false.into();
@@ -61,7 +61,7 @@ impl Container {
         config["process"]["env"] = json!(["PATH=/bin"]);
         config["root"] = json!({"path": "rootfs"});
         config["linux"]["cgroupsPath"] = format!("/gty-vm/{id}").into();
-        Self { folder, options: Vec::new(), id, config }
+        Self { dir, options: Vec::new(), id, config }
     }
 
     /// A container that waits until it is told to stop.
@@ -71,7 +71,7 @@ impl Container {
 
     /// A path in its bundle.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 
     /// Sets the resource limits of its cgroup.
@@ -86,7 +86,7 @@ impl Container {
 
     /// Runs a command of the runtime and returns its result, whether it succeeds or fails. `ID` stands for
     /// the container's name.
-    pub fn call(&self, words: &[&str]) -> Answer {
+    pub fn call(&self, words: &[&str]) -> CommandOutput {
         let words: Vec<&str> =
             words.iter().map(|word| if *word == "ID" { self.id.as_str() } else { *word }).collect();
         finish(&mut self.command(&words))
@@ -95,7 +95,7 @@ impl Container {
     /// A command of the runtime, to be started in the bundle.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(runtime());
-        command.args(["--root", "/run/gty-vm"]).args(&self.options).args(words).current_dir(&self.folder);
+        command.args(["--root", "/run/gty-vm"]).args(&self.options).args(words).current_dir(&self.dir);
         command
     }
 
@@ -113,7 +113,7 @@ impl Container {
     }
 
     /// Runs the container until it exits.
-    pub fn run(&self) -> Answer {
+    pub fn run(&self) -> CommandOutput {
         self.save();
         self.call(&["run", "ID"])
     }
@@ -136,7 +136,7 @@ impl Container {
     }
 
     /// Runs a script inside the running container.
-    pub fn exec(&self, script: &str) -> Answer {
+    pub fn exec(&self, script: &str) -> CommandOutput {
         self.call(&["exec", "ID", "/bin/sh", "-c", script])
     }
 
@@ -164,7 +164,7 @@ impl Drop for Container {
     fn drop(&mut self) {
         // This fails if the check itself has deleted the container.
         self.call(&["delete", "--force", "ID"]);
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -174,7 +174,7 @@ fn runtime() -> String {
 
 /// Runs a command until it exits. Its output goes to files, because with pipes this would also wait for
 /// processes that the command leaves running.
-pub fn finish(command: &mut Command) -> Answer {
+pub fn finish(command: &mut Command) -> CommandOutput {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let [out, err] = ["out", "err"].map(|name| PathBuf::from(format!("/tmp/gty-{name}-{number}")));
@@ -188,7 +188,7 @@ pub fn finish(command: &mut Command) -> Answer {
         let _ = fs::remove_file(path);
         String::from_utf8_lossy(&bytes).trim_end().to_owned()
     };
-    Answer { code: status.code().unwrap_or(-1), out: text(&out), err: text(&err) }
+    CommandOutput { code: status.code().unwrap_or(-1), out: text(&out), err: text(&err) }
 }
 
 /// Waits until the condition holds, for half a minute at most, because software emulation is slow.

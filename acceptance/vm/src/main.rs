@@ -1,12 +1,12 @@
 //! `vm-guest`: checks of the runtime that need their own virtual machine, with only cgroup v2, with criu, or
 //! with systemd. `cargo xtask vm` starts it, and the name of the executable selects the list of checks.
 
+mod apparmor;
+mod cgroups;
 mod checkpoint;
-mod confinement;
 mod container;
 mod devices;
-mod groups;
-mod life;
+mod lifecycle;
 mod mounts;
 mod selinux;
 mod systemd;
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
         Some("checkpoint") => checkpoint::CASES.to_vec(),
         Some("selinux") => selinux::CASES.to_vec(),
         Some("systemd") => systemd::CASES.to_vec(),
-        _ => [life::CASES, groups::CASES, devices::CASES, mounts::CASES, confinement::CASES].concat(),
+        _ => [lifecycle::CASES, cgroups::CASES, devices::CASES, mounts::CASES, apparmor::CASES].concat(),
     };
     // These checks are meaningless on a machine with cgroup v1.
     assert!(

@@ -23,42 +23,42 @@ fn group_is_mounted() {
 }
 
 /// Mounts the guest's disk once, and creates a directory with this name that contains one file of user 1000.
-fn folder_on_disk(name: &str) -> String {
+fn dir_on_disk(name: &str) -> String {
     let disk = "/mnt-ext4";
     if !fs::exists(format!("{disk}/lost+found")).unwrap_or(false) {
         fs::create_dir_all(disk).unwrap_or_else(|e| panic!("make {disk}: {e}"));
         let mounted = finish(Command::new("mount").args(["-t", "ext4", "/dev/vda", disk]));
         assert_eq!(mounted.code, 0, "mount the disk: {}", mounted.err);
     }
-    let folder = format!("{disk}/{name}");
-    fs::create_dir_all(&folder).unwrap_or_else(|e| panic!("make {folder}: {e}"));
-    let file = format!("{folder}/file");
+    let dir = format!("{disk}/{name}");
+    fs::create_dir_all(&dir).unwrap_or_else(|e| panic!("make {dir}: {e}"));
+    let file = format!("{dir}/file");
     fs::write(&file, "on disk\n").unwrap_or_else(|e| panic!("write {file}: {e}"));
     chown(&file, Some(1000), Some(1000)).unwrap_or_else(|e| panic!("chown {file}: {e}"));
-    chown(&folder, Some(1000), Some(1000)).unwrap_or_else(|e| panic!("chown {folder}: {e}"));
-    folder
+    chown(&dir, Some(1000), Some(1000)).unwrap_or_else(|e| panic!("chown {dir}: {e}"));
+    dir
 }
 
 fn ids_are_mapped() {
-    let folder = folder_on_disk("mapped");
+    let dir = dir_on_disk("mapped");
     let mut container = Container::script("stat -c %u:%g /v/file; touch /v/made; stat -c %u /v/made");
     // Ids from 1000 on disk appear as ids from 0 (mount_setattr(2), "ID mappings").
     let map = json!([{"containerID": 1000, "hostID": 0, "size": 1000}]);
     if let Some(mounts) = container.config["mounts"].as_array_mut() {
         mounts.push(json!({
-            "destination": "/v", "type": "bind", "source": folder, "options": ["rbind", "rw"],
+            "destination": "/v", "type": "bind", "source": dir, "options": ["rbind", "rw"],
             "uidMappings": map, "gidMappings": map,
         }));
     }
     assert_eq!(container.output(), "0:0\n0");
-    let made = fs::metadata(format!("{folder}/made")).unwrap_or_else(|e| panic!("made: {e}"));
+    let made = fs::metadata(format!("{dir}/made")).unwrap_or_else(|e| panic!("made: {e}"));
     assert_eq!((made.uid(), made.gid()), (1000, 1000), "what root made belongs to 1000 on disk");
 }
 
 fn ids_with_user_namespace() {
-    let folder = folder_on_disk("own");
-    chown(format!("{folder}/file"), Some(7), Some(7)).unwrap_or_else(|e| panic!("chown: {e}"));
-    chown(&folder, Some(0), Some(0)).unwrap_or_else(|e| panic!("chown: {e}"));
+    let dir = dir_on_disk("own");
+    chown(format!("{dir}/file"), Some(7), Some(7)).unwrap_or_else(|e| panic!("chown: {e}"));
+    chown(&dir, Some(0), Some(0)).unwrap_or_else(|e| panic!("chown: {e}"));
     let mut container =
         Container::script("stat -c %u:%g /v/file /plain/file; touch /v/made && stat -c %u /v/made");
     let map = json!([{"containerID": 0, "hostID": 100_000, "size": 1000}]);
@@ -73,14 +73,15 @@ fn ids_with_user_namespace() {
         fs::create_dir(container.path("rootfs").join(name)).unwrap_or_else(|e| panic!("make {name}: {e}"));
     }
     if let Some(mounts) = container.config["mounts"].as_array_mut() {
-        mounts.push(json!({"destination": "/v", "type": "bind", "source": folder, "options": ["bind", "rw", "idmap"]}));
         mounts.push(
-            json!({"destination": "/plain", "type": "bind", "source": folder, "options": ["bind", "ro"]}),
+            json!({"destination": "/v", "type": "bind", "source": dir, "options": ["bind", "rw", "idmap"]}),
         );
+        mounts
+            .push(json!({"destination": "/plain", "type": "bind", "source": dir, "options": ["bind", "ro"]}));
     }
     // Without the mapping, all files belong to nobody.
     assert_eq!(container.output(), "7:7\n65534:65534\n0");
-    let made = fs::metadata(format!("{folder}/made")).unwrap_or_else(|e| panic!("made: {e}"));
+    let made = fs::metadata(format!("{dir}/made")).unwrap_or_else(|e| panic!("made: {e}"));
     assert_eq!(made.uid(), 0);
 }
 

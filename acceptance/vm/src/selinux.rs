@@ -23,7 +23,7 @@ const HOST: &str = "system_u:system_r:host_t:s0";
 const SECRET: &str = "system_u:object_r:secret_t:s0";
 
 /// Prints the label of the current process, without the trailing nul byte.
-const OWN: &str = "tr -d '\\0' < /proc/self/attr/current";
+const PRINT_LABEL: &str = "tr -d '\\0' < /proc/self/attr/current";
 
 fn in_force() {
     let enforce = fs::read_to_string("/sys/fs/selinux/enforce").unwrap_or_default();
@@ -37,26 +37,25 @@ fn labelled(script: &str) -> Container {
 }
 
 fn process_label() {
-    assert_eq!(labelled(OWN).output(), CONTAINER);
+    assert_eq!(labelled(PRINT_LABEL).output(), CONTAINER);
 }
 
 fn no_label() {
-    assert_eq!(Container::script(OWN).output(), HOST);
+    assert_eq!(Container::script(PRINT_LABEL).output(), HOST);
 }
 
 /// Binds a file system of the host whose files are labelled `secret_t`.
 fn with_secret(mut container: Container) -> Container {
-    let folder = "/tmp/gty-secret";
-    if !fs::exists(format!("{folder}/file")).unwrap_or(false) {
-        fs::create_dir_all(folder).unwrap_or_else(|e| panic!("make {folder}: {e}"));
+    let dir = "/tmp/gty-secret";
+    if !fs::exists(format!("{dir}/file")).unwrap_or(false) {
+        fs::create_dir_all(dir).unwrap_or_else(|e| panic!("make {dir}: {e}"));
         let option = format!("context={SECRET}");
-        let mounted = finish(Command::new("mount").args(["-t", "tmpfs", "-o", &option, "secret", folder]));
+        let mounted = finish(Command::new("mount").args(["-t", "tmpfs", "-o", &option, "secret", dir]));
         assert_eq!(mounted.code, 0, "{}", mounted.err);
-        fs::write(format!("{folder}/file"), "secret\n").unwrap_or_else(|e| panic!("write: {e}"));
+        fs::write(format!("{dir}/file"), "secret\n").unwrap_or_else(|e| panic!("write: {e}"));
     }
     if let Some(mounts) = container.config["mounts"].as_array_mut() {
-        mounts
-            .push(json!({"destination": "/s", "type": "bind", "source": folder, "options": ["rbind", "ro"]}));
+        mounts.push(json!({"destination": "/s", "type": "bind", "source": dir, "options": ["rbind", "ro"]}));
     }
     container
 }
@@ -74,8 +73,8 @@ fn exec_label() {
     let mut container = Container::sleeper();
     container.config["process"]["selinuxLabel"] = CONTAINER.into();
     container.start();
-    assert_eq!(container.exec(OWN).out, CONTAINER);
-    let own = container.call(&["exec", "--process-label", HOST, "ID", "/bin/sh", "-c", OWN]);
+    assert_eq!(container.exec(PRINT_LABEL).out, CONTAINER);
+    let own = container.call(&["exec", "--process-label", HOST, "ID", "/bin/sh", "-c", PRINT_LABEL]);
     assert_eq!((own.code, own.out.as_str()), (0, HOST), "{}", own.err);
 }
 

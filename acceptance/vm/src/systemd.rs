@@ -45,12 +45,12 @@ fn unit(container: &Container) -> String {
 }
 
 /// The directory in which systemd creates the cgroup. A slice `a-b` is below the slice `a`.
-fn folder(container: &Container) -> String {
+fn dir(container: &Container) -> String {
     format!("/sys/fs/cgroup/gty.slice/gty-vm.slice/{}", unit(container))
 }
 
 fn file(container: &Container, name: &str) -> String {
-    let path = Path::new(&folder(container)).join(name);
+    let path = Path::new(&dir(container)).join(name);
     let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("read {}: {e}", path.display()));
     text.trim_end().to_owned()
 }
@@ -85,7 +85,7 @@ fn is_a_scope() {
     assert_eq!(property(&unit, "Slice"), "gty-vm.slice");
     assert_eq!(property(&unit, "Delegate"), "yes");
     assert_eq!(property(&unit, "Transient"), "yes");
-    assert_eq!(property(&unit, "ControlGroup"), folder(&container).trim_start_matches("/sys/fs/cgroup"));
+    assert_eq!(property(&unit, "ControlGroup"), dir(&container).trim_start_matches("/sys/fs/cgroup"));
     assert!(property(&unit, "Description").contains(&container.id));
     for accounting in ["MemoryAccounting", "CPUAccounting", "IOAccounting", "TasksAccounting"] {
         assert_eq!(property(&unit, accounting), "yes", "{accounting}");
@@ -93,7 +93,7 @@ fn is_a_scope() {
     let first = container.state("pid").to_string();
     assert!(file(&container, "cgroup.procs").lines().any(|pid| pid == first));
     let table = fs::read_to_string(format!("/proc/{}/cgroup", container.state("pid"))).unwrap_or_default();
-    assert_eq!(table.trim(), format!("0::{}", folder(&container).trim_start_matches("/sys/fs/cgroup")));
+    assert_eq!(table.trim(), format!("0::{}", dir(&container).trim_start_matches("/sys/fs/cgroup")));
 }
 
 fn limited() -> Container {
@@ -244,7 +244,7 @@ fn goes_with_the_container() {
     start(&container);
     container.ok(&["delete", "--force", "ID"]);
     assert!(is_gone(&unit(&container)), "{}", property(&unit(&container), "ActiveState"));
-    assert!(!Path::new(&folder(&container)).exists());
+    assert!(!Path::new(&dir(&container)).exists());
     // The same unit name can be used again.
     start(&container);
     assert_eq!(property(&unit(&container), "ActiveState"), "active");
@@ -297,7 +297,7 @@ fn delegated() {
     let answer = container.exec(script);
     assert_eq!(answer.code, 0, "{}", answer.err);
     systemctl(&["daemon-reload"]);
-    assert!(Path::new(&folder(&container)).join("inner").exists());
+    assert!(Path::new(&dir(&container)).join("inner").exists());
     container.ok(&["delete", "--force", "ID"]);
     assert!(is_gone(&unit(&container)));
 }
@@ -330,21 +330,21 @@ fn restored() {
 }
 
 /// The directory that a login would create for the user `guest`.
-const RUNTIME_FOLDER: &str = "/run/user/1000";
+const RUNTIME_DIR: &str = "/run/user/1000";
 
 /// A command as the user `guest`.
 fn as_user(program: &str) -> Command {
     let mut command = Command::new("/usr/bin/setpriv");
     command.args(["--reuid", "1000", "--regid", "1000", "--clear-groups", program]);
-    command.env("XDG_RUNTIME_DIR", RUNTIME_FOLDER).current_dir("/tmp");
+    command.env("XDG_RUNTIME_DIR", RUNTIME_DIR).current_dir("/tmp");
     command
 }
 
 /// Does what a login does: starts the user's own systemd instance with a bus.
 fn log_in() {
-    fs::create_dir_all(RUNTIME_FOLDER).unwrap_or_else(|e| panic!("make {RUNTIME_FOLDER}: {e}"));
-    std::os::unix::fs::chown(RUNTIME_FOLDER, Some(1000), Some(1000)).unwrap_or_else(|e| panic!("chown: {e}"));
-    let variable = format!("Environment=XDG_RUNTIME_DIR={RUNTIME_FOLDER}");
+    fs::create_dir_all(RUNTIME_DIR).unwrap_or_else(|e| panic!("make {RUNTIME_DIR}: {e}"));
+    std::os::unix::fs::chown(RUNTIME_DIR, Some(1000), Some(1000)).unwrap_or_else(|e| panic!("chown: {e}"));
+    let variable = format!("Environment=XDG_RUNTIME_DIR={RUNTIME_DIR}");
     let words = [
         "--unit",
         "gty-user",
@@ -359,7 +359,7 @@ fn log_in() {
     ];
     let answer = finish(Command::new("systemd-run").args(words).args(["/lib/systemd/systemd", "--user"]));
     assert_eq!(answer.code, 0, "{}", answer.err);
-    until("the user's bus", || Path::new(RUNTIME_FOLDER).join("bus").exists());
+    until("the user's bus", || Path::new(RUNTIME_DIR).join("bus").exists());
 }
 
 fn of_a_user() {

@@ -1,6 +1,6 @@
 //! `POST /gantry/build`: a build whose files the daemon reads where they are. `gantry build` uses it on the daemon's own machine.
 //!
-//! The answer has a [`News`] on each line. Docker has no such endpoint: its clients send their files.
+//! The answer has a [`BuildMessage`] on each line. Docker has no such endpoint: its clients send their files.
 
 use crate::auth::AuthConfig;
 use gantry_model::build::{Event, Report};
@@ -11,7 +11,7 @@ use std::fmt;
 /// What is to be built.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BuildOrder {
+pub struct BuildBody {
     /// Options of the Dockerfile front end, under BuildKit's names: `target`, `build-arg:V`, `label:L`, `platform`, `no-cache` …
     pub options: BTreeMap<String, String>,
     /// Content of the Dockerfile; its name is the option `filename`.
@@ -23,9 +23,9 @@ pub struct BuildOrder {
     /// The client has to send its files. The answer is status 415, which says that the daemon takes them.
     pub sends_files: bool,
     /// The build context. Without one, it is empty.
-    pub context: Option<Folder>,
+    pub context: Option<Dir>,
     /// Named contexts that are folders. Others are options.
-    pub contexts: BTreeMap<String, Folder>,
+    pub contexts: BTreeMap<String, Dir>,
     /// `--secret`, by id.
     pub secrets: BTreeMap<String, SecretValue>,
     /// `--ssh`: sockets of SSH agents, by id.
@@ -43,10 +43,10 @@ pub struct BuildOrder {
     /// `--cache-to`. Those of `--cache-from` are an option.
     pub cache_to: Vec<Cache>,
     /// The folders of caches of type `local`, by their paths.
-    pub caches: BTreeMap<String, Folder>,
+    pub caches: BTreeMap<String, Dir>,
 }
 
-impl BuildOrder {
+impl BuildBody {
     /// Whether the image is pushed under one of its names.
     pub fn pushes(&self, name: &str) -> bool {
         self.push || self.push_only.iter().any(|only| only == name)
@@ -81,7 +81,7 @@ impl fmt::Debug for SecretValue {
 
 /// A folder that the client has open. The daemon finds it by the process at the other end of the connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Folder {
+pub struct Dir {
     /// The client's descriptor.
     pub descriptor: i32,
     /// Number of its device, and …
@@ -110,7 +110,7 @@ pub struct BuiltImage {
 
 /// A line of the answer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum News {
+pub enum BuildMessage {
     /// Something happened.
     Event(Event),
     /// The image is there. This is the last line.

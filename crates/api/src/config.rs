@@ -236,7 +236,7 @@ pub struct HostConfig {
     pub init: Option<bool>,
 }
 
-gantry_model::beside!(HostConfig: resources);
+gantry_model::flatten_fields!(HostConfig: resources);
 
 /// How a new container joins networks (Docker API: `NetworkingConfig`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ pub struct CreateBody {
     pub networking_config: NetworkingConfig,
 }
 
-gantry_model::beside!(CreateBody: config);
+gantry_model::flatten_fields!(CreateBody: config);
 
 /// Answer of `POST /containers/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

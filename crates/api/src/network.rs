@@ -17,7 +17,7 @@ pub struct NetworkCreateBody {
     pub check_duplicate: Option<bool>,
 }
 
-gantry_model::beside!(NetworkCreateBody: spec);
+gantry_model::flatten_fields!(NetworkCreateBody: spec);
 
 /// Answer of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

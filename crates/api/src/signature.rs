@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// An image that may be pulled.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Verified {
+pub struct VerifiedImage {
     /// The digest that its name leads to.
     pub digest: String,
     /// The pattern of its rule.

@@ -13,7 +13,7 @@ pub struct StatsResponse {
     pub id: String,
     /// What its quality class says, and what it uses of that (only in Gantry).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub gantry_class: Option<gantry_model::class::ClassUse>,
+    pub gantry_class: Option<gantry_model::qos_class::QosClassUsage>,
     /// RFC 3339.
     pub read: String,
     /// RFC 3339.

@@ -15,10 +15,10 @@ pub enum Stream {
 }
 
 /// Length of a frame's header.
-pub const HEADER: usize = 8;
+pub const HEADER_LEN: usize = 8;
 
 /// The header of a frame with `length` bytes.
-pub fn header(stream: Stream, length: u32) -> [u8; HEADER] {
+pub fn header(stream: Stream, length: u32) -> [u8; HEADER_LEN] {
     let [a, b, c, d] = length.to_be_bytes();
     [stream as u8, 0, 0, 0, a, b, c, d]
 }
@@ -26,7 +26,7 @@ pub fn header(stream: Stream, length: u32) -> [u8; HEADER] {
 /// One whole frame. Payloads above 4 GiB do not occur, because callers read in small pieces.
 pub fn frame(stream: Stream, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let mut out = Vec::with_capacity(HEADER + payload.len());
+    let mut out = Vec::with_capacity(HEADER_LEN + payload.len());
     out.extend_from_slice(&header(stream, length));
     out.extend_from_slice(&payload[..length as usize]);
     out
@@ -64,7 +64,7 @@ impl Decoder {
     /// The next whole frame, if it is there.
     pub fn next_frame(&mut self) -> Result<Option<(Stream, Vec<u8>)>, DecodeError> {
         let rest = &self.buffer[self.start..];
-        let Some(head) = rest.first_chunk::<HEADER>() else { return Ok(None) };
+        let Some(head) = rest.first_chunk::<HEADER_LEN>() else { return Ok(None) };
         let stream = match head[0] {
             0 => Stream::Stdin,
             1 => Stream::Stdout,
@@ -76,8 +76,8 @@ impl Decoder {
         if length > MAX_FRAME {
             return Err(DecodeError::TooLong(length));
         }
-        let end = HEADER + length as usize;
-        let Some(payload) = rest.get(HEADER..end) else { return Ok(None) };
+        let end = HEADER_LEN + length as usize;
+        let Some(payload) = rest.get(HEADER_LEN..end) else { return Ok(None) };
         let payload = payload.to_vec();
         self.start += end;
         Ok(Some((stream, payload)))

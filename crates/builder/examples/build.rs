@@ -4,13 +4,13 @@
 #[path = "../tests/integration/harness/mod.rs"]
 mod harness;
 
-use gantry_builder::Journal;
+use gantry_builder::ProgressWriter;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_images::Store;
 use gantry_model::build::Event;
 use gantry_model::container::NetworkMode;
 use harness::engine::{Node, monitor, on_runtime, open_engine, open_networks};
-use harness::{Client, Lab, open_builder};
+use harness::{Client, TestNode, open_builder};
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
@@ -20,11 +20,11 @@ use std::sync::Arc;
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let folder = PathBuf::from(std::env::var_os("GANTRY_LAB").expect("GANTRY_LAB names a folder"));
-    fs::create_dir_all(&folder).expect("the folder");
-    let images = Store::open(folder.join("images")).expect("the image store");
+    let dir = PathBuf::from(std::env::var_os("GANTRY_LAB").expect("GANTRY_LAB names a folder"));
+    fs::create_dir_all(&dir).expect("the folder");
+    let images = Store::open(dir.join("images")).expect("the image store");
     match words.as_slice() {
-        ["build", rest @ ..] => build(images, folder, rest),
+        ["build", rest @ ..] => build(images, dir, rest),
         ["import", rest @ .., "-", name] => {
             let changes: Vec<String> =
                 rest.iter().filter(|word| **word != "-c").map(|word| (*word).to_owned()).collect();
@@ -50,14 +50,14 @@ fn main() {
     }
 }
 
-fn fail(why: &str) -> ! {
-    eprintln!("ERROR: {why}");
+fn fail(reason: &str) -> ! {
+    eprintln!("ERROR: {reason}");
     exit(1)
 }
 
-fn build(images: Arc<Store>, folder: PathBuf, words: &[&str]) {
+fn build(images: Arc<Store>, dir: PathBuf, words: &[&str]) {
     let (mut name, mut file) = ("built", "Dockerfile");
-    let mut client = Client { folder: ".".into(), ignored: Some(Patterns::default()), ..Client::default() };
+    let mut client = Client { dir: ".".into(), ignored: Some(Patterns::default()), ..Client::default() };
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let mut value = || *words.next().expect("a value");
@@ -68,7 +68,7 @@ fn build(images: Arc<Store>, folder: PathBuf, words: &[&str]) {
             "-t" => name = value(),
             "-f" => file = value(),
             "--target" => client.target = Some(value().to_owned()),
-            "--network" if value() == "host" => client.surroundings.network = NetworkMode::Host,
+            "--network" if value() == "host" => client.run_options.network = NetworkMode::Host,
             "--build-arg" => client.arguments.extend([pair(value())]),
             "--label" => client.labels.extend([pair(value())]),
             "--build-context" => {
@@ -78,28 +78,28 @@ fn build(images: Arc<Store>, folder: PathBuf, words: &[&str]) {
                     None => drop(client.named.insert(name, place.into())),
                 }
             }
-            folder => client.folder = folder.into(),
+            dir => client.dir = dir.into(),
         }
     }
-    let text = fs::read_to_string(client.folder.join(file)).expect("a Dockerfile");
-    let own = fs::read(client.folder.join(format!("{file}.dockerignore")));
-    if let Ok(ignored) = own.or_else(|_| fs::read(client.folder.join(".dockerignore"))) {
+    let text = fs::read_to_string(client.dir.join(file)).expect("a Dockerfile");
+    let own = fs::read(client.dir.join(format!("{file}.dockerignore")));
+    if let Ok(ignored) = own.or_else(|_| fs::read(client.dir.join(".dockerignore"))) {
         client.ignored = Some(Patterns::read(&ignored).expect("patterns"));
     }
     let name = name.parse().expect("a name");
     on_runtime(async move {
-        let opening = folder.clone();
+        let opening = dir.clone();
         let networks = tokio::task::spawn_blocking(move || open_networks(&opening)).await.expect("networks");
-        let engine = open_engine(&folder, &monitor(), "gty-build", &images, &networks).await;
-        let folder = tempfile::tempdir_in(&folder).expect("a folder");
-        let node = Node { folder, cgroup: "gty-build".to_owned(), engine, images, networks };
-        let lab = Lab { builder: open_builder(&node), node };
-        let journal = Journal::new(|event| {
+        let engine = open_engine(&dir, &monitor(), "gty-build", &images, &networks).await;
+        let dir = tempfile::tempdir_in(&dir).expect("a folder");
+        let node = Node { dir, cgroup: "gty-build".to_owned(), engine, images, networks };
+        let lab = TestNode { builder: open_builder(&node), node };
+        let progress = ProgressWriter::new(|event| {
             if let Event::Output(output) = event {
                 let _ = std::io::stderr().write_all(&output.data);
             }
         });
-        match lab.run(&client, &text, journal).await {
+        match lab.run(&client, &text, progress).await {
             Ok(built) => {
                 let images = Arc::clone(&lab.node.images);
                 let put =

@@ -7,7 +7,7 @@
 mod harness;
 
 use gantry_dockerfile::ignore::Patterns;
-use harness::{Client, Lab, on_lab};
+use harness::{Client, TestNode, on_lab};
 use std::fs;
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,7 +23,7 @@ fn twenty(nonce: &str) -> String {
     text
 }
 
-async fn time(lab: &Arc<Lab>, what: &str, client: &Client, dockerfile: &str) {
+async fn time(lab: &Arc<TestNode>, what: &str, client: &Client, dockerfile: &str) {
     let begun = Instant::now();
     let outcome = lab.build(client, dockerfile).await;
     let built = begun.elapsed();
@@ -47,7 +47,7 @@ async fn time(lab: &Arc<Lab>, what: &str, client: &Client, dockerfile: &str) {
 fn main() {
     on_lab(|lab| async move {
         let small = lab.client("small");
-        let write = |file: usize, text: String| fs::write(small.folder.join(format!("f{file}")), text);
+        let write = |file: usize, text: String| fs::write(small.dir.join(format!("f{file}")), text);
         (0..8).for_each(|file| write(file, format!("x{file}\n")).expect("a file"));
         for round in 0..3 {
             time(&lab, "20 steps", &small, &twenty(&round.to_string())).await;
@@ -56,20 +56,20 @@ fn main() {
             time(&lab, "one source changed", &small, &twenty(&round.to_string())).await;
         }
         let large = lab.client("large");
-        for folder in 0..200 {
-            let path = large.folder.join(format!("d{folder}"));
+        for dir in 0..200 {
+            let path = large.dir.join(format!("d{dir}"));
             fs::create_dir(&path).expect("a folder");
-            let write = |file| fs::write(path.join(format!("f{file}")), format!("{folder} {file:.>95}\n"));
+            let write = |file| fs::write(path.join(format!("f{file}")), format!("{dir} {file:.>95}\n"));
             (0..100).for_each(|file| write(file).expect("a file"));
         }
         let dockerfile = "FROM BASE\nCOPY . /c\n";
         let open = Client { ignored: Some(Patterns::default()), ..large.clone() };
         for (how, large) in [("", large), (", open", open)] {
-            fs::write(large.folder.join("d0/f0"), how).expect("a file");
+            fs::write(large.dir.join("d0/f0"), how).expect("a file");
             time(&lab, &format!("20 000 files{how}"), &large, dockerfile).await;
             for round in 0..3 {
                 time(&lab, &format!("cached{how}"), &large, dockerfile).await;
-                fs::write(large.folder.join("d100/f50"), format!("changed {round}{how}\n")).expect("a file");
+                fs::write(large.dir.join("d100/f50"), format!("changed {round}{how}\n")).expect("a file");
                 time(&lab, &format!("one of them changed{how}"), &large, dockerfile).await;
             }
         }

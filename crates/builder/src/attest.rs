@@ -7,8 +7,8 @@
 
 mod packages;
 
-use crate::bases::blocking;
-use crate::config::Built;
+use crate::base_images::blocking;
+use crate::config::BuiltImage;
 use crate::error::{Cause, Result};
 use crate::{Builder, Request};
 use gantry_images::{Statement, Statements};
@@ -30,7 +30,7 @@ const BUILD_TYPE: &str = "urn:gantry:dockerfile:1";
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attestations {
     /// How the image was made.
-    pub provenance: Option<Detail>,
+    pub provenance: Option<ProvenanceMode>,
     /// The address by which others know who built it.
     pub builder: String,
     /// Which packages are in it.
@@ -41,11 +41,11 @@ pub struct Attestations {
 
 /// How much is told of a build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Detail {
+pub enum ProvenanceMode {
     /// Nothing that a user may have meant for the build only.
-    Least,
+    Min,
     /// Build arguments and the Dockerfile, too.
-    Most,
+    Max,
 }
 
 /// Something from elsewhere that a build used.
@@ -61,7 +61,7 @@ pub struct Material {
 
 impl Builder {
     /// Makes the statements about an image. Where it will go is not known yet.
-    pub async fn state(&self, built: &Arc<Built>, wanted: &Attestations) -> Result<Statements> {
+    pub async fn state(&self, built: &Arc<BuiltImage>, wanted: &Attestations) -> Result<Statements> {
         let mut all = Vec::new();
         if let Some(detail) = wanted.provenance {
             let predicate = provenance(built, detail, &wanted.builder);
@@ -86,7 +86,7 @@ impl Builder {
     }
 }
 
-fn provenance(built: &Built, detail: Detail, builder: &str) -> Value {
+fn provenance(built: &BuiltImage, detail: ProvenanceMode, builder: &str) -> Value {
     let request: &Request = &built.request;
     let mut parameters = Map::from_iter([
         ("configSource".to_owned(), json!({"path": request.name})),
@@ -95,7 +95,7 @@ fn provenance(built: &Built, detail: Detail, builder: &str) -> Value {
     if let Some(target) = &request.options.target {
         parameters.insert("target".to_owned(), json!(target));
     }
-    if detail == Detail::Most {
+    if detail == ProvenanceMode::Max {
         // The way out may have a password.
         let is_proxy = |name: &str| name.to_ascii_lowercase().ends_with("_proxy");
         let arguments = request.options.build_args.iter().filter(|(name, _)| !is_proxy(name));
@@ -126,9 +126,9 @@ fn provenance(built: &Built, detail: Detail, builder: &str) -> Value {
     })
 }
 
-fn spdx(built: &Built, found: &[Package]) -> Value {
+fn spdx(built: &BuiltImage, found: &[Package]) -> Value {
     // The image's own digest: that of its manifest is known only when its layers are compressed.
-    let image = Digest::of(&serde_json::to_vec(&built.config).unwrap_or_default());
+    let image = Digest::from_content(&serde_json::to_vec(&built.config).unwrap_or_default());
     let created = built.config.created.clone().unwrap_or_else(|| built.begun.to_string());
     let of_package = |(number, package): (usize, &Package)| {
         json!({

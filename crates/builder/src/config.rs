@@ -2,8 +2,8 @@
 
 use crate::attest::Material;
 use crate::request::Request;
-use gantry_dockerfile::{Evaluated, HISTORY_COMMENT};
-use gantry_images::Hold;
+use gantry_dockerfile::{EvaluatedStage, HISTORY_COMMENT};
+use gantry_images::BuildLease;
 use gantry_images::catalog::LayerRef;
 use gantry_images::oci::{History, ImageConfig, RootFs, StageReads};
 use gantry_model::digest::Digest;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// An image that was built for one platform. The image store does not know it yet.
 #[derive(Debug, Clone)]
-pub struct Built {
+pub struct BuiltImage {
     /// The platform.
     pub platform: Platform,
     /// Its configuration.
@@ -35,12 +35,12 @@ pub struct Built {
     /// When the build began.
     pub begun: Timestamp,
     /// Keeps its layers from being removed.
-    pub(crate) _hold: Arc<Hold>,
+    pub(crate) _hold: Arc<BuildLease>,
 }
 
 /// The configuration of a stage's image. Without layers it is what is known before the steps have run.
 pub(crate) fn config(
-    stage: &Evaluated,
+    stage: &EvaluatedStage,
     platform: &Platform,
     history: Vec<History>,
     layers: &[LayerRef],

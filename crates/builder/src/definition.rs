@@ -1,7 +1,7 @@
 //! The definition of a stage: all that decides its result, as far as that is known without running anything.
 
-use crate::step::{self, Below, Key, selected};
-use crate::work::Work;
+use crate::build_state::BuildState;
+use crate::step::{self, Key, StepBase, selected};
 use gantry_dockerfile::{Operation, Source, StageId};
 use gantry_images::catalog::LayerRef;
 use gantry_model::digest::Digest;
@@ -13,17 +13,23 @@ pub(crate) struct Definition(Option<Digest>);
 
 impl Definition {
     /// That of a base image.
-    pub fn of(layers: &[LayerRef]) -> Definition {
+    pub fn from_layers(layers: &[LayerRef]) -> Definition {
         layers.iter().fold(Definition::default(), |so_far, layer| so_far.then(&layer.diff_id))
     }
 
     /// The same with one more step, whose part is [`Key::own`].
     pub fn then(self, own: &Digest) -> Definition {
-        Definition(Some(Digest::of(format!("{} {own}", self.text()).as_bytes())))
+        Definition(Some(Digest::from_content(format!("{} {own}", self.text()).as_bytes())))
     }
 
     /// The same with one more step, which has this [`read_key`].
-    pub fn then_reading(self, work: &Work, below: Below<'_>, operation: &Operation, read: Digest) -> Self {
+    pub fn then_reading(
+        self,
+        work: &BuildState,
+        below: StepBase<'_>,
+        operation: &Operation,
+        read: Digest,
+    ) -> Self {
         self.then(&Key::with_files(work, below, operation, read).own)
     }
 
@@ -42,7 +48,7 @@ pub(crate) fn stages_read(operation: &Operation) -> impl Iterator<Item = StageId
 
 /// The key under which a cache tells what an operation has read. None unless it reads stages with a definition, and nothing else.
 pub(crate) fn read_key(
-    work: &Work,
+    work: &BuildState,
     operation: &Operation,
     definition: impl Fn(StageId) -> Option<Definition>,
 ) -> Option<Digest> {
@@ -55,5 +61,5 @@ pub(crate) fn read_key(
     let texts: Vec<String> = texts.collect::<Option<_>>()?;
     // The builds of two platforms may have two runs of one stage, and they share a cache.
     let platform = &work.request.options.target_platform;
-    Some(Digest::of(format!("{platform}\n{}\n{}", selected(operation), texts.join(" ")).as_bytes()))
+    Some(Digest::from_content(format!("{platform}\n{}\n{}", selected(operation), texts.join(" ")).as_bytes()))
 }

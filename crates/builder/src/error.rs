@@ -46,23 +46,23 @@ pub enum Cause {
         code: i32,
     },
     /// The process of a command did not start, or its end is unknown.
-    #[error("process \"{command}\" did not complete successfully: {why}")]
+    #[error("process \"{command}\" did not complete successfully: {reason}")]
     Process {
         /// The command line.
         command: String,
         /// The engine's reason.
-        why: String,
+        reason: String,
     },
     /// A command for a platform that has no emulator here.
     #[error(
-        "process \"{command}\" did not start: {why}. This node can't run programs for {platform}: install an emulator \
+        "process \"{command}\" did not start: {reason}. This node can't run programs for {platform}: install an emulator \
          (Debian: apt install qemu-user-static binfmt-support), or let the stage run here with FROM --platform=$BUILDPLATFORM"
     )]
     Foreign {
         /// The command line.
         command: String,
         /// The engine's reason.
-        why: String,
+        reason: String,
         /// The platform of its stage.
         platform: Platform,
     },
@@ -108,12 +108,12 @@ pub enum Cause {
         expected: Digest,
     },
     /// A git repository can't be used.
-    #[error("git repository {remote}: {why}")]
+    #[error("git repository {remote}: {reason}")]
     Git {
         /// Its address, without a password.
         remote: String,
         /// The reason, perhaps in the words of git.
-        why: String,
+        reason: String,
     },
     /// Something that the client should have provided.
     #[error("{0}")]
@@ -125,10 +125,10 @@ pub enum Cause {
     #[error("{0}")]
     Unsupported(String),
     /// A file of the builder.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// The file.
         path: PathBuf,
         /// The cause.
@@ -136,7 +136,7 @@ pub enum Cause {
         source: std::io::Error,
     },
     /// The target needs this many stages.
-    #[error("the target needs {0} stages, and at most {most} are possible", most = crate::stages::MOST_STAGES)]
+    #[error("the target needs {0} stages, and at most {most} are possible", most = crate::stages::MAX_STAGES)]
     TooManyStages(usize),
     /// A cache has listed a result and has not given it. The build begins again, with the stages that the cache was to save.
     #[error("the cache lacks the result of a step that it lists")]
@@ -202,7 +202,7 @@ impl From<gantry_images::Error> for Error {
 }
 
 /// An error of a file, with what was tried.
-pub(crate) fn io(act: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
+pub(crate) fn io(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
     let path = path.into();
-    move |source| Cause::Io { act, path, source }.into()
+    move |source| Cause::Io { operation, path, source }.into()
 }

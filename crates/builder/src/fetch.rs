@@ -7,10 +7,10 @@ mod remote;
 mod web;
 
 use crate::attest::{Material, bare};
+use crate::build_state::BuildState;
 use crate::error::{Cause, Result};
 use crate::files::contexts::Context;
-use crate::journal::Entry;
-use crate::work::Work;
+use crate::progress::StepProgress;
 use gantry_dockerfile::{Item, Operation};
 use gantry_linux::root::FileTime;
 use gantry_model::digest::Digest;
@@ -40,7 +40,7 @@ impl Fetched {
     }
 
     /// Gets what was not needed before.
-    pub async fn whole(self, work: &Work) -> Result<Fetched> {
+    pub async fn whole(self, work: &BuildState) -> Result<Fetched> {
         match self {
             Fetched::Commit(commit) => Ok(Fetched::Files(commit.files(&work.builder).await?)),
             other => Ok(other),
@@ -49,7 +49,11 @@ impl Fetched {
 }
 
 /// Finds out what the items of an operation bring from elsewhere. There is one result for each.
-pub(crate) async fn find(work: &Work, operation: &Operation, entry: &Entry) -> Result<Vec<Fetched>> {
+pub(crate) async fn find(
+    work: &BuildState,
+    operation: &Operation,
+    entry: &StepProgress,
+) -> Result<Vec<Fetched>> {
     let Operation::Copy(copy) = operation else { return Ok(Vec::new()) };
     let (builder, inputs) = (&work.builder, &*work.inputs);
     let mut found = Vec::with_capacity(copy.items.len());
@@ -60,7 +64,7 @@ pub(crate) async fn find(work: &Work, operation: &Operation, entry: &Entry) -> R
                 let ask = async {
                     let file = web::get(builder, url, checksum.as_ref(), inputs, &entry.reporter()).await?;
                     let (uri, digest) = (bare(url), file.digest.hex());
-                    work.images.note(Material { uri, algorithm: "sha256", digest });
+                    work.images.record_material(Material { uri, algorithm: "sha256", digest });
                     Ok(Fetched::File(file))
                 };
                 once(work, item, ask).await?
@@ -69,7 +73,7 @@ pub(crate) async fn find(work: &Work, operation: &Operation, entry: &Entry) -> R
                 let ask = async {
                     let commit = git::find(builder, git, inputs).await?;
                     let (uri, digest) = (bare(&git.remote), commit.id.clone());
-                    work.images.note(Material { uri, algorithm: "sha1", digest });
+                    work.images.record_material(Material { uri, algorithm: "sha1", digest });
                     Ok(Fetched::Commit(commit))
                 };
                 once(work, item, ask).await?
@@ -80,8 +84,8 @@ pub(crate) async fn find(work: &Work, operation: &Operation, entry: &Entry) -> R
 }
 
 /// A build asks for an item once. An address may serve only once, or give something else each time.
-async fn once(work: &Work, item: &Item, ask: impl Future<Output = Result<Fetched>>) -> Result<Fetched> {
-    let fetched = work.fetched.of(format!("{item:?}"), async { ask.await.map(Arc::new) }).await?;
+async fn once(work: &BuildState, item: &Item, ask: impl Future<Output = Result<Fetched>>) -> Result<Fetched> {
+    let fetched = work.fetched.get_or_init(format!("{item:?}"), async { ask.await.map(Arc::new) }).await?;
     Ok(Fetched::clone(&fetched))
 }
 

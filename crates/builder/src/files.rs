@@ -6,18 +6,18 @@
 //! | [`copy`] | `COPY` and `ADD` |
 //! | [`digest`] | whether files are those of an earlier build |
 //! | [`selection`] | the files of a tree that a source, `--exclude` and `--parents` mean |
-//! | `seen` | files of the host that were read before |
+//! | `stat_cache` | files of the host that were read before |
 //! | `times` | times that equal builds must have in common |
 //! | [`tree`] | what is read: layers as overlayfs would merge them, a context, a folder of the host |
-//! | `index`, `attributes`, `crew` | what is known of a context's files; owner, mode and time of a file; links on all processors |
+//! | `index`, `attributes`, `copy_pool` | what is known of a context's files; owner, mode and time of a file; links on all processors |
 
 mod attributes;
 pub mod contexts;
 pub mod copy;
-mod crew;
+mod copy_pool;
 pub mod digest;
 mod index;
-mod seen;
 pub mod selection;
+mod stat_cache;
 pub(crate) mod times;
 pub mod tree;

@@ -1,31 +1,31 @@
 //! Inputs are what only the client of a build has.
 
-use crate::config::Built;
+use crate::config::BuiltImage;
 use crate::error::{Cause, Result};
 use crate::files::contexts::Context;
-use crate::journal::Journal;
-use crate::permit::Permit;
-use gantry_dockerfile::Demand;
+use crate::policy::BuildPolicy;
+use crate::progress::ProgressWriter;
+use gantry_dockerfile::RequiredPaths;
 use gantry_engine::BoxFuture;
-use gantry_images::{Folder, RegistryAuth};
+use gantry_images::{BlobDir, RegistryAuth};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// What the client of a build provides while it runs.
 pub trait Inputs: Send + Sync + 'static {
     /// What the client may have of this node.
-    fn permit(&self) -> &dyn Permit;
+    fn policy(&self) -> &dyn BuildPolicy;
 
     /// The files of the build context, or of a named one. `demand` tells which of them are needed.
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
-        demand: Demand,
-        journal: &'a Journal,
+        demand: RequiredPaths,
+        progress: &'a ProgressWriter,
     ) -> BoxFuture<'a, Result<Arc<Context>>>;
 
     /// The result of another build that is a named context of this one; none if the name means something else.
-    fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<Built>>> {
+    fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<BuiltImage>>> {
         let _ = name;
         Box::pin(async { None })
     }
@@ -37,15 +37,15 @@ pub trait Inputs: Send + Sync + 'static {
     fn agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<PathBuf>>>;
 
     /// A folder of the client for a build cache.
-    fn cache_folder<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
+    fn cache_dir<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn BlobDir>>> {
         Box::pin(async move {
             Err(Cause::Unsupported(format!("this client has no folder for a build cache: {path}")).into())
         })
     }
 
     /// A folder of the client with an image. Most clients offer it as they offer that of a cache.
-    fn layout_folder<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
-        self.cache_folder(name)
+    fn layout_dir<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn BlobDir>>> {
+        self.cache_dir(name)
     }
 
     /// Credentials for a registry, if the client has some.

@@ -4,10 +4,10 @@
 
 use gantry_model::platform::Platform;
 
-const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
+const BINFMT_MISC_DIR: &str = "/proc/sys/fs/binfmt_misc";
 
 /// `EI_CLASS` and `EI_DATA`, then `e_machine`, as the hex digits of a handler's magic, with the architecture and its variant.
-const MACHINES: [(&str, &str, &str, Option<&str>); 10] = [
+const ELF_MACHINES: [(&str, &str, &str, Option<&str>); 10] = [
     ("0201", "3e00", "amd64", None),
     ("0101", "0300", "386", None),
     ("0201", "b700", "arm64", None),
@@ -26,10 +26,10 @@ pub fn platforms() -> Vec<Platform> {
     if cfg!(target_arch = "x86_64") {
         all.push(Platform::new("linux", "386", None));
     }
-    let handlers = std::fs::read_dir(HANDLERS).into_iter().flatten().flatten();
+    let handlers = std::fs::read_dir(BINFMT_MISC_DIR).into_iter().flatten().flatten();
     let handlers: Vec<String> =
         handlers.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect();
-    for (class, machine, architecture, variant) in MACHINES {
+    for (class, machine, architecture, variant) in ELF_MACHINES {
         let platform = Platform::new("linux", architecture, variant);
         if !all.contains(&platform) && handlers.iter().any(|handler| emulates(handler, class, machine)) {
             all.push(platform);

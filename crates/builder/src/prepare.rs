@@ -1,16 +1,16 @@
 //! To prepare a build is to read its base images, until it is known what all its steps will do.
 
 use crate::Builder;
+use crate::build_state::BuildState;
 use crate::error::Result;
 use crate::inputs::Inputs;
-use crate::journal::Journal;
+use crate::progress::ProgressWriter;
 use crate::request::Request;
 use crate::sources::Images;
-use crate::stages::Prepared;
+use crate::stages::PreparedBuild;
 use crate::step;
-use crate::work::Work;
 use futures_util::future::try_join_all;
-use gantry_dockerfile::{Demand, Evaluated, Plan, Source, StageId};
+use gantry_dockerfile::{EvaluatedStage, Plan, RequiredPaths, Source, StageId};
 use gantry_model::build::{Event, Warning};
 use gantry_model::digest::Digest;
 use std::collections::BTreeMap;
@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// What a Dockerfile says, as far as the target needs it.
 #[derive(Debug, Clone)]
-pub struct Examined {
+pub struct Analysis {
     /// The stages, each behind those that it needs.
-    pub stages: Vec<Arc<Evaluated>>,
+    pub stages: Vec<Arc<EvaluatedStage>>,
     /// The stage whose result is the build's.
     pub target: StageId,
     /// What is weak in it.
@@ -33,18 +33,18 @@ impl Builder {
         &self,
         request: Request,
         inputs: Arc<dyn Inputs>,
-        journal: Journal,
-    ) -> Result<Prepared> {
-        let images = Images::new(self.clone(), Arc::new(request), inputs, journal);
+        progress: ProgressWriter,
+    ) -> Result<PreparedBuild> {
+        let images = Images::new(self.clone(), Arc::new(request), inputs, progress);
         // Layers of the base images must not go before the build uses them.
         let hold = self.inner.images.hold();
         let (mut plan, stages) = evaluate(&images).await?;
-        tell_warnings(&plan, &images.request, &images.journal);
+        report_warnings(&plan, &images.request, &images.progress);
         plan.check()?;
         let target = plan.evaluate(plan.target())?;
         let names = stages.iter().map(|stage| (stage.stage, plan.name(stage.stage))).collect();
-        let work = Work::new(images, plan.epoch(), names, demands(&stages), hold);
-        Ok(Prepared { stages, target, work: Arc::new(work) })
+        let work = BuildState::new(images, plan.epoch(), names, required_paths(&stages), hold);
+        Ok(PreparedBuild { stages, target, work: Arc::new(work) })
     }
 
     /// Looks at a Dockerfile without building anything. Weaknesses are no errors here.
@@ -52,16 +52,16 @@ impl Builder {
         &self,
         request: Request,
         inputs: Arc<dyn Inputs>,
-        journal: Journal,
-    ) -> Result<Examined> {
-        let images = Images::new(self.clone(), Arc::new(request), inputs, journal);
+        progress: ProgressWriter,
+    ) -> Result<Analysis> {
+        let images = Images::new(self.clone(), Arc::new(request), inputs, progress);
         let (plan, stages) = evaluate(&images).await?;
-        Ok(Examined { stages, target: plan.target(), warnings: plan.warnings().to_vec() })
+        Ok(Analysis { stages, target: plan.target(), warnings: plan.warnings().to_vec() })
     }
 }
 
 /// Reads base images until all stages can be evaluated: triggers of an image may need others.
-async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<Evaluated>>)> {
+async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
     let options = &images.request.options;
     let mut plan = Plan::new(Arc::clone(&images.request.file), options.clone())?;
     loop {
@@ -70,7 +70,7 @@ async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<Evaluated>>)> {
         if missing.is_empty() {
             break;
         }
-        let found = missing.iter().map(|(_, source)| images.of(source, &options.target_platform));
+        let found = missing.iter().map(|(_, source)| images.get(source, &options.target_platform));
         for ((stage, _), image) in missing.iter().zip(try_join_all(found).await?) {
             // A context of files has no configuration.
             plan.provide(*stage, image.map(|image| image.base()).unwrap_or_default())?;
@@ -82,7 +82,7 @@ async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<Evaluated>>)> {
 }
 
 /// What the stages need of each context.
-fn demands(stages: &[Arc<Evaluated>]) -> BTreeMap<Source, Demand> {
+fn required_paths(stages: &[Arc<EvaluatedStage>]) -> BTreeMap<Source, RequiredPaths> {
     let mut sources = vec![Source::Context];
     for step in stages.iter().flat_map(|stage| &stage.steps) {
         sources.extend(step::sources(&step.operation).cloned());
@@ -90,15 +90,17 @@ fn demands(stages: &[Arc<Evaluated>]) -> BTreeMap<Source, Demand> {
     sources.extend(stages.iter().map(|stage| stage.from.clone()));
     let contexts = sources.into_iter().filter(|source| matches!(source, Source::Context | Source::Named(_)));
     contexts
-        .map(|source| (source.clone(), Demand::of(&source, stages.iter().map(|stage| &**stage))))
+        .map(|source| {
+            (source.clone(), RequiredPaths::for_source(&source, stages.iter().map(|stage| &**stage)))
+        })
         .collect()
 }
 
-fn tell_warnings(plan: &Plan, request: &Request, journal: &Journal) {
+fn report_warnings(plan: &Plan, request: &Request, progress: &ProgressWriter) {
     let source: Arc<str> = request.text.as_str().into();
     for warning in plan.warnings() {
-        journal.tell(Event::Warning(Warning {
-            step: Digest::of(b"check"),
+        progress.report(Event::Warning(Warning {
+            step: Digest::from_content(b"check"),
             short: warning.short(),
             detail: warning.rule.description().to_owned(),
             url: warning.rule.url().to_owned(),

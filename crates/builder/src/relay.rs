@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Number of the next socket.
-static NEXT: AtomicU64 = AtomicU64::new(0);
+static NEXT_SOCKET_ID: AtomicU64 = AtomicU64::new(0);
 
 /// A socket for its owner alone. Dropping this removes it, and ends its connections.
 #[derive(Debug)]
@@ -22,16 +22,16 @@ pub struct Relay {
 
 impl Relay {
     /// Makes a socket in a folder. `serve` gets each connection.
-    pub fn open<F>(folder: &Path, serve: impl Fn(UnixStream) -> F + Send + 'static) -> Result<Relay>
+    pub fn open<F>(dir: &Path, serve: impl Fn(UnixStream) -> F + Send + 'static) -> Result<Relay>
     where
         F: Future<Output = std::io::Result<()>> + Send + 'static,
     {
-        let name = format!("agent-{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        let path = folder.join(&name);
+        let name = format!("agent-{}", NEXT_SOCKET_ID.fetch_add(1, Ordering::Relaxed));
+        let path = dir.join(&name);
         // An earlier process may have left it.
         let _ = fs::remove_file(&path);
         // The folder's path may be too long for the address of a socket.
-        let open = File::open(folder).map_err(io("open", folder))?;
+        let open = File::open(dir).map_err(io("open", dir))?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{name}", open.as_raw_fd()));
         let listener = listener.map_err(io("make the socket", &path))?;
         let serving = gantry_task::spawn(async move {
@@ -51,8 +51,8 @@ impl Relay {
     }
 
     /// Makes a socket that leads to another one.
-    pub(crate) fn to(folder: &Path, other: PathBuf) -> Result<Relay> {
-        Relay::open(folder, move |mut program| {
+    pub(crate) fn to(dir: &Path, other: PathBuf) -> Result<Relay> {
+        Relay::open(dir, move |mut program| {
             let other = UnixStream::connect(other.clone());
             async move { tokio::io::copy_bidirectional(&mut program, &mut other.await?).await.map(drop) }
         })

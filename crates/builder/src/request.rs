@@ -1,6 +1,6 @@
 //! A request for a build.
 
-use crate::exchange::CacheSource;
+use crate::remote_cache::CacheSource;
 use gantry_dockerfile::{Dockerfile, Options};
 use gantry_model::container::{HostAddress, NetworkMode, Resources};
 use gantry_model::digest::Digest;
@@ -25,7 +25,7 @@ pub struct Request {
     /// Named contexts that are images.
     pub images: BTreeMap<String, NamedImage>,
     /// Which results of earlier builds must not be used.
-    pub fresh: Fresh,
+    pub no_cache: NoCache,
     /// Caches outside this node that may have results of steps.
     pub cache_from: Vec<CacheSource>,
     /// Whether the image says which steps made its layers, so that it is a cache for others.
@@ -37,7 +37,7 @@ pub struct Request {
     /// Whether base images are looked up at their registries even if they are here.
     pub pull: bool,
     /// What the processes of the build have around them.
-    pub surroundings: Surroundings,
+    pub run_options: RunOptions,
 }
 
 /// An image that a client gives in place of a name.
@@ -48,7 +48,7 @@ pub enum NamedImage {
     /// One in a folder of the client.
     Layout {
         /// The client's name for the folder.
-        folder: String,
+        dir: String,
         /// The digest of the image's manifest or index.
         digest: Digest,
     },
@@ -56,7 +56,7 @@ pub enum NamedImage {
 
 /// Which steps run even if an earlier build has their results.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Fresh {
+pub enum NoCache {
     /// None.
     #[default]
     None,
@@ -66,20 +66,20 @@ pub enum Fresh {
     Stages(BTreeSet<String>),
 }
 
-impl Fresh {
+impl NoCache {
     /// Whether the steps of a stage must run.
     pub(crate) fn has(&self, stage: &str) -> bool {
         match self {
-            Fresh::None => false,
-            Fresh::All => true,
-            Fresh::Stages(stages) => stages.contains(stage),
+            NoCache::None => false,
+            NoCache::All => true,
+            NoCache::Stages(stages) => stages.contains(stage),
         }
     }
 }
 
 /// What the processes of a build have around them.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Surroundings {
+pub struct RunOptions {
     /// Lines for /etc/hosts.
     pub hosts: Vec<(String, HostAddress)>,
     /// Their network, unless a `RUN` says otherwise.

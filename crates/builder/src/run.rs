@@ -1,20 +1,20 @@
 //! `RUN`: a process of the engine on the layers so far.
 
-mod around;
 mod devices;
+mod run_mounts;
 
-pub(crate) use around::{Around, digest_of_mounts};
+pub(crate) use run_mounts::{RunMounts, digest_of_mounts};
 
+use crate::build_state::BuildState;
 use crate::error::{Cause, Error, Result};
-use crate::files::tree::{End, Tree, TreeError};
-use crate::journal::Entry;
-use crate::request::Surroundings;
-use crate::work::Work;
+use crate::files::tree::{PathEnd, Tree, TreeError};
+use crate::progress::StepProgress;
+use crate::request::RunOptions;
 use futures_util::StreamExt;
 use gantry_dockerfile::{Network, Run, Security};
 use gantry_engine::{Rootfs, StdStream, Transient, TransientRequest};
 use gantry_images::Draft;
-use gantry_model::container::{NetworkMode, Program, Resources, Spec};
+use gantry_model::container::{NetworkMode, ProcessConfig, Resources, Spec};
 use gantry_model::platform::Platform;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,17 +24,17 @@ use tokio::runtime::Handle;
 const HOSTNAME: &str = "buildkitsandbox";
 
 /// A step may have this share of the host's processes, in per cent. systemd gives a service as much (`DefaultTasksMax`).
-const PROCESS_SHARE: i64 = 15;
+const PIDS_LIMIT_PERCENT: i64 = 15;
 /// How often a step is checked for having reached that.
-const LOOK: Duration = Duration::from_millis(250);
+const PIDS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A process with everything that must stay until it has ended. Dropping this kills it.
-struct Running {
+struct RunningProcess {
     process: Option<Transient>,
-    held: Option<(Draft, Around)>,
+    held: Option<(Draft, RunMounts)>,
 }
 
-impl Drop for Running {
+impl Drop for RunningProcess {
     fn drop(&mut self) {
         let (Some(process), Ok(runtime)) = (self.process.take(), Handle::try_current()) else { return };
         let held = self.held.take();
@@ -48,38 +48,41 @@ impl Drop for Running {
 
 /// Runs the command. What it writes is in the draft afterwards.
 pub(crate) async fn run(
-    work: &Work,
+    work: &BuildState,
     run: &Run,
-    folders: &[PathBuf],
+    dirs: &[PathBuf],
     draft: Draft,
-    mut around: Around,
-    entry: &Entry,
+    mut around: RunMounts,
+    entry: &StepProgress,
 ) -> Result<Draft> {
-    let places = around.places();
+    let places = around.mount_points();
     let mut spec = spec(work, run, &mut around)?;
-    work.inputs.permit().run(&mut spec).await?;
+    work.inputs.policy().run(&mut spec).await?;
     let most = spec.resources.pids_limit;
     let request = TransientRequest {
         spec,
-        rootfs: Rootfs { lower: folders.to_vec(), upper: draft.upper(), work: draft.work() },
+        rootfs: Rootfs { lower: dirs.to_vec(), upper: draft.upper(), work: draft.work() },
         stdin: false,
         files: std::mem::take(&mut around.files),
     };
     let command = run.arguments.join(" ");
     let failed = |error: gantry_engine::Error| {
-        Error::from(Cause::Process { command: command.clone(), why: error.whole() })
+        Error::from(Cause::Process { command: command.clone(), reason: error.full_message() })
     };
     let containers = work.builder.inner.engine.containers.clone();
-    // If the build is given up now, the process still starts, and `Running` ends it.
+    // If the build is given up now, the process still starts, and `RunningProcess` ends it.
     let starting = gantry_task::spawn(async move {
         let process = containers.run_transient(request).await?;
-        Ok(Running { process: Some(process), held: Some((draft, around)) })
+        Ok(RunningProcess { process: Some(process), held: Some((draft, around)) })
     });
     let starting = starting.await.map_err(|_| Error::from(Cause::Cancelled("starting a command")))?;
-    let mut running: Running = starting.map_err(failed)?;
+    let mut running: RunningProcess = starting.map_err(failed)?;
     let exit = match &mut running.process {
         Some(process) => {
-            let mut look = tokio::time::interval_at(tokio::time::Instant::now() + LOOK, LOOK);
+            let mut look = tokio::time::interval_at(
+                tokio::time::Instant::now() + PIDS_POLL_INTERVAL,
+                PIDS_POLL_INTERVAL,
+            );
             loop {
                 tokio::select! {
                     frame = process.attachment.output.next() => {
@@ -97,10 +100,12 @@ pub(crate) async fn run(
     };
     running.process = None;
     match (exit, running.held.take()) {
-        (gantry_engine::Exit { error: Some(why), .. }, _) => Err(Cause::Process { command, why }.into()),
+        (gantry_engine::Exit { error: Some(reason), .. }, _) => {
+            Err(Cause::Process { command, reason }.into())
+        }
         (gantry_engine::Exit { code: 0, .. }, Some((draft, around))) => {
             drop(around);
-            remove_places(&places, folders, &draft.upper())?;
+            remove_mount_points(&places, dirs, &draft.upper())?;
             Ok(draft)
         }
         (gantry_engine::Exit { code, .. }, _) => Err(Cause::Exit { command, code }.into()),
@@ -111,22 +116,23 @@ pub(crate) async fn run(
 pub(crate) fn explain(error: Error, platform: &Platform) -> Error {
     let runs = || crate::platforms().iter().any(|here| here.architecture == platform.architecture);
     match error.cause() {
-        Cause::Process { command, why } if !runs() => {
-            Cause::Foreign { command: command.clone(), why: why.clone(), platform: platform.clone() }.into()
+        Cause::Process { command, reason } if !runs() => {
+            Cause::Foreign { command: command.clone(), reason: reason.clone(), platform: platform.clone() }
+                .into()
         }
         _ => error,
     }
 }
 
 /// How many processes and threads a step may have. None if the host can't limit them.
-fn most_processes(work: &Work) -> Option<i64> {
+fn pids_limit(work: &BuildState) -> Option<i64> {
     let read = |name: &str| gantry_linux::sysctl::read(name).ok()?.trim().parse().ok();
     let of_host: i64 = ["kernel.pid_max", "kernel.threads-max"].into_iter().filter_map(read).min()?;
-    work.builder.inner.engine.can_limit_processes().then_some(of_host * PROCESS_SHARE / 100)
+    work.builder.inner.engine.can_limit_processes().then_some(of_host * PIDS_LIMIT_PERCENT / 100)
 }
 
 /// Refuses a command that the client's user has not allowed, even if its result is known.
-pub(crate) fn check(run: &Run, with: &Surroundings) -> Result<()> {
+pub(crate) fn check(run: &Run, with: &RunOptions) -> Result<()> {
     let needs = [
         ("security.insecure", run.security == Security::Insecure && !with.allows_insecure),
         ("network.host", run.network == Network::Host && !with.allows_host_network),
@@ -139,8 +145,8 @@ pub(crate) fn check(run: &Run, with: &Surroundings) -> Result<()> {
     }
 }
 
-fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
-    let with = &work.request.surroundings;
+fn spec(work: &BuildState, run: &Run, around: &mut RunMounts) -> Result<Spec> {
+    let with = &work.request.run_options;
     let device_requests = match run.devices.as_slice() {
         [] => Vec::new(),
         wanted => {
@@ -153,12 +159,12 @@ fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
     env.extend(run.proxies.iter().cloned());
     env.append(&mut around.env);
     let mut spec = Spec {
-        program: Program {
+        program: ProcessConfig {
             entrypoint: Some(run.arguments.clone()),
             env,
             user: run.user.clone(),
             working_dir: run.working_dir.clone(),
-            ..Program::default()
+            ..ProcessConfig::default()
         },
         hostname: if with.hostname.is_empty() { HOSTNAME.to_owned() } else { with.hostname.clone() },
         network: match run.network {
@@ -169,7 +175,7 @@ fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
         hosts: with.hosts.clone(),
         mounts: std::mem::take(&mut around.mounts),
         shm_size: with.shm_size,
-        resources: Resources { pids_limit: most_processes(work), device_requests, ..with.resources.clone() },
+        resources: Resources { pids_limit: pids_limit(work), device_requests, ..with.resources.clone() },
         // The first process is the command itself, as with BuildKit.
         init: Some(false),
         ..Spec::default()
@@ -180,7 +186,7 @@ fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
 
 /// Removes the mount points that the runtime has made, because they do not belong to the image. What was there before, or what the
 /// command itself put there, stays.
-fn remove_places(places: &[String], below: &[PathBuf], upper: &Path) -> Result<()> {
+fn remove_mount_points(places: &[String], below: &[PathBuf], upper: &Path) -> Result<()> {
     if places.is_empty() {
         return Ok(());
     }
@@ -189,16 +195,16 @@ fn remove_places(places: &[String], below: &[PathBuf], upper: &Path) -> Result<(
     let is_new = |path: &Path| {
         matches!(
             before.find(path).map(|place| place.end),
-            Ok(End::Missing(_)) | Err(TreeError::NotAFolder(_))
+            Ok(PathEnd::Missing(_)) | Err(TreeError::NotADir(_))
         )
     };
     for place in places {
         // The path may lead through links.
         let Ok(found) = now.find(place) else { continue };
         let path = match &found.end {
-            End::Folder => found.folder().path().to_owned(),
-            End::File(entry) => found.folder().path_of(&entry.name),
-            End::Missing(_) => continue,
+            PathEnd::Dir => found.dir().path().to_owned(),
+            PathEnd::File(entry) => found.dir().path_of(&entry.name),
+            PathEnd::Missing(_) => continue,
         };
         for path in path.ancestors().take_while(|path| is_new(path)) {
             let made = upper.join(path.strip_prefix("/").unwrap_or(path));

@@ -2,10 +2,10 @@
 
 use crate::Builder;
 use crate::attest::Material;
-use crate::bases::BaseImage;
+use crate::base_images::BaseImage;
 use crate::error::Result;
 use crate::inputs::Inputs;
-use crate::journal::Journal;
+use crate::progress::ProgressWriter;
 use crate::request::{NamedImage, Request};
 use gantry_dockerfile::Source;
 use gantry_images::package_url;
@@ -16,17 +16,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
 /// Values that are made once, by whoever needs them first. An error is final, too: a silent server is waited for only once.
-pub(crate) struct Cells<K, V>(Mutex<BTreeMap<K, Arc<Cell<V>>>>);
+pub(crate) struct OnceMap<K, V>(Mutex<BTreeMap<K, Arc<Cell<V>>>>);
 
 type Cell<V> = OnceCell<Result<Arc<V>>>;
 
-impl<K: Ord, V> Cells<K, V> {
+impl<K: Ord, V> OnceMap<K, V> {
     pub fn new() -> Self {
         Self(Mutex::default())
     }
 
     /// The value of a key. `make` runs if there is none yet.
-    pub async fn of(&self, key: K, make: impl Future<Output = Result<Arc<V>>>) -> Result<Arc<V>> {
+    pub async fn get_or_init(&self, key: K, make: impl Future<Output = Result<Arc<V>>>) -> Result<Arc<V>> {
         let cell = Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default());
         cell.get_or_init(|| make).await.clone()
     }
@@ -37,21 +37,26 @@ pub(crate) struct Images {
     pub builder: Builder,
     pub request: Arc<Request>,
     pub inputs: Arc<dyn Inputs>,
-    pub journal: Journal,
+    pub progress: ProgressWriter,
     /// When the build began.
     pub begun: Timestamp,
-    known: Cells<(NamedImage, Platform), BaseImage>,
+    known: OnceMap<(NamedImage, Platform), BaseImage>,
     materials: Mutex<Vec<Material>>,
 }
 
 impl Images {
-    pub fn new(builder: Builder, request: Arc<Request>, inputs: Arc<dyn Inputs>, journal: Journal) -> Images {
-        let (known, materials) = (Cells::new(), Mutex::default());
-        Images { builder, request, inputs, journal, begun: Timestamp::now(), known, materials }
+    pub fn new(
+        builder: Builder,
+        request: Arc<Request>,
+        inputs: Arc<dyn Inputs>,
+        progress: ProgressWriter,
+    ) -> Images {
+        let (known, materials) = (OnceMap::new(), Mutex::default());
+        Images { builder, request, inputs, progress, begun: Timestamp::now(), known, materials }
     }
 
     /// Takes note of something from elsewhere that the build uses.
-    pub fn note(&self, material: Material) {
+    pub fn record_material(&self, material: Material) {
         let mut materials = self.materials.lock().unwrap_or_else(PoisonError::into_inner);
         if !materials.contains(&material) {
             materials.push(material);
@@ -64,7 +69,7 @@ impl Images {
     }
 
     /// The image behind a source; none if that has only files.
-    pub async fn of(&self, source: &Source, platform: &Platform) -> Result<Option<Arc<BaseImage>>> {
+    pub async fn get(&self, source: &Source, platform: &Platform) -> Result<Option<Arc<BaseImage>>> {
         match source {
             Source::Image(name, platform) => {
                 self.find(&NamedImage::Reference(name.clone()), platform).await.map(Some)
@@ -73,7 +78,7 @@ impl Images {
                 Some(image) => self.find(image, platform).await.map(Some),
                 None => {
                     let built = self.inputs.result(name).await;
-                    Ok(built.map(|built| Arc::new(BaseImage::of(&built))))
+                    Ok(built.map(|built| Arc::new(BaseImage::from_built(&built))))
                 }
             },
             Source::Context | Source::Stage(_) | Source::Scratch => Ok(None),
@@ -82,24 +87,24 @@ impl Images {
 
     async fn find(&self, name: &NamedImage, platform: &Platform) -> Result<Arc<BaseImage>> {
         let find = async {
-            let (builder, inputs, journal) = (&self.builder, &*self.inputs, &self.journal);
+            let (builder, inputs, progress) = (&self.builder, &*self.inputs, &self.progress);
             let found = match name {
                 NamedImage::Reference(name) => {
-                    builder.base_image(name, platform, self.request.pull, inputs, journal).await
+                    builder.base_image(name, platform, self.request.pull, inputs, progress).await
                 }
-                NamedImage::Layout { folder, digest } => {
-                    builder.layout_image(folder, digest, platform, inputs, journal).await
+                NamedImage::Layout { dir, digest } => {
+                    builder.layout_image(dir, digest, platform, inputs, progress).await
                 }
             };
             found.map(Arc::new)
         };
-        let image = self.known.of((name.clone(), platform.clone()), find).await?;
+        let image = self.known.get_or_init((name.clone(), platform.clone()), find).await?;
         if let Some(manifest) = &image.manifest {
             let uri = match name {
                 NamedImage::Reference(name) => package_url(name, platform),
                 NamedImage::Layout { digest, .. } => format!("pkg:oci/layout@{digest}"),
             };
-            self.note(Material { uri, algorithm: "sha256", digest: manifest.hex() });
+            self.record_material(Material { uri, algorithm: "sha256", digest: manifest.hex() });
         }
         Ok(image)
     }

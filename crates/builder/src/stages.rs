@@ -1,15 +1,15 @@
 //! Stages run side by side, each as soon as what it needs exists.
 
-use crate::config::{Built, config, entry};
+use crate::build_state::{BuildState, EarlierStages, StageResult};
+use crate::config::{BuiltImage, config, entry};
 use crate::definition::{Definition, read_key};
 use crate::error::{Cause, Result};
-use crate::saving::{Read, Saving};
-use crate::step::{self, Below};
-use crate::work::{Earlier, Finished, Work};
+use crate::stage_skip::{SkipPlan, StageRead};
+use crate::step::{self, StepBase};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use gantry_dockerfile::ignore::Patterns;
-use gantry_dockerfile::{Copy, Evaluated, Item, Lines, Operation, Selection, Source, Step};
+use gantry_dockerfile::{Copy, EvaluatedStage, Item, Lines, Operation, Selection, Source, Step};
 use gantry_images::oci::ImageConfig;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
@@ -18,24 +18,24 @@ use std::sync::atomic::Ordering;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Each stage knows all earlier ones, so their memory grows with the square.
-pub(crate) const MOST_STAGES: usize = 2048;
+pub(crate) const MAX_STAGES: usize = 2048;
 
 /// A build whose image is decided, but not built.
-pub struct Prepared {
+pub struct PreparedBuild {
     /// The stages that the target needs, and itself, each behind those that it needs.
-    pub(crate) stages: Vec<Arc<Evaluated>>,
+    pub(crate) stages: Vec<Arc<EvaluatedStage>>,
     /// The stage whose image is wanted.
-    pub(crate) target: Arc<Evaluated>,
-    pub(crate) work: Arc<Work>,
+    pub(crate) target: Arc<EvaluatedStage>,
+    pub(crate) work: Arc<BuildState>,
 }
 
-impl std::fmt::Debug for Prepared {
+impl std::fmt::Debug for PreparedBuild {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Prepared").field("target", &self.target.stage).finish_non_exhaustive()
     }
 }
 
-impl Prepared {
+impl PreparedBuild {
     /// The configuration of the image, as far as it is known before the steps have run.
     pub fn config(&self) -> ImageConfig {
         config(&self.target, self.platform(), Vec::new(), &[], self.work.epoch)
@@ -47,20 +47,20 @@ impl Prepared {
     }
 
     /// Runs all steps. The first failure ends the others, and so does dropping the future.
-    pub fn run(self) -> BoxFuture<'static, Result<Built>> {
+    pub fn run(self) -> BoxFuture<'static, Result<BuiltImage>> {
         Box::pin(async move {
-            if self.stages.len() > MOST_STAGES {
+            if self.stages.len() > MAX_STAGES {
                 return Err(Cause::TooManyStages(self.stages.len()).into());
             }
             self.announce();
-            let finished = match self.run_stages(Saving::of(&self).await).await {
+            let finished = match self.run_stages(SkipPlan::for_build(&self).await).await {
                 Err(error) if matches!(error.cause(), Cause::NotInCache) => {
                     self.work.is_repeated.store(true, Ordering::Relaxed);
-                    self.run_stages(Saving::default()).await
+                    self.run_stages(SkipPlan::default()).await
                 }
                 other => other,
             }?;
-            let steps = self.work.note_use().await?;
+            let steps = self.work.record_use().await?;
             let created = self.work.epoch.or(finished.created);
             let mut config =
                 config(&self.target, self.platform(), finished.history.clone(), &finished.layers, created);
@@ -70,12 +70,12 @@ impl Prepared {
             if self.work.request.has_cache {
                 let mut cached = self.work.builder.inner.images.steps_in(&finished.layers, &finished.steps);
                 for step in &mut cached {
-                    step.key = self.work.tenant().turn(step.key);
+                    step.key = self.work.tenant().mask_key(step.key);
                     step.created = self.work.epoch.unwrap_or(step.created);
                 }
                 (config.cache, config.reads) = (Some(cached), finished.reads.clone());
             }
-            Ok(Built {
+            Ok(BuiltImage {
                 platform: self.platform().clone(),
                 config,
                 layers: finished.layers.clone(),
@@ -92,18 +92,18 @@ impl Prepared {
     }
 
     /// Runs the stages that are not saved. Gives the result of the target.
-    async fn run_stages(&self, saving: Saving) -> Result<Arc<Finished>> {
-        let (mut earlier, saving) = (Earlier::new(), Arc::new(saving));
+    async fn run_stages(&self, skip_plan: SkipPlan) -> Result<Arc<StageResult>> {
+        let (mut earlier, skip_plan) = (EarlierStages::new(), Arc::new(skip_plan));
         for stage in &self.stages {
-            if saving.stages.contains(&stage.stage) {
+            if skip_plan.stages.contains(&stage.stage) {
                 for step in working(stage) {
-                    self.work.journal.begin(&step.title, &step::identity(&self.work, stage, step)).cached();
+                    self.work.progress.begin(&step.title, &step::identity(&self.work, stage, step)).cached();
                 }
                 continue;
             }
             // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
             let work =
-                work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone(), Arc::clone(&saving));
+                work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone(), Arc::clone(&skip_plan));
             let task = AbortOnDropHandle::new(gantry_task::spawn(work));
             let ended =
                 task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
@@ -118,26 +118,26 @@ impl Prepared {
     fn announce(&self) {
         for stage in &self.stages {
             working(stage).for_each(|step| {
-                self.work.journal.announce(&step.title, &step::identity(&self.work, stage, step))
+                self.work.progress.announce(&step.title, &step::identity(&self.work, stage, step))
             });
         }
     }
 }
 
 /// The steps of a stage that make a layer.
-pub(crate) fn working(stage: &Evaluated) -> impl Iterator<Item = &Step> {
+pub(crate) fn working(stage: &EvaluatedStage) -> impl Iterator<Item = &Step> {
     stage.steps.iter().filter(|step| step.operation != Operation::Configure)
 }
 
 /// Runs the steps of one stage.
 async fn work_on(
-    work: Arc<Work>,
-    stage: Arc<Evaluated>,
-    earlier: Earlier,
-    saving: Arc<Saving>,
-) -> Result<Arc<Finished>> {
+    work: Arc<BuildState>,
+    stage: Arc<EvaluatedStage>,
+    earlier: EarlierStages,
+    skip_plan: Arc<SkipPlan>,
+) -> Result<Arc<StageResult>> {
     let mut so_far = begin(&work, &stage, &earlier).await?;
-    let mut recalled = (0..).map(|at| saving.steps.get(&(stage.stage, at)).copied());
+    let mut recalled = (0..).map(|at| skip_plan.steps.get(&(stage.stage, at)).copied());
     for step in &stage.steps {
         if step.operation != Operation::Configure {
             let added = so_far.add(&work, &stage, step, &earlier, recalled.next().flatten());
@@ -151,17 +151,17 @@ async fn work_on(
     Ok(Arc::new(so_far))
 }
 
-impl Finished {
+impl StageResult {
     /// Adds a step. `recalled` is what a cache tells of the stages that it reads, if they do not run.
     async fn add(
         &mut self,
-        work: &Work,
-        stage: &Evaluated,
+        work: &BuildState,
+        stage: &EvaluatedStage,
         step: &Step,
-        earlier: &Earlier,
-        recalled: Option<Read>,
+        earlier: &EarlierStages,
+        recalled: Option<StageRead>,
     ) -> Result<()> {
-        let below = Below { stage, layers: &self.layers, earlier };
+        let below = StepBase { stage, layers: &self.layers, earlier };
         let (made, key) = match recalled {
             Some(read) => step::take(work, below, step, read.files).await?,
             None => step::perform(work, below, step).await?,
@@ -184,31 +184,31 @@ impl Finished {
 }
 
 /// What a stage has before its first step.
-async fn begin(work: &Work, stage: &Evaluated, earlier: &Earlier) -> Result<Finished> {
+async fn begin(work: &BuildState, stage: &EvaluatedStage, earlier: &EarlierStages) -> Result<StageResult> {
     match &stage.from {
-        Source::Scratch => return Ok(Finished::default()),
+        Source::Scratch => return Ok(StageResult::default()),
         Source::Stage(id) => return Ok((*work.stage(*id, earlier).await?).clone()),
         Source::Context | Source::Image(..) | Source::Named(_) => {}
     }
-    let Some(base) = work.images.of(&stage.from, &stage.platform).await? else {
-        let mut finished = Finished::default();
+    let Some(base) = work.images.get(&stage.from, &stage.platform).await? else {
+        let mut finished = StageResult::default();
         finished.add(work, stage, &all_files(stage), earlier, None).await?;
         return Ok(finished);
     };
-    work.journal.begin(&stage.from_title, &stage.platform.to_string()).cached();
+    work.progress.begin(&stage.from_title, &stage.platform.to_string()).cached();
     let args_escaped = base.config.config.as_ref().and_then(|config| config.args_escaped);
-    Ok(Finished {
+    Ok(StageResult {
         args_escaped: args_escaped.unwrap_or_default(),
         layers: base.layers.clone(),
         history: base.config.history.clone().unwrap_or_default(),
         created: base.config.created.as_deref().and_then(|time| time.parse().ok()),
-        definition: Definition::of(&base.layers),
-        ..Finished::default()
+        definition: Definition::from_layers(&base.layers),
+        ..StageResult::default()
     })
 }
 
 /// A stage that begins with a context of files has all of them in its first layer.
-pub(crate) fn all_files(stage: &Evaluated) -> Step {
+pub(crate) fn all_files(stage: &EvaluatedStage) -> Step {
     let selection = Selection::Path("/".to_owned());
     let operation = Operation::Copy(Copy {
         items: vec![Item::Files { from: stage.from.clone(), selection, unpack: false }],

@@ -2,21 +2,21 @@
 
 mod key;
 
-use key::Since;
-pub(crate) use key::{Key, Known, selected};
+use key::FileChange;
+pub(crate) use key::{DigestCache, Key, selected};
 
-use crate::bases::blocking;
+use crate::base_images::blocking;
+use crate::build_state::{BuildState, EarlierStages};
 use crate::error::{Cause, Error, Result};
 use crate::fetch::{self, Fetched};
 use crate::files::copy::{self, CopyError, Input, Layer};
 use crate::files::times::Rewrite;
 use crate::files::tree::{Tree, TreeError};
-use crate::journal::Entry;
+use crate::progress::StepProgress;
 use crate::run;
-use crate::work::{Earlier, Work};
 use futures_util::future::try_join_all;
 use gantry_dockerfile::ignore::Patterns;
-use gantry_dockerfile::{Evaluated, Item, MountKind, Operation, Run, Source, Step};
+use gantry_dockerfile::{EvaluatedStage, Item, MountKind, Operation, Run, Source, Step};
 use gantry_images::Draft;
 use gantry_images::catalog::{LayerRef, StepRecord};
 use gantry_linux::root::FileTime;
@@ -30,10 +30,10 @@ use std::sync::atomic::Ordering;
 
 /// What is below a step, and around it.
 #[derive(Clone, Copy)]
-pub(crate) struct Below<'a> {
-    pub stage: &'a Evaluated,
+pub(crate) struct StepBase<'a> {
+    pub stage: &'a EvaluatedStage,
     pub layers: &'a [LayerRef],
-    pub earlier: &'a Earlier,
+    pub earlier: &'a EarlierStages,
 }
 
 /// The trees that a step reads.
@@ -58,22 +58,26 @@ pub(crate) fn sources(operation: &Operation) -> impl Iterator<Item = &Source> {
 }
 
 /// What tells a step from others with the same title.
-pub(crate) fn identity(work: &Work, stage: &Evaluated, step: &Step) -> String {
+pub(crate) fn identity(work: &BuildState, stage: &EvaluatedStage, step: &Step) -> String {
     let again = if work.is_repeated.load(Ordering::Relaxed) { " again" } else { "" };
     format!("{} {:?} {:?}{again}", stage.platform, stage.stage, step.lines)
 }
 
 /// Finds the result of a step, or makes it.
-pub(crate) async fn perform(work: &Work, below: Below<'_>, step: &Step) -> Result<(StepRecord, Key)> {
+pub(crate) async fn perform(
+    work: &BuildState,
+    below: StepBase<'_>,
+    step: &Step,
+) -> Result<(StepRecord, Key)> {
     check(work, step)?;
     // A step begins when all that it needs is there.
     let trees = read(work, below, &step.operation).await?;
-    let entry = work.journal.begin(&step.title, &identity(work, below.stage, step));
+    let entry = work.progress.begin(&step.title, &identity(work, below.stage, step));
     let found = match look_up(work, below, step, trees, &entry).await {
         Ok(found) => found,
         Err(error) => return entry.done(Err(error)),
     };
-    let _turn = work.builder.inner.steps.of(&found.key.digest).lock_owned().await;
+    let _turn = work.builder.inner.steps.get(&found.key.digest).lock_owned().await;
     if let Some(record) = known(work, below, step, &found.key, &entry).await {
         entry.cached();
         return Ok((record, found.key));
@@ -84,14 +88,14 @@ pub(crate) async fn perform(work: &Work, below: Below<'_>, step: &Step) -> Resul
 
 /// Finds the result of a step whose stages do not run. `files` is the digest of what it would read from them.
 pub(crate) async fn take(
-    work: &Work,
-    below: Below<'_>,
+    work: &BuildState,
+    below: StepBase<'_>,
     step: &Step,
     files: Digest,
 ) -> Result<(StepRecord, Key)> {
     let key = Key::with_files(work, below, &step.operation, files);
-    let entry = work.journal.begin(&step.title, &identity(work, below.stage, step));
-    let _turn = work.builder.inner.steps.of(&key.digest).lock_owned().await;
+    let entry = work.progress.begin(&step.title, &identity(work, below.stage, step));
+    let _turn = work.builder.inner.steps.get(&key.digest).lock_owned().await;
     let Some(record) = known(work, below, step, &key, &entry).await else {
         entry.output(
             true,
@@ -104,26 +108,37 @@ pub(crate) async fn take(
 }
 
 /// The key that a step would have.
-pub(crate) async fn key(work: &Work, below: Below<'_>, step: &Step, entry: &Entry) -> Result<Key> {
+pub(crate) async fn key(
+    work: &BuildState,
+    below: StepBase<'_>,
+    step: &Step,
+    entry: &StepProgress,
+) -> Result<Key> {
     let trees = read(work, below, &step.operation).await?;
     Ok(look_up(work, below, step, trees, entry).await?.key)
 }
 
 /// Refuses a command that wants more than the build allows, also if its result is known.
-pub(crate) fn check(work: &Work, step: &Step) -> Result<()> {
+pub(crate) fn check(work: &BuildState, step: &Step) -> Result<()> {
     match &step.operation {
-        Operation::Run(command) => run::check(command, &work.request.surroundings),
+        Operation::Run(command) => run::check(command, &work.request.run_options),
         _ => Ok(()),
     }
 }
 
 /// The result of an earlier build, here or elsewhere, if this build may use it.
-async fn known(work: &Work, below: Below<'_>, step: &Step, key: &Key, entry: &Entry) -> Option<StepRecord> {
-    if work.request.fresh.has(work.name(below.stage.stage)) {
+async fn known(
+    work: &BuildState,
+    below: StepBase<'_>,
+    step: &Step,
+    key: &Key,
+    entry: &StepProgress,
+) -> Option<StepRecord> {
+    if work.request.no_cache.has(work.name(below.stage.stage)) {
         return None;
     }
     let record = match work.builder.inner.images.step(&key.digest) {
-        None => work.foreign_step(&key.digest, below.layers, &step.title, entry).await?,
+        None => work.remote_step(&key.digest, below.layers, &step.title, entry).await?,
         Some(record) => record,
     };
     work.done(key.digest);
@@ -131,17 +146,23 @@ async fn known(work: &Work, below: Below<'_>, step: &Step, key: &Key, entry: &En
 }
 
 /// What a step needs, and the key that follows from it.
-struct Found {
+struct StepInputs {
     trees: Trees,
     fetched: Vec<Fetched>,
     key: Key,
 }
 
-async fn look_up(work: &Work, below: Below<'_>, step: &Step, trees: Trees, entry: &Entry) -> Result<Found> {
+async fn look_up(
+    work: &BuildState,
+    below: StepBase<'_>,
+    step: &Step,
+    trees: Trees,
+    entry: &StepProgress,
+) -> Result<StepInputs> {
     let fetched = fetch::find(work, &step.operation, entry).await?;
-    let key = Key::of(work, below, &step.operation, &trees, &fetched).await;
+    let key = Key::compute(work, below, &step.operation, &trees, &fetched).await;
     let key = key.map_err(|error| explain(error, &step.operation, &work.request.options.ignored))?;
-    Ok(Found { trees, fetched, key })
+    Ok(StepInputs { trees, fetched, key })
 }
 
 /// Says why a file of the context is missing, if `.dockerignore` is the reason.
@@ -157,7 +178,7 @@ fn explain(error: Error, operation: &Operation, ignored: &Patterns) -> Error {
     }
 }
 
-async fn read(work: &Work, below: Below<'_>, operation: &Operation) -> Result<Trees> {
+async fn read(work: &BuildState, below: StepBase<'_>, operation: &Operation) -> Result<Trees> {
     let mut trees = Trees::new();
     for source in sources(operation) {
         if !trees.contains_key(source) {
@@ -168,34 +189,34 @@ async fn read(work: &Work, below: Below<'_>, operation: &Operation) -> Result<Tr
 }
 
 async fn make(
-    work: &Work,
-    below: Below<'_>,
+    work: &BuildState,
+    below: StepBase<'_>,
     step: &Step,
-    found: Found,
-    entry: &Entry,
+    found: StepInputs,
+    entry: &StepProgress,
 ) -> Result<(StepRecord, Key)> {
-    let Found { trees, fetched, key } = found;
+    let StepInputs { trees, fetched, key } = found;
     let images = Arc::clone(&work.builder.inner.images);
-    let folders = images.folders_of(below.layers);
+    let dirs = images.dirs_of(below.layers);
     let (draft, operation) = (images.draft()?, step.operation.clone());
     let (rewrite, begun) = (work.rewrite(&operation), Timestamp::now());
     let (draft, key) = match operation {
         Operation::Run(command) => {
-            let around = run::Around::of(work, &command, &trees).await?;
+            let around = run::RunMounts::prepare(work, &command, &trees).await?;
             // The command has its own copy of the host's files now, so later changes do not count.
             let since = key.since(work, &step.operation, &trees).await;
-            let draft = with_working_dir(&command, &folders, draft).await?;
-            let ran = run::run(work, &command, &folders, draft, around, entry).await;
+            let draft = with_working_dir(&command, &dirs, draft).await?;
+            let ran = run::run(work, &command, &dirs, draft, around, entry).await;
             (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key.after(since))
         }
         other => {
             let whole = fetched.into_iter().map(|fetched| fetched.whole(work));
             let (fetched, sources) = (try_join_all(whole).await?, trees.clone());
             let has_own_files = matches!(rewrite, Rewrite::Later(_));
-            let write = move || write(&other, (&sources, &fetched), &folders, draft, has_own_files);
+            let write = move || write(&other, (&sources, &fetched), &dirs, draft, has_own_files);
             let draft = blocking("copying files", write).await?;
             match key.since(work, &step.operation, &trees).await {
-                Since::Changed => return Err(Cause::Changed.into()),
+                FileChange::Changed => return Err(Cause::Changed.into()),
                 since => (draft, key.after(since)),
             }
         }
@@ -218,7 +239,7 @@ async fn with_working_dir(run: &Run, below: &[PathBuf], draft: Draft) -> Result<
     let (path, user, below) = (run.working_dir.clone(), run.user.clone(), below.to_vec());
     let make = move || {
         let layer = Layer { upper: &draft.upper(), below: &below, has_own_files: false };
-        copy::make_folder(&path, Some(&user), &layer)?;
+        copy::make_dir(&path, Some(&user), &layer)?;
         Ok(draft)
     };
     blocking("making the working directory", make).await
@@ -228,48 +249,53 @@ async fn with_working_dir(run: &Run, below: &[PathBuf], draft: Draft) -> Result<
 fn write(
     operation: &Operation,
     (trees, fetched): (&Trees, &[Fetched]),
-    folders: &[PathBuf],
+    dirs: &[PathBuf],
     draft: Draft,
     has_own_files: bool,
 ) -> Result<Draft> {
     let upper = draft.upper();
-    let layer = Layer { upper: &upper, below: folders, has_own_files };
+    let layer = Layer { upper: &upper, below: dirs, has_own_files };
     match operation {
         Operation::Copy(command) => {
-            let sources =
-                command.items.iter().zip(fetched).map(|(item, fetched)| Ready::of(item, trees, fetched));
+            let sources = command
+                .items
+                .iter()
+                .zip(fetched)
+                .map(|(item, fetched)| OpenSource::open(item, trees, fetched));
             let sources = sources.collect::<Result<Vec<_>>>()?;
-            let inputs: Vec<Input<'_>> = sources.iter().map(Ready::input).collect();
+            let inputs: Vec<Input<'_>> = sources.iter().map(OpenSource::input).collect();
             copy::copy(command, &inputs, &layer)?;
         }
-        Operation::MakeFolder { path, owner } => copy::make_folder(path, owner.as_deref(), &layer)?,
+        Operation::MakeDir { path, owner } => copy::make_dir(path, owner.as_deref(), &layer)?,
         Operation::Configure | Operation::Run(_) => {}
     }
     Ok(draft)
 }
 
 /// The source of an item, open for reading.
-enum Ready {
+enum OpenSource {
     Tree(Arc<Tree>),
     File(File, Option<FileTime>),
     Nothing,
 }
 
-impl Ready {
-    fn of(item: &Item, trees: &Trees, fetched: &Fetched) -> Result<Ready> {
+impl OpenSource {
+    fn open(item: &Item, trees: &Trees, fetched: &Fetched) -> Result<OpenSource> {
         Ok(match (item, fetched) {
-            (Item::Files { from, .. }, _) => trees.get(from).cloned().map_or(Ready::Nothing, Ready::Tree),
-            (_, Fetched::File(file)) => Ready::File(file.open()?, file.modified),
-            (_, Fetched::Files(context)) => Ready::Tree(context.tree()),
-            _ => Ready::Nothing,
+            (Item::Files { from, .. }, _) => {
+                trees.get(from).cloned().map_or(OpenSource::Nothing, OpenSource::Tree)
+            }
+            (_, Fetched::File(file)) => OpenSource::File(file.open()?, file.modified),
+            (_, Fetched::Files(context)) => OpenSource::Tree(context.tree()),
+            _ => OpenSource::Nothing,
         })
     }
 
     fn input(&self) -> Input<'_> {
         match self {
-            Ready::Tree(tree) => Input::Tree(tree),
-            Ready::File(file, modified) => Input::File(file, *modified),
-            Ready::Nothing => Input::Nothing,
+            OpenSource::Tree(tree) => Input::Tree(tree),
+            OpenSource::File(file, modified) => Input::File(file, *modified),
+            OpenSource::Nothing => Input::Nothing,
         }
     }
 }

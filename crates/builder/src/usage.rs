@@ -4,7 +4,7 @@
 //! What images need is never lost: a result whose layers belong to an image, too, is only forgotten.
 
 use crate::Builder;
-use crate::bases::blocking;
+use crate::base_images::blocking;
 use crate::error::{Result, io};
 use gantry_images::catalog::StepRecord;
 use gantry_model::digest::Digest;
@@ -16,11 +16,11 @@ use std::time::SystemTime;
 
 /// Something that is kept for later builds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct CacheRecord {
     /// Its name among all that is kept.
     pub id: String,
     /// What it is.
-    pub kind: KeptKind,
+    pub kind: CacheRecordKind,
     /// What it holds, for people.
     pub description: String,
     /// Bytes of its own files.
@@ -41,7 +41,7 @@ pub struct Kept {
 
 /// What something is that is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum KeptKind {
+pub enum CacheRecordKind {
     /// The result of a step.
     Step,
     /// A folder of `RUN --mount=type=cache`.
@@ -52,9 +52,9 @@ pub enum KeptKind {
 
 /// What to remove.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Removal {
+pub struct PruneRequest {
     /// Only these kinds; empty: all.
-    pub kinds: Vec<KeptKind>,
+    pub kinds: Vec<CacheRecordKind>,
     /// Only these ids; empty: all.
     pub ids: Vec<String>,
     /// Only what was not used since.
@@ -62,12 +62,12 @@ pub struct Removal {
     /// Also results that images have too.
     pub with_shared: bool,
     /// The newest of the chosen stay, as far as they fit into this.
-    pub room: Room,
+    pub limits: StorageLimits,
 }
 
 /// How many bytes may stay, as `buildx prune` says it. 0 is no limit. Without any limit, nothing stays.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct StorageLimits {
     /// So many may stay, whatever the other limits say.
     pub reserved: u64,
     /// No more may stay.
@@ -76,9 +76,9 @@ pub struct Room {
     pub min_free: u64,
 }
 
-impl Room {
+impl StorageLimits {
     /// The bytes that may stay of `used`, when the disk has `free` ones; none if nothing may.
-    fn of(self, used: u64, free: u64) -> Option<u64> {
+    fn bytes_to_keep(self, used: u64, free: u64) -> Option<u64> {
         let by_disk = used.saturating_sub(self.min_free.saturating_sub(free));
         let limits = [(self.max_used > 0).then_some(self.max_used), (self.min_free > 0).then_some(by_disk)];
         let most = limits.into_iter().flatten().min().unwrap_or(0).max(self.reserved);
@@ -86,12 +86,13 @@ impl Room {
     }
 }
 
-impl Removal {
+impl PruneRequest {
     /// What to remove of all that is kept, the longest unused first. The disk has `free` bytes.
-    fn choose(&self, kept: &[Kept], free: u64) -> Vec<Kept> {
-        let mut chosen: Vec<Kept> = kept.iter().filter(|one| self.means(one)).cloned().collect();
+    fn choose(&self, kept: &[CacheRecord], free: u64) -> Vec<CacheRecord> {
+        let mut chosen: Vec<CacheRecord> = kept.iter().filter(|one| self.means(one)).cloned().collect();
         chosen.sort_by_key(|one| std::cmp::Reverse(one.used));
-        let room = self.room.of(chosen.iter().fold(0, |sum, one| one.size.saturating_add(sum)), free);
+        let room =
+            self.limits.bytes_to_keep(chosen.iter().fold(0, |sum, one| one.size.saturating_add(sum)), free);
         let mut size = 0_u64;
         let newest = chosen.iter().take_while(|one| {
             size = size.saturating_add(one.size);
@@ -103,7 +104,7 @@ impl Removal {
         chosen
     }
 
-    fn means(&self, one: &Kept) -> bool {
+    fn means(&self, one: &CacheRecord) -> bool {
         !one.is_busy
             && (self.kinds.is_empty() || self.kinds.contains(&one.kind))
             && (self.ids.is_empty() || self.ids.contains(&one.id))
@@ -113,9 +114,9 @@ impl Removal {
 }
 
 /// Takes note that a build uses what is in a folder, because the age decides what is removed first.
-pub(crate) fn note_use(folder: &Path) -> Result<()> {
-    let noted = File::open(folder).and_then(|folder| folder.set_modified(SystemTime::now()));
-    noted.map_err(io("note the use of", folder))
+pub(crate) fn record_use(dir: &Path) -> Result<()> {
+    let noted = File::open(dir).and_then(|dir| dir.set_modified(SystemTime::now()));
+    noted.map_err(io("note the use of", dir))
 }
 
 /// When a folder was last used, or when a file was written.
@@ -126,25 +127,26 @@ pub(crate) fn last_change(path: &Path) -> Timestamp {
 
 impl Builder {
     /// All that is kept for later builds.
-    pub async fn kept(&self) -> Result<Vec<Kept>> {
+    pub async fn cache_records(&self) -> Result<Vec<CacheRecord>> {
         let this = self.clone();
-        blocking("listing the build cache", move || this.list_kept()).await
+        blocking("listing the build cache", move || this.list_cache_records()).await
     }
 
     /// Removes some of it. Gives what was removed.
-    pub async fn remove_kept(&self, removal: Removal) -> Result<Vec<Kept>> {
+    pub async fn prune(&self, removal: PruneRequest) -> Result<Vec<CacheRecord>> {
         let this = self.clone();
         blocking("removing a part of the build cache", move || {
-            let folder = &this.inner.config.folder;
-            let disk = rustix::fs::statvfs(folder).map_err(|errno| io("measure", folder)(errno.into()))?;
-            let chosen = removal.choose(&this.list_kept()?, disk.f_bavail.saturating_mul(disk.f_frsize));
-            let ids = |kind: KeptKind| -> Vec<String> {
+            let dir = &this.inner.config.dir;
+            let disk = rustix::fs::statvfs(dir).map_err(|errno| io("measure", dir)(errno.into()))?;
+            let chosen =
+                removal.choose(&this.list_cache_records()?, disk.f_bavail.saturating_mul(disk.f_frsize));
+            let ids = |kind: CacheRecordKind| -> Vec<String> {
                 chosen.iter().filter(|one| one.kind == kind).map(|one| one.id.clone()).collect()
             };
-            this.inner.contexts.remove(&ids(KeptKind::Context));
-            this.inner.caches.remove(&ids(KeptKind::CacheMount))?;
+            this.inner.contexts.remove(&ids(CacheRecordKind::Context));
+            this.inner.caches.remove(&ids(CacheRecordKind::CacheMount))?;
             let steps: Vec<Digest> =
-                ids(KeptKind::Step).iter().filter_map(|id| Digest::parse_hex(id)).collect();
+                ids(CacheRecordKind::Step).iter().filter_map(|id| Digest::parse_hex(id)).collect();
             if !steps.is_empty() {
                 this.inner.images.forget_steps(&steps)?;
             }
@@ -153,14 +155,14 @@ impl Builder {
         .await
     }
 
-    fn list_kept(&self) -> Result<Vec<Kept>> {
+    fn list_cache_records(&self) -> Result<Vec<CacheRecord>> {
         let mut kept = self.steps();
         kept.extend(self.inner.caches.list()?);
         kept.extend(self.inner.contexts.list());
         Ok(kept)
     }
 
-    fn steps(&self) -> Vec<Kept> {
+    fn steps(&self) -> Vec<CacheRecord> {
         let images = &self.inner.images;
         let steps = images.steps();
         let of_images: HashSet<Digest> = images.chains().into_iter().collect();
@@ -169,9 +171,9 @@ impl Builder {
         let show = |(key, step): &(Digest, StepRecord)| {
             let mut chain = step.chain();
             let top = chain.pop();
-            Kept {
+            CacheRecord {
                 id: key.hex(),
-                kind: KeptKind::Step,
+                kind: CacheRecordKind::Step,
                 description: step.description.clone(),
                 size: step.size,
                 created: step.created,
@@ -195,11 +197,11 @@ impl Builder {
 mod tests {
     use super::*;
 
-    fn kept(id: &str, size: u64, used: i64) -> Kept {
+    fn kept(id: &str, size: u64, used: i64) -> CacheRecord {
         let used = Timestamp::from_second(used).unwrap();
-        Kept {
+        CacheRecord {
             id: id.to_owned(),
-            kind: KeptKind::Step,
+            kind: CacheRecordKind::Step,
             description: String::new(),
             size,
             created: used,
@@ -214,19 +216,25 @@ mod tests {
     #[test]
     fn the_longest_unused_goes_first_and_the_newest_stay() {
         let all = [kept("b", 10, 2), kept("a", 10, 1), kept("image", 10, 0), kept("c", 10, 3)];
-        let ids = |removal: Removal| -> String {
+        let ids = |removal: PruneRequest| -> String {
             removal.choose(&all, 100).iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(ids(Removal::default()), "a b c");
-        assert_eq!(ids(Removal { with_shared: true, ..Removal::default() }), "image a b c");
+        assert_eq!(ids(PruneRequest::default()), "a b c");
+        assert_eq!(ids(PruneRequest { with_shared: true, ..PruneRequest::default() }), "image a b c");
         let within = |reserved, max_used, min_free| {
-            ids(Removal { room: Room { reserved, max_used, min_free }, ..Removal::default() })
+            ids(PruneRequest {
+                limits: StorageLimits { reserved, max_used, min_free },
+                ..PruneRequest::default()
+            })
         };
         assert_eq!([within(25, 0, 0), within(0, 25, 0), within(25, 5, 0)], ["a"; 3]);
         assert_eq!([within(0, 0, 100), within(0, 0, 101), within(0, 0, 500)], ["", "a", "a b c"]);
         assert_eq!([within(0, 15, 101), within(10, 0, 500)], ["a b"; 2]);
         let since = Some(Timestamp::from_second(2).unwrap());
-        assert_eq!(ids(Removal { unused_since: since, ..Removal::default() }), "a");
-        assert_eq!(ids(Removal { kinds: vec![KeptKind::Context], ..Removal::default() }), "");
+        assert_eq!(ids(PruneRequest { unused_since: since, ..PruneRequest::default() }), "a");
+        assert_eq!(
+            ids(PruneRequest { kinds: vec![CacheRecordKind::Context], ..PruneRequest::default() }),
+            ""
+        );
     }
 }

@@ -33,7 +33,7 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         build: &Build,
         request: Request<Self::Output>,
-    ) -> impl Future<Output = Result<Answer<Self::Output>, Failure>> + Send;
+    ) -> impl Future<Output = Result<SolveOutput<Self::Output>, Failure>> + Send;
 
     /// Ends when everything that the image needs has run.
     fn evaluate(
@@ -50,7 +50,7 @@ pub trait Backend: Send + Sync + 'static {
         images: Vec<Arc<Image<Self::Output>>>,
     ) -> impl Future<Output = Result<Exported, Failure>> + Send;
 
-    /// Opens a regular file in the result of a [`Subject::Source`]. Clients know a missing one by the words "not found".
+    /// Opens a regular file in the result of a [`SolveTarget::Source`]. Clients know a missing one by the words "not found".
     fn open_file(
         &self,
         image: &Image<Self::Output>,
@@ -116,7 +116,7 @@ pub struct Worker {
 /// What a client wants solved.
 pub struct Request<O> {
     /// What it is about.
-    pub subject: Subject,
+    pub subject: SolveTarget,
     /// Options of `docker build`.
     pub options: Options,
     /// Images of other builds under the names that [`crate::options::Context::Input`] has: `contexts = { x = "target:y" }` of bake.
@@ -125,7 +125,7 @@ pub struct Request<O> {
 
 /// What a solve is about.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Subject {
+pub enum SolveTarget {
     /// A Dockerfile.
     Dockerfile,
     /// Files from elsewhere, which the client then reads: `buildx bake https://…`.
@@ -133,7 +133,7 @@ pub enum Subject {
 }
 
 /// What a solve gives.
-pub enum Answer<O> {
+pub enum SolveOutput<O> {
     /// An image for each platform.
     Images(Vec<Image<O>>),
     /// The answer to `--check` or `--call`.

@@ -24,15 +24,15 @@ struct Inner {
     sessions: Sessions,
     /// The context, if it comes in a request of its own and not through the session.
     archive: Mutex<Option<Archive>>,
-    order: Order,
+    request: BuildRequest,
     progress: Progress,
     stopped: CancellationToken,
-    note: OnceLock<Arc<dyn Any + Send + Sync>>,
+    backend_state: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 /// What the client ordered beside the Dockerfile's options. It is known before anything is solved.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Order {
+pub struct BuildRequest {
     /// Where the result goes.
     pub exporters: Vec<Exporter>,
     /// `--cache-to`.
@@ -49,11 +49,11 @@ impl Build {
         session: String,
         sessions: Sessions,
         archive: Option<Archive>,
-        order: Order,
+        request: BuildRequest,
         stopped: CancellationToken,
     ) -> Build {
-        let (archive, progress, note) = (Mutex::new(archive), Progress::default(), OnceLock::new());
-        Build(Arc::new(Inner { id, session, sessions, archive, order, progress, stopped, note }))
+        let (archive, progress, backend_state) = (Mutex::new(archive), Progress::default(), OnceLock::new());
+        Build(Arc::new(Inner { id, session, sessions, archive, request, progress, stopped, backend_state }))
     }
 
     /// The id that the client chose.
@@ -62,8 +62,8 @@ impl Build {
     }
 
     /// What was ordered.
-    pub fn order(&self) -> &Order {
-        &self.0.order
+    pub fn request(&self) -> &BuildRequest {
+        &self.0.request
     }
 
     /// Where to tell what happens.
@@ -77,8 +77,8 @@ impl Build {
     }
 
     /// A place for what the backend keeps about this build, from one call to the next.
-    pub fn note(&self) -> &OnceLock<Arc<dyn Any + Send + Sync>> {
-        &self.0.note
+    pub fn backend_state(&self) -> &OnceLock<Arc<dyn Any + Send + Sync>> {
+        &self.0.backend_state
     }
 
     /// Whether the client has named a session. One of `POST /build` need not.
@@ -116,6 +116,9 @@ impl Build {
 
 impl fmt::Debug for Build {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Build").field("id", &self.0.id).field("order", &self.0.order).finish_non_exhaustive()
+        f.debug_struct("Build")
+            .field("id", &self.0.id)
+            .field("order", &self.0.request)
+            .finish_non_exhaustive()
     }
 }

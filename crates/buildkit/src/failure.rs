@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// Headers carry the details, and clients take 8 KiB to 1 MiB of them. A larger file is told without its text.
-const LARGEST_EXCERPT: usize = 128 << 10;
+const MAX_EXCERPT_SIZE: usize = 128 << 10;
 
 /// Why a build, or a question about builds, failed.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,7 +43,7 @@ impl Failure {
     }
 
     /// A failure from an error and its causes, joined by colons.
-    pub fn of(error: &dyn Error) -> Failure {
+    pub fn from_error(error: &dyn Error) -> Failure {
         Failure::new(gantry_model::error::chain(error))
     }
 
@@ -65,7 +65,7 @@ impl Failure {
 
     /// Shows these lines of the Dockerfile below the message.
     pub fn with_excerpt(self, excerpt: &Excerpt) -> Failure {
-        let text = if excerpt.text.len() > LARGEST_EXCERPT { "" } else { &excerpt.text };
+        let text = if excerpt.text.len() > MAX_EXCERPT_SIZE { "" } else { &excerpt.text };
         let line = |line: u32| json!({ "line": line });
         let ranges: Vec<Value> = excerpt
             .lines
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_failure_comes_back_from_the_client_as_it_was() {
         let excerpt = Excerpt { file: "Dockerfile".to_owned(), text: "FROM a".into(), lines: vec![(1, 1)] };
-        let failure = Failure::new("no").with_excerpt(&excerpt).with_step(&Digest::of(b"a"));
+        let failure = Failure::new("no").with_excerpt(&excerpt).with_step(&Digest::from_content(b"a"));
         assert_eq!(Failure::from_wire(failure.to_wire()), failure);
         let value: Value = serde_json::from_slice(&failure.details[0].value).unwrap();
         assert_eq!(value["ranges"][0]["start"]["line"], 1);

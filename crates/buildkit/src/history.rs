@@ -30,7 +30,7 @@ pub struct Record {
     /// What the client was answered.
     pub response: BTreeMap<String, String>,
     /// How many of its steps there were, had ended, and had been done before.
-    pub steps: Steps,
+    pub steps: StepCounts,
     /// Whether it must not be removed by itself.
     pub pinned: bool,
 }
@@ -49,7 +49,7 @@ impl fmt::Debug for Record {
 
 /// Numbers of steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Steps {
+pub struct StepCounts {
     /// All of them.
     pub total: u32,
     /// Those that ended.
@@ -58,10 +58,10 @@ pub struct Steps {
     pub cached: u32,
 }
 
-impl Steps {
-    pub(crate) fn count(steps: &[Step]) -> Steps {
+impl StepCounts {
+    pub(crate) fn count(steps: &[Step]) -> StepCounts {
         let count = |wanted: fn(&&Step) -> bool| u32::try_from(steps.iter().filter(wanted).count());
-        Steps {
+        StepCounts {
             total: u32::try_from(steps.len()).unwrap_or(u32::MAX),
             completed: count(|step| step.completed.is_some()).unwrap_or(u32::MAX),
             cached: count(|step| step.cached).unwrap_or(u32::MAX),

@@ -22,17 +22,17 @@ mod source;
 mod status;
 mod usage;
 
-pub use backend::{Answer, Backend, Exported, Image, Request, Subject, Worker};
-pub use build::{Archive, Build, Order};
+pub use backend::{Backend, Exported, Image, Request, SolveOutput, SolveTarget, Worker};
+pub use build::{Archive, Build, BuildRequest};
 pub use exporter::{Exporter, InvalidExporter, Layout, Target};
 pub use failure::{Excerpt, Failure};
-pub use history::{Change, Query, Record, Steps};
+pub use history::{Change, Query, Record, StepCounts};
 pub use options::Options;
 pub use progress::{CANCELED, Progress, Watcher};
-pub use registry::Refused;
-pub use server::direct::{Direct, Origin, Told};
-pub use server::{Server, Space};
-pub use session::{Offer, Session, SessionError, Sessions};
+pub use registry::RegisterError;
+pub use server::http_build::{HttpBuildEvent, HttpBuildRequest, Origin};
+pub use server::{Namespace, Server};
+pub use session::{Session, SessionError, SessionHandshake, Sessions};
 pub use source::Source;
 pub use usage::{Prune, Usage};
 

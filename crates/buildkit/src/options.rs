@@ -18,7 +18,7 @@ pub struct Options {
     /// Where the files of COPY come from.
     pub context: Context,
     /// A folder within the context that counts as its root.
-    pub context_folder: Option<String>,
+    pub context_dir: Option<String>,
     /// Contexts with a name (`--build-context`), which replace stages and images of that name. A name may end in `::PLATFORM`.
     pub contexts: BTreeMap<String, Context>,
     /// The directory of the session that has the Dockerfile.
@@ -58,7 +58,7 @@ pub struct Options {
     /// `--memory`, `--cpu-quota` and the like.
     pub limits: Resources,
     /// What `--check` or `--call` wants to know in place of a build.
-    pub question: Option<Question>,
+    pub question: Option<Subrequest>,
     /// Whether files that are newer than `SOURCE_DATE_EPOCH` get that time. Stock clients say it with an exporter.
     pub rewrites_times: bool,
     /// Statements about the image that are wanted, by kind: `provenance`, `sbom`. The values are those of `--attest`.
@@ -134,7 +134,7 @@ pub enum Network {
 
 /// A question about a Dockerfile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Question {
+pub enum Subrequest {
     /// What is weak in it: `--check`, `--call=lint`.
     Lint,
     /// Arguments, secrets and mounts of a target: `--call=outline`.
@@ -142,14 +142,14 @@ pub enum Question {
     /// Its targets: `--call=targets`.
     Targets,
     /// Which questions there are: `--call=subrequests.describe`.
-    Questions,
+    Describe,
 }
 
 impl Default for Options {
     fn default() -> Options {
         Options {
             context: Context::Directory("context".to_owned()),
-            context_folder: None,
+            context_dir: None,
             contexts: BTreeMap::new(),
             has_own_dockerfile: false,
             dockerfile_directory: "dockerfile".to_owned(),

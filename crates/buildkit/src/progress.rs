@@ -1,7 +1,7 @@
 //! Progress carries the news of one build from its builder to the clients that watch it.
 //!
 //! Each client that watches has a queue. A builder never waits when it tells news; before it reads more of a process's output it
-//! may ask for [`Progress::room`], and so a slow terminal slows the process, as a pipe does. What is sent regardless is bounded too:
+//! may ask for [`Progress::wait_for_capacity`], and so a slow terminal slows the process, as a pipe does. What is sent regardless is bounded too:
 //! the oldest output is lost then, and the client reads that it is.
 
 use gantry_model::build::{Event, Output, Step};
@@ -13,37 +13,37 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// Queued bytes from which on a builder should pause.
-const ENOUGH: usize = 1 << 20;
+const BACKPRESSURE_BYTES: usize = 1 << 20;
 /// Queued bytes from which on output is thrown away.
-const TOO_MUCH: usize = 8 << 20;
+const MAX_QUEUED_BYTES: usize = 8 << 20;
 /// So many bytes of a build's news are kept after it, beside its steps.
-const KEPT: usize = 2 << 20;
+const MAX_RETAINED_BYTES: usize = 2 << 20;
 /// Bytes that a client gets in one message; old clients take 4 MiB.
-const BATCH: usize = 512 << 10;
+const MAX_BATCH_BYTES: usize = 512 << 10;
 /// How long news waits for more, so that they share a message.
-const LINGER: Duration = Duration::from_millis(15);
+const BATCH_DELAY: Duration = Duration::from_millis(15);
 /// What an event costs beside its text.
-const OVERHEAD: usize = 200;
+const EVENT_OVERHEAD: usize = 200;
 /// How far back a transfer's last word is looked for, to replace it.
-const RECENT: usize = 64;
+const COALESCE_WINDOW: usize = 64;
 
 /// Each may have much in its queue.
-const MOST_READERS: usize = 8;
+const MAX_READERS: usize = 8;
 
 /// What a client reads in place of output that was thrown away.
-const LOST: &[u8] = b"\n[output is missing here: it came faster than it was read]\n";
+const OUTPUT_DROPPED_NOTICE: &[u8] = b"\n[output is missing here: it came faster than it was read]\n";
 /// What stands in place of the beginning of a long build's output.
-const NOT_KEPT: &[u8] = b"[earlier output of this build is not kept]\n";
+const OUTPUT_TRUNCATED_NOTICE: &[u8] = b"[earlier output of this build is not kept]\n";
 
 /// The error of a step that was stopped. Clients print CANCELED in place of ERROR when a step's error ends so.
 pub const CANCELED: &str = "context canceled";
 
 /// Where a builder tells what happens in one build.
 #[derive(Clone, Default)]
-pub struct Progress(Arc<Hub>);
+pub struct Progress(Arc<Shared>);
 
 #[derive(Default)]
-struct Hub {
+struct Shared {
     state: Mutex<State>,
     /// Clients have taken something.
     emptied: Notify,
@@ -89,10 +89,10 @@ impl Progress {
     }
 
     /// Waits until those who watch have read most of what they were told. A builder asks before it reads more of a process's output.
-    pub async fn room(&self) {
+    pub async fn wait_for_capacity(&self) {
         loop {
             let emptied = self.0.emptied.notified();
-            if self.0.lock().readers.iter().all(|(_, queue)| queue.cost < ENOUGH) {
+            if self.0.lock().readers.iter().all(|(_, queue)| queue.cost < BACKPRESSURE_BYTES) {
                 return;
             }
             emptied.await;
@@ -122,7 +122,7 @@ impl Progress {
     /// Begins to watch. Whoever comes early is told everything, others how the steps stand and what follows. `None` when too many watch.
     pub fn watch(&self) -> Option<Watcher> {
         let mut state = self.0.lock();
-        if state.readers.len() == MOST_READERS {
+        if state.readers.len() == MAX_READERS {
             return None;
         }
         let mut queue = Queue::default();
@@ -135,21 +135,21 @@ impl Progress {
         state.next_reader += 1;
         state.readers.push((id, queue));
         state.forget();
-        Some(Watcher { hub: Arc::clone(&self.0), id, filled })
+        Some(Watcher { shared: Arc::clone(&self.0), id, filled })
     }
 }
 
 impl State {
     /// Forgets the beginning when it is long and somebody knows it.
     fn forget(&mut self) {
-        if self.early.cost > ENOUGH && self.next_reader > 0 {
+        if self.early.cost > BACKPRESSURE_BYTES && self.next_reader > 0 {
             self.early = Queue::default();
             self.is_late = true;
         }
     }
 }
 
-impl Hub {
+impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -158,15 +158,15 @@ impl Hub {
 impl Queue {
     fn push(&mut self, event: Event) {
         match event {
-            Event::Output(output) if output.data.len() > BATCH => {
-                for data in output.data.chunks(BATCH) {
+            Event::Output(output) if output.data.len() > MAX_BATCH_BYTES => {
+                for data in output.data.chunks(MAX_BATCH_BYTES) {
                     self.push(Event::Output(Output { data: data.to_vec(), ..output.clone() }));
                 }
                 return;
             }
             Event::Transfer(transfer) => {
                 let same = |event: &&mut Event| matches!(event, Event::Transfer(t) if t.step == transfer.step && t.id == transfer.id);
-                match self.events.iter_mut().rev().take(RECENT).find(same) {
+                match self.events.iter_mut().rev().take(COALESCE_WINDOW).find(same) {
                     Some(old) => *old = Event::Transfer(transfer),
                     None => self.add(Event::Transfer(transfer)),
                 }
@@ -179,7 +179,7 @@ impl Queue {
     fn add(&mut self, event: Event) {
         self.cost += cost(&event);
         self.events.push_back(event);
-        if self.cost > TOO_MUCH {
+        if self.cost > MAX_QUEUED_BYTES {
             self.shed();
         }
     }
@@ -194,7 +194,12 @@ impl Queue {
             !matches!(event, Event::Output(_))
         });
         if let Some((step, time)) = last {
-            self.events.push_back(Event::Output(Output { step, is_error: true, data: LOST.to_vec(), time }));
+            self.events.push_back(Event::Output(Output {
+                step,
+                is_error: true,
+                data: OUTPUT_DROPPED_NOTICE.to_vec(),
+                time,
+            }));
         }
         self.cost = self.events.iter().map(cost).sum();
     }
@@ -204,7 +209,7 @@ impl Queue {
         let fits = |event: &&Event| {
             let first = size == 0;
             size += cost(event);
-            first || size <= BATCH
+            first || size <= MAX_BATCH_BYTES
         };
         let count = self.events.iter().take_while(fits).count();
         let taken: Vec<Event> = self.events.drain(..count).collect();
@@ -214,7 +219,7 @@ impl Queue {
 }
 
 fn cost(event: &Event) -> usize {
-    OVERHEAD
+    EVENT_OVERHEAD
         + match event {
             Event::Output(output) => output.data.len(),
             Event::Step(step) => step.name.len() + step.inputs.len() * 71,
@@ -225,7 +230,7 @@ fn cost(event: &Event) -> usize {
 
 /// One who watches a build: a client, or the history.
 pub struct Watcher {
-    hub: Arc<Hub>,
+    shared: Arc<Shared>,
     id: u64,
     filled: Arc<Notify>,
 }
@@ -234,7 +239,7 @@ impl Watcher {
     /// The next news; `None` after the last.
     pub async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
-            let ended = self.hub.closed.is_cancelled();
+            let ended = self.shared.closed.is_cancelled();
             let events = self.take();
             if !events.is_empty() {
                 return Some(events);
@@ -244,9 +249,9 @@ impl Watcher {
             }
             tokio::select! {
                 () = self.filled.notified() => {
-                    let _ = tokio::time::timeout(LINGER, self.hub.closed.cancelled()).await;
+                    let _ = tokio::time::timeout(BATCH_DELAY, self.shared.closed.cancelled()).await;
                 }
-                () = self.hub.closed.cancelled() => {}
+                () = self.shared.closed.cancelled() => {}
             }
         }
     }
@@ -259,33 +264,33 @@ impl Watcher {
                 size += cost(&event);
                 kept.push_back(event);
             }
-            while size > KEPT
+            while size > MAX_RETAINED_BYTES
                 && let Some(oldest) = kept.pop_front()
             {
                 size -= cost(&oldest);
                 if let Event::Output(output) = oldest {
-                    lost = Some(Event::Output(Output { data: NOT_KEPT.to_vec(), ..output }));
+                    lost = Some(Event::Output(Output { data: OUTPUT_TRUNCATED_NOTICE.to_vec(), ..output }));
                 }
             }
         }
-        let steps = self.hub.lock().steps.clone();
+        let steps = self.shared.lock().steps.clone();
         steps.into_iter().map(Event::Step).chain(lost).chain(kept).collect()
     }
 
     fn take(&self) -> Vec<Event> {
-        let mut state = self.hub.lock();
+        let mut state = self.shared.lock();
         let queue = state.readers.iter_mut().find(|(id, _)| *id == self.id);
         let events = queue.map(|(_, queue)| queue.take()).unwrap_or_default();
         drop(state);
-        self.hub.emptied.notify_waiters();
+        self.shared.emptied.notify_waiters();
         events
     }
 }
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.hub.lock().readers.retain(|(id, _)| *id != self.id);
-        self.hub.emptied.notify_waiters();
+        self.shared.lock().readers.retain(|(id, _)| *id != self.id);
+        self.shared.emptied.notify_waiters();
     }
 }
 
@@ -297,7 +302,7 @@ mod tests {
 
     fn step(name: &str, started: bool) -> Step {
         Step {
-            digest: Digest::of(name.as_bytes()),
+            digest: Digest::from_content(name.as_bytes()),
             name: name.to_owned(),
             inputs: Vec::new(),
             started: started.then_some(Timestamp::UNIX_EPOCH),
@@ -308,7 +313,7 @@ mod tests {
     }
 
     fn output(size: usize) -> Event {
-        let step = Digest::of(b"a");
+        let step = Digest::from_content(b"a");
         Event::Output(Output { step, is_error: false, data: vec![b'x'; size], time: Timestamp::UNIX_EPOCH })
     }
 
@@ -327,7 +332,7 @@ mod tests {
         progress.send(Event::Step(step("a", true)));
         progress.send(output(3));
         let (first, second) = (progress.watch().unwrap(), progress.watch().unwrap());
-        progress.send(output(ENOUGH));
+        progress.send(output(BACKPRESSURE_BYTES));
         let third = progress.watch().unwrap();
         progress.close(Timestamp::UNIX_EPOCH);
         let stopped = Step {
@@ -352,10 +357,14 @@ mod tests {
         for _ in 0..100 {
             progress.send(output(1 << 20));
         }
-        assert!(progress.0.lock().readers[0].1.cost <= TOO_MUCH + OVERHEAD);
+        assert!(progress.0.lock().readers[0].1.cost <= MAX_QUEUED_BYTES + EVENT_OVERHEAD);
         progress.close(Timestamp::UNIX_EPOCH);
         let events = rest(watcher).await;
-        assert!(events.iter().any(|event| matches!(event, Event::Output(output) if output.data == LOST)));
+        assert!(
+            events
+                .iter()
+                .any(|event| matches!(event, Event::Output(output) if output.data == OUTPUT_DROPPED_NOTICE))
+        );
     }
 
     #[tokio::test]
@@ -364,25 +373,27 @@ mod tests {
         let summary = tokio::spawn(progress.watch().unwrap().summary());
         progress.send(Event::Step(step("a", false)));
         for size in (1..=20).map(|number| number * 20_000) {
-            progress.room().await;
+            progress.wait_for_capacity().await;
             progress.send(output(size));
         }
         progress.close(Timestamp::UNIX_EPOCH);
         let news = summary.await.unwrap();
-        assert!(matches!(&news[..], [Event::Step(_), Event::Output(first), ..] if first.data == NOT_KEPT));
+        assert!(
+            matches!(&news[..], [Event::Step(_), Event::Output(first), ..] if first.data == OUTPUT_TRUNCATED_NOTICE)
+        );
         assert_eq!(news.last(), Some(&output(400_000)));
-        assert!(news[2..].iter().map(cost).sum::<usize>() <= KEPT);
+        assert!(news[2..].iter().map(cost).sum::<usize>() <= MAX_RETAINED_BYTES);
     }
 
     #[tokio::test]
     async fn a_builder_that_asks_for_room_waits_for_the_client() {
         let progress = Progress::default();
         let mut watcher = progress.watch().unwrap();
-        progress.send(output(ENOUGH));
-        assert!(tokio::time::timeout(Duration::from_millis(1), progress.room()).await.is_err());
+        progress.send(output(BACKPRESSURE_BYTES));
+        assert!(tokio::time::timeout(Duration::from_millis(1), progress.wait_for_capacity()).await.is_err());
         let room = tokio::spawn({
             let progress = progress.clone();
-            async move { progress.room().await }
+            async move { progress.wait_for_capacity().await }
         });
         watcher.next().await;
         room.await.unwrap();
@@ -394,7 +405,7 @@ mod tests {
         let watcher = progress.watch().unwrap();
         for current in 0..1000 {
             progress.send(Event::Transfer(Transfer {
-                step: Digest::of(b"a"),
+                step: Digest::from_content(b"a"),
                 id: "transferring context:".to_owned(),
                 current,
                 total: 0,

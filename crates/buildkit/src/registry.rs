@@ -6,17 +6,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long a thing is waited for. BuildKit waits as long for a session.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// More things at a time are a mistake or an attack.
-const MOST: usize = 4096;
+const MAX_ENTRIES: usize = 4096;
 
 /// Longer ids are refused; clients use 25 letters or a UUID.
-const LONGEST_ID: usize = 256;
+const MAX_ID_LEN: usize = 256;
 
 /// Why a thing was not taken in.
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
-pub enum Refused {
+pub enum RegisterError {
     /// An id is needed to find it again.
     #[error("its id is empty or longer than 256 bytes")]
     Id,
@@ -39,15 +39,15 @@ impl<T> Default for Registry<T> {
 
 impl<T: Clone> Registry<T> {
     /// Takes a thing in until the entry is dropped.
-    pub(crate) fn add(self: &Arc<Self>, id: &str, thing: T) -> Result<Entry<T>, Refused> {
-        if id.is_empty() || id.len() > LONGEST_ID {
-            return Err(Refused::Id);
+    pub(crate) fn add(self: &Arc<Self>, id: &str, thing: T) -> Result<Entry<T>, RegisterError> {
+        if id.is_empty() || id.len() > MAX_ID_LEN {
+            return Err(RegisterError::Id);
         }
         let mut outcome = Ok(());
         self.0.send_if_modified(|things| {
             outcome = match things.len() {
-                _ if things.contains_key(id) => Err(Refused::InUse),
-                MOST.. => Err(Refused::Full),
+                _ if things.contains_key(id) => Err(RegisterError::InUse),
+                MAX_ENTRIES.. => Err(RegisterError::Full),
                 _ => Ok(()),
             };
             if outcome.is_ok() {
@@ -63,15 +63,15 @@ impl<T: Clone> Registry<T> {
         self.0.borrow().get(id).cloned()
     }
 
-    /// The thing with this id. Waits for it for [`PATIENCE`].
+    /// The thing with this id. Waits for it for [`WAIT_TIMEOUT`].
     pub(crate) async fn wait(&self, id: &str) -> Option<T> {
-        self.wait_for(id, PATIENCE).await
+        self.wait_for(id, WAIT_TIMEOUT).await
     }
 
-    async fn wait_for(&self, id: &str, patience: Duration) -> Option<T> {
+    async fn wait_for(&self, id: &str, timeout: Duration) -> Option<T> {
         let mut things = self.0.subscribe();
         let there = things.wait_for(|things| things.contains_key(id));
-        tokio::time::timeout(patience, there).await.ok()?.ok()?.get(id).cloned()
+        tokio::time::timeout(timeout, there).await.ok()?.ok()?.get(id).cloned()
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
         });
         let entry = registry.add("a", 1).unwrap();
         assert_eq!(waiting.await.unwrap(), Some(1));
-        assert_eq!(registry.add("a", 2).err(), Some(Refused::InUse));
+        assert_eq!(registry.add("a", 2).err(), Some(RegisterError::InUse));
         drop(entry);
         assert_eq!(registry.wait_for("a", Duration::ZERO).await, None);
         assert!(registry.add("", 1).is_err());

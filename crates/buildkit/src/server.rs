@@ -6,9 +6,9 @@
 
 mod bridge;
 mod control;
-pub mod direct;
+pub mod http_build;
 mod results;
-mod running;
+mod running_build;
 mod tunnel;
 
 use crate::backend::Backend;
@@ -16,12 +16,12 @@ use crate::build::Archive;
 use crate::proto::moby::buildkit::v1::control_server::ControlServer;
 use crate::proto::moby::buildkit::v1::frontend::llb_bridge_server::LlbBridgeServer;
 use crate::registry::Registry;
-use crate::session::{HEADERS, PING, SILENCE, Sessions};
+use crate::session::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_HEADER_LIST_SIZE, Sessions};
 use hyper::server::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use results::Results;
-use running::Running;
+use running_build::RunningBuild;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
@@ -29,20 +29,20 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-const WINDOW: u32 = 8 << 20;
+const WINDOW_SIZE: u32 = 8 << 20;
 
 /// A builder for BuildKit's clients. Copies are the same server.
 pub struct Server<B: Backend>(Arc<Shared<B>>);
 
 struct Shared<B: Backend> {
     backend: B,
-    space: Arc<Space<B::Output>>,
+    space: Arc<Namespace<B::Output>>,
 }
 
 /// The sessions, builds and results that clients can name. Clients of different spaces know nothing of each other.
-pub struct Space<O> {
+pub struct Namespace<O> {
     sessions: Sessions,
-    builds: Arc<Registry<Arc<Running<O>>>>,
+    builds: Arc<Registry<Arc<RunningBuild<O>>>>,
     /// Builds that wait for a request with their context.
     uploads: Arc<Registry<mpsc::Sender<Archive>>>,
     results: Results<O>,
@@ -50,14 +50,14 @@ pub struct Space<O> {
     stop: CancellationToken,
 }
 
-impl<O> Default for Space<O> {
-    fn default() -> Space<O> {
+impl<O> Default for Namespace<O> {
+    fn default() -> Namespace<O> {
         let (sessions, builds, uploads, results, tasks, stop) = Default::default();
-        Space { sessions, builds, uploads, results, tasks, stop }
+        Namespace { sessions, builds, uploads, results, tasks, stop }
     }
 }
 
-impl<O> Space<O> {
+impl<O> Namespace<O> {
     /// Stops all builds, and ends when their backends have stopped.
     pub async fn stop(&self) {
         self.stop.cancel();
@@ -79,7 +79,7 @@ impl<B: Backend> Server<B> {
     }
 
     /// A server whose clients meet those of other servers in a space. So each connection can have a backend of its own.
-    pub fn within(space: Arc<Space<B::Output>>, backend: B) -> Server<B> {
+    pub fn within(space: Arc<Namespace<B::Output>>, backend: B) -> Server<B> {
         Server(Arc::new(Shared { backend, space }))
     }
 
@@ -89,7 +89,7 @@ impl<B: Backend> Server<B> {
     }
 
     /// Its space.
-    pub fn space(&self) -> &Space<B::Output> {
+    pub fn space(&self) -> &Namespace<B::Output> {
         &self.0.space
     }
 
@@ -105,11 +105,11 @@ impl<B: Backend> Server<B> {
             Routes::new(ControlServer::new(self.clone())).add_service(LlbBridgeServer::new(self.clone()));
         let served = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW)
-            .max_header_list_size(HEADERS)
-            .keep_alive_interval(PING)
-            .keep_alive_timeout(SILENCE)
+            .initial_stream_window_size(WINDOW_SIZE)
+            .initial_connection_window_size(WINDOW_SIZE)
+            .max_header_list_size(MAX_HEADER_LIST_SIZE)
+            .keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .serve_connection(TokioIo::new(connection), TowerToHyperService::new(routes.prepare()))
             .await;
         if let Err(error) = served {

@@ -7,21 +7,21 @@ mod blob;
 mod call;
 mod channel;
 mod entry;
+mod entry_order;
 mod file;
+mod handshake;
 mod login;
-mod offer;
-mod order;
-mod paced;
+mod read_batching;
 mod receive;
 mod secret;
 mod send;
 mod upload;
 
 pub use blob::Store;
+pub use entry_order::OrderError;
 pub use gantry_model::build::{Entry, Kind};
+pub use handshake::SessionHandshake;
 pub use login::{Credentials, Token, TokenRequest};
-pub use offer::Offer;
-pub use order::Disorder;
 pub use receive::{Receiver, Selection, Violation};
 pub use secret::Secret;
 pub use send::Tree;
@@ -29,8 +29,8 @@ pub use send::Tree;
 #[cfg(test)]
 pub(crate) use channel::{Channel, open, origin};
 
-use crate::registry::{Refused, Registry};
-pub(crate) use channel::{HEADERS, PING, SILENCE};
+use crate::registry::{RegisterError, Registry};
+pub(crate) use channel::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_HEADER_LIST_SIZE};
 
 #[cfg(not(test))]
 use channel::Channel;
@@ -42,7 +42,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 /// The text of a client's error is cut here.
-const LONGEST_MESSAGE: usize = 2000;
+const MAX_ERROR_LEN: usize = 2000;
 
 /// Why something that needs a client's session failed.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ pub enum SessionError {
         /// The session.
         id: String,
         /// Why.
-        source: Refused,
+        source: RegisterError,
     },
     /// The other side speaks no HTTP/2.
     #[error("begin to speak with the client of session {id:?}")]
@@ -67,45 +67,45 @@ pub enum SessionError {
         source: hyper::Error,
     },
     /// The client can't or will not do it.
-    #[error("{act}: the client says: {message}")]
+    #[error("{operation}: the client says: {message}")]
     Client {
         /// What was asked.
-        act: String,
+        operation: String,
         /// Its answer.
         message: String,
     },
     /// The connection ended.
-    #[error("{act}: the client has gone")]
+    #[error("{operation}: the client has gone")]
     Gone {
         /// What was asked.
-        act: String,
+        operation: String,
     },
     /// The client sends what it must not.
-    #[error("{act}")]
+    #[error("{operation}")]
     Violation {
         /// What was asked.
-        act: String,
+        operation: String,
         /// What is wrong.
         source: Violation,
     },
     /// This side can't read what it sends, or can't store what it gets.
-    #[error("{act}")]
+    #[error("{operation}")]
     Local {
         /// What was asked.
-        act: String,
+        operation: String,
         /// Why.
         source: io::Error,
     },
 }
 
 impl SessionError {
-    fn of(act: &str, status: &Status) -> SessionError {
-        let act = act.to_owned();
+    fn from_status(operation: &str, status: &Status) -> SessionError {
+        let operation = operation.to_owned();
         // Only errors that arose on this side have a source: the connection's.
         if std::error::Error::source(status).is_some() {
-            return SessionError::Gone { act };
+            return SessionError::Gone { operation };
         }
-        SessionError::Client { act, message: status.message().chars().take(LONGEST_MESSAGE).collect() }
+        SessionError::Client { operation, message: status.message().chars().take(MAX_ERROR_LEN).collect() }
     }
 }
 
@@ -118,7 +118,7 @@ impl Sessions {
     pub async fn serve(
         &self,
         connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        offer: Offer,
+        offer: SessionHandshake,
     ) -> Result<(), SessionError> {
         let id = offer.id.clone();
         let (channel, driver) = match channel::open(connection).await {
@@ -150,7 +150,7 @@ impl Sessions {
 pub struct Session(Arc<Inner>);
 
 struct Inner {
-    offer: Offer,
+    offer: SessionHandshake,
     channel: Channel,
     ended: CancellationToken,
 }

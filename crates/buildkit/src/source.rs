@@ -52,12 +52,7 @@ fn repository(source: &SourceOp, copies: &[FileActionCopy]) -> String {
     });
     let submodules = source.attrs.contains_key("git.skipsubmodules").then(|| "submodules=false".to_owned());
     let query = options.chain(submodules).collect::<Vec<_>>().join("&");
-    let (reference, folder) = fragment.split_once(':').unwrap_or((fragment, ""));
-    let folders: Vec<&str> =
-        [folder].into_iter().chain(copies.iter().map(|copy| copy.from.as_str())).collect();
-    format!(
-        "{remote}{end}{}{query}#{reference}:{}",
-        if query.is_empty() { "" } else { "?" },
-        folders.join("/")
-    )
+    let (reference, dir) = fragment.split_once(':').unwrap_or((fragment, ""));
+    let dirs: Vec<&str> = [dir].into_iter().chain(copies.iter().map(|copy| copy.from.as_str())).collect();
+    format!("{remote}{end}{}{query}#{reference}:{}", if query.is_empty() { "" } else { "?" }, dirs.join("/"))
 }

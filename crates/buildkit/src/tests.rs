@@ -4,7 +4,7 @@
 mod backend;
 mod build;
 mod client;
-mod offered;
+mod fake_session;
 mod receive;
 mod send;
 #[path = "../examples/mock/step.rs"]

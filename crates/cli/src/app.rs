@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::command::{Command, playground};
 use crate::context::Context;
-use crate::endpoint::{self, Choice};
+use crate::endpoint::{self, EndpointOptions};
 use crate::error::{Error, Result};
 use crate::host::TlsFlags;
 use crate::name::{self, Name};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The other tasks of the same executable. Their flags do not belong to the command line.
-const SERVERS: &str = "Servers:
+const SERVERS_HELP: &str = "Servers:
   daemon    Run this node's daemon; see 'gantry daemon --help'
   registry  Run an OCI registry; see 'gantry registry --help'";
 
@@ -33,18 +33,18 @@ const SERVERS: &str = "Servers:
     disable_help_subcommand = true,
     infer_subcommands = false,
     max_term_width = 100,
-    after_help = SERVERS
+    after_help = SERVERS_HELP
 )]
 pub struct App {
     #[command(flatten)]
-    global: Global,
+    global: GlobalFlags,
     #[command(subcommand)]
     command: Command,
 }
 
 /// Flags that stand before the command.
 #[derive(Debug, Args)]
-pub struct Global {
+pub struct GlobalFlags {
     /// Location of client config files
     #[arg(long, value_name = "DIR")]
     config: Option<PathBuf>,
@@ -87,14 +87,14 @@ pub struct Global {
     help: Option<bool>,
 }
 
-impl Global {
+impl GlobalFlags {
     /// What flags and variables say about the daemon.
-    fn choice(&self) -> Choice {
+    fn choice(&self) -> EndpointOptions {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let home = || PathBuf::from(variable("HOME").unwrap_or_else(|| "/root".to_owned())).join(".docker");
         let configured = || variable("DOCKER_CONFIG").map(PathBuf::from);
-        let config_folder = self.config.clone().or_else(configured).unwrap_or_else(home);
-        Choice {
+        let config_dir = self.config.clone().or_else(configured).unwrap_or_else(home);
+        EndpointOptions {
             context_flag: self.context.clone(),
             context_variable: variable("DOCKER_CONTEXT"),
             address: self
@@ -108,11 +108,9 @@ impl Global {
                 ca: self.tlscacert.clone(),
                 cert: self.tlscert.clone(),
                 key: self.tlskey.clone(),
-                folder: Some(
-                    variable("DOCKER_CERT_PATH").map_or_else(|| config_folder.clone(), PathBuf::from),
-                ),
+                dir: Some(variable("DOCKER_CERT_PATH").map_or_else(|| config_dir.clone(), PathBuf::from)),
             },
-            config_folder,
+            config_dir,
         }
     }
 
@@ -120,19 +118,20 @@ impl Global {
         let choice = self.choice();
         let name = choice.current();
         let client = Client::new(choice.host(&name)?);
-        let client = client.with_token(crate::sessions::token(&choice.config_folder, client.host())?);
+        let client = client.with_token(crate::sessions::token(&choice.config_dir, client.host())?);
         let client = match &self.node {
             Some(node) => client.on_node(node),
             None => client,
         };
-        Ok(Context { client: Arc::new(client), config_folder: choice.config_folder, name })
+        Ok(Context { client: Arc::new(client), config_dir: choice.config_dir, name })
     }
 
     /// The flags that stand before the command, whatever it is.
-    fn before_command(args: &[OsString]) -> Option<Global> {
-        let flags = args.iter().take(command_place(args)).filter(|arg| *arg != "--help");
-        let matches = with_switches(Global::augment_args(bare_command())).try_get_matches_from(flags).ok()?;
-        Global::from_arg_matches(&matches).ok()
+    fn before_command(args: &[OsString]) -> Option<GlobalFlags> {
+        let flags = args.iter().take(command_index(args)).filter(|arg| *arg != "--help");
+        let matches =
+            with_switches(GlobalFlags::augment_args(bare_command())).try_get_matches_from(flags).ok()?;
+        GlobalFlags::from_arg_matches(&matches).ok()
     }
 }
 
@@ -142,15 +141,15 @@ fn bare_command() -> clap::Command {
 
 /// Parses and runs; the result is the exit status.
 pub fn main(mut args: Vec<OsString>) -> u8 {
-    name::set(args.first().map_or(Name::Gantry, |program| Name::of(program)));
+    name::set(args.first().map_or(Name::Gantry, |program| Name::from_argv0(program)));
     // `help run` means `run --help`.
-    let place = command_place(&args);
+    let place = command_index(&args);
     if args.get(place).is_some_and(|word| word == "help") {
         args.remove(place);
         args.push("--help".into());
     }
     if let Some(error) = become_plugin(&args) {
-        tell(&error, "");
+        report_error(&error, "");
         return error.exit_status();
     }
     let matches = match with_switches(App::command()).try_get_matches_from(&args) {
@@ -165,7 +164,7 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
     match run(app) {
         Ok(()) => 0,
         Err(error) => {
-            tell(&error, &name);
+            report_error(&error, &name);
             error.exit_status()
         }
     }
@@ -174,20 +173,20 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
 /// Replaces this process by a plug-in or by Docker's own client, if the command is theirs. Returns only if it is not, or with the
 /// reason why it can't run.
 fn become_plugin(args: &[OsString]) -> Option<Error> {
-    let word = args.get(command_place(args))?.to_str()?;
+    let word = args.get(command_index(args))?.to_str()?;
     // Users of `docker compose` have containers that the plug-in has made, and Gantry's own command makes services.
     let prefers_plugin = word == "compose" && name::get() == Name::Docker;
     if Command::has_subcommand(word) && !prefers_plugin {
         return None;
     }
-    let global = Global::before_command(args)?;
+    let global = GlobalFlags::before_command(args)?;
     let choice = global.choice();
     // The plug-in reads flags and contexts itself, but it would look for Docker's socket.
     let address =
         (global.host.is_none() && choice.current() == endpoint::DEFAULT).then(|| choice.default_address());
-    match plugin::find(&choice.config_folder, word) {
+    match plugin::find(&choice.config_dir, word) {
         Some(plugin) => Some(plugin.exec(args, address)),
-        None => (name::get() == Name::Docker).then(|| plugin::exec_stock(word, args, address)).flatten(),
+        None => (name::get() == Name::Docker).then(|| plugin::exec_docker_cli(word, args, address)).flatten(),
     }
 }
 
@@ -233,10 +232,10 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // The plain definition prints better than the one whose switches accept values.
             let plain = App::command().try_get_matches_from(args).err();
-            crate::table::out(&name::get().speak(&plain.as_ref().unwrap_or(error).render().to_string()));
+            crate::table::out(&name::get().substitute(&plain.as_ref().unwrap_or(error).render().to_string()));
             if error.kind() != ErrorKind::DisplayVersion && command_words(args).is_empty() {
                 let listed =
-                    Global::before_command(args).map(|global| plugin::help(&global.choice().config_folder));
+                    GlobalFlags::before_command(args).map(|global| plugin::help(&global.choice().config_dir));
                 crate::table::out(&listed.unwrap_or_default());
             }
             0
@@ -283,7 +282,7 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
             None => return rendered,
         };
     }
-    let usage = name::get().speak(&at.render_usage().to_string());
+    let usage = name::get().substitute(&at.render_usage().to_string());
     let name = at.get_bin_name().unwrap_or("gantry");
     let told = told.join("\n") + tip.as_deref().unwrap_or_default();
     let told = told.trim_start_matches("error: ").trim_end();
@@ -291,8 +290,8 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
 }
 
 /// The place of the first argument after the global flags and their values.
-fn command_place(args: &[OsString]) -> usize {
-    const WITH_VALUE: [&str; 11] = [
+fn command_index(args: &[OsString]) -> usize {
+    const FLAGS_WITH_VALUE: [&str; 11] = [
         "-H",
         "--host",
         "-c",
@@ -307,7 +306,7 @@ fn command_place(args: &[OsString]) -> usize {
     ];
     let mut place = 1;
     while let Some(flag) = args.get(place).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
-        place += if WITH_VALUE.contains(&flag) { 2 } else { 1 };
+        place += if FLAGS_WITH_VALUE.contains(&flag) { 2 } else { 1 };
     }
     place
 }
@@ -315,7 +314,7 @@ fn command_place(args: &[OsString]) -> usize {
 /// The words of a command line that are neither global flags nor their values, up to the command's first
 /// flag.
 fn command_words(args: &[OsString]) -> Vec<&str> {
-    let rest = args.iter().skip(command_place(args)).filter_map(|arg| arg.to_str());
+    let rest = args.iter().skip(command_index(args)).filter_map(|arg| arg.to_str());
     rest.take_while(|word| !word.starts_with('-')).collect()
 }
 
@@ -338,7 +337,7 @@ fn with_switches(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_switches)
 }
 
-fn tell(error: &Error, command: &str) {
+fn report_error(error: &Error, command: &str) {
     if matches!(error.innermost(), Error::Exit(_) | Error::Several(_)) {
         return;
     }

@@ -33,14 +33,14 @@ pub struct Credentials {
 
 impl ConfigFile {
     /// Reads `FOLDER/config.json`; a missing file is an empty one.
-    pub fn read(folder: &Path) -> Result<ConfigFile> {
-        let path = folder.join("config.json");
+    pub fn read(dir: &Path) -> Result<ConfigFile> {
+        let path = dir.join("config.json");
         let content = match std::fs::read(&path) {
             Ok(bytes) if bytes.trim_ascii().is_empty() => Map::new(),
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|e| Error::invalid(format!("{} is no JSON object: {e}", path.display())))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Map::new(),
-            Err(source) => return Err(Error::Io { act: format!("read {}", path.display()), source }),
+            Err(source) => return Err(Error::Io { operation: format!("read {}", path.display()), source }),
         };
         Ok(ConfigFile { path, content })
     }
@@ -85,7 +85,7 @@ impl ConfigFile {
 
     /// The proxies for containers of a daemon, as variables in capital and in small letters.
     pub fn proxies(&self, daemon: &str) -> BTreeMap<String, String> {
-        const NAMES: [(&str, &str); 5] = [
+        const PROXY_VARIABLES: [(&str, &str); 5] = [
             ("httpProxy", "HTTP_PROXY"),
             ("httpsProxy", "HTTPS_PROXY"),
             ("noProxy", "NO_PROXY"),
@@ -95,7 +95,8 @@ impl ConfigFile {
         let proxies = self.content.get("proxies");
         let proxies = proxies.and_then(|proxies| proxies.get(daemon).or_else(|| proxies.get("default")));
         let value = |name: &str| proxies?.get(name)?.as_str().filter(|value| !value.is_empty());
-        let set = NAMES.iter().filter_map(|(name, variable)| Some((variable, value(name)?.to_owned())));
+        let set =
+            PROXY_VARIABLES.iter().filter_map(|(name, variable)| Some((variable, value(name)?.to_owned())));
         set.flat_map(|(name, value)| [((*name).to_owned(), value.clone()), (name.to_lowercase(), value)])
             .collect()
     }
@@ -142,7 +143,7 @@ impl ConfigFile {
 
     /// Stores credentials: with the helper if one is configured, otherwise in the file, which only its owner
     /// can read.
-    pub fn store(&mut self, server: &str, credentials: &Credentials) -> Result<Kept> {
+    pub fn store(&mut self, server: &str, credentials: &Credentials) -> Result<CredentialLocation> {
         let (entry, kept) = if let Some(helper) = self.helper(server) {
             let secret =
                 if credentials.token.is_empty() { &credentials.password } else { &credentials.token };
@@ -150,9 +151,9 @@ impl ConfigFile {
             let input = json!({"ServerURL": server, "Username": user, "Secret": secret}).to_string();
             run_helper(&helper, "store", &input)?;
             // As with Docker, the file names the registry. A password that it had before is gone.
-            (json!({}), Kept::Helper)
+            (json!({}), CredentialLocation::Helper)
         } else {
-            (entry(credentials), Kept::File(self.path.clone()))
+            (entry(credentials), CredentialLocation::File(self.path.clone()))
         };
         let auths = self.content.entry("auths").or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(auths) = auths {
@@ -189,10 +190,10 @@ impl ConfigFile {
 /// others. If it is a link, it stays one.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let folder = real.parent().unwrap_or(Path::new("."));
+    let dir = real.parent().unwrap_or(Path::new("."));
     let write = || {
-        std::fs::create_dir_all(folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        std::fs::create_dir_all(dir)?;
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
         file.write_all(content)?;
         file.as_file().sync_all()?;
         file.persist(&real).map(drop).map_err(|refused| refused.error)
@@ -212,7 +213,7 @@ fn entry(credentials: &Credentials) -> Value {
 
 /// Where credentials were kept.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum CredentialLocation {
     /// With a credential helper.
     Helper,
     /// In this file, not encrypted.
@@ -277,7 +278,7 @@ fn ask_helper(helper: &str, server: &str) -> Result<Option<Credentials>> {
         Err(error) => return Err(error),
     };
     let answer: Value = serde_json::from_slice(&output)
-        .map_err(|source| Error::Answer { act: format!("ask docker-credential-{helper}"), source })?;
+        .map_err(|source| Error::Answer { operation: format!("ask docker-credential-{helper}"), source })?;
     let text = |name: &str| answer.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (user, secret) = (text("Username"), text("Secret"));
     Ok(Some(if user == "<token>" {
@@ -321,13 +322,13 @@ mod tests {
 
     #[test]
     fn credentials_are_kept_for_their_owner_only_and_found_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut file = ConfigFile::read(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = ConfigFile::read(dir.path()).unwrap();
         let given = Credentials { user: "u".into(), password: "p:w".into(), token: String::new() };
         file.store("localhost:5000", &given).unwrap();
-        let mode = std::fs::metadata(folder.path().join("config.json")).unwrap().permissions().mode();
+        let mode = std::fs::metadata(dir.path().join("config.json")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let mut again = ConfigFile::read(folder.path()).unwrap();
+        let mut again = ConfigFile::read(dir.path()).unwrap();
         assert!(again.credentials("localhost:5000").unwrap() == Some(given));
         assert!(again.header_for("localhost:5000/app:1").unwrap().is_some());
         assert!(again.header_for("other/app").unwrap().is_none());
@@ -343,18 +344,18 @@ mod tests {
 
     #[test]
     fn other_settings_survive() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("config.json"), r#"{"psFormat":"x","auths":null}"#).unwrap();
-        let file = ConfigFile::read(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("config.json"), r#"{"psFormat":"x","auths":null}"#).unwrap();
+        let file = ConfigFile::read(dir.path()).unwrap();
         assert_eq!(file.setting("psFormat"), Some("x"));
         let proxies =
             r#"{"proxies":{"default":{"httpProxy":"a"},"unix:///x":{"noProxy":"b","ftpProxy":""}}}"#;
-        std::fs::write(folder.path().join("config.json"), proxies).unwrap();
-        let file = ConfigFile::read(folder.path()).unwrap();
+        std::fs::write(dir.path().join("config.json"), proxies).unwrap();
+        let file = ConfigFile::read(dir.path()).unwrap();
         let names = |daemon: &str| file.proxies(daemon).into_keys().collect::<Vec<_>>();
         assert_eq!(names("unix:///y"), ["HTTP_PROXY", "http_proxy"]);
         assert_eq!(names("unix:///x"), ["NO_PROXY", "no_proxy"]);
-        std::fs::write(folder.path().join("config.json"), "[").unwrap();
-        assert!(ConfigFile::read(folder.path()).is_err());
+        std::fs::write(dir.path().join("config.json"), "[").unwrap();
+        assert!(ConfigFile::read(dir.path()).is_err());
     }
 }

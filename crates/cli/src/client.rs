@@ -268,24 +268,24 @@ impl Client {
     }
 
     async fn send_to(&self, call: Call, target: String) -> Result<Response<Incoming>> {
-        let act = format!("{} {}", call.method, call.path);
+        let operation = format!("{} {}", call.method, call.path);
         let response = self.exchange(call, target, false).await?;
         if response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED {
             return Ok(response);
         }
-        Err(refusal(response, act).await)
+        Err(response_error(response, operation).await)
     }
 
     /// Sends a request and reads the whole answer as JSON. An empty answer, or `null`, is the type's empty value.
     pub async fn json<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
-        let act = format!("{} {}", call.method, call.path);
-        read(self.send(call).await?, act).await
+        let operation = format!("{} {}", call.method, call.path);
+        read(self.send(call).await?, operation).await
     }
 
     /// As [`Client::json`], for Gantry's own endpoints.
     pub async fn json_unversioned<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
-        let act = format!("{} {}", call.method, call.path);
-        read(self.send_unversioned(call).await?, act).await
+        let operation = format!("{} {}", call.method, call.path);
+        read(self.send_unversioned(call).await?, operation).await
     }
 
     /// `GET` of a JSON document.
@@ -294,25 +294,25 @@ impl Client {
     }
 
     /// Sends a request whose answer says no more than that it succeeded.
-    pub async fn act(&self, call: Call) -> Result<()> {
+    pub async fn execute(&self, call: Call) -> Result<()> {
         self.json::<Value>(call).await.map(drop)
     }
 
     /// `POST` without a body, of which only the success matters.
     pub async fn post(&self, path: impl Into<String>, query: Query) -> Result<()> {
-        self.act(Call::post(path).query(query)).await
+        self.execute(Call::post(path).query(query)).await
     }
 
     /// Sends a request that turns the connection into a raw stream.
     pub async fn hijack(&self, call: Call) -> Result<Hijacked> {
         let target = format!("/v{}{}{}", self.version().await?, call.path, call.query.text());
-        let act = format!("{} {}", call.method, call.path);
+        let operation = format!("{} {}", call.method, call.path);
         let response = self.exchange(call, target, true).await?;
         let multiplexed = match response.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok()) {
             Some("application/vnd.docker.multiplexed-stream") => Some(true),
             _ => None,
         };
-        Ok(Hijacked { io: upgraded(response, act).await?, multiplexed })
+        Ok(Hijacked { io: upgraded(response, operation).await?, multiplexed })
     }
 
     fn exchange(
@@ -339,13 +339,14 @@ impl Client {
 }
 
 /// Reads a whole answer as JSON.
-async fn read<T: DeserializeOwned + Default>(response: Response<Incoming>, act: String) -> Result<T> {
+async fn read<T: DeserializeOwned + Default>(response: Response<Incoming>, operation: String) -> Result<T> {
     let body = response.into_body().collect().await;
-    let body = body.map_err(|source| Error::Http { act: act.clone(), source })?.to_bytes();
+    let body = body.map_err(|source| Error::Http { operation: operation.clone(), source })?.to_bytes();
     if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(T::default());
     }
-    let answer: Option<T> = serde_json::from_slice(&body).map_err(|source| Error::Answer { act, source })?;
+    let answer: Option<T> =
+        serde_json::from_slice(&body).map_err(|source| Error::Answer { operation, source })?;
     Ok(answer.unwrap_or_default())
 }
 
@@ -356,10 +357,10 @@ async fn exchange_on(
     target: String,
     upgrade: bool,
 ) -> Result<Response<Incoming>> {
-    let act = format!("{} {}", call.method, call.path);
+    let operation = format!("{} {}", call.method, call.path);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
-        .map_err(|source| Error::Http { act: act.clone(), source })?;
+        .map_err(|source| Error::Http { operation: operation.clone(), source })?;
     // The connection ends by itself when the response is read or the upgraded stream is dropped.
     gantry_task::spawn(connection.with_upgrades());
     let mut request = Request::builder()
@@ -378,19 +379,20 @@ async fn exchange_on(
     }
     let request = request
         .body(call.body)
-        .map_err(|e| Error::invalid(format!("{act}: this is no HTTP request: {e}")))?;
-    sender.send_request(request).await.map_err(|source| Error::Http { act, source })
+        .map_err(|e| Error::invalid(format!("{operation}: this is no HTTP request: {e}")))?;
+    sender.send_request(request).await.map_err(|source| Error::Http { operation, source })
 }
 
 /// The raw connection that an answer leaves.
-async fn upgraded(mut response: Response<Incoming>, act: String) -> Result<TokioIo<Upgraded>> {
+async fn upgraded(mut response: Response<Incoming>, operation: String) -> Result<TokioIo<Upgraded>> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         if response.status().is_success() {
-            return Err(Error::Stream(format!("{act}: the daemon did not hand over the connection")));
+            return Err(Error::Stream(format!("{operation}: the daemon did not hand over the connection")));
         }
-        return Err(refusal(response, act).await);
+        return Err(response_error(response, operation).await);
     }
-    let upgraded = hyper::upgrade::on(&mut response).await.map_err(|source| Error::Http { act, source })?;
+    let upgraded =
+        hyper::upgrade::on(&mut response).await.map_err(|source| Error::Http { operation, source })?;
     Ok(TokioIo::new(upgraded))
 }
 
@@ -403,15 +405,15 @@ fn older<'a>(a: &'a str, b: &'a str) -> &'a str {
     if number(a) <= number(b) { a } else { b }
 }
 
-async fn refusal(response: Response<Incoming>, act: String) -> Error {
+async fn response_error(response: Response<Incoming>, operation: String) -> Error {
     let status = response.status();
     let body = match response.into_body().collect().await {
         Ok(body) => body.to_bytes(),
-        Err(source) => return Error::Http { act, source },
+        Err(source) => return Error::Http { operation, source },
     };
     let ErrorBody { message, kind } = serde_json::from_slice(&body).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(&body).trim().chars().take(1000).collect::<String>();
-        let message = if text.is_empty() { format!("{act}: HTTP status {status}") } else { text };
+        let message = if text.is_empty() { format!("{operation}: HTTP status {status}") } else { text };
         ErrorBody { message, kind: None }
     });
     Error::Daemon { status: status.as_u16(), kind, message: without_status(message) }

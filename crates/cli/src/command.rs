@@ -2,12 +2,12 @@
 
 pub mod build;
 pub mod builder;
-pub mod class;
 pub mod cluster_data;
 pub mod completion;
 pub mod compose;
 pub mod container;
 pub mod context;
+pub mod dashboard;
 pub mod deploy;
 pub mod doctor;
 pub mod each;
@@ -21,13 +21,13 @@ pub mod migrate;
 pub mod move_task;
 pub mod network;
 pub mod node;
-pub mod panel;
 pub mod playground;
 pub mod plugin;
 pub mod prompt;
 pub mod prune;
+pub mod qos_class;
 pub mod quota;
-pub mod rights;
+pub mod rbac;
 pub mod service;
 pub mod settings;
 pub mod swarm;
@@ -74,11 +74,11 @@ pub enum Command {
     /// Log out from a registry, or with --cluster from the daemon
     Logout(system::logout::Arguments),
     /// Show who the daemon takes you for, and your grants
-    Whoami(rights::whoami::Arguments),
+    Whoami(rbac::whoami::Arguments),
     /// Ask whether you may do something
-    CanI(rights::can_i::Arguments),
+    CanI(rbac::can_i::Arguments),
     /// Show who did what from where, and what was refused
-    Audit(rights::audit::Arguments),
+    Audit(rbac::audit::Arguments),
     /// Show the version information
     Version(system::version::Arguments),
     /// Display system-wide information
@@ -90,7 +90,8 @@ pub enum Command {
     /// Move a running task to another node, with its memory
     Move(move_task::Arguments),
     /// Show the cluster in a browser
-    Panel(panel::Arguments),
+    #[command(name = "panel")]
+    Dashboard(dashboard::Arguments),
     /// A cluster of real nodes on this machine, to try things out
     Playground(playground::Arguments),
     /// Manage containers
@@ -128,25 +129,25 @@ pub enum Command {
     Service(service::Service),
     /// Manage quality classes: what services are promised of network, disk, processors and memory
     #[command(subcommand)]
-    Class(class::Class),
+    Class(qos_class::QosClass),
     /// Manage users of the cluster
     #[command(subcommand)]
-    User(rights::user::Users),
+    User(rbac::user::Users),
     /// Manage groups of users
     #[command(subcommand)]
-    Group(rights::group::Groups),
+    Group(rbac::group::Groups),
     /// Manage roles: grants under a name
     #[command(subcommand)]
-    Role(rights::role::Roles),
+    Role(rbac::role::Roles),
     /// Manage providers of OpenID Connect, at which users log in
     #[command(subcommand)]
-    Provider(rights::provider::Providers),
+    Provider(rbac::provider::Providers),
     /// Manage tokens and sessions
     #[command(subcommand)]
-    Token(rights::token::Tokens),
+    Token(rbac::token::Tokens),
     /// Manage scoped sockets: the API with few rights, for containers
     #[command(subcommand)]
-    Socket(rights::socket::Sockets),
+    Socket(rbac::socket::Sockets),
     /// Manage quotas: what the services of each owner may take, and their shares of a full cluster
     #[command(subcommand)]
     Quota(quota::Quota),
@@ -249,14 +250,14 @@ impl Command {
             Command::Images(arguments) => image::list::run(arguments, context).await,
             Command::Login(arguments) => system::login::run(arguments, context).await,
             Command::Logout(arguments) => system::logout::run(arguments, context).await,
-            Command::Whoami(arguments) => rights::whoami::run(arguments, context).await,
-            Command::CanI(arguments) => rights::can_i::run(arguments, context).await,
-            Command::Audit(arguments) => rights::audit::run(arguments, context).await,
+            Command::Whoami(arguments) => rbac::whoami::run(arguments, context).await,
+            Command::CanI(arguments) => rbac::can_i::run(arguments, context).await,
+            Command::Audit(arguments) => rbac::audit::run(arguments, context).await,
             Command::Version(arguments) => system::version::run(arguments, context).await,
             Command::Info(arguments) => system::info::run(arguments, context).await,
             Command::Doctor(arguments) => doctor::run(arguments, context).await,
             Command::Migrate(arguments) => migrate::run(arguments, context).await,
-            Command::Panel(arguments) => panel::run(arguments, context).await,
+            Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(arguments) => completion::run(&arguments),
             Command::Manual(arguments) => manual::run(&arguments),

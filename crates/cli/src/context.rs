@@ -12,7 +12,7 @@ pub struct Context {
     /// The daemon.
     pub client: Arc<Client>,
     /// Folder of config.json.
-    pub config_folder: PathBuf,
+    pub config_dir: PathBuf,
     /// Name of the context of Docker's client by which the daemon was chosen.
     pub name: String,
 }
@@ -25,7 +25,7 @@ impl Context {
 
     /// The user's config.json, read now.
     pub fn config(&self) -> Result<ConfigFile> {
-        ConfigFile::read(&self.config_folder)
+        ConfigFile::read(&self.config_dir)
     }
 
     /// The given `--format`, or the one that is configured under `setting`.

@@ -21,7 +21,7 @@ use std::process::ExitCode;
 /// How bad a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum Severity {
     /// As it should be.
     Ok,
     /// One feature is missing or slower.
@@ -37,7 +37,7 @@ pub struct Finding {
     /// Group and name: `kernel overlayfs`.
     pub name: String,
     /// How bad it is.
-    pub verdict: Verdict,
+    pub verdict: Severity,
     /// What was found.
     pub what: String,
     /// What it costs; empty when all is well.
@@ -51,7 +51,7 @@ impl Finding {
     pub fn ok(name: &str, what: impl Into<String>) -> Self {
         Self {
             name: name.to_owned(),
-            verdict: Verdict::Ok,
+            verdict: Severity::Ok,
             what: what.into(),
             cost: String::new(),
             remedy: String::new(),
@@ -61,7 +61,7 @@ impl Finding {
     /// One feature suffers.
     pub fn warn(name: &str, what: impl Into<String>, cost: &str, remedy: &str) -> Self {
         Self {
-            verdict: Verdict::Warn,
+            verdict: Severity::Warn,
             cost: cost.to_owned(),
             remedy: remedy.to_owned(),
             ..Self::ok(name, what)
@@ -70,7 +70,7 @@ impl Finding {
 
     /// Something will not work.
     pub fn fail(name: &str, what: impl Into<String>, cost: &str, remedy: &str) -> Self {
-        Self { verdict: Verdict::Fail, ..Self::warn(name, what, cost, remedy) }
+        Self { verdict: Severity::Fail, ..Self::warn(name, what, cost, remedy) }
     }
 }
 
@@ -105,7 +105,7 @@ pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
         (false, false) => findings.push(host::not_root()),
     }
     findings.extend(daemon.findings());
-    findings.retain(|f| !args.quiet || f.verdict != Verdict::Ok);
+    findings.retain(|f| !args.quiet || f.verdict != Severity::Ok);
     if args.format == "json" {
         for finding in &findings {
             // A finding consists of strings, so it can always be written.
@@ -114,7 +114,7 @@ pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
     } else {
         table::out(&text(&findings));
     }
-    let failed = findings.iter().any(|f| f.verdict == Verdict::Fail);
+    let failed = findings.iter().any(|f| f.verdict == Severity::Fail);
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
@@ -123,9 +123,9 @@ fn text(findings: &[Finding]) -> String {
     let mut out = String::new();
     for finding in findings {
         let mark = match finding.verdict {
-            Verdict::Ok => "ok  ",
-            Verdict::Warn => "WARN",
-            Verdict::Fail => "FAIL",
+            Severity::Ok => "ok  ",
+            Severity::Warn => "WARN",
+            Severity::Fail => "FAIL",
         };
         out.push_str(&format!("{mark}  {:width$}  {}\n", finding.name, finding.what));
         for (label, line) in [("costs", &finding.cost), ("do", &finding.remedy)] {
@@ -137,9 +137,9 @@ fn text(findings: &[Finding]) -> String {
     let count = |verdict| findings.iter().filter(|f| f.verdict == verdict).count();
     out.push_str(&format!(
         "\n{} ok, {} warnings, {} failures\n",
-        count(Verdict::Ok),
-        count(Verdict::Warn),
-        count(Verdict::Fail)
+        count(Severity::Ok),
+        count(Severity::Warn),
+        count(Severity::Fail)
     ));
     out
 }

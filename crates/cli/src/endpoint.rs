@@ -9,20 +9,20 @@ use crate::error::{Error, Result};
 use crate::host::{self, Host, TlsFlags};
 use crate::name::{self, Name};
 use std::path::{Path, PathBuf};
-use store::{Entry, Material, Store};
+use store::{Entry, Store, TlsFiles};
 
 /// The context that no file holds: flags and variables describe it.
 pub const DEFAULT: &str = "default";
 /// The setting in config.json that names the context in use.
-pub const SETTING: &str = "currentContext";
+pub const CURRENT_CONTEXT_KEY: &str = "currentContext";
 /// Where Docker's daemon listens.
 const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
 
 /// What flags and variables say.
 #[derive(Debug, Clone, Default)]
-pub struct Choice {
+pub struct EndpointOptions {
     /// Folder of config.json and of the contexts.
-    pub config_folder: PathBuf,
+    pub config_dir: PathBuf,
     /// `--context`.
     pub context_flag: Option<String>,
     /// DOCKER_CONTEXT.
@@ -33,16 +33,16 @@ pub struct Choice {
     pub tls: TlsFlags,
 }
 
-impl Choice {
+impl EndpointOptions {
     /// The user's contexts.
     pub fn store(&self) -> Store {
-        Store::new(&self.config_folder)
+        Store::new(&self.config_dir)
     }
 
     /// The name of the context in use.
     pub fn current(&self) -> String {
-        let configured = || match ConfigFile::read(&self.config_folder) {
-            Ok(config) => config.setting(SETTING).map(str::to_owned),
+        let configured = || match ConfigFile::read(&self.config_dir) {
+            Ok(config) => config.setting(CURRENT_CONTEXT_KEY).map(str::to_owned),
             Err(error) => {
                 eprintln!("WARNING: {}", error.sentence());
                 None
@@ -60,7 +60,7 @@ impl Choice {
     pub fn default_address(&self) -> String {
         let exists = |address: &str| Path::new(address.trim_start_matches("unix://")).exists();
         let is_dockers = || name::get() == Name::Docker && !exists(host::DEFAULT);
-        let own = std::env::var("XDG_RUNTIME_DIR").ok().map(|folder| format!("unix://{folder}/gantry.sock"));
+        let own = std::env::var("XDG_RUNTIME_DIR").ok().map(|dir| format!("unix://{dir}/gantry.sock"));
         self.address
             .clone()
             .or(own.filter(|address| exists(address)))
@@ -78,7 +78,7 @@ impl Choice {
         let tls = TlsFlags {
             tls: is_secure,
             verify: is_secure && !entry.skips_verification(),
-            folder: Some(store.tls_folder(name).join(store::ENDPOINT)),
+            dir: Some(store.tls_dir(name).join(store::ENDPOINT)),
             ..TlsFlags::default()
         };
         match entry.address() {
@@ -94,7 +94,7 @@ impl Choice {
         }
         let tls = self.tls.material();
         let material =
-            tls.as_ref().map(|tls| Material { ca: tls.ca.clone(), identity: tls.identity.clone() });
+            tls.as_ref().map(|tls| TlsFiles { ca: tls.ca.clone(), identity: tls.identity.clone() });
         let mut entry = Entry::new(DEFAULT);
         entry.point_at(
             &self.default_address(),
@@ -111,10 +111,10 @@ mod tests {
 
     #[test]
     fn the_flag_goes_before_the_address_and_that_before_the_variable_and_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut choice = Choice { config_folder: folder.path().to_owned(), ..Choice::default() };
+        let dir = tempfile::tempdir().unwrap();
+        let mut choice = EndpointOptions { config_dir: dir.path().to_owned(), ..EndpointOptions::default() };
         assert_eq!(choice.current(), DEFAULT);
-        ConfigFile::read(folder.path()).unwrap().set(SETTING, Some("file")).unwrap();
+        ConfigFile::read(dir.path()).unwrap().set(CURRENT_CONTEXT_KEY, Some("file")).unwrap();
         assert_eq!(choice.current(), "file");
         choice.context_variable = Some("variable".into());
         assert_eq!(choice.current(), "variable");

@@ -28,28 +28,28 @@ pub enum Error {
         source: io::Error,
     },
     /// A file, a terminal or a socket failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Io {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Cause.
         #[source]
         source: io::Error,
     },
     /// The HTTP exchange broke.
-    #[error("{act}")]
+    #[error("{operation}")]
     Http {
         /// What was tried.
-        act: String,
+        operation: String,
         /// Cause.
         #[source]
         source: hyper::Error,
     },
     /// The daemon's answer is not the JSON that the API describes.
-    #[error("{act}: the daemon's answer is not what the API says")]
+    #[error("{operation}: the daemon's answer is not what the API says")]
     Answer {
         /// What was asked.
-        act: String,
+        operation: String,
         /// Cause.
         #[source]
         source: serde_json::Error,
@@ -82,15 +82,15 @@ pub enum Error {
     Compose(#[from] gantry_compose::Error),
     /// An application wants what can't work here.
     #[error(transparent)]
-    Impossible(#[from] gantry_compose::application::Impossible),
+    Impossible(#[from] gantry_compose::application::UnsupportedKeys),
     /// The format of `--format` is wrong.
     #[error(transparent)]
     Template(#[from] crate::template::Error),
     /// TLS material is missing or wrong.
-    #[error("{act}")]
+    #[error("{operation}")]
     Tls {
         /// What was tried.
-        act: String,
+        operation: String,
         /// Cause.
         #[source]
         source: rustls::Error,
@@ -133,16 +133,16 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     /// Returns a closure that adds what was tried to an error on files and sockets.
-    pub fn io(act: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
-        let act = act.into();
-        move |source| Error::Io { act, source }
+    pub fn io(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
+        let operation = operation.into();
+        move |source| Error::Io { operation, source }
     }
 
     /// The same for output that is being printed. If its reader is gone, the program ends in silence, as by SIGPIPE.
-    pub fn printing(act: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+    pub fn printing(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         move |error| match error.kind() {
             io::ErrorKind::BrokenPipe => Self::Exit(141),
-            _ => Self::io(act)(error),
+            _ => Self::io(operation)(error),
         }
     }
 
@@ -223,7 +223,7 @@ impl Error {
 
     /// What to do next, if there is anything to say.
     pub fn hint(&self) -> Option<String> {
-        self.advice().map(|text| name::get().speak(&text))
+        self.advice().map(|text| name::get().substitute(&text))
     }
 
     fn advice(&self) -> Option<String> {
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn an_exit_status_does_not_change_the_sentence() {
-        let error = Error::Io { act: "open /x".into(), source: io::Error::other("gone") };
+        let error = Error::Io { operation: "open /x".into(), source: io::Error::other("gone") };
         assert_eq!(error.sentence(), "open /x: gone");
         assert_eq!(error.with_status(4).sentence(), "open /x: gone");
     }

@@ -53,7 +53,7 @@ pub struct TlsFlags {
     /// `--tlskey`.
     pub key: Option<PathBuf>,
     /// Folder with `ca.pem`, `cert.pem` and `key.pem`.
-    pub folder: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
 }
 
 impl TlsFlags {
@@ -62,11 +62,11 @@ impl TlsFlags {
         if !self.tls && !self.verify {
             return None;
         }
-        let or_folder = |given: &Option<PathBuf>, name: &str| {
-            given.clone().or_else(|| self.folder.as_ref().map(|f| f.join(name)).filter(|path| path.exists()))
+        let or_dir = |given: &Option<PathBuf>, name: &str| {
+            given.clone().or_else(|| self.dir.as_ref().map(|f| f.join(name)).filter(|path| path.exists()))
         };
-        let identity = or_folder(&self.cert, "cert.pem").zip(or_folder(&self.key, "key.pem"));
-        Some(Tls { verify: self.verify, ca: or_folder(&self.ca, "ca.pem"), identity })
+        let identity = or_dir(&self.cert, "cert.pem").zip(or_dir(&self.key, "key.pem"));
+        Some(Tls { verify: self.verify, ca: or_dir(&self.ca, "ca.pem"), identity })
     }
 }
 
@@ -82,7 +82,7 @@ impl Host {
 
     /// Parses `unix:///path`, `tcp://host:port`, `http://…`, `https://…`, `ssh://user@host` or `host:port`.
     pub fn parse(text: &str, flags: &TlsFlags) -> Result<Host> {
-        let bad = |why: &str| Error::invalid(format!("invalid host {text:?}: {why}"));
+        let bad = |reason: &str| Error::invalid(format!("invalid host {text:?}: {reason}"));
         if let Some(path) = text.strip_prefix("unix://") {
             if !path.starts_with('/') {
                 return Err(bad("the path of a unix socket must be absolute, as in unix:///run/gantry.sock"));
@@ -100,7 +100,7 @@ impl Host {
             "ssh" => {
                 return Ssh::parse(rest)
                     .map(Host::Ssh)
-                    .map_err(|why| Error::invalid(format!("invalid ssh host: {why}")));
+                    .map_err(|reason| Error::invalid(format!("invalid ssh host: {reason}")));
             }
             _ => return Err(bad("the scheme must be unix, tcp, http, https or ssh")),
         };

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Access by dotted paths.
-pub trait At {
+pub trait JsonPath {
     /// The value at a dotted path, or null.
     fn at(&self, path: &str) -> &Value;
     /// The text at a path, or the empty text.
@@ -22,7 +22,7 @@ pub trait At {
 
 static NULL: Value = Value::Null;
 
-impl At for Value {
+impl JsonPath for Value {
     fn at(&self, path: &str) -> &Value {
         let mut value = self;
         if path.is_empty() {

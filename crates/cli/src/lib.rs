@@ -5,7 +5,7 @@
 //! `run` and its test. Shared parts are named after what they are: [`client`] talks HTTP, [`session`] joins
 //! the terminal to a container, [`table`] and [`template`] print, [`syntax`] reads the small languages of
 //! flags, [`progress`] shows pulls, [`auth`] keeps credentials, [`mod@pipe`] sends what blocking code packs,
-//! [`backup_place`] keeps backups. Only gantry has [`doctor`], which checks the
+//! [`backup_location`] keeps backups. Only gantry has [`doctor`], which checks the
 //! host, and [`playground`], a cluster on one machine. The playground is also a library, which tests and the
 //! demo use.
 //!
@@ -17,7 +17,7 @@
 
 pub mod app;
 pub mod auth;
-pub mod backup_place;
+pub mod backup_location;
 pub mod client;
 pub mod command;
 pub mod context;

@@ -31,7 +31,7 @@ pub fn get() -> Name {
 
 impl Name {
     /// The name in the first word of a command line.
-    pub fn of(program: &OsStr) -> Name {
+    pub fn from_argv0(program: &OsStr) -> Name {
         if Path::new(program).file_name().is_some_and(|name| name == "docker") {
             Name::Docker
         } else {
@@ -48,7 +48,7 @@ impl Name {
     }
 
     /// Puts this name into the command lines of a help text or a hint. The servers keep their own.
-    pub fn speak(self, text: &str) -> String {
+    pub fn substitute(self, text: &str) -> String {
         let word = self.word();
         let text = text
             .replace("Usage: gantry ", &format!("Usage: {word} "))
@@ -64,9 +64,9 @@ mod tests {
     #[test]
     fn hints_name_the_program_as_it_was_called() {
         let hint = "`gantry ps` asks /run/gantry.sock, where `gantry daemon` listens";
-        assert_eq!(Name::of("/docker/gantry".as_ref()).speak(hint), hint);
+        assert_eq!(Name::from_argv0("/docker/gantry".as_ref()).substitute(hint), hint);
         assert_eq!(
-            Name::of("/usr/bin/docker".as_ref()).speak(hint),
+            Name::from_argv0("/usr/bin/docker".as_ref()).substitute(hint),
             "`docker ps` asks /run/gantry.sock, where `gantry daemon` listens"
         );
     }

@@ -11,9 +11,9 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_util::io::StreamReader;
 
 /// Size of a piece.
-const PIECE: usize = 128 << 10;
+const CHUNK_SIZE: usize = 128 << 10;
 /// Pieces that wait for the reader.
-const WAITING: usize = 8;
+const MAX_QUEUED_CHUNKS: usize = 8;
 
 /// The writer's end, seen from the reader.
 pub struct Writer(gantry_task::Blocking<Result<()>>);
@@ -30,9 +30,9 @@ pub fn pipe<F>(write: F) -> (impl AsyncRead + Send + Sync + Unpin + 'static, Wri
 where
     F: FnOnce(&mut dyn Write) -> Result<()> + Send + 'static,
 {
-    let (pieces, mut received) = channel::<io::Result<Bytes>>(WAITING);
+    let (pieces, mut received) = channel::<io::Result<Bytes>>(MAX_QUEUED_CHUNKS);
     let writer = gantry_task::spawn_blocking(move || {
-        let mut to = BufWriter::with_capacity(PIECE, Pieces(pieces.clone()));
+        let mut to = BufWriter::with_capacity(CHUNK_SIZE, ChunkWriter(pieces.clone()));
         let written = write(&mut to).and_then(|()| to.flush().map_err(Error::io("write an archive")));
         if pieces.is_closed() {
             return Ok(());
@@ -45,9 +45,9 @@ where
     (StreamReader::new(poll_fn(move |context| received.poll_recv(context))), Writer(writer))
 }
 
-struct Pieces(Sender<io::Result<Bytes>>);
+struct ChunkWriter(Sender<io::Result<Bytes>>);
 
-impl Write for Pieces {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
         sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -82,7 +82,7 @@ mod tests {
     #[tokio::test]
     async fn a_reader_that_has_gone_is_no_failure_of_the_writer() {
         let (reader, writer) = pipe(|to| {
-            let piece = vec![0; PIECE];
+            let piece = vec![0; CHUNK_SIZE];
             loop {
                 to.write_all(&piece).map_err(Error::io("write"))?;
             }

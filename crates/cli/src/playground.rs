@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 pub use processes::hold;
 
 /// Where playgrounds keep sockets, logs and their own state.
-const RUN: &str = "/run/gantry-playground";
+const RUN_DIR: &str = "/run/gantry-playground";
 /// Where the nodes keep their data.
-const DATA: &str = "/var/lib/gantry-playground";
+const DATA_DIR: &str = "/var/lib/gantry-playground";
 /// How long a playground's name may be, because it is part of a link's name.
-pub const LONGEST_NAME: usize = 8;
+pub const MAX_NAME_LEN: usize = 8;
 /// Port of the registry on the first node.
 const REGISTRY_PORT: u16 = 5000;
 
@@ -38,10 +38,10 @@ const REGISTRY_PORT: u16 = 5000;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file, a process or a namespace failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Io {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Cause.
         #[source]
         source: io::Error,
@@ -50,10 +50,10 @@ pub enum Error {
     #[error(transparent)]
     NetNs(#[from] gantry_linux::netns::Error),
     /// A link failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Link {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Cause.
         #[source]
         source: gantry_linux::netlink::Error,
@@ -105,26 +105,26 @@ pub enum Error {
     #[error("no free subnet for the playground among 10.223.0.0/24 to 10.223.255.0/24")]
     NoSubnet,
     /// The daemon did not answer in time, or ended.
-    #[error("{node}: {why}; the end of its log {}:\n{tail}", log.display())]
+    #[error("{node}: {reason}; the end of its log {}:\n{tail}", log.display())]
     Daemon {
         /// Host name.
         node: String,
         /// What happened.
-        why: String,
+        reason: String,
         /// Its log file.
         log: PathBuf,
         /// Last lines of it.
         tail: String,
     },
     /// A request to a node was refused.
-    #[error("{act} on {node}: {why}")]
+    #[error("{operation} on {node}: {reason}")]
     Request {
         /// What was asked.
-        act: &'static str,
+        operation: &'static str,
         /// Host name.
         node: String,
         /// The whole answer.
-        why: String,
+        reason: String,
     },
 }
 
@@ -168,8 +168,8 @@ pub struct Node {
     pub run: PathBuf,
     /// Parent cgroup of its containers, without a leading slash.
     pub cgroup: String,
-    holder: processes::Recorded,
-    daemon: Option<processes::Recorded>,
+    holder: processes::ProcessId,
+    daemon: Option<processes::ProcessId>,
 }
 
 impl Node {
@@ -191,10 +191,10 @@ pub struct Playground {
     subnet: Subnet,
     gantry: PathBuf,
     daemon_flags: Vec<String>,
-    switch: processes::Recorded,
+    switch: processes::ProcessId,
     /// `gantry panel`, if it was started for this playground.
-    #[serde(default)]
-    panel: Option<processes::Recorded>,
+    #[serde(default, rename = "panel")]
+    dashboard: Option<processes::ProcessId>,
 }
 
 /// Starts a playground. `say` gets a line for each step. If a step fails, everything is removed again.
@@ -215,7 +215,7 @@ pub fn up(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
-    let is_valid = (1..=LONGEST_NAME).contains(&name.len())
+    let is_valid = (1..=MAX_NAME_LEN).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     if is_valid { Ok(()) } else { Err(Error::BadName(name.to_owned())) }
 }
@@ -226,11 +226,11 @@ fn check(options: &Options) -> Result<(), Error> {
 }
 
 fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
-    let run = run_folder(&options.name);
-    make_folder(&run)?;
+    let run = run_dir(&options.name);
+    make_dir(&run)?;
     // A subnet counts as taken once the switch has its route. Until then nobody else may look for one.
-    let choosing = fs::File::open(RUN).map_err(failed(format!("open {RUN}")))?;
-    gantry_linux::file_lock::take(&choosing).map_err(failed(format!("lock {RUN}")))?;
+    let choosing = fs::File::open(RUN_DIR).map_err(failed(format!("open {RUN_DIR}")))?;
+    gantry_linux::file_lock::take(&choosing).map_err(failed(format!("lock {RUN_DIR}")))?;
     let subnet = Subnet::find_free()?;
     let switch = processes::start_holder(&options.gantry, &run.join("switch.log"), None)?;
     let mut playground = Playground {
@@ -241,7 +241,7 @@ fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
         gantry: options.gantry.clone(),
         daemon_flags: options.daemon_flags.clone(),
         switch,
-        panel: None,
+        dashboard: None,
     };
     playground.save()?;
     links::make_switch(&playground)?;
@@ -280,17 +280,17 @@ pub fn down(name: &str) -> Result<(), Error> {
     note(processes::end_strays(name));
     note(links::remove_host_end(name));
     note(processes::remove_cgroups(name));
-    for folder in [run_folder(name), data_folder(name)] {
-        note(match fs::remove_dir_all(&folder) {
+    for dir in [run_dir(name), data_dir(name)] {
+        note(match fs::remove_dir_all(&dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(Error::Io { act: format!("remove {}", folder.display()), source: error })
+                Err(Error::Io { operation: format!("remove {}", dir.display()), source: error })
             }
             _ => Ok(()),
         });
     }
-    for folder in [RUN, DATA] {
+    for dir in [RUN_DIR, DATA_DIR] {
         // Other playgrounds may still be in it.
-        let _ = fs::remove_dir(folder);
+        let _ = fs::remove_dir(dir);
     }
     first.map_or(Ok(()), Err)
 }
@@ -320,7 +320,7 @@ pub fn status(name: &str) -> Result<Vec<NodeReport>, Error> {
 
 /// The names of the playgrounds that are up.
 pub fn names() -> Vec<String> {
-    let entries = fs::read_dir(RUN).into_iter().flatten().flatten();
+    let entries = fs::read_dir(RUN_DIR).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.filter_map(|e| e.file_name().into_string().ok()).collect();
     names.retain(|name| state_file(name).exists());
     names.sort();
@@ -353,7 +353,7 @@ impl Playground {
     }
 
     fn make_node(&self, number: usize) -> Result<Node, Error> {
-        let run = run_folder(&self.name);
+        let run = run_dir(&self.name);
         let hostname = format!("node{number}");
         let log = run.join(format!("{hostname}.log"));
         let place = u8::try_from(number + 10).unwrap_or(u8::MAX);
@@ -361,7 +361,7 @@ impl Playground {
             number,
             address: self.subnet.host(place),
             socket: run.join(format!("{hostname}.sock")),
-            data: data_folder(&self.name).join(&hostname),
+            data: data_dir(&self.name).join(&hostname),
             run: run.join(&hostname),
             cgroup: format!("{}{hostname}", processes::cgroup_prefix(&self.name)),
             holder: processes::start_holder(&self.gantry, &log, Some(&hostname))?,
@@ -379,7 +379,7 @@ impl Playground {
         // The settings of the host's own daemon are not for this one.
         let settings = node.log.with_extension("settings");
         fs::write(&settings, "{}")
-            .map_err(|source| Error::Io { act: format!("write {}", settings.display()), source })?;
+            .map_err(|source| Error::Io { operation: format!("write {}", settings.display()), source })?;
         flag("--config-file", settings.display().to_string());
         flag("--data-root", node.data.display().to_string());
         flag("--run-root", node.run.display().to_string());
@@ -392,8 +392,8 @@ impl Playground {
             flag("--registry-listen", self.registry());
         }
         args.extend(self.daemon_flags.iter().cloned());
-        for folder in [&node.data, &node.run] {
-            make_folder(folder)?;
+        for dir in [&node.data, &node.run] {
+            make_dir(dir)?;
         }
         let started = processes::start_inside(&node.holder, &self.gantry, &args, &node.log)?;
         let index = number - 1;
@@ -403,16 +403,16 @@ impl Playground {
     }
 
     /// Starts `gantry panel` for a node. It runs on this host until the playground goes. Returns the file with its output.
-    pub fn start_panel(&mut self, number: usize) -> Result<PathBuf, Error> {
+    pub fn start_dashboard(&mut self, number: usize) -> Result<PathBuf, Error> {
         let host = format!("unix://{}", self.node(number)?.socket.display());
         let args = ["--host", &host, "panel", "--no-browser"].map(str::to_owned);
-        let log = run_folder(&self.name).join("panel.log");
+        let log = run_dir(&self.name).join("panel.log");
         // The output has a link that logs in.
         let mut private = fs::File::options();
         let made = private.create(true).write(true).truncate(true).mode(0o600).open(&log);
         made.map_err(failed(format!("make {}", log.display())))?;
-        self.panel.iter().try_for_each(processes::Recorded::end)?;
-        self.panel = Some(processes::spawn(&self.gantry, &args, &log)?);
+        self.dashboard.iter().try_for_each(processes::ProcessId::end)?;
+        self.dashboard = Some(processes::spawn(&self.gantry, &args, &log)?);
         self.save().map(|()| log)
     }
 
@@ -427,46 +427,46 @@ impl Playground {
     }
 
     fn end_processes(&self) -> Result<(), Error> {
-        let mut holders: Vec<&processes::Recorded> = self.nodes.iter().map(|n| &n.holder).collect();
+        let mut holders: Vec<&processes::ProcessId> = self.nodes.iter().map(|n| &n.holder).collect();
         holders.push(&self.switch);
-        holders.extend(&self.panel);
+        holders.extend(&self.dashboard);
         for node in &self.nodes {
             processes::end_node(node)?;
         }
-        holders.into_iter().try_for_each(processes::Recorded::end)
+        holders.into_iter().try_for_each(processes::ProcessId::end)
     }
 }
 
-fn run_folder(name: &str) -> PathBuf {
-    Path::new(RUN).join(name)
+fn run_dir(name: &str) -> PathBuf {
+    Path::new(RUN_DIR).join(name)
 }
 
-fn data_folder(name: &str) -> PathBuf {
-    Path::new(DATA).join(name)
+fn data_dir(name: &str) -> PathBuf {
+    Path::new(DATA_DIR).join(name)
 }
 
 /// Makes a folder of a playground and the folder above it. `down` of another playground removes the one above
 /// when it is empty, which may be in the middle of this. So a failure is final only when it lasts.
-fn make_folder(folder: &Path) -> Result<(), Error> {
-    const PATIENCE: Duration = Duration::from_secs(1);
+fn make_dir(dir: &Path) -> Result<(), Error> {
+    const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
     let begun = Instant::now();
     loop {
-        match fs::create_dir_all(folder) {
+        match fs::create_dir_all(dir) {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists)
-                    && begun.elapsed() < PATIENCE => {}
-            made => return made.map_err(failed(format!("make {}", folder.display()))),
+                    && begun.elapsed() < RETRY_TIMEOUT => {}
+            made => return made.map_err(failed(format!("make {}", dir.display()))),
         }
     }
 }
 
 fn state_file(name: &str) -> PathBuf {
-    run_folder(name).join("playground.json")
+    run_dir(name).join("playground.json")
 }
 
-fn failed(act: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
-    let act = act.into();
-    move |source| Error::Io { act, source }
+fn failed(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
+    let operation = operation.into();
+    move |source| Error::Io { operation, source }
 }
 
 #[cfg(test)]
@@ -474,15 +474,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_made_while_the_one_above_is_removed() {
+    fn a_directory_is_made_while_the_one_above_is_removed() {
         let top = tempfile::tempdir().unwrap();
         let above = top.path().join("above");
-        let folder = above.join("mine");
+        let dir = above.join("mine");
         std::thread::scope(|scope| {
             let rounds = scope.spawn(|| {
                 for _ in 0..1_000 {
-                    make_folder(&folder).unwrap();
-                    fs::remove_dir(&folder).unwrap();
+                    make_dir(&dir).unwrap();
+                    fs::remove_dir(&dir).unwrap();
                 }
             });
             while !rounds.is_finished() {

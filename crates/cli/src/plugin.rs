@@ -3,7 +3,7 @@
 
 use crate::auth::ConfigFile;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,35 +13,35 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Where packages put them. The user's own folders go first.
-const FOLDERS: [&str; 4] = [
+const DIRS: [&str; 4] = [
     "/usr/local/lib/docker/cli-plugins",
     "/usr/local/libexec/docker/cli-plugins",
     "/usr/lib/docker/cli-plugins",
     "/usr/libexec/docker/cli-plugins",
 ];
 /// How long a plug-in may take to describe itself.
-const PATIENCE: Duration = Duration::from_secs(30);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the package gantry-docker calls Docker's own client.
-const STOCK: &str = "docker.distrib";
+const DOCKER_CLI: &str = "docker.distrib";
 /// The commands that only that client has.
-const OF_STOCK: [&str; 5] = ["stack", "search", "manifest", "trust", "checkpoint"];
+const DOCKER_CLI_COMMANDS: [&str; 5] = ["stack", "search", "manifest", "trust", "checkpoint"];
 
 /// Replaces this process by Docker's own client, if only that has the command. Returns an error if that fails.
-pub fn exec_stock(word: &str, args: &[OsString], address: Option<String>) -> Option<Error> {
-    if !OF_STOCK.contains(&word) {
+pub fn exec_docker_cli(word: &str, args: &[OsString], address: Option<String>) -> Option<Error> {
+    if !DOCKER_CLI_COMMANDS.contains(&word) {
         return None;
     }
-    let mut command = Command::new(STOCK);
+    let mut command = Command::new(DOCKER_CLI);
     command.arg0("docker").args(args.iter().skip(1)).envs(address.map(|address| ("DOCKER_HOST", address)));
     let error = command.exec();
     if error.kind() != std::io::ErrorKind::NotFound {
-        return Some(Error::io(format!("run {STOCK}"))(error));
+        return Some(Error::io(format!("run {DOCKER_CLI}"))(error));
     }
     let other =
         if word == "stack" { ". `gantry up` runs a Compose file on the cluster without it" } else { "" };
     Some(Error::Stream(format!(
-        "only Docker's own client has the command {word}, and no {STOCK} is in the PATH: install the package docker-cli{other}"
+        "only Docker's own client has the command {word}, and no {DOCKER_CLI} is in the PATH: install the package docker-cli{other}"
     )))
 }
 
@@ -50,40 +50,40 @@ pub fn exec_stock(word: &str, args: &[OsString], address: Option<String>) -> Opt
 pub struct Plugin(PathBuf);
 
 /// The plug-in for a command.
-pub fn find(config_folder: &Path, name: &str) -> Option<Plugin> {
-    candidates(config_folder).remove(name)
+pub fn find(config_dir: &Path, name: &str) -> Option<Plugin> {
+    candidates(config_dir).remove(name)
 }
 
 /// What all plug-ins say about themselves, with `Name` and `Path`. A broken one has `Err`.
-pub fn all(config_folder: &Path) -> Vec<Value> {
+pub fn all(config_dir: &Path) -> Vec<Value> {
     let describe = |(name, plugin): (String, Plugin)| {
         let mut about = plugin.metadata().unwrap_or_else(|error| json!({"Err": error.sentence()}));
         (about["Name"], about["Path"]) = (name.into(), plugin.0.display().to_string().into());
         about
     };
-    candidates(config_folder).into_iter().map(describe).collect()
+    candidates(config_dir).into_iter().map(describe).collect()
 }
 
 /// The paragraph of the help that lists them. It is empty if there are none.
-pub fn help(config_folder: &Path) -> String {
+pub fn help(config_dir: &Path) -> String {
     let line = |about: &Value| {
         format!("  {:<9} {}{}\n", about.text("Name"), about.text("ShortDescription"), about.text("Err"))
     };
-    let lines: String = all(config_folder).iter().map(line).collect();
+    let lines: String = all(config_dir).iter().map(line).collect();
     if lines.is_empty() { lines } else { format!("\nPlug-ins:\n{lines}") }
 }
 
 /// The first program of each name.
-fn candidates(config_folder: &Path) -> BTreeMap<String, Plugin> {
-    let config = ConfigFile::read(config_folder).ok();
+fn candidates(config_dir: &Path) -> BTreeMap<String, Plugin> {
+    let config = ConfigFile::read(config_dir).ok();
     let extra = config.iter().flat_map(|config| config.list("cliPluginsExtraDirs")).map(PathBuf::from);
-    let folders = extra.chain([config_folder.join("cli-plugins")]).chain(FOLDERS.map(PathBuf::from));
+    let dirs = extra.chain([config_dir.join("cli-plugins")]).chain(DIRS.map(PathBuf::from));
     let is_name = |name: &&str| {
         name.starts_with(|c: char| c.is_ascii_lowercase())
             && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
     };
     let mut found = BTreeMap::new();
-    for file in folders.filter_map(|folder| folder.read_dir().ok()).flatten().flatten() {
+    for file in dirs.filter_map(|dir| dir.read_dir().ok()).flatten().flatten() {
         let file_name = file.file_name();
         let name = file_name.to_str().and_then(|name| name.strip_prefix("docker-")).filter(is_name);
         if let Some(name) = name.filter(|_| file.path().is_file()) {
@@ -95,14 +95,14 @@ fn candidates(config_folder: &Path) -> BTreeMap<String, Plugin> {
 
 impl Plugin {
     fn metadata(&self) -> Result<Value> {
-        let act = || format!("ask the plug-in {} what it is", self.0.display());
+        let operation = || format!("ask the plug-in {} what it is", self.0.display());
         let mut command = Command::new(&self.0);
         command.arg("docker-cli-plugin-metadata").stdin(Stdio::null());
-        let output =
-            gantry_linux::process::output_within(&mut command, PATIENCE).map_err(Error::io(act()))?;
+        let output = gantry_linux::process::output_within(&mut command, METADATA_TIMEOUT)
+            .map_err(Error::io(operation()))?;
         let about: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         if about.text("SchemaVersion").is_empty() || about.text("Vendor").is_empty() {
-            return Err(Error::Stream(format!("{}: it names no SchemaVersion and Vendor", act())));
+            return Err(Error::Stream(format!("{}: it names no SchemaVersion and Vendor", operation())));
         }
         Ok(about)
     }

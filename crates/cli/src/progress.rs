@@ -2,7 +2,7 @@
 
 use crate::client::frames::Documents;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use std::io::{IsTerminal, Write};
 
 /// Where the progress goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Show {
+pub enum ProgressOutput {
     /// To stdout, because the command is about the progress.
     Stdout,
     /// To stderr: stdout belongs to a container.
@@ -21,11 +21,15 @@ pub enum Show {
 
 /// Reads a stream of progress messages to its end. An error message in the stream becomes this function's
 /// error. The caller gets `aux` documents.
-pub async fn follow(mut documents: Documents, show: Show, mut aux: impl FnMut(&Value)) -> Result<()> {
+pub async fn follow(
+    mut documents: Documents,
+    show: ProgressOutput,
+    mut aux: impl FnMut(&Value),
+) -> Result<()> {
     let terminal = match show {
-        Show::Stdout => std::io::stdout().is_terminal(),
-        Show::Stderr => std::io::stderr().is_terminal(),
-        Show::Nothing => false,
+        ProgressOutput::Stdout => std::io::stdout().is_terminal(),
+        ProgressOutput::Stderr => std::io::stderr().is_terminal(),
+        ProgressOutput::Nothing => false,
     };
     let mut view =
         View { show, bars: terminal.then(MultiProgress::new), by_id: HashMap::new(), told: HashMap::new() };
@@ -51,7 +55,7 @@ pub fn error_of(message: &Value) -> Option<String> {
 }
 
 struct View {
-    show: Show,
+    show: ProgressOutput,
     bars: Option<MultiProgress>,
     by_id: HashMap<String, ProgressBar>,
     told: HashMap<String, String>,
@@ -59,7 +63,7 @@ struct View {
 
 impl View {
     fn take(&mut self, message: &Value) {
-        if self.show == Show::Nothing {
+        if self.show == ProgressOutput::Nothing {
             return;
         }
         let (id, status, stream) = (message.text("id"), message.text("status"), message.text("stream"));
@@ -104,7 +108,7 @@ impl View {
             Some(bars) => {
                 let _ = bars.println(&text);
             }
-            None if self.show == Show::Stdout => crate::table::line(&text),
+            None if self.show == ProgressOutput::Stdout => crate::table::line(&text),
             None => {
                 let _ = writeln!(std::io::stderr(), "{text}");
             }

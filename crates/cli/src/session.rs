@@ -2,7 +2,7 @@
 
 use crate::client::{Call, Client, Hijacked, Query, frames};
 use crate::error::{Error, Result};
-use crate::terminal::{self, DetachFilter, RawMode, Typed};
+use crate::terminal::{self, DetachFilter, FilteredInput, RawMode};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,7 +25,7 @@ pub struct Streams {
 
 /// How a session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum SessionEnd {
     /// The process closed its output.
     Output,
     /// The user detached.
@@ -33,7 +33,7 @@ pub enum Ended {
 }
 
 /// Joins the terminal to the stream until the output ends or the user detaches.
-pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<Ended> {
+pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
     let raw = if streams.tty && streams.stdin { RawMode::enter()? } else { None };
     let framed = hijacked.multiplexed.unwrap_or(!streams.tty);
     let (from, to) = tokio::io::split(hijacked.io);
@@ -54,7 +54,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<Ended> {
     let detached = async {
         match &mut input {
             Some(task) => match task.await {
-                Ok(Ok(Ended::Detached)) => Ended::Detached,
+                Ok(Ok(SessionEnd::Detached)) => SessionEnd::Detached,
                 // The session continues after the end of the input, and if the process accepts no more of it.
                 _ => std::future::pending().await,
             },
@@ -62,7 +62,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<Ended> {
         }
     };
     let ended = tokio::select! {
-        result = output => result.map(|()| Ended::Output),
+        result = output => result.map(|()| SessionEnd::Output),
         ended = detached => Ok(ended),
     };
     if let Some(task) = input {
@@ -73,7 +73,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<Ended> {
     ended.map_err(Error::printing("stream the container's output"))
 }
 
-async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Result<Ended> {
+async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Result<SessionEnd> {
     let mut stdin = tokio::io::stdin();
     let mut filter = DetachFilter::new(keys);
     let mut buffer = vec![0; 16 * 1024];
@@ -82,13 +82,13 @@ async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Resul
         if count == 0 {
             // Half-close: the process sees the end of its input, and may still answer.
             to.shutdown().await?;
-            return Ok(Ended::Output);
+            return Ok(SessionEnd::Output);
         }
         match filter.feed(&buffer[..count]) {
-            Typed::Send(bytes) => to.write_all(&bytes).await?,
-            Typed::Detach(bytes) => {
+            FilteredInput::Send(bytes) => to.write_all(&bytes).await?,
+            FilteredInput::Detach(bytes) => {
                 to.write_all(&bytes).await?;
-                return Ok(Ended::Detached);
+                return Ok(SessionEnd::Detached);
             }
         }
         to.flush().await?;
@@ -103,7 +103,7 @@ pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<(
         loop {
             if let Some((rows, columns)) = terminal::size() {
                 let query = Query::new().set("h", rows).set("w", columns);
-                let _ = client.act(Call::post(path.clone()).query(query)).await;
+                let _ = client.execute(Call::post(path.clone()).query(query)).await;
             }
             if changes.recv().await.is_none() {
                 return;
@@ -114,7 +114,7 @@ pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<(
 
 /// Signals that are forwarded to the container. SIGCHLD and SIGWINCH (the command's own), SIGPIPE, SIGURG and
 /// job control are not.
-const PROXIED: [(i32, &str); 8] = [
+const PROXIED_SIGNALS: [(i32, &str); 8] = [
     (1, "HUP"),
     (2, "INT"),
     (3, "QUIT"),
@@ -126,14 +126,14 @@ const PROXIED: [(i32, &str); 8] = [
 ];
 
 /// After this many requests to end, the command ends whatever the container does.
-const LAST_STRAW: usize = 3;
+const FORCE_EXIT_SIGNAL_COUNT: usize = 3;
 
 /// Forwards signals to a container until the task is aborted. The container may ignore them, but the user
 /// must be able to leave. So the third SIGINT or SIGTERM ends the command. (Without a terminal there is no
 /// raw mode to undo.)
 pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinHandle<()> {
     // The handlers are set before this returns, so that no signal is lost while the container starts.
-    let watched: Vec<_> = PROXIED
+    let watched: Vec<_> = PROXIED_SIGNALS
         .iter()
         .filter_map(|(n, name)| signal(SignalKind::from_raw(*n)).ok().map(|s| (s, *name)))
         .collect();
@@ -145,8 +145,11 @@ pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinH
             tasks.spawn(async move {
                 while watch.recv().await.is_some() {
                     let ends = matches!(name, "INT" | "TERM");
-                    if ends && pleas.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1 == LAST_STRAW {
-                        eprintln!("got {LAST_STRAW} SIGTERM/SIGINTs, forcefully exiting");
+                    if ends
+                        && pleas.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1
+                            == FORCE_EXIT_SIGNAL_COUNT
+                    {
+                        eprintln!("got {FORCE_EXIT_SIGNAL_COUNT} SIGTERM/SIGINTs, forcefully exiting");
                         std::process::exit(1);
                     }
                     let path = format!("/containers/{}/kill", crate::client::segment(&container));

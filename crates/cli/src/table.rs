@@ -1,7 +1,7 @@
 //! Lists as Docker prints them: aligned columns, one JSON object on each line, or a template.
 
 use crate::error::Result;
-use crate::template::{HEADS, Template};
+use crate::template::{HEADERS_KEY, Template};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -19,7 +19,7 @@ pub struct List {
 
 /// What the user wants to see of a list.
 #[derive(Debug, Clone, Default)]
-pub struct Shape<'a> {
+pub struct ListOptions<'a> {
     /// `--format`.
     pub format: Option<&'a str>,
     /// `--quiet`.
@@ -65,7 +65,7 @@ impl List {
     }
 
     /// The list as text.
-    pub fn render(&self, shape: &Shape<'_>) -> Result<String> {
+    pub fn render(&self, shape: &ListOptions<'_>) -> Result<String> {
         let format = shape.format.unwrap_or("table");
         if shape.quiet && matches!(format, "table") {
             return Ok(self
@@ -97,7 +97,7 @@ impl List {
             let heads = self.columns.iter().chain(&self.extra);
             let mut heads: Map<String, Value> =
                 heads.map(|(head, field)| ((*field).to_owned(), Value::String((*head).to_owned()))).collect();
-            heads.insert(HEADS.to_owned(), Value::Bool(true));
+            heads.insert(HEADERS_KEY.to_owned(), Value::Bool(true));
             lines.push(template.run(&Value::Object(heads))?);
         }
         for row in &self.rows {
@@ -112,7 +112,7 @@ impl List {
     }
 
     /// Prints the list.
-    pub fn print(&self, shape: &Shape<'_>) -> Result<()> {
+    pub fn print(&self, shape: &ListOptions<'_>) -> Result<()> {
         out(&self.render(shape)?);
         Ok(())
     }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     fn render(format: Option<&str>, quiet: bool) -> String {
-        sample().render(&Shape { format, quiet }).unwrap()
+        sample().render(&ListOptions { format, quiet }).unwrap()
     }
 
     #[test]

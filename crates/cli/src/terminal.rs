@@ -17,7 +17,7 @@ impl RawMode {
         if !stdin().is_terminal() {
             return Ok(None);
         }
-        let fail = |act: &str| Error::io(act.to_owned());
+        let fail = |operation: &str| Error::io(operation.to_owned());
         let saved =
             rustix::termios::tcgetattr(stdin()).map_err(|e| fail("read the terminal's mode")(e.into()))?;
         let mut raw = saved.clone();
@@ -105,7 +105,7 @@ pub struct DetachFilter {
 
 /// What is to be sent of the typed bytes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Typed {
+pub enum FilteredInput {
     /// Go on.
     Send(Vec<u8>),
     /// Send these, then detach.
@@ -119,9 +119,9 @@ impl DetachFilter {
     }
 
     /// Takes typed bytes.
-    pub fn feed(&mut self, typed: &[u8]) -> Typed {
+    pub fn feed(&mut self, typed: &[u8]) -> FilteredInput {
         if self.keys.is_empty() {
-            return Typed::Send(typed.to_vec());
+            return FilteredInput::Send(typed.to_vec());
         }
         let mut send = Vec::with_capacity(typed.len());
         for &byte in typed {
@@ -133,13 +133,13 @@ impl DetachFilter {
                 self.matched += 1;
                 if self.matched == self.keys.len() {
                     self.matched = 0;
-                    return Typed::Detach(send);
+                    return FilteredInput::Detach(send);
                 }
             } else {
                 send.push(byte);
             }
         }
-        Typed::Send(send)
+        FilteredInput::Send(send)
     }
 }
 
@@ -157,10 +157,10 @@ mod tests {
     #[test]
     fn the_sequence_is_found_across_reads_and_half_sequences_are_sent() {
         let mut filter = DetachFilter::new(vec![16, 17]);
-        assert_eq!(filter.feed(b"ab\x10"), Typed::Send(b"ab".to_vec()));
-        assert_eq!(filter.feed(b"c"), Typed::Send(b"\x10c".to_vec()));
-        assert_eq!(filter.feed(b"\x10\x10"), Typed::Send(b"\x10".to_vec()));
-        assert_eq!(filter.feed(b"\x11z"), Typed::Detach(vec![]));
-        assert_eq!(DetachFilter::new(vec![]).feed(b"\x10\x11"), Typed::Send(b"\x10\x11".to_vec()));
+        assert_eq!(filter.feed(b"ab\x10"), FilteredInput::Send(b"ab".to_vec()));
+        assert_eq!(filter.feed(b"c"), FilteredInput::Send(b"\x10c".to_vec()));
+        assert_eq!(filter.feed(b"\x10\x10"), FilteredInput::Send(b"\x10".to_vec()));
+        assert_eq!(filter.feed(b"\x11z"), FilteredInput::Detach(vec![]));
+        assert_eq!(DetachFilter::new(vec![]).feed(b"\x10\x11"), FilteredInput::Send(b"\x10\x11".to_vec()));
     }
 }

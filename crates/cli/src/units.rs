@@ -54,7 +54,7 @@ pub fn parse_bytes_or_unlimited(text: &str) -> Result<i64> {
 
 /// Reads a number of CPUs as billionths.
 pub fn parse_cpus(text: &str) -> Result<i64> {
-    let bad = |why: &str| Error::invalid(format!("invalid number of CPUs {text:?}: {why}"));
+    let bad = |reason: &str| Error::invalid(format!("invalid number of CPUs {text:?}: {reason}"));
     let value: f64 = text.parse().map_err(|_| bad("not a decimal number"))?;
     if !(0.0..1e9).contains(&value) {
         return Err(bad("out of range"));

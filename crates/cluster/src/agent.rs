@@ -11,10 +11,10 @@
 //! | keeper ([`disk`]) | assignments, reports | the agent's file, from which it starts again |
 
 pub mod disk;
+mod heartbeat;
 pub mod lease;
 pub mod logs;
 pub mod networks;
-mod pulse;
 pub mod reports;
 pub mod runner;
 pub mod session;
@@ -24,11 +24,11 @@ pub mod worker;
 use crate::control::request::{AttachRequest, Attachment, Reply};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
-use crate::identity::vault::Vault;
+use crate::identity::keystore::Keystore;
 use crate::manager::dispatcher::AttachCall;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{Empty, Payload};
-use crate::rpc::leader::LeaderCalls;
+use crate::rpc::leader::LeaderClient;
 use gantry_model::id::{NetworkId, NodeId, TaskId};
 use gantry_model::node::NodeRole;
 use gantry_model::task::{Goal, Task};
@@ -43,17 +43,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long a container waits until it has joined a network.
-const ATTACH: Duration = Duration::from_secs(15);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);
 /// For how long, and how often, the request is repeated while there is no leader.
-const ELECTION: Duration = Duration::from_secs(5);
-const AGAIN: Duration = Duration::from_millis(200);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What an agent needs to start.
 pub struct AgentConfig {
     /// Folder of the agent's file.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Seals the content of that folder.
-    pub vault: Vault,
+    pub keystore: Keystore,
     /// This node.
     pub node_id: NodeId,
     /// The address at which other nodes reach this one.
@@ -63,7 +63,7 @@ pub struct AgentConfig {
     /// The CA's certificate, for the node's description.
     pub root_pem: String,
     /// Calls to the managers.
-    pub calls: LeaderCalls,
+    pub calls: LeaderClient,
     /// Runs the tasks.
     pub executor: Arc<dyn Executor>,
 }
@@ -76,7 +76,7 @@ pub struct Agent {
 
 struct Shared {
     config: AgentConfig,
-    assignment: watch::Sender<Option<Arc<Received>>>,
+    assignment: watch::Sender<Option<Arc<ReceivedAssignment>>>,
     applied: watch::Sender<BTreeSet<TaskId>>,
     /// Index of the last assignment that the worker follows, and of the last one whose networks exist here.
     followed: watch::Sender<u64>,
@@ -85,7 +85,7 @@ struct Shared {
     settled: watch::Sender<u64>,
     lease: lease::Lease,
     role: watch::Sender<Option<NodeRole>>,
-    link: watch::Sender<Link>,
+    link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
     disk: Arc<tokio::sync::Mutex<disk::Disk>>,
     stop: CancellationToken,
@@ -94,7 +94,7 @@ struct Shared {
 
 /// An assignment as it arrived.
 #[derive(Debug, Clone)]
-pub struct Received {
+pub struct ReceivedAssignment {
     /// The assignment.
     pub assignment: Assignment,
     /// Index of the state that it was made from; 0 if it comes from the agent's file.
@@ -103,7 +103,7 @@ pub struct Received {
 
 /// Whether the agent is connected to the managers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Link {
+pub enum ConnectionState {
     /// Not yet since its start.
     #[default]
     Never,
@@ -118,16 +118,14 @@ pub enum Link {
 impl Agent {
     /// Starts the agent with the data on disk, without waiting for a manager.
     pub async fn start(config: AgentConfig) -> Result<Self> {
-        let (folder, vault) = (config.folder.clone(), config.vault.clone());
-        let saved = gantry_task::spawn_blocking(move || disk::load(&folder, &vault))
+        let (dir, keystore) = (config.dir.clone(), config.keystore.clone());
+        let saved = gantry_task::spawn_blocking(move || disk::load(&dir, &keystore))
             .await
-            .map_err(|e| Error::trouble("read the agent's file", &e))??;
+            .map_err(|e| Error::from_cause("read the agent's file", &e))??;
         let shared = Shared {
-            assignment: watch::Sender::new(
-                saved
-                    .as_ref()
-                    .map(|saved| Arc::new(Received { assignment: saved.assignment.clone(), index: 0 })),
-            ),
+            assignment: watch::Sender::new(saved.as_ref().map(|saved| {
+                Arc::new(ReceivedAssignment { assignment: saved.assignment.clone(), index: 0 })
+            })),
             applied: watch::Sender::default(),
             followed: watch::Sender::default(),
             networked: watch::Sender::default(),
@@ -162,17 +160,17 @@ impl Agent {
     }
 
     /// Whether the agent is connected to the managers.
-    pub fn link(&self) -> watch::Receiver<Link> {
+    pub fn link(&self) -> watch::Receiver<ConnectionState> {
         self.shared.link.subscribe()
     }
 
     /// The last assignment, also from before a restart.
-    pub fn assignment(&self) -> watch::Receiver<Option<Arc<Received>>> {
+    pub fn assignment(&self) -> watch::Receiver<Option<Arc<ReceivedAssignment>>> {
         self.shared.assignment.subscribe()
     }
 
     /// Managers that this node knows.
-    pub fn calls(&self) -> &LeaderCalls {
+    pub fn calls(&self) -> &LeaderClient {
         &self.shared.config.calls
     }
 
@@ -183,7 +181,8 @@ impl Agent {
             return Vec::new();
         };
         let networks = assignment.overlay.as_ref().map_or(&[][..], |overlay| &overlay.networks);
-        let held = assignment.tasks.iter().filter(|task| Goal::of(task.desired_state) < Goal::Stop);
+        let held =
+            assignment.tasks.iter().filter(|task| Goal::from_desired_state(task.desired_state) < Goal::Stop);
         let place = |task: &gantry_model::shared::Shared<Task>| {
             let spec = task.spec.network_attachment_spec.clone()?;
             let id = &task.networks_attachments.first()?.network_id;
@@ -208,7 +207,7 @@ impl Agent {
                 .call(|channel| async move { DispatcherClient::new(channel).leave(Empty {}).await });
             match tokio::time::timeout(Duration::from_secs(3), told).await {
                 // In this time the other nodes stop sending requests here, before the tasks end.
-                Ok(Ok(_)) => tokio::time::sleep(runner::LINGER).await,
+                Ok(Ok(_)) => tokio::time::sleep(runner::MIN_DRAIN_DELAY).await,
                 _ => tracing::warn!("no manager could be told that this node leaves the swarm"),
             }
         }
@@ -226,7 +225,7 @@ impl Agent {
         };
         let mut applied = self.shared.applied.subscribe();
         let arrived = async { applied.wait_for(|tasks| tasks.contains(&task.id)).await.is_ok() };
-        let here = tokio::time::timeout(ATTACH, arrived).await.unwrap_or(false);
+        let here = tokio::time::timeout(ATTACH_TIMEOUT, arrived).await.unwrap_or(false);
         if !here {
             self.detach(task.id.clone()).await.ok();
             return Err(Error::unavailable(format!(
@@ -243,7 +242,7 @@ impl Agent {
     }
 
     async fn attach_call(&self, call: &AttachCall) -> Result<Reply> {
-        let data = serde_json::to_vec(call).map_err(|e| Error::trouble("ask for a network", &e))?;
+        let data = serde_json::to_vec(call).map_err(|e| Error::from_cause("ask for a network", &e))?;
         let begun = Instant::now();
         let ask = async || loop {
             let asked = self.calls().call(|channel| {
@@ -253,15 +252,15 @@ impl Agent {
             match asked.await {
                 // The managers may be electing a leader. A repeated request for the same container returns
                 // the same attachment.
-                Err(error) if error.kind == ErrorKind::Unavailable && begun.elapsed() < ELECTION => {
-                    tokio::time::sleep(AGAIN).await;
+                Err(error) if error.kind == ErrorKind::Unavailable && begun.elapsed() < ELECTION_TIMEOUT => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 other => return other,
             }
         };
-        let reply = tokio::time::timeout(ATTACH, ask()).await.map_err(|_| Error::no_leader())??;
+        let reply = tokio::time::timeout(ATTACH_TIMEOUT, ask()).await.map_err(|_| Error::no_leader())??;
         crate::json::from_slice(&reply.into_inner().data)
-            .map_err(|e| Error::trouble("read the leader's answer", &e))
+            .map_err(|e| Error::from_cause("read the leader's answer", &e))
     }
 }
 

@@ -7,11 +7,11 @@ pub use change::AssignmentChange;
 
 use gantry_model::id::NodeId;
 use gantry_model::task::{Task, TaskState};
-use gantry_planner::{Assigner, Assignment, Concerned, Revision, State};
+use gantry_planner::{AffectedNodes, Assigner, Assignment, Revision, State};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// An assignment, and what identifies it.
-type Revised = (Revision, Assignment);
+type RevisedAssignment = (Revision, Assignment);
 
 /// Makes the assignments of all nodes. Common parts are made once, and a node's assignment only if it may
 /// have changed.
@@ -27,16 +27,20 @@ impl Assignments {
 
     /// Moves on to a state, unless it has a newer one. `tell` gets the index of the present state and the nodes that the step
     /// concerns, before anybody sees it.
-    pub fn advance(&self, state: &Arc<State>, tell: impl FnOnce(u64, Concerned)) {
+    pub fn advance(&self, state: &Arc<State>, tell: impl FnOnce(u64, AffectedNodes)) {
         let mut assigner = self.lock();
-        let concerned = assigner.as_mut().map_or(Concerned::All, |assigner| assigner.advance(state));
+        let concerned = assigner.as_mut().map_or(AffectedNodes::All, |assigner| assigner.advance(state));
         let assigner = assigner.get_or_insert_with(|| Assigner::new(Arc::clone(state)));
         tell(assigner.state().index(), concerned);
     }
 
     /// The present state, and a node's assignment in it unless the node knows that already. `None` if this manager does not
     /// lead any more.
-    pub fn of(&self, node: &NodeId, known: Option<&Revision>) -> Option<(Arc<State>, Option<Revised>)> {
+    pub fn for_node(
+        &self,
+        node: &NodeId,
+        known: Option<&Revision>,
+    ) -> Option<(Arc<State>, Option<RevisedAssignment>)> {
         let mut assigner = self.lock();
         let assigner = assigner.as_mut()?;
         let revision = Some(assigner.revision(node)).filter(|revision| known != Some(revision));

@@ -16,7 +16,7 @@ impl Clocks {
     }
 
     /// Notes what a node's clock shows now.
-    pub fn note(&self, node: &NodeId, time: Timestamp) {
+    pub fn record(&self, node: &NodeId, time: Timestamp) {
         self.lock().insert(node.clone(), (time, Instant::now()));
     }
 

@@ -1,18 +1,18 @@
 //! The handle that the HTTP daemon uses for the cluster, whether this node is part of one or not.
 
-mod alone;
 pub mod lifecycle;
+mod rbac;
 pub mod read;
 pub mod recovery;
-mod rights;
+mod single_node;
 pub mod stores;
 pub mod write;
 
 use crate::config::{ClusterConfig, LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
+use crate::gc_roots::{self, GcRoots};
 use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
-use crate::needs::{self, Needs};
 use crate::node::{Layout, Node, Settings};
 use crate::store::LogState;
 use gantry_model::node::NodeRole;
@@ -32,17 +32,17 @@ pub struct Cluster {
 struct Shared {
     config: ClusterConfig,
     layout: Layout,
-    slot: RwLock<Slot>,
+    membership: RwLock<Membership>,
     /// Held by init, join, leave and shutdown, which exclude one another.
     changing: tokio::sync::Mutex<()>,
     events: tokio::sync::broadcast::Sender<ClusterEvent>,
     stop: CancellationToken,
-    policy: rights::Compiled,
+    policy: rbac::PolicyCache,
 }
 
 /// This node's relation to a cluster.
 #[derive(Clone)]
-enum Slot {
+enum Membership {
     /// It is not part of a cluster.
     Outside,
     /// It is joining one.
@@ -56,28 +56,28 @@ enum Slot {
 }
 
 impl Cluster {
-    fn slot(&self) -> Slot {
-        self.shared.slot.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn membership(&self) -> Membership {
+        self.shared.membership.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set_slot(&self, slot: Slot) {
-        *self.shared.slot.write().unwrap_or_else(PoisonError::into_inner) = slot;
+    fn set_membership(&self, slot: Membership) {
+        *self.shared.membership.write().unwrap_or_else(PoisonError::into_inner) = slot;
     }
 
     fn inside(&self) -> Result<Node> {
-        match self.slot() {
-            Slot::Inside(node) => Ok(node),
-            Slot::Outside | Slot::Joining => Err(Error::not_in_swarm()),
-            Slot::Locked(_) => Err(Error::locked()),
-            Slot::Failing(why) => {
-                Err(Error::unavailable(format!("this node's part in the swarm does not start: {why}")))
+        match self.membership() {
+            Membership::Inside(node) => Ok(node),
+            Membership::Outside | Membership::Joining => Err(Error::not_in_swarm()),
+            Membership::Locked(_) => Err(Error::locked()),
+            Membership::Failing(reason) => {
+                Err(Error::unavailable(format!("this node's part in the swarm does not start: {reason}")))
             }
         }
     }
 
     /// The manager of a cluster that other nodes can join.
     fn shared_manager(&self) -> Result<Manager> {
-        match self.inside()?.settings().is_alone() {
+        match self.inside()?.settings().is_single_node() {
             true => Err(Error::not_in_swarm()),
             false => self.manager(),
         }
@@ -86,7 +86,7 @@ impl Cluster {
     fn manager(&self) -> Result<Manager> {
         let manager = self.inside()?.manager().ok_or_else(Error::not_manager)?;
         match manager.store.stopped() {
-            Some(why) => Err(lifecycle::raft_stopped(&why)),
+            Some(reason) => Err(lifecycle::raft_stopped(&reason)),
             None => Ok(manager),
         }
     }
@@ -99,13 +99,13 @@ impl Cluster {
     }
 
     /// Which of these images and volumes a service or a job may need again. Any node may ask.
-    pub async fn needs(&self, names: &BTreeSet<String>) -> Result<Needs> {
-        if names.is_empty() || matches!(self.slot(), Slot::Outside) {
-            return Ok(Needs::new());
+    pub async fn gc_roots(&self, names: &BTreeSet<String>) -> Result<GcRoots> {
+        if names.is_empty() || matches!(self.membership(), Membership::Outside) {
+            return Ok(GcRoots::new());
         }
         match self.manager() {
-            Ok(manager) => Ok(needs::of(&*manager.current_state().await?, names)),
-            Err(_) => needs::ask(self.inside()?.agent().calls(), names).await,
+            Ok(manager) => Ok(gc_roots::from_state(&*manager.current_state().await?, names)),
+            Err(_) => gc_roots::ask(self.inside()?.agent().calls(), names).await,
         }
     }
 
@@ -131,15 +131,15 @@ impl Cluster {
 
     /// This node's data for the `Swarm` section of `docker info`.
     pub fn info(&self) -> LocalInfo {
-        let node = match self.slot() {
-            Slot::Outside => return LocalInfo::default(),
-            Slot::Joining => {
+        let node = match self.membership() {
+            Membership::Outside => return LocalInfo::default(),
+            Membership::Joining => {
                 return LocalInfo { local_node_state: LocalNodeState::Pending, ..LocalInfo::default() };
             }
-            Slot::Failing(error) => {
+            Membership::Failing(error) => {
                 return LocalInfo { local_node_state: LocalNodeState::Error, error, ..LocalInfo::default() };
             }
-            Slot::Locked(settings) => {
+            Membership::Locked(settings) => {
                 return LocalInfo {
                     node_addr: crate::node::address::host(&settings.advertise).to_owned(),
                     node_id: settings.node_id,
@@ -147,14 +147,14 @@ impl Cluster {
                     ..LocalInfo::default()
                 };
             }
-            Slot::Inside(node) => node,
+            Membership::Inside(node) => node,
         };
         let settings = node.settings();
         let (local_node_state, error) = lifecycle::condition(&node);
         let mut info = LocalInfo {
             node_id: settings.node_id.clone(),
             node_addr: crate::node::address::host(&settings.advertise).to_owned(),
-            alone: settings.is_alone(),
+            alone: settings.is_single_node(),
             local_node_state,
             error,
             remote_managers: settings

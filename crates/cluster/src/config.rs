@@ -23,7 +23,7 @@ pub struct ClusterConfig {
 
 /// For how long singletons run on after a node's last heartbeat. An election or the restart of a daemon takes less. It is no
 /// setting, because a new leader must know what the old one has promised.
-pub(crate) const LEASE: Duration = Duration::from_secs(15);
+pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(15);
 
 /// Managers also keep the log in memory. This much is acceptable on a small machine.
 const SNAPSHOT_BYTES: usize = 16 << 20;
@@ -108,19 +108,19 @@ pub struct InitRequest {
     /// Whether this node accepts tasks.
     pub availability: Availability,
     /// Who can join.
-    pub reach: Reach,
+    pub reach: ClusterMode,
     /// Where the state is kept.
     pub store: StoreSpec,
 }
 
 /// Who can join a new cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Reach {
+pub enum ClusterMode {
     /// Other nodes, by a port of this one.
     #[default]
-    Others,
+    MultiNode,
     /// Nobody. The cluster has no port, and needs no address. It lets a single machine run services.
-    Alone,
+    SingleNode,
 }
 
 /// The request to join an existing cluster.

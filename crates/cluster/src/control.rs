@@ -6,8 +6,8 @@ pub mod attachments;
 pub mod data;
 pub mod networks;
 pub mod nodes;
+pub mod rbac;
 pub mod request;
-pub mod rights;
 pub mod services;
 pub mod swarm;
 
@@ -17,18 +17,18 @@ use crate::store::ProposeError;
 use futures_util::future::BoxFuture;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
-use gantry_planner::validate::Invalid;
-use gantry_planner::{Change, Object, Refusal, State, moving};
+use gantry_planner::validate::ValidationError;
+use gantry_planner::{Change, ChangeError, Object, State, live_migration};
 use request::{Reply, Request};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an attachment waits for its address.
-pub const ADDRESS: Duration = Duration::from_secs(10);
+pub const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the nodes have to learn where the present tasks are.
-pub const SETTLED: Duration = Duration::from_secs(5);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a write without a version is repeated if the object changed meanwhile.
-const TRIES: usize = 10;
+const MAX_ATTEMPTS: usize = 10;
 
 /// Executes one write on the leader. Refusals have the wording that Docker's clients know; see
 /// [`Error::into_status`].
@@ -50,7 +50,7 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
             services::update(manager, &id, version, *spec, auth, rollback, trace).await
         }
         Request::RemoveService { id } => services::remove(manager, &id).await,
-        Request::Job { name, action } => services::act(manager, &name, action).await,
+        Request::Job { name, action } => services::job_action(manager, &name, action).await,
         Request::Launch(wanted) => services::launch(manager, &wanted).await,
         Request::UpdateNode { id, version, spec } => nodes::update(manager, &id, version, spec).await,
         Request::RemoveNode { id, force } => nodes::remove(manager, &id, force).await,
@@ -62,22 +62,24 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::CreateConfig { spec } => data::create_config(manager, spec).await,
         Request::UpdateConfig { id, version, spec } => data::update_config(manager, &id, version, spec).await,
         Request::RemoveConfig { id } => data::remove_config(manager, &id).await,
-        Request::EditRights(steps) => rights::edit(manager, &steps).await,
+        Request::EditRights(steps) => rbac::edit(manager, &steps).await,
         Request::BeginMove { task, node, fresh } => {
-            change(manager, |state| moving::begin(state, &task, &node, fresh.clone(), manager.store.now()))
-                .await
+            change(manager, |state| {
+                live_migration::begin(state, &task, &node, fresh.clone(), manager.store.now())
+            })
+            .await
         }
-        Request::FinishMove { task } => change(manager, |state| moving::finish(state, &task)).await,
-        Request::GiveUpMove { task } => change(manager, |state| moving::give_up(state, &task)).await,
+        Request::FinishMove { task } => change(manager, |state| live_migration::finish(state, &task)).await,
+        Request::GiveUpMove { task } => change(manager, |state| live_migration::abort(state, &task)).await,
         Request::MoveStore { to, dry_run } => manager.move_store(to, dry_run).await.map(|()| Reply::Done),
         Request::Supersede { generation } => manager.supersede(generation).await.map(|()| Reply::Done),
         Request::Attach(request) => attachments::attach(manager, request).await,
         Request::Detach { node, task } => attachments::detach(manager, &node, task).await,
         Request::Read => manager.store.confirm().await.map(|()| Reply::Done),
         Request::Settle => {
-            let (index, mut settled) = (*manager.store.watch().borrow(), manager.hub.settled());
+            let (index, mut settled) = (*manager.store.watch().borrow(), manager.sessions.settled());
             // A node that does not answer must not hold up everybody.
-            drop(tokio::time::timeout(SETTLED, settled.wait_for(|known| *known >= index)).await);
+            drop(tokio::time::timeout(SETTLE_TIMEOUT, settled.wait_for(|known| *known >= index)).await);
             Ok(Reply::Done)
         }
     }
@@ -91,12 +93,12 @@ pub(crate) async fn commit<T>(
 ) -> Result<T> {
     let _writes = manager.exclusive().await;
     let mut last = Error::out_of_sequence();
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let (changes, value) = check(&manager.store.read())?;
         match manager.store.propose(changes).await {
             Ok(_) => return Ok(value),
             Err(ProposeError::Refused(refused))
-                if matches!(refused.why, Refusal::OutOfSequence(_) | Refusal::Exists(_)) =>
+                if matches!(refused.reason, ChangeError::OutOfSequence(_) | ChangeError::Exists(_)) =>
             {
                 last = ProposeError::Refused(refused).into();
             }
@@ -107,7 +109,10 @@ pub(crate) async fn commit<T>(
 }
 
 /// Commits changes that need no other reply.
-async fn change(manager: &Manager, plan: impl Fn(&State) -> Result<Vec<Change>, Invalid>) -> Result<Reply> {
+async fn change(
+    manager: &Manager,
+    plan: impl Fn(&State) -> Result<Vec<Change>, ValidationError>,
+) -> Result<Reply> {
     commit(manager, |state| Ok((plan(state)?, Reply::Done))).await
 }
 
@@ -126,5 +131,5 @@ pub async fn scale(manager: &Manager, id: &ServiceId, scale: Option<Scale>) -> R
 
 /// Seventeen random bytes for an id.
 pub(crate) fn random() -> Result<[u8; 17]> {
-    crate::identity::random().map_err(|e| Error::trouble("make an id", &e))
+    crate::identity::random().map_err(|e| Error::from_cause("make an id", &e))
 }

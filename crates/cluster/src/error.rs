@@ -1,7 +1,7 @@
 //! The errors of the cluster: a kind that decides the HTTP status, and a sentence for the user.
 
 pub(crate) use gantry_model::error::chain;
-use gantry_model::format::Unreadable;
+use gantry_model::format::FormatError;
 use serde::{Deserialize, Serialize};
 
 /// The kind of an error. The HTTP layer turns it into a status code.
@@ -138,8 +138,8 @@ impl Error {
 
     /// A file of this node's part in its swarm cannot be read. The message says what the user can do if the
     /// file is lost.
-    pub fn damaged(act: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
-        let mut error = Self::trouble(act, cause);
+    pub fn damaged(operation: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
+        let mut error = Self::from_cause(operation, cause);
         error.message.push_str(
             ". If the file cannot be restored, run \"docker swarm leave --force\" here, \"docker node rm --force\" for this node on a \
              manager (after \"docker node demote\" if it was one), and join again",
@@ -149,21 +149,21 @@ impl Error {
 
     /// A saved file cannot be read. A file of a newer program is not damaged, so the message names that
     /// program instead.
-    pub(crate) fn unreadable(act: impl std::fmt::Display, cause: &Unreadable) -> Self {
+    pub(crate) fn unreadable(operation: impl std::fmt::Display, cause: &FormatError) -> Self {
         match cause {
-            Unreadable::Newer(newer) => Self::trouble(act, newer),
-            Unreadable::Damaged(damage) => Self::damaged(act, damage),
+            FormatError::Newer(newer) => Self::from_cause(operation, newer),
+            FormatError::Damaged(damage) => Self::damaged(operation, damage),
         }
     }
 
     /// A problem of the node itself, with the failed action and the whole chain of causes.
-    pub fn trouble(act: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
-        Self::internal(format!("{act}: {}", chain(cause)))
+    pub fn from_cause(operation: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
+        Self::internal(format!("{operation}: {}", chain(cause)))
     }
 }
 
-impl From<gantry_planner::validate::Invalid> for Error {
-    fn from(invalid: gantry_planner::validate::Invalid) -> Self {
+impl From<gantry_planner::validate::ValidationError> for Error {
+    fn from(invalid: gantry_planner::validate::ValidationError) -> Self {
         use gantry_planner::validate::Kind;
         let kind = match invalid.kind() {
             Kind::InvalidArgument => ErrorKind::InvalidArgument,

@@ -21,7 +21,7 @@ use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result};
 use crate::store::key::StoreKey;
 use crate::store::spec::StoreSpec;
-use crate::store::{Backend, Command, Knowledge, LogState, Members, ProposeError, blocking};
+use crate::store::{Backend, Command, LogProgress, LogState, Members, ProposeError, blocking};
 use gantry_model::id::NodeId;
 use gantry_planner::State;
 use log::Proposal;
@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tree::Note;
+use tree::Marker;
 
 /// Messages of etcd, generated from `proto/etcd.proto`.
 #[allow(missing_docs, clippy::all)]
@@ -44,9 +44,9 @@ mod proto {
 }
 
 /// etcd gives no shorter lease with its default settings.
-const SHORTEST_LEASE: Duration = Duration::from_secs(2);
+const MIN_LEASE_TTL: Duration = Duration::from_secs(2);
 /// How long a manager that stops tries to give its lease back.
-const FAREWELL: Duration = Duration::from_millis(500);
+const LEASE_REVOKE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a manager needs to use an etcd.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -72,14 +72,14 @@ pub struct Shared {
     view: RwLock<View>,
     applied: watch::Sender<u64>,
     /// Wakes the lease's task.
-    news: Notify,
+    notify: Notify,
     stop: CancellationToken,
 }
 
 /// What this manager knows of etcd.
 struct View {
     replica: Replica,
-    notes: BTreeMap<Note, KeyValue>,
+    markers: BTreeMap<Marker, KeyValue>,
     lease: Option<Lease>,
     /// Whether the replica matched etcd when that last answered.
     is_sound: bool,
@@ -93,7 +93,7 @@ struct View {
     led: Instant,
     /// Until when this manager leaves the leadership to others.
     resting: Instant,
-    troubles: BTreeMap<Part, String>,
+    problems: BTreeMap<ProblemKind, String>,
 }
 
 #[derive(Clone, Copy)]
@@ -105,7 +105,7 @@ struct Lease {
 
 /// What can be in trouble. The first one explains the most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum ProblemKind {
     Reading,
     Lease,
     Writing,
@@ -116,23 +116,23 @@ impl View {
         self.is_sound && self.replica.members.contains_key(id) && self.resting <= Instant::now()
     }
 
-    fn holder(&self, note: &Note) -> Option<NodeId> {
-        NodeId::parse(str::from_utf8(&self.notes.get(note)?.value).ok()?).ok()
+    fn holder(&self, note: &Marker) -> Option<NodeId> {
+        NodeId::parse(str::from_utf8(&self.markers.get(note)?.value).ok()?).ok()
     }
 
     fn successor(&self) -> Option<u64> {
-        str::from_utf8(&self.notes.get(&Note::Successor)?.value).ok()?.parse().ok()
+        str::from_utf8(&self.markers.get(&Marker::Successor)?.value).ok()?.parse().ok()
     }
 
-    fn trouble(&self) -> Option<String> {
+    fn problem(&self) -> Option<String> {
         if self.successor().is_some() {
             return Some(
                 "a repair or a restore has replaced this state: waiting for the manager that has made it"
                     .into(),
             );
         }
-        self.troubles.values().next().cloned().or_else(|| {
-            let knowing = self.holder(&Note::Halt)?;
+        self.problems.values().next().cloned().or_else(|| {
+            let knowing = self.holder(&Marker::Halt)?;
             Some(format!(
                 "etcd has lost changes that manager {knowing} knows. Nothing is written until `gantry swarm repair` there"
             ))
@@ -157,14 +157,14 @@ impl Shared {
     }
 
     /// Notes that a part is in trouble, or is not any more.
-    fn report(&self, part: Part, error: Option<Error>) {
+    fn report(&self, part: ProblemKind, error: Option<Error>) {
         let (was_well, is_well) = self.change(|view| {
-            let was_well = view.troubles.is_empty();
+            let was_well = view.problems.is_empty();
             match &error {
-                Some(error) => view.troubles.insert(part, error.message.clone()),
-                None => view.troubles.remove(&part),
+                Some(error) => view.problems.insert(part, error.message.clone()),
+                None => view.problems.remove(&part),
             };
-            (was_well, view.troubles.is_empty())
+            (was_well, view.problems.is_empty())
         });
         match error {
             Some(error) if was_well => tracing::warn!(%error, "the store is in trouble; containers go on"),
@@ -175,17 +175,17 @@ impl Shared {
 
     /// A leader that hears nothing gives up after the same time as with Raft, or at the end of etcd's shortest lease.
     fn lease_life(&self) -> Duration {
-        (self.timing.election * 2).max(SHORTEST_LEASE)
+        (self.timing.election * 2).max(MIN_LEASE_TTL)
     }
 
     /// The leader and its lease. A manager believes its notes only while its own lease lasts.
     fn leadership(&self) -> Option<(NodeId, i64)> {
         let view = self.view();
         let own = view.lease.filter(|lease| lease.since.elapsed() < self.lease_life())?;
-        let (leader, lease) = (view.holder(&Note::Leader)?, view.notes.get(&Note::Leader)?.lease);
+        let (leader, lease) = (view.holder(&Marker::Leader)?, view.markers.get(&Marker::Leader)?.lease);
         // The key may be left from before this daemon's start.
         let is_valid = leader != self.id || (lease == own.id && view.may_lead(&self.id));
-        (is_valid && view.is_sound && !view.notes.contains_key(&Note::Halt)).then_some((leader, lease))
+        (is_valid && view.is_sound && !view.markers.contains_key(&Marker::Halt)).then_some((leader, lease))
     }
 
     fn elected(&self) -> Option<NodeId> {
@@ -198,21 +198,21 @@ impl Shared {
 }
 
 impl Etcd {
-    /// Takes part in a generation. Until etcd answers, the state is the copy in `folder`, if there is one.
+    /// Takes part in a generation. Until etcd answers, the state is the copy in `dir`, if there is one.
     pub async fn open(
         access: &Access,
         generation: u64,
-        folder: PathBuf,
+        dir: PathBuf,
         id: NodeId,
         timing: Timing,
     ) -> Result<Self> {
         let tree = Tree::new(access, generation)?;
-        let (own, key) = (folder.clone(), access.key.clone());
+        let (own, key) = (dir.clone(), access.key.clone());
         let (replica, seen) = blocking(move || Ok((copy::read(&own, &key), copy::seen(&own)))).await?;
         let applied = watch::Sender::new(replica.mark.index);
         let view = RwLock::new(View {
             replica,
-            notes: BTreeMap::new(),
+            markers: BTreeMap::new(),
             lease: None,
             is_sound: false,
             was_sound: false,
@@ -220,17 +220,17 @@ impl Etcd {
             knows_more: false,
             led: Instant::now(),
             resting: Instant::now(),
-            troubles: BTreeMap::new(),
+            problems: BTreeMap::new(),
         });
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let shared =
-            Arc::new(Shared { id, tree, timing, view, applied, news: Notify::new(), stop: stop.clone() });
+            Arc::new(Shared { id, tree, timing, view, applied, notify: Notify::new(), stop: stop.clone() });
         let (proposals, waiting) = mpsc::unbounded_channel();
         tasks.spawn(gantry_task::boxed(
             stop.clone().run_until_cancelled_owned(log::run(Arc::clone(&shared), waiting)),
         ));
         tasks.spawn(gantry_task::boxed(stop.run_until_cancelled_owned(lease::run(Arc::clone(&shared)))));
-        tasks.spawn(gantry_task::boxed(copy::run(Arc::clone(&shared), folder)));
+        tasks.spawn(gantry_task::boxed(copy::run(Arc::clone(&shared), dir)));
         tasks.close();
         Ok(Self { shared, proposals, tasks })
     }
@@ -281,7 +281,7 @@ impl Backend for Etcd {
     async fn barrier(&self) -> Result<()> {
         let confirmed = async {
             let (lease, overview) = (self.shared.leading_lease()?, self.shared.tree.overview().await.ok()?);
-            overview.notes.iter().find(|(note, found)| *note == Note::Leader && found.lease == lease)?;
+            overview.markers.iter().find(|(note, found)| *note == Marker::Leader && found.lease == lease)?;
             self.watch().wait_for(|applied| *applied >= overview.head.index).await.ok().map(drop)
         };
         let confirmed = tokio::time::timeout(self.shared.timing.write_timeout, confirmed).await;
@@ -295,7 +295,7 @@ impl Backend for Etcd {
     fn log_state(&self) -> LogState {
         let leads = self.shared.leading_lease().is_some();
         let view = self.shared.view();
-        let term = view.notes.get(&Note::Leader).map_or(0, |found| found.create_revision.unsigned_abs());
+        let term = view.markers.get(&Marker::Leader).map_or(0, |found| found.create_revision.unsigned_abs());
         LogState { leads, term, last: view.replica.mark.index, applied: view.replica.mark.index }
     }
 
@@ -312,7 +312,7 @@ impl Backend for Etcd {
             return Err(Error::precondition("no other manager can take over the leadership"));
         }
         self.shared.change(|view| view.resting = Instant::now() + self.shared.lease_life());
-        self.shared.news.notify_one();
+        self.shared.notify.notify_one();
         Ok(())
     }
 
@@ -331,8 +331,11 @@ impl Backend for Etcd {
 
     fn reachable(&self) -> BTreeSet<NodeId> {
         let view = self.shared.view();
-        let present =
-            view.replica.members.keys().filter(|id| view.notes.contains_key(&Note::Present((*id).clone())));
+        let present = view
+            .replica
+            .members
+            .keys()
+            .filter(|id| view.markers.contains_key(&Marker::Present((*id).clone())));
         present.chain([&self.shared.id]).cloned().collect()
     }
 
@@ -348,17 +351,17 @@ impl Backend for Etcd {
         self.change_members(|members| drop(members.remove(id))).await
     }
 
-    fn trouble(&self) -> Option<String> {
-        self.shared.view().trouble()
+    fn problem(&self) -> Option<String> {
+        self.shared.view().problem()
     }
 
     fn successor(&self) -> Option<u64> {
         self.shared.view().successor()
     }
 
-    fn knowledge(&self) -> Knowledge {
+    fn log_progress(&self) -> LogProgress {
         let view = self.shared.view();
-        Knowledge { term: 0, index: view.replica.mark.index, whole: view.was_sound }
+        LogProgress { term: 0, index: view.replica.mark.index, whole: view.was_sound }
     }
 
     fn newest(&self) -> State {
@@ -370,7 +373,7 @@ impl Backend for Etcd {
         self.tasks.wait().await;
         // So another manager leads at once.
         if let Some(lease) = self.shared.change(|view| view.lease.take()) {
-            drop(tokio::time::timeout(FAREWELL, self.shared.tree.client.revoke(lease.id)).await);
+            drop(tokio::time::timeout(LEASE_REVOKE_TIMEOUT, self.shared.tree.client.revoke(lease.id)).await);
         }
     }
 }

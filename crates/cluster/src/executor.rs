@@ -17,15 +17,15 @@
 use crate::error::{Error, Result};
 use crate::proto::ImageRequest;
 use crate::proto::images_client::ImagesClient;
-use crate::rpc::dial::LARGEST_MESSAGE;
-use crate::rpc::leader::LeaderCalls;
+use crate::rpc::dial::MAX_MESSAGE_BYTES;
+use crate::rpc::leader::LeaderClient;
 use futures_util::StreamExt;
-use gantry_model::front::{CERTIFICATE_LABEL, CHALLENGE_LABEL, FrontService};
+use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
-use gantry_model::node::{NodeDescription, PathTrouble};
+use gantry_model::node::{NodeDescription, PathProblem};
 use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
@@ -63,7 +63,7 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Receives what people reach by a host name. It is called at every change, before [`Executor::follow_overlay`],
     /// which makes the node follow it.
-    async fn learn_front(&self, _front: FrontDoor) {}
+    async fn learn_http_ingress(&self, _front: HttpIngressUpdate) {}
 
     /// Returns the controller of one task. This does not create anything yet. `images` has what no registry has.
     fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController>;
@@ -90,7 +90,7 @@ pub trait Executor: Send + Sync + 'static {
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError>;
 
     /// The data paths to other nodes that are broken now. It is called for every heartbeat.
-    fn path_trouble(&self) -> Vec<PathTrouble>;
+    fn path_problems(&self) -> Vec<PathProblem>;
 
     /// The requests for services whose number of tasks follows them, and what their tasks use. It is called for every
     /// heartbeat.
@@ -99,12 +99,12 @@ pub trait Executor: Send + Sync + 'static {
     }
 
     /// The number that an address gives now. The leader scales services by it.
-    async fn figure(&self, address: &str) -> Result<f64, TaskError> {
+    async fn fetch_metric(&self, address: &str) -> Result<f64, TaskError> {
         Err(Error::unavailable(format!("this node can't ask {address}")).into())
     }
 
     /// Sends a JSON document to a web hook.
-    async fn tell(&self, _address: &str, _document: String) -> Result<(), TaskError> {
+    async fn send_webhook(&self, _address: &str, _document: String) -> Result<(), TaskError> {
         Err(Error::unavailable("this node can't call web hooks").into())
     }
 
@@ -144,18 +144,18 @@ pub(crate) async fn next_waiting(news: &mut Option<watch::Receiver<u64>>) {
 
 /// The services that this node's router leads requests to.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct FrontDoor {
+pub struct HttpIngressUpdate {
     /// The services.
-    pub services: Vec<Shared<FrontService>>,
+    pub services: Vec<Shared<HttpIngressService>>,
     /// Certificates with their keys.
     pub certificates: Vec<Shared<Secret>>,
     /// Answers to ACME servers.
     pub challenges: Vec<Shared<Config>>,
 }
 
-impl FrontDoor {
+impl HttpIngressUpdate {
     /// The part of an assignment that concerns the router.
-    pub(crate) fn of(assignment: &Assignment) -> Self {
+    pub(crate) fn from_assignment(assignment: &Assignment) -> Self {
         if assignment.front.is_empty() {
             return Self::default();
         }
@@ -176,11 +176,11 @@ pub type ImageArchive = Pin<Box<dyn futures_util::Stream<Item = std::io::Result<
 /// Gets images from the managers' nodes.
 #[derive(Clone)]
 pub struct ImageSource {
-    calls: Option<LeaderCalls>,
+    calls: Option<LeaderClient>,
 }
 
 impl ImageSource {
-    pub(crate) fn new(calls: LeaderCalls) -> Self {
+    pub(crate) fn new(calls: LeaderClient) -> Self {
         Self { calls: Some(calls) }
     }
 
@@ -197,7 +197,7 @@ impl ImageSource {
         let answer = calls.ask_each(|channel| {
             let request = request.clone();
             async move {
-                let client = ImagesClient::new(channel).max_decoding_message_size(LARGEST_MESSAGE);
+                let client = ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 let mut parts = { client }.fetch(request).await?.into_inner();
                 // The first part shows whether the manager has the image.
                 let first = parts.message().await?;

@@ -7,9 +7,9 @@
 
 pub mod ca;
 pub mod files;
+pub mod keystore;
 pub mod tls;
 pub mod token;
-pub mod vault;
 
 use gantry_model::id::{ClusterId, NodeId};
 use gantry_model::node::NodeRole;
@@ -23,19 +23,19 @@ pub const BACKDATE: Duration = Duration::from_secs(3600);
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// An error of rcgen.
-    #[error("{act}")]
+    #[error("{operation}")]
     Certificate {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         cause: rcgen::Error,
     },
     /// An error of rustls.
-    #[error("{act}")]
+    #[error("{operation}")]
     Tls {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         cause: rustls::Error,
@@ -55,10 +55,10 @@ pub enum IdentityError {
         found: String,
     },
     /// An error of a file.
-    #[error("{act} {path}")]
+    #[error("{operation} {path}")]
     File {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The file.
         path: String,
         /// The cause.

@@ -2,11 +2,11 @@
 //! the nodes' heartbeats, and keep the store's membership as the operator wants it. No loop takes data from what woke it;
 //! each one reads the store.
 
+mod autoscaler;
 mod members;
-mod news;
 mod nodes;
+mod notify;
 mod plan;
-mod scale;
 mod webhooks;
 
 use crate::manager::Manager;
@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check who leads. Leadership ends when a time has passed, so there is no event to wait for.
-const TICK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new leader waits for the first heartbeats of the other managers.
-const CLOCKS: Duration = Duration::from_secs(5);
+const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One term of leadership, for the loops in it.
 #[derive(Clone)]
@@ -37,12 +37,13 @@ impl Term {
         let store = &self.manager.store;
         let is_unheard = |id: &NodeId| id != store.id() && store.clocks().ahead(id).is_none();
         let has_to_wait = || !store.read().jobs().is_empty() && store.reachable().iter().any(is_unheard);
-        while has_to_wait() && self.since.elapsed() < CLOCKS && self.pause(TICK).await {}
+        while has_to_wait() && self.since.elapsed() < CLOCK_SYNC_TIMEOUT && self.pause(POLL_INTERVAL).await {}
         let (state, now) = (store.read(), store.now());
         for node in store.voters().into_iter().filter(is_unheard).filter_map(|id| state.node(&id)) {
-            store
-                .clocks()
-                .note(&node.id, now.checked_add(SignedDuration::from_millis(node.clock_skew)).unwrap_or(now));
+            store.clocks().record(
+                &node.id,
+                now.checked_add(SignedDuration::from_millis(node.clock_skew)).unwrap_or(now),
+            );
         }
     }
 
@@ -61,22 +62,22 @@ pub async fn run(manager: Manager) {
     loop {
         while !manager.store.leads() {
             tokio::select! {
-                () = tokio::time::sleep(TICK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = stopped.cancelled() => return,
             }
         }
         // A new leader has every committed entry in its log, but may not have applied all of them yet. Once
         // this empty batch is applied, so are the entries before it.
         match manager.store.propose(Vec::new()).await {
-            Ok(index) => manager.hub.leads_from(index),
+            Ok(index) => manager.sessions.leads_from(index),
             Err(_) => {
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
         }
         tracing::info!(node = %manager.store.id(), "this manager leads the swarm");
         lead(&manager, &stopped).await;
-        manager.hub.close_all();
+        manager.sessions.close_all();
         manager.assignments.clear();
         manager.store.clocks().clear();
         if stopped.is_cancelled() {
@@ -92,7 +93,7 @@ async fn lead(manager: &Manager, stopped: &CancellationToken) {
     let election = manager.store.log_state().term;
     let watcher = async {
         let goes_on = || manager.store.leads() && manager.store.log_state().term == election;
-        while goes_on() && term.pause(TICK).await {}
+        while goes_on() && term.pause(POLL_INTERVAL).await {}
         term.end.cancel();
     };
     tokio::join!(
@@ -101,8 +102,8 @@ async fn lead(manager: &Manager, stopped: &CancellationToken) {
             term.learn_time().await;
             tokio::join!(plan::run(term.clone()), nodes::run(term.clone()))
         },
-        news::run(term.clone()),
-        scale::run(term.clone()),
+        notify::run(term.clone()),
+        autoscaler::run(term.clone()),
         webhooks::run(term.clone()),
         members::run(term.clone())
     );

@@ -13,12 +13,12 @@
 //! | `agent::networks` | every node | the worker, when the cluster's networks have changed |
 //! | `agent::disk` | every node | new statuses of tasks |
 //! | `agent::logs` | every node | time: it removes kept logs |
-//! | `node::succession` | managers | time: it looks for a newer generation of the store |
+//! | `node::generation_watch` | managers | time: it looks for a newer generation of the store |
 //! | `agent::runner`, one for each task | every node | a new desired state, and the container's end |
 //! | `raft` or `etcd`, on `store::threads` | managers | proposals, and the other managers or etcd |
 //! | `manager::events` | managers | each applied batch |
 //! | `manager::reports` | the leader | the agents' reports |
-//! | `manager::dispatcher`, one for each node | the leader | `leader::news`, if a batch concerns the node |
+//! | `manager::dispatcher`, one for each node | the leader | `leader::notify`, if a batch concerns the node |
 //! | the loops of `leader` | the leader | applied batches, or time |
 
 pub(crate) mod agent;
@@ -30,11 +30,11 @@ pub mod control;
 pub mod error;
 pub(crate) mod etcd;
 pub mod executor;
+pub mod gc_roots;
 pub mod identity;
 pub(crate) mod json;
 mod leader;
 pub(crate) mod manager;
-pub mod needs;
 pub(crate) mod node;
 pub(crate) mod raft;
 pub(crate) mod rpc;
@@ -45,14 +45,14 @@ pub use cluster::read::public_task;
 pub use cluster::recovery::{Recovery, RepairRequest, RestoreRequest};
 pub use cluster::stores::{ManagerInfo, StoreInfo};
 pub use config::{
-    ClusterConfig, InitRequest, JoinRequest, LocalInfo, LocalNodeState, Reach, RemoteManager, Rotate,
+    ClusterConfig, ClusterMode, InitRequest, JoinRequest, LocalInfo, LocalNodeState, RemoteManager, Rotate,
     SwarmInfo, Timing,
 };
 pub use control::request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};
 pub use error::{Error, ErrorKind, Result};
 pub use executor::{
-    Adopted, Executor, FrontDoor, ImageSource, LogChunk, LogMessage, LogMessages, LogOptions, LogSource,
-    LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
+    Adopted, Executor, HttpIngressUpdate, ImageSource, LogChunk, LogMessage, LogMessages, LogOptions,
+    LogSource, LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
 };
 pub use manager::events::ClusterEvent;
 pub use store::LogState;

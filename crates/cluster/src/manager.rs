@@ -12,14 +12,14 @@
 pub mod control;
 pub mod dispatcher;
 pub mod events;
-pub mod hub;
 pub mod identity;
 pub mod images;
 pub mod logs;
-pub mod moving;
 pub mod raft;
 mod reports;
-pub mod standing;
+pub mod sessions;
+pub mod store_migration;
+pub mod store_status;
 pub mod tunnels;
 
 use crate::assignment::Assignments;
@@ -31,18 +31,18 @@ use crate::identity::tls::Credentials;
 use crate::leader;
 use crate::proto;
 use crate::proto::control_client::ControlClient;
-use crate::rpc::dial::{Callee, Dialer, LARGEST_MESSAGE};
+use crate::rpc::dial::{Callee, Dialer, MAX_MESSAGE_BYTES};
 use crate::rpc::listen;
-use crate::rpc::place::Listener;
+use crate::rpc::socket::Listener;
 use crate::rpc::status::{error_of, is_transport, never_connected};
 use crate::store::Store;
-use crate::store::shelf::Shelf;
+use crate::store::store_dir::StoreDir;
 use futures_util::future::BoxFuture;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
-use hub::Hub;
 use reports::Reports;
+use sessions::Sessions;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -52,9 +52,9 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 /// How long a follower waits until it sees a write that the leader confirmed.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader waits for an agent that is between two sessions.
-const RETURN: Duration = Duration::from_secs(2);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running manager. Clones are handles to the same manager.
 #[derive(Clone)]
@@ -62,11 +62,11 @@ pub struct Manager {
     /// The store.
     pub store: Store,
     /// The files of the store.
-    pub shelf: Shelf,
+    pub store_dir: StoreDir,
     /// Connections to other nodes.
     pub dialer: Dialer,
     /// Sessions of agents. They are used while this node leads.
-    pub hub: Arc<Hub>,
+    pub sessions: Arc<Sessions>,
     /// Makes the assignments of all nodes.
     pub assignments: Arc<Assignments>,
     /// Timeouts and intervals.
@@ -82,7 +82,7 @@ pub struct Manager {
     /// Held during a change of the store's membership, so that there is one at a time.
     membership: Arc<Mutex<()>>,
     /// Held while the news for one node are made.
-    turn: Arc<Mutex<()>>,
+    dispatch_lock: Arc<Mutex<()>>,
     events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -91,7 +91,7 @@ pub struct Manager {
 /// What a manager needs to start.
 pub struct ManagerConfig {
     /// The files of its store.
-    pub shelf: Shelf,
+    pub store_dir: StoreDir,
     /// TLS.
     pub credentials: Credentials,
     /// Connections to other nodes.
@@ -110,21 +110,21 @@ impl Manager {
         Box::pin(async move {
             let id = config.credentials.current().identity.subject.node_id.clone();
             let (dialer, timing) = (config.dialer.clone(), config.timing.clone());
-            let store = Store::open(&config.shelf, id, dialer, timing).await?;
+            let store = Store::open(&config.store_dir, id, dialer, timing).await?;
             let (reports, writer) = Reports::new(store.clone());
             let manager = Self {
                 store,
                 reports,
-                shelf: config.shelf,
+                store_dir: config.store_dir,
                 dialer: config.dialer,
-                hub: Arc::new(Hub::default()),
+                sessions: Arc::new(Sessions::default()),
                 assignments: Arc::default(),
                 timing: config.timing,
                 executor: Arc::clone(&config.executor),
                 invitations: Arc::default(),
                 writes: Arc::default(),
                 membership: Arc::default(),
-                turn: Arc::default(),
+                dispatch_lock: Arc::default(),
                 events: config.events,
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
@@ -151,15 +151,15 @@ impl Manager {
         let identity =
             proto::identity_server::IdentityServer::new(identity::IdentityService::new(self.clone()));
         let raft = proto::raft_server::RaftServer::new(raft::RaftService::new(self.clone()))
-            .max_decoding_message_size(LARGEST_MESSAGE)
-            .max_encoding_message_size(LARGEST_MESSAGE);
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let control = proto::control_server::ControlServer::new(control::ControlService::new(self.clone()))
-            .max_decoding_message_size(LARGEST_MESSAGE)
-            .max_encoding_message_size(LARGEST_MESSAGE);
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let dispatcher =
             proto::dispatcher_server::DispatcherServer::new(dispatcher::DispatcherService::new(self.clone()))
-                .max_decoding_message_size(LARGEST_MESSAGE)
-                .max_encoding_message_size(LARGEST_MESSAGE);
+                .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let served = tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(Duration::from_secs(5)))
             .http2_keepalive_timeout(Some(Duration::from_secs(5)))
@@ -192,19 +192,19 @@ impl Manager {
     /// Executes a write on the leader, whichever node it is, and waits until this node sees the result.
     pub fn write(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
         Box::pin(async move {
-            let deadline = Instant::now() + self.store.patience();
+            let deadline = Instant::now() + self.store.leader_timeout();
             loop {
                 match self.try_write(&request, deadline).await {
                     Ok(outcome) => {
                         let reply = outcome.reply?;
-                        self.store.wait_applied(outcome.index, CATCH_UP).await?;
+                        self.store.wait_applied(outcome.index, CATCH_UP_TIMEOUT).await?;
                         return Ok(reply);
                     }
-                    Err(Attempt::Final(error)) => return Err(self.store.explain(error)),
-                    Err(Attempt::Again) if Instant::now() >= deadline => {
+                    Err(ForwardError::Final(error)) => return Err(self.store.explain(error)),
+                    Err(ForwardError::Retryable) if Instant::now() >= deadline => {
                         return Err(self.store.explain(Error::no_leader()));
                     }
-                    Err(Attempt::Again) => tokio::time::sleep(Duration::from_millis(50)).await,
+                    Err(ForwardError::Retryable) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
             }
         })
@@ -219,12 +219,12 @@ impl Manager {
             loop {
                 let Err(error) = self.write(Request::Read).await else { return Ok(()) };
                 // A store from which the state has moved knows all of it.
-                let is_hopeless = self.store.patience().is_zero() || self.store.moved_to().is_some();
+                let is_hopeless = self.store.leader_timeout().is_zero() || self.store.moved_to().is_some();
                 if error.kind != ErrorKind::Unavailable || is_hopeless {
                     tracing::debug!(%error, "answering with what this manager knows");
                     return Ok(());
                 }
-                if begun.elapsed() > CATCH_UP {
+                if begun.elapsed() > CATCH_UP_TIMEOUT {
                     return Err(error);
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -239,31 +239,31 @@ impl Manager {
         state.ok_or_else(|| self.store.explain(Error::no_leader()))
     }
 
-    async fn try_write(&self, request: &Request, deadline: Instant) -> Result<Outcome, Attempt> {
+    async fn try_write(&self, request: &Request, deadline: Instant) -> Result<Outcome, ForwardError> {
         let left = deadline.saturating_duration_since(Instant::now());
-        let leader = self.store.wait_leader(left).await.map_err(Attempt::Final)?;
+        let leader = self.store.wait_leader(left).await.map_err(ForwardError::Final)?;
         if leader.node_id == *self.store.id() {
-            return self.execute(request.clone()).await.map_err(Attempt::Final);
+            return self.execute(request.clone()).await.map_err(ForwardError::Final);
         }
-        let mut client = self.control_of(&leader).map_err(Attempt::Final)?;
+        let mut client = self.control_of(&leader).map_err(ForwardError::Final)?;
         let data = serde_json::to_vec(request)
-            .map_err(|e| Attempt::Final(Error::trouble("forward the request", &e)))?;
-        let limit = request.patience(self.timing.write_timeout);
+            .map_err(|e| ForwardError::Final(Error::from_cause("forward the request", &e)))?;
+        let limit = request.timeout(self.timing.write_timeout);
         match tokio::time::timeout(limit, client.execute(proto::Payload { data })).await {
             Ok(Ok(reply)) => crate::json::from_slice(&reply.into_inner().data)
-                .map_err(|e| Attempt::Final(Error::trouble("read the leader's answer", &e))),
-            Ok(Err(status)) => Err(Attempt::of(&status)),
-            Err(_) => Err(Attempt::Final(Error::no_leader())),
+                .map_err(|e| ForwardError::Final(Error::from_cause("read the leader's answer", &e))),
+            Ok(Err(status)) => Err(ForwardError::from_status(&status)),
+            Err(_) => Err(ForwardError::Final(Error::no_leader())),
         }
     }
 
     /// A client for another manager.
     fn control_of(&self, other: &RemoteManager) -> Result<ControlClient<Channel>> {
         let channel = self.dialer.channel(&other.addr, &Callee::Node(other.node_id.clone()));
-        let channel = channel.map_err(|e| Error::trouble(format!("reach manager {}", other.addr), &e))?;
+        let channel = channel.map_err(|e| Error::from_cause(format!("reach manager {}", other.addr), &e))?;
         Ok(ControlClient::new(channel)
-            .max_decoding_message_size(LARGEST_MESSAGE)
-            .max_encoding_message_size(LARGEST_MESSAGE))
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
     /// Executes a write here. The caller knows that this node leads.
@@ -299,11 +299,11 @@ impl Manager {
         let all = async {
             for id in &nodes {
                 if self.store.read().node(id).is_some_and(|node| node.status.state != NodeState::Down) {
-                    self.hub.until_open(id).await;
+                    self.sessions.until_open(id).await;
                 }
             }
         };
-        let _late = tokio::time::timeout(RETURN, all).await;
+        let _late = tokio::time::timeout(RECONNECT_TIMEOUT, all).await;
     }
 
     /// Whether a node was removed from the cluster, so that its certificate is no longer accepted.
@@ -318,7 +318,7 @@ impl Manager {
     pub fn not_leading(&self) -> Status {
         let leader = self.store.leader().filter(|leader| leader.node_id != *self.store.id());
         // The caller may be a stranger, who must not learn where etcd is.
-        let error = match self.store.trouble() {
+        let error = match self.store.problem() {
             Some(_) => Error::unavailable(
                 "The swarm does not have a leader: it waits for etcd. `docker info` on a manager says why",
             ),
@@ -329,24 +329,24 @@ impl Manager {
 }
 
 /// Why a forwarded write did not succeed.
-enum Attempt {
+enum ForwardError {
     /// Nothing has happened yet. Another leader may succeed.
-    Again,
+    Retryable,
     /// The error is final, and goes to the user.
     Final(Error),
 }
 
-impl Attempt {
-    fn of(status: &Status) -> Self {
+impl ForwardError {
+    fn from_status(status: &Status) -> Self {
         let (error, _) = error_of(status);
         if !is_transport(status) {
             // A manager that no longer leads says so before it does anything.
-            return if error.kind == ErrorKind::Unavailable { Self::Again } else { Self::Final(error) };
+            return if error.kind == ErrorKind::Unavailable { Self::Retryable } else { Self::Final(error) };
         }
         // There was no connection (refused, absent, or lost during the handshake), so nothing can have been
         // executed.
         if never_connected(status) {
-            return Self::Again;
+            return Self::Retryable;
         }
         let text = error.message;
         Self::Final(Error::unavailable(format!(

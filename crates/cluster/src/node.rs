@@ -9,27 +9,27 @@
 //! ```
 
 pub mod address;
-pub mod join;
 #[cfg(test)]
-mod release;
-mod succession;
+mod compat;
+mod generation_watch;
+pub mod join;
 mod supervisor;
 
 use crate::agent::{Agent, AgentConfig};
 use crate::config::{ClusterConfig, RemoteManager};
 use crate::error::{Error, Result};
 use crate::identity::files::{self, NodeIdentity};
+use crate::identity::keystore::Keystore;
 use crate::identity::tls::Credentials;
-use crate::identity::vault::Vault;
 use crate::manager::events::ClusterEvent;
 use crate::manager::{Manager, ManagerConfig};
 use crate::proto::control_client::ControlClient;
 use crate::proto::{Empty, JoinRaftRequest};
 use crate::rpc::dial::Dialer;
-use crate::rpc::leader::LeaderCalls;
-use crate::rpc::place::{Listener, Place};
+use crate::rpc::leader::LeaderClient;
+use crate::rpc::socket::{Listener, ManagerAddr};
 use crate::store::Members;
-use crate::store::shelf::{self, Shelf};
+use crate::store::store_dir::{self, StoreDir};
 use futures_util::future::BoxFuture;
 use gantry_model::format;
 use gantry_model::id::{ClusterId, NodeId};
@@ -70,7 +70,7 @@ impl Settings {
     pub const FORMAT: u32 = 1;
 
     /// Whether this node is a cluster of its own, which no other node can join.
-    pub fn is_alone(&self) -> bool {
+    pub fn is_single_node(&self) -> bool {
         self.listen.is_none()
     }
 
@@ -80,10 +80,10 @@ impl Settings {
     }
 
     /// Where its manager accepts connections, as this node itself reaches it.
-    fn own_place(&self) -> Place {
+    fn own_addr(&self) -> ManagerAddr {
         match self.listen {
-            Some(listen) => Place::Network(address::reachable(listen).to_string()),
-            None => Place::Host(format!("gantry-swarm-{}", self.node_id)),
+            Some(listen) => ManagerAddr::Network(address::reachable(listen).to_string()),
+            None => ManagerAddr::Host(format!("gantry-swarm-{}", self.node_id)),
         }
     }
 }
@@ -103,8 +103,8 @@ impl Layout {
     }
 
     /// The files of a manager's stores.
-    pub fn shelf(&self, vault: &Vault) -> Shelf {
-        Shelf::new(self.0.clone(), vault.clone())
+    pub fn store_dir(&self, keystore: &Keystore) -> StoreDir {
+        StoreDir::new(self.0.clone(), keystore.clone())
     }
 
     fn agent(&self) -> PathBuf {
@@ -114,40 +114,40 @@ impl Layout {
     /// Reads the settings, if this node is part of a cluster. Blocks.
     pub fn load(&self) -> Result<Option<Settings>> {
         let path = self.settings();
-        let act = || format!("read {}", path.display());
+        let operation = || format!("read {}", path.display());
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(Error::trouble(act(), &e)),
+            Err(e) => return Err(Error::from_cause(operation(), &e)),
         };
-        format::read(&bytes, Settings::FORMAT).map(Some).map_err(|e| Error::unreadable(act(), &e))
+        format::read(&bytes, Settings::FORMAT).map(Some).map_err(|e| Error::unreadable(operation(), &e))
     }
 
     /// Writes the settings. Blocks.
     pub fn save(&self, settings: &Settings) -> Result<()> {
-        let act = "write the node's settings";
-        let bytes = serde_json::to_vec_pretty(settings).map_err(|e| Error::trouble(act, &e))?;
-        files::make_folder(&self.0)
+        let operation = "write the node's settings";
+        let bytes = serde_json::to_vec_pretty(settings).map_err(|e| Error::from_cause(operation, &e))?;
+        files::make_dir(&self.0)
             .and_then(|()| files::replace(&self.settings(), &bytes))
-            .map_err(|e| Error::trouble(act, &e))
+            .map_err(|e| Error::from_cause(operation, &e))
     }
 
     /// Forgets the cluster: first the file which says that the node is part of one, then the rest. Blocks.
     pub fn wipe(&self) -> Result<()> {
         remove(&self.settings(), |path| std::fs::remove_file(path))?;
-        shelf::wipe(&self.0)?;
-        for folder in [self.agent(), self.certificates()] {
-            remove(&folder, |path| std::fs::remove_dir_all(path))?;
+        store_dir::wipe(&self.0)?;
+        for dir in [self.agent(), self.certificates()] {
+            remove(&dir, |path| std::fs::remove_dir_all(path))?;
         }
         Ok(())
     }
 }
 
 /// Removes a file or a folder that may be missing.
-pub fn remove(path: &Path, act: impl Fn(&Path) -> std::io::Result<()>) -> Result<()> {
-    match act(path) {
+pub fn remove(path: &Path, operation: impl Fn(&Path) -> std::io::Result<()>) -> Result<()> {
+    match operation(path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-            Err(Error::trouble(format!("remove {}", path.display()), &e))
+            Err(Error::from_cause(format!("remove {}", path.display()), &e))
         }
         _ => Ok(()),
     }
@@ -162,11 +162,11 @@ pub struct Node {
 struct Shared {
     layout: Layout,
     config: ClusterConfig,
-    vault: Vault,
+    keystore: Keystore,
     settings: Mutex<Settings>,
     credentials: Credentials,
     dialer: Dialer,
-    calls: LeaderCalls,
+    calls: LeaderClient,
     agent: Agent,
     manager: RwLock<Option<Manager>>,
     events: broadcast::Sender<ClusterEvent>,
@@ -181,25 +181,25 @@ impl Node {
         config: ClusterConfig,
         settings: Settings,
         identity: NodeIdentity,
-        vault: Vault,
+        keystore: Keystore,
         events: broadcast::Sender<ClusterEvent>,
     ) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let layout = Layout(config.state_dir.clone());
             let (role, root_pem) = (identity.subject.role, identity.root_pem.clone());
-            let credentials =
-                Credentials::new(identity).map_err(|e| Error::trouble("use the node's certificate", &e))?;
-            let dialer = Dialer::new(credentials.clone(), settings.own_place());
-            let calls = LeaderCalls::new(dialer.clone(), settings.managers.clone());
+            let credentials = Credentials::new(identity)
+                .map_err(|e| Error::from_cause("use the node's certificate", &e))?;
+            let dialer = Dialer::new(credentials.clone(), settings.own_addr());
+            let calls = LeaderClient::new(dialer.clone(), settings.managers.clone());
             let manager = match role {
                 NodeRole::Manager => {
-                    Some(start_manager(&config, &vault, &settings, &credentials, &dialer, &events).await?)
+                    Some(start_manager(&config, &keystore, &settings, &credentials, &dialer, &events).await?)
                 }
                 NodeRole::Worker => None,
             };
             let agent = Agent::start(AgentConfig {
-                folder: layout.agent(),
-                vault: vault.clone(),
+                dir: layout.agent(),
+                keystore: keystore.clone(),
                 node_id: settings.node_id.clone(),
                 addr: address::host(&settings.advertise).to_owned(),
                 data_path_addr: settings.data_path.clone(),
@@ -218,7 +218,7 @@ impl Node {
             let shared = Shared {
                 layout,
                 config,
-                vault,
+                keystore,
                 settings: Mutex::new(settings),
                 credentials,
                 dialer,
@@ -242,8 +242,8 @@ impl Node {
     }
 
     /// The vault that seals this node's files.
-    pub fn vault(&self) -> &Vault {
-        &self.shared.vault
+    pub fn keystore(&self) -> &Keystore {
+        &self.shared.keystore
     }
 
     /// Writes the present settings. Only one writer runs at a time, so the newest settings are written last.
@@ -252,7 +252,7 @@ impl Node {
         let (layout, settings) = (self.shared.layout.clone(), self.settings());
         gantry_task::spawn_blocking(move || layout.save(&settings))
             .await
-            .map_err(|e| Error::trouble("write the node's settings", &e))?
+            .map_err(|e| Error::from_cause("write the node's settings", &e))?
     }
 
     /// The agent.
@@ -282,7 +282,7 @@ impl Node {
         let store = &manager.store;
         let request = JoinRaftRequest {
             addr: self.settings().advertise,
-            incarnation: store.embedded().map_or("", |raft| raft.novice().incarnation()).to_owned(),
+            incarnation: store.embedded().map_or("", |raft| raft.rejoin_guard().incarnation()).to_owned(),
             generation: store.description().generation,
         };
         let asked = self.shared.calls.call(|channel| {
@@ -321,7 +321,7 @@ impl Node {
         let layout = self.shared.layout.clone();
         gantry_task::spawn_blocking(move || layout.wipe())
             .await
-            .map_err(|e| Error::trouble("forget the swarm", &e))?
+            .map_err(|e| Error::from_cause("forget the swarm", &e))?
     }
 
     async fn leave_raft(&self, manager: &Manager) -> Result<()> {
@@ -355,21 +355,21 @@ impl Node {
 
 async fn start_manager(
     config: &ClusterConfig,
-    vault: &Vault,
+    keystore: &Keystore,
     settings: &Settings,
     credentials: &Credentials,
     dialer: &Dialer,
     events: &broadcast::Sender<ClusterEvent>,
 ) -> Result<Manager> {
     let place = match settings.listen {
-        Some(listen) => Place::Network(listen.to_string()),
-        None => settings.own_place(),
+        Some(listen) => ManagerAddr::Network(listen.to_string()),
+        None => settings.own_addr(),
     };
     let listener = Listener::bind(&place)
         .await
         .map_err(|e| Error::precondition(format!("failed to listen on remote API address {place}: {e}")))?;
     let manager = ManagerConfig {
-        shelf: Layout(config.state_dir.clone()).shelf(vault),
+        store_dir: Layout(config.state_dir.clone()).store_dir(keystore),
         credentials: credentials.clone(),
         dialer: dialer.clone(),
         timing: config.timing.clone(),

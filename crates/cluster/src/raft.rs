@@ -3,26 +3,26 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | [`appended`] | a follower's answer to entries, as it is sent |
-//! | `lines` | the text of a snapshot, in lines that are read on all processors |
+//! | [`append_response`] | a follower's answer to entries, as it is sent |
+//! | `snapshot_lines` | the text of a snapshot, in lines that are read on all processors |
 //! | [`log`] | the log, the vote and the commit mark in one redb file, which one thread writes in groups |
-//! | [`machine`] | the planner's state in memory, its snapshots on disk |
+//! | [`state_machine`] | the planner's state in memory, its snapshots on disk |
 //! | [`network`] | calls to the other managers |
-//! | [`novice`] | a manager that starts without a log, and may not vote yet |
+//! | [`rejoin_guard`] | a manager that starts without a log, and may not vote yet |
 //! | [`store`] | all of that as a [`crate::store::Backend`] |
 
-pub mod appended;
-mod lines;
+pub mod append_response;
 pub mod log;
-pub mod machine;
 pub mod network;
-pub mod novice;
 pub mod recovery;
+pub mod rejoin_guard;
+mod snapshot_lines;
+pub mod state_machine;
 pub mod store;
 
 use crate::store::Command;
 use gantry_model::id::NodeId;
-use gantry_planner::change::Refused;
+use gantry_planner::change::RejectedBatch;
 use serde::{Deserialize, Serialize};
 
 pub use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
@@ -31,7 +31,7 @@ openraft::declare_raft_types!(
     /// The type parameters of our Raft.
     pub Types:
         D = Command,
-        R = Applied,
+        R = ApplyResult,
         NodeId = NodeId,
         Node = Member,
         Term = u64,
@@ -43,18 +43,18 @@ openraft::declare_raft_types!(
 pub struct Member {
     /// The address at which the other managers reach it.
     pub addr: String,
-    /// Distinguishes several memberships of the same node; see [`novice`]. Empty for a manager that has had
+    /// Distinguishes several memberships of the same node; see [`rejoin_guard`]. Empty for a manager that has had
     /// its log from the start.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
 }
 
 /// openraft with our types.
-pub type Raft = openraft::Raft<Types, machine::Machine>;
+pub type Raft = openraft::Raft<Types, state_machine::StateMachine>;
 
 /// The result of a command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Applied {
+pub struct ApplyResult {
     /// Why the state refused the batch.
-    pub refused: Option<Refused>,
+    pub refused: Option<RejectedBatch>,
 }

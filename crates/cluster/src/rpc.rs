@@ -5,6 +5,6 @@ pub mod dial;
 pub mod leader;
 pub mod link;
 pub mod listen;
-pub mod place;
 pub mod relay;
+pub mod socket;
 pub mod status;

@@ -6,8 +6,8 @@
 //! with the lower number follows the other.
 
 pub mod key;
-pub mod shelf;
 pub mod spec;
+pub mod store_dir;
 mod threads;
 
 use crate::clocks::Clocks;
@@ -18,22 +18,22 @@ use crate::raft::store::Embedded;
 use crate::rpc::dial::Dialer;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeRole;
-use gantry_planner::change::{Change, Refusal, Refused};
+use gantry_planner::change::{Change, ChangeError, RejectedBatch};
 use gantry_planner::{ObjectRef, State, clock};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use shelf::{Description, Shelf};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
+use store_dir::{Description, StoreDir};
 use threads::Threads;
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 
 /// After this long without a leader, there must be too few managers: an election takes only a fraction of
 /// this time.
-const ELECTION_OVER: Duration = Duration::from_secs(5);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The entry of the cluster's record that names the generation to which the state has moved.
 pub const MOVED_TO: &str = "store/moved-to";
 
@@ -52,9 +52,9 @@ pub struct Command {
 
 impl Command {
     /// Applies the batch as a whole, or not at all.
-    pub fn apply(&self, state: &mut State, index: u64) -> Result<(), Refused> {
+    pub fn apply(&self, state: &mut State, index: u64) -> Result<(), RejectedBatch> {
         if self.after.is_some_and(|after| after != state.index()) {
-            return Err(Refused { which: 0, why: Refusal::OutOfSequence(ObjectRef::Cluster) });
+            return Err(RejectedBatch { which: 0, reason: ChangeError::OutOfSequence(ObjectRef::Cluster) });
         }
         state.apply(index, self.at, &self.changes)
     }
@@ -86,7 +86,7 @@ mod shared {
 pub enum ProposeError {
     /// The state has changed meanwhile, or a name is taken.
     #[error("the batch was refused")]
-    Refused(#[source] Refused),
+    Refused(#[source] RejectedBatch),
     /// There is no leader, or no majority. The batch may still be committed later.
     #[error("the swarm has no leader here")]
     NoLeader,
@@ -100,12 +100,12 @@ impl From<ProposeError> for Error {
         match error {
             ProposeError::NoLeader => Error::no_leader(),
             ProposeError::Failed(text) => Error::internal(text),
-            ProposeError::Refused(refused) => match refused.why {
-                Refusal::OutOfSequence(_) => Error::out_of_sequence(),
-                Refusal::Missing(object) => Error::not_found(format!("{object} not found")),
-                taken @ Refusal::PortConflict { .. } => Error::invalid(taken.to_string()),
-                conflict @ Refusal::NameConflict { .. } => Error::exists(conflict.to_string()),
-                exists @ Refusal::Exists(_) => Error::exists(exists.to_string()),
+            ProposeError::Refused(refused) => match refused.reason {
+                ChangeError::OutOfSequence(_) => Error::out_of_sequence(),
+                ChangeError::Missing(object) => Error::not_found(format!("{object} not found")),
+                taken @ ChangeError::PortConflict { .. } => Error::invalid(taken.to_string()),
+                conflict @ ChangeError::NameConflict { .. } => Error::exists(conflict.to_string()),
+                exists @ ChangeError::Exists(_) => Error::exists(exists.to_string()),
             },
         }
     }
@@ -126,7 +126,7 @@ pub struct LogState {
 
 /// How much a manager knows. Of two managers, the one with the greater value knows more.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Knowledge {
+pub struct LogProgress {
     /// Raft's term of the newest entry; 0 with etcd.
     pub term: u64,
     /// Index of that entry.
@@ -176,8 +176,8 @@ pub fn moved_to(state: &State) -> u64 {
 
 /// The digest of all objects of a state. Blocks.
 pub fn digest(state: &State) -> Result<String> {
-    struct Hashing(Sha256);
-    impl io::Write for Hashing {
+    struct HashWriter(Sha256);
+    impl io::Write for HashWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.update(bytes);
             Ok(bytes.len())
@@ -186,15 +186,15 @@ pub fn digest(state: &State) -> Result<String> {
             Ok(())
         }
     }
-    let mut hashing = Hashing(Sha256::new());
+    let mut hashing = HashWriter(Sha256::new());
     serde_json::to_writer(io::BufWriter::new(&mut hashing), state)
-        .map_err(|e| Error::trouble("digest the state", &e))?;
+        .map_err(|e| Error::from_cause("digest the state", &e))?;
     Ok(hashing.0.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Runs work that blocks.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    gantry_task::spawn_blocking(work).await.map_err(|e| Error::trouble("work on the swarm's state", &e))?
+    gantry_task::spawn_blocking(work).await.map_err(|e| Error::from_cause("work on the swarm's state", &e))?
 }
 
 /// What keeps the log of a cluster, and decides which manager leads.
@@ -228,13 +228,13 @@ pub trait Backend: Send + Sync {
     fn reachable(&self) -> BTreeSet<NodeId>;
     /// Whether the others can go on without this member. Only the leader knows.
     fn can_lose(&self, id: &NodeId) -> bool;
-    /// Adds a manager. Only the leader can do it. For `incarnation`, see [`crate::raft::novice`].
+    /// Adds a manager. Only the leader can do it. For `incarnation`, see [`crate::raft::rejoin_guard`].
     async fn add_member(&self, id: NodeId, addr: String, incarnation: String) -> Result<()>;
     /// Removes a manager other than the leader. Only the leader can do it.
     async fn remove_member(&self, id: &NodeId) -> Result<()>;
 
     /// What the store waits for, if something is wrong with it that goes away without a restart.
-    fn trouble(&self) -> Option<String> {
+    fn problem(&self) -> Option<String> {
         None
     }
     /// Why the backend has stopped by itself, if it has. For example, its log could not be written.
@@ -246,7 +246,7 @@ pub trait Backend: Send + Sync {
         None
     }
     /// How much this node knows, committed or not.
-    fn knowledge(&self) -> Knowledge;
+    fn log_progress(&self) -> LogProgress;
     /// The state with all of that, for a repair.
     fn newest(&self) -> State;
     /// Raft itself, if this is the embedded store.
@@ -279,17 +279,17 @@ impl std::ops::Deref for Store {
 
 impl Store {
     /// Opens the store that the shelf names.
-    pub async fn open(shelf: &Shelf, id: NodeId, dialer: Dialer, timing: Timing) -> Result<Self> {
-        let own = shelf.clone();
+    pub async fn open(store_dir: &StoreDir, id: NodeId, dialer: Dialer, timing: Timing) -> Result<Self> {
+        let own = store_dir.clone();
         let description = blocking(move || own.open()).await?;
         let generation = description.generation;
-        let folder = shelf.folder(generation);
-        let (etcd, vault, own) = (description.etcd.clone(), shelf.vault().clone(), id.clone());
+        let dir = store_dir.dir(generation);
+        let (etcd, keystore, own) = (description.etcd.clone(), store_dir.keystore().clone(), id.clone());
         let (threads, backend) = Threads::start::<Arc<dyn Backend>>(async move {
             Ok(match etcd {
-                Some(access) => Arc::new(Etcd::open(&access, generation, folder, own, timing).await?) as _,
+                Some(access) => Arc::new(Etcd::open(&access, generation, dir, own, timing).await?) as _,
                 None => {
-                    Arc::new(Embedded::open(&folder, &vault, generation, own, dialer, timing).await?) as _
+                    Arc::new(Embedded::open(&dir, &keystore, generation, own, dialer, timing).await?) as _
                 }
             })
         })
@@ -376,8 +376,8 @@ impl Store {
     }
 
     /// How long a write may wait for a leader: only as long as the others may still be electing one.
-    pub fn patience(&self) -> Duration {
-        ELECTION_OVER.saturating_sub(self.leaderless())
+    pub fn leader_timeout(&self) -> Duration {
+        LEADERLESS_TIMEOUT.saturating_sub(self.leaderless())
     }
 
     /// Docker's words for a missing leader blame the managers. With etcd, they are replaced by the cause.
@@ -385,9 +385,9 @@ impl Store {
         if error.message != NO_LEADER || self.embedded().is_some() {
             return error;
         }
-        let why =
-            self.trouble().unwrap_or_else(|| "the manager that has the lease in etcd does not answer".into());
-        Error::unavailable(format!("The swarm does not have a leader: {why}"))
+        let reason =
+            self.problem().unwrap_or_else(|| "the manager that has the lease in etcd does not answer".into());
+        Error::unavailable(format!("The swarm does not have a leader: {reason}"))
     }
 
     /// Checks that this node leads, and waits until it has applied every acknowledged write. A new leader may
@@ -414,25 +414,25 @@ impl Store {
     }
 
     /// Holds back all other proposals of this manager, and returns the state after the last one.
-    pub async fn freeze(&self) -> Result<Frozen<'_>, ProposeError> {
+    pub async fn freeze(&self) -> Result<FreezeGuard<'_>, ProposeError> {
         let closed = self.gate.write().await;
         self.write(Vec::new(), None).await?;
         match self.moved_to() {
-            None => Ok(Frozen { store: self, state: self.read(), _closed: closed }),
+            None => Ok(FreezeGuard { store: self, state: self.read(), _closed: closed }),
             Some(_) => Err(ProposeError::NoLeader),
         }
     }
 }
 
 /// A store whose proposals wait until this is dropped.
-pub struct Frozen<'s> {
+pub struct FreezeGuard<'s> {
     store: &'s Store,
     /// Its state.
     pub state: Arc<State>,
     _closed: RwLockWriteGuard<'s, ()>,
 }
 
-impl Frozen<'_> {
+impl FreezeGuard<'_> {
     /// Writes one more batch. It is refused if another leader has written meanwhile.
     pub async fn end_with(self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         self.store.write(changes, Some(self.state.index())).await

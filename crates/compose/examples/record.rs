@@ -21,8 +21,8 @@ fn main() -> ExitCode {
     };
     let mut files: Vec<PathBuf> = arguments.map(PathBuf::from).collect();
     if files.is_empty() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
-        files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
+        files = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     }
     for file in files {
         if let Err(error) = record_file(&program, &file) {

@@ -6,8 +6,8 @@
 mod container;
 mod data;
 mod faults;
-mod front;
 mod host;
+mod http_ingress;
 mod mounts;
 mod network;
 mod rollout;
@@ -17,7 +17,7 @@ mod tests;
 pub use mounts::is_nameless_volume;
 pub use network::link_local;
 
-use crate::error::Place;
+use crate::error::Location;
 use crate::model::{Condition, Network, NetworkMode, Project, Restart, Service};
 use gantry_model::digest::Digest;
 use gantry_model::fault::FaultSpec;
@@ -61,34 +61,34 @@ pub struct Application {
     /// Faults on purpose, which begin when the services run.
     pub faults: Vec<FaultSpec>,
     /// Settings that have no effect here, each with its key.
-    pub ignored: Vec<Remark>,
+    pub ignored: Vec<Diagnostic>,
 }
 
 /// A sentence about a key of the file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Remark {
+pub struct Diagnostic {
     /// Where it stands, as far as the files have it.
-    pub place: Option<Place>,
+    pub location: Option<Location>,
     /// The key: `services.web.gpus`.
     pub key: String,
     /// What is to say about it.
     pub text: String,
 }
 
-impl fmt::Display for Remark {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.place.iter().try_for_each(|place| write!(f, "{place}: "))?;
+        self.location.iter().try_for_each(|place| write!(f, "{place}: "))?;
         write!(f, "{}: {}", self.key, self.text)
     }
 }
 
 /// Everything in a project that can't work here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Impossible(pub Vec<Remark>);
+pub struct UnsupportedKeys(pub Vec<Diagnostic>);
 
-impl std::error::Error for Impossible {}
+impl std::error::Error for UnsupportedKeys {}
 
-impl fmt::Display for Impossible {
+impl fmt::Display for UnsupportedKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, remark) in self.0.iter().enumerate() {
             write!(f, "{}{remark}", if number == 0 { "" } else { "\n" })?;
@@ -171,46 +171,46 @@ pub fn service_name(project: &str, service: &str) -> String {
 
 /// The name of what the managers keep about a project, such as its releases.
 pub fn data_name(project: &str, what: &str) -> String {
-    format!("{}.{what}", shortened(project, LONGEST_DATA_NAME - 1 - what.len()))
+    format!("{}.{what}", shortened(project, MAX_DATA_NAME_LEN - 1 - what.len()))
 }
 
 /// The longest name of a secret or config.
-const LONGEST_DATA_NAME: usize = 64;
+const MAX_DATA_NAME_LEN: usize = 64;
 
 /// A name of at most so many letters. Of a longer one, the last letters become a digest of the whole.
 fn shortened(name: &str, most: usize) -> String {
     if name.len() <= most {
         return name.to_owned();
     }
-    let digest = Digest::of(name.as_bytes()).hex();
-    let begin: String = name.chars().take(most - 1 - DIGITS).collect();
-    format!("{begin}-{}", &digest[..DIGITS])
+    let digest = Digest::from_content(name.as_bytes()).hex();
+    let begin: String = name.chars().take(most - 1 - DIGEST_SUFFIX_LEN).collect();
+    format!("{begin}-{}", &digest[..DIGEST_SUFFIX_LEN])
 }
 
 /// So many digits of a digest tell names apart.
-const DIGITS: usize = 10;
+const DIGEST_SUFFIX_LEN: usize = 10;
 
 /// Collects what is wrong, and what has no effect.
 #[derive(Debug, Default)]
-struct Notes {
-    impossible: Vec<Remark>,
-    ignored: Vec<Remark>,
+struct Diagnostics {
+    impossible: Vec<Diagnostic>,
+    ignored: Vec<Diagnostic>,
 }
 
-impl Notes {
+impl Diagnostics {
     /// Notes that a key can't work.
-    fn refuse(&mut self, key: impl Into<String>, why: impl Into<String>) {
-        self.impossible.push(Remark { place: None, key: key.into(), text: why.into() });
+    fn refuse(&mut self, key: impl Into<String>, reason: impl Into<String>) {
+        self.impossible.push(Diagnostic { location: None, key: key.into(), text: reason.into() });
     }
 
     /// Notes that a key has no effect.
-    fn ignore(&mut self, key: impl Into<String>, why: impl Into<String>) {
-        self.ignored.push(Remark { place: None, key: key.into(), text: why.into() });
+    fn ignore(&mut self, key: impl Into<String>, reason: impl Into<String>) {
+        self.ignored.push(Diagnostic { location: None, key: key.into(), text: reason.into() });
     }
 }
 
 /// One service with all that decides about its specification.
-struct Subject<'a> {
+struct ServiceContext<'a> {
     project: &'a Project,
     facts: &'a Facts,
     /// Its key in the file.
@@ -218,7 +218,7 @@ struct Subject<'a> {
     service: &'a Service,
 }
 
-impl Subject<'_> {
+impl ServiceContext<'_> {
     /// The whole path of one of its keys.
     fn path(&self, key: &str) -> String {
         format!("services.{}.{key}", self.key)
@@ -260,12 +260,12 @@ fn literal(text: &str) -> String {
 pub fn filter_files(project: &Project) -> Vec<String> {
     let options = project.services.values().flat_map(|service| &service.security_opt);
     let files = options.filter_map(|option| host::seccomp_file(option));
-    files.map(|file| crate::path::join(&project.folder, file)).collect()
+    files.map(|file| crate::path::join(&project.dir, file)).collect()
 }
 
 /// Turns a project into the objects of a cluster.
-pub fn application(project: &Project, facts: &Facts) -> Result<Application, Impossible> {
-    let mut notes = Notes::default();
+pub fn application(project: &Project, facts: &Facts) -> Result<Application, UnsupportedKeys> {
+    let mut notes = Diagnostics::default();
     let mut application = Application {
         networks: networks(project, &mut notes),
         secrets: data::secrets(project, facts, &mut notes),
@@ -274,23 +274,23 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Impo
     };
     // What a program provides runs in no container.
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
-        let subject = Subject { project, facts, key, service };
+        let subject = ServiceContext { project, facts, key, service };
         let spec = specification(&subject, &application, &mut notes);
         application.services.insert(key.clone(), spec);
-        application.faults.extend(faults::of(&subject, &mut notes));
+        application.faults.extend(faults::for_service(&subject, &mut notes));
     }
     one_port_each(&application.services, &mut notes);
     let remarks = notes.impossible.iter_mut().chain(&mut notes.ignored);
-    remarks.for_each(|remark| remark.place = project.places.find(&remark.key));
+    remarks.for_each(|remark| remark.location = project.locations.find(&remark.key));
     if !notes.impossible.is_empty() {
-        return Err(Impossible(notes.impossible));
+        return Err(UnsupportedKeys(notes.impossible));
     }
     application.ignored = notes.ignored;
     Ok(application)
 }
 
 /// Two services can't answer at the same port of all nodes.
-fn one_port_each(services: &BTreeMap<String, ServiceSpec>, notes: &mut Notes) {
+fn one_port_each(services: &BTreeMap<String, ServiceSpec>, notes: &mut Diagnostics) {
     let ports = |(key, spec)| {
         let meshed = ServiceSpec::ports(spec).iter().filter(|port| port.publish_mode == PublishMode::Ingress);
         // There may be another one in a range.
@@ -303,13 +303,17 @@ fn one_port_each(services: &BTreeMap<String, ServiceSpec>, notes: &mut Notes) {
                 && (other.host_ip.is_none() || port.host_ip.is_none() || other.host_ip == port.host_ip)
         };
         if let Some((other, _)) = all[..index].iter().find(meets) {
-            let why = format!("port {} is that of {other}, too", port.published_port);
-            notes.refuse(format!("services.{key}.ports"), why);
+            let reason = format!("port {} is that of {other}, too", port.published_port);
+            notes.refuse(format!("services.{key}.ports"), reason);
         }
     }
 }
 
-fn specification(subject: &Subject<'_>, application: &Application, notes: &mut Notes) -> ServiceSpec {
+fn specification(
+    subject: &ServiceContext<'_>,
+    application: &Application,
+    notes: &mut Diagnostics,
+) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: service_name(&subject.project.name, subject.key),
         labels: labels([(LABEL_STACK, subject.project.name.as_str()), (LABEL_SERVICE, subject.key)]),
@@ -325,7 +329,7 @@ fn specification(subject: &Subject<'_>, application: &Application, notes: &mut N
     spec
 }
 
-fn networks(project: &Project, notes: &mut Notes) -> Vec<NetworkSpec> {
+fn networks(project: &Project, notes: &mut Diagnostics) -> Vec<NetworkSpec> {
     let owned = project.networks.iter().filter(|(_, network)| !network.external);
     // The default network is in the project even if every service says how it is connected.
     let is_used = |key: &str| {
@@ -334,23 +338,26 @@ fn networks(project: &Project, notes: &mut Notes) -> Vec<NetworkSpec> {
             .values()
             .any(|service| service.network_mode.is_none() && service.networks.contains_key(key))
     };
-    owned.filter(|(key, _)| is_used(key)).map(|(key, network)| made(project, key, network, notes)).collect()
+    owned
+        .filter(|(key, _)| is_used(key))
+        .map(|(key, network)| network_spec(project, key, network, notes))
+        .collect()
 }
 
-fn made(project: &Project, key: &str, network: &Network, notes: &mut Notes) -> NetworkSpec {
+fn network_spec(project: &Project, key: &str, network: &Network, notes: &mut Diagnostics) -> NetworkSpec {
     let has_own_ipam = !matches!(network.ipam.driver.as_str(), "" | "default");
     let driver = match network.driver.as_str() {
         "" | "overlay" if has_own_ipam => {
-            let why = "the managers hand out the addresses of a network that spans nodes: set the network's driver to bridge, and each node makes its own";
-            notes.refuse(format!("networks.{key}.ipam.driver"), why.to_owned());
+            let reason = "the managers hand out the addresses of a network that spans nodes: set the network's driver to bridge, and each node makes its own";
+            notes.refuse(format!("networks.{key}.ipam.driver"), reason.to_owned());
             "overlay"
         }
         // A bridge of one host is what an overlay network is on one host, and containers of other hosts join it, too.
         "" | "bridge" | "overlay" if !has_own_ipam => "overlay",
         other @ ("host" | "none" | "null") => {
-            let why =
+            let reason =
                 format!("driver {other:?} is not for networks of a cluster: use the service's network_mode");
-            notes.refuse(format!("networks.{key}.driver"), why);
+            notes.refuse(format!("networks.{key}.driver"), reason);
             other
         }
         // Each node makes such a network for its containers: macvlan, or that of a plug-in.

@@ -5,9 +5,9 @@ use std::cell::Cell;
 
 /// So many nodes may be copied. A node has some hundred bytes, so a project stays below a few hundred
 /// megabytes.
-const MOST: u64 = 1_000_000;
+const MAX_NODES: u64 = 1_000_000;
 /// So many characters count as a node.
-const CHARACTERS: u64 = 64;
+const CHARS_PER_NODE: u64 = 64;
 
 /// What is left.
 #[derive(Debug)]
@@ -15,14 +15,14 @@ pub struct Budget(Cell<u64>);
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget(Cell::new(MOST))
+        Budget(Cell::new(MAX_NODES))
     }
 }
 
 impl Budget {
     /// Pays for a text that is inserted or searched.
     pub fn write(&self, text: &str) -> Result<(), Limit> {
-        self.spend(text.len() as u64 / CHARACTERS)
+        self.spend(text.len() as u64 / CHARS_PER_NODE)
     }
 
     /// Pays for copied nodes.

@@ -8,13 +8,13 @@ use crate::{mounts, ports};
 
 /// What to do with a text that cannot be read yet, because its variables are still in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unread {
+pub enum OnUnresolved {
     Refuse,
     Keep,
 }
 
 /// Brings a whole tree into its canonical form.
-pub fn canonical(model: &mut Node, unread: Unread, budget: &Budget) -> Result<(), Fault> {
+pub fn canonical(model: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(), Fault> {
     for (name, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         for (key, value) in service.children_mut() {
             let crate::tree::Step::Key(word) = &key else { continue };
@@ -29,7 +29,7 @@ pub fn canonical(model: &mut Node, unread: Unread, budget: &Budget) -> Result<()
     Ok(())
 }
 
-fn service_key(key: &str, node: &mut Node, unread: Unread, budget: &Budget) -> Result<(), Fault> {
+fn service_key(key: &str, node: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(), Fault> {
     match key {
         "build" => build(node, unread)?,
         "depends_on" => depends_on(node),
@@ -67,11 +67,11 @@ fn service_key(key: &str, node: &mut Node, unread: Unread, budget: &Budget) -> R
     Ok(())
 }
 
-fn or_keep(long: Result<Node, Cause>, item: &Node, unread: Unread) -> Result<Node, Fault> {
+fn or_keep(long: Result<Node, Cause>, item: &Node, unread: OnUnresolved) -> Result<Node, Fault> {
     match (long, unread) {
         (Ok(node), _) => Ok(node),
-        (Err(_), Unread::Keep) => Ok(item.clone()),
-        (Err(cause), Unread::Refuse) => Err(item.fault(cause)),
+        (Err(_), OnUnresolved::Keep) => Ok(item.clone()),
+        (Err(cause), OnUnresolved::Refuse) => Err(item.fault(cause)),
     }
 }
 
@@ -131,7 +131,7 @@ fn device(text: &str, item: &Node) -> Result<Node, Cause> {
     Ok(Node { value: Value::Map(Map::from(map)), ..*item })
 }
 
-fn publish(node: &mut Node, unread: Unread, budget: &Budget) -> Result<(), Fault> {
+fn publish(node: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(), Fault> {
     let Some(list) = node.list() else { return Ok(()) };
     let mut long = Vec::with_capacity(list.len());
     for (index, item) in list.iter().enumerate() {
@@ -145,7 +145,7 @@ fn publish(node: &mut Node, unread: Unread, budget: &Budget) -> Result<(), Fault
                     long.extend(ports);
                 }
                 // One unread text keeps the whole list as it is.
-                Err(_) if unread == Unread::Keep => return Ok(()),
+                Err(_) if unread == OnUnresolved::Keep => return Ok(()),
                 Err(cause) => return Err(item.fault(cause)).within(index),
             },
         }
@@ -154,7 +154,7 @@ fn publish(node: &mut Node, unread: Unread, budget: &Budget) -> Result<(), Fault
     Ok(())
 }
 
-fn build(node: &mut Node, unread: Unread) -> Result<(), Fault> {
+fn build(node: &mut Node, unread: OnUnresolved) -> Result<(), Fault> {
     *node = with_context(std::mem::take(node));
     for (step, value) in node.children_mut() {
         let crate::tree::Step::Key(key) = &step else { continue };
@@ -170,13 +170,13 @@ fn build(node: &mut Node, unread: Unread) -> Result<(), Fault> {
 }
 
 /// A list of `KEY=value` becomes a map.
-fn pairs(node: &mut Node, unread: Unread) -> Result<(), Fault> {
+fn pairs(node: &mut Node, unread: OnUnresolved) -> Result<(), Fault> {
     let Some(list) = node.list() else { return Ok(()) };
     let mut map = Map::new();
     for (index, item) in list.iter().enumerate() {
         match item.text().and_then(|text| text.split_once('=')) {
             Some((key, value)) => map.insert(key.into(), Node { value: Value::text(value), ..*item }),
-            None if unread == Unread::Keep => return Ok(()),
+            None if unread == OnUnresolved::Keep => return Ok(()),
             None => {
                 let fault = item.fault(Cause::form("NAME=VALUE", &item.value.to_string()));
                 return Err(fault).within(index);

@@ -4,7 +4,7 @@ mod cycle;
 mod limits;
 
 use crate::error::{Cause, Fault};
-use crate::model::{Action, Mount, MountKind, Need, NetworkMode, Project, Service};
+use crate::model::{Action, Mount, MountKind, NetworkMode, Project, Requirement, Service};
 use crate::suggest::nearest;
 use crate::tree::{Node, Step};
 use std::collections::BTreeMap;
@@ -174,7 +174,7 @@ impl Check<'_> {
         for (name, dependency) in &self.service.depends_on {
             let path = ["depends_on", name];
             match self.project.disabled.get(name) {
-                Some(_) if dependency.required == Need::Optional => {}
+                Some(_) if dependency.required == Requirement::Optional => {}
                 Some(disabled) => {
                     let profiles = disabled.profiles.clone();
                     return Err(self.fault(&path, Cause::Disabled { name: name.clone(), profiles }));

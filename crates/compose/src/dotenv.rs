@@ -13,7 +13,7 @@ pub type Variables = BTreeMap<String, String>;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fault {
     pub line: u32,
-    pub why: String,
+    pub reason: String,
 }
 
 /// Reads a file into the variables that earlier files gave. `outer` has precedence where a value names a
@@ -28,7 +28,7 @@ pub fn read(
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut rest = text;
     while let Some(statement) = next(rest) {
-        let fault = |why: String| Fault { line: line(text, statement), why };
+        let fault = |reason: String| Fault { line: line(text, statement), reason };
         let (name, behind) = name(statement).map_err(&fault)?;
         let name = match name {
             Name::Set(name) => name,
@@ -181,7 +181,7 @@ pub fn read_raw(
         }
         let (name, value) = line.split_once('=').map_or((line, None), |(name, value)| (name, Some(value)));
         if name.is_empty() || name.contains([' ', '\t']) {
-            return Err(Fault { line: number, why: format!("{name:?} cannot be a variable's name") });
+            return Err(Fault { line: number, reason: format!("{name:?} cannot be a variable's name") });
         }
         let value = value.map(str::to_owned).or_else(|| outer(name));
         variables.extend(value.map(|value| (name.to_owned(), value)));

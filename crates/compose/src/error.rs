@@ -11,7 +11,7 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     /// Where the cause stands. An error about the command line or the environment has no place.
-    pub place: Option<Place>,
+    pub location: Option<Location>,
     /// The key, such as `services.web.ports[1]`; empty for the whole file.
     pub path: String,
     /// What is wrong.
@@ -24,7 +24,7 @@ impl std::error::Error for Error {}
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(place) = &self.place {
+        if let Some(place) = &self.location {
             write!(f, "{place}: ")?;
         }
         if !self.path.is_empty() {
@@ -36,7 +36,7 @@ impl fmt::Display for Error {
 
 /// A place in a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Location {
     /// The file's path.
     pub file: String,
     /// The line, from 1.
@@ -45,7 +45,7 @@ pub struct Place {
     pub column: u32,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)
     }
@@ -81,12 +81,12 @@ pub enum Cause {
     #[error("{0}")]
     Limit(Limit),
     /// A file that cannot be read.
-    #[error("read {file}: {why}")]
+    #[error("read {file}: {reason}")]
     Read {
         /// The file's path.
         file: String,
         /// The reason.
-        why: Unreadable,
+        reason: ReadError,
     },
     /// A file in a repository or a registry, of which there is no copy here.
     #[error("{0} is not on this machine; only local files can be read")]
@@ -146,27 +146,27 @@ pub enum Cause {
         most: i64,
     },
     /// The short form of a port that cannot be read.
-    #[error("the port {port:?} {why}")]
+    #[error("the port {port:?} {reason}")]
     Port {
         /// The port as it is written.
         port: String,
         /// What is wrong with it.
-        why: InvalidPort,
+        reason: InvalidPort,
     },
     /// The short form of a mount that cannot be read.
-    #[error("the volume {mount:?} {why}")]
+    #[error("the volume {mount:?} {reason}")]
     Mount {
         /// The mount as it is written.
         mount: String,
         /// What is wrong with it.
-        why: InvalidMount,
+        reason: InvalidMount,
     },
     /// Keys whose values do not fit each other.
     #[error("{0}")]
     Contradiction(Contradiction),
     /// A variable in the value cannot be replaced.
     #[error("{0}")]
-    Variable(crate::template::Invalid),
+    Variable(crate::template::TemplateError),
     /// Two files give values that cannot be merged.
     #[error("{found} cannot override {base}")]
     Override {
@@ -203,14 +203,14 @@ pub enum Cause {
     #[error("an included file defines the same name with other values")]
     Conflict,
     /// An environment file is wrong.
-    #[error("{file}:{line}: {why}")]
+    #[error("{file}:{line}: {reason}")]
     EnvironmentFile {
         /// The file's path.
         file: String,
         /// The line, from 1.
         line: u32,
         /// What is wrong.
-        why: String,
+        reason: String,
     },
     /// The project's name has other characters than it may have.
     #[error(
@@ -246,20 +246,20 @@ pub enum Limit {
 
 /// Why a file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum ReadError {
     /// There is none.
     #[error("no such file")]
     Missing,
     /// It is a folder.
     #[error("it is a folder")]
-    Folder,
+    Dir,
     /// Anything else, in the system's words.
     #[error("{0}")]
     Other(String),
 }
 
-impl From<crate::template::Invalid> for Cause {
-    fn from(invalid: crate::template::Invalid) -> Cause {
+impl From<crate::template::TemplateError> for Cause {
+    fn from(invalid: crate::template::TemplateError) -> Cause {
         Cause::Variable(invalid)
     }
 }

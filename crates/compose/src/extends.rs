@@ -2,9 +2,9 @@
 
 use crate::error::{Cause, Fault, Limit, Within};
 use crate::load::{Group, Loader};
+use crate::project_env::local;
 use crate::resolve::{self, paths};
 use crate::suggest::nearest;
-use crate::surroundings::local;
 use crate::tree::{Node, Step, Value};
 use crate::yaml::Document;
 use crate::{merge, path};
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// A chain may have so many services.
-const LONGEST: usize = 100;
+const MAX_CHAIN_LEN: usize = 100;
 
 /// Files that services extend, read once for each group.
 pub struct Bases<'a> {
@@ -78,7 +78,7 @@ impl<'a> Bases<'a> {
             let names = chain[start..].iter().chain([&link]).map(|(_, name)| name.to_string()).collect();
             return Err(here(extends.fault(Cause::Loop(names))));
         }
-        if chain.len() == LONGEST {
+        if chain.len() == MAX_CHAIN_LEN {
             return Err(here(extends.fault(Limit::Depth)));
         }
         chain.push(link);
@@ -124,7 +124,7 @@ impl<'a> Bases<'a> {
 
     /// Reads a file of which services are extended. Its paths become relative to the group's folder.
     fn file(&self, file: &str, extends: &Node) -> Result<Rc<RefCell<Services>>, Fault> {
-        let path = local(self.loader.host, self.group.folder, file).map_err(|cause| extends.fault(cause))?;
+        let path = local(self.loader.host, self.group.dir, file).map_err(|cause| extends.fault(cause))?;
         if let Some(known) = self.files.borrow().get(&path) {
             return Ok(known.clone());
         }
@@ -132,12 +132,12 @@ impl<'a> Bases<'a> {
             fault.at = fault.at.or(Some(extends.at));
             fault
         })?;
-        let folder = path::relative(self.group.folder, &path::parent(&path));
+        let dir = path::relative(self.group.dir, &path::parent(&path));
         let mut found = Services { path: path.clone(), all: BTreeMap::new(), forgets: Vec::new() };
         for mut document in documents {
             self.loader.prepare(&mut document.root, self.group.variables)?;
             self.loader.shorten(&mut document.root)?;
-            paths(&mut document.root, &resolve::Base { folder: &folder, home: self.loader.home.as_deref() })?;
+            paths(&mut document.root, &resolve::Base { dir: &dir, home: self.loader.home.as_deref() })?;
             found.forgets.append(&mut document.forgets);
             for (step, service) in document.root.get_mut("services").into_iter().flat_map(Node::children_mut)
             {

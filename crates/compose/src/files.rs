@@ -1,10 +1,10 @@
 //! Files with variables and labels of a service.
 
 use crate::dotenv::{self, Variables};
-use crate::error::{Cause, Fault, Unreadable};
+use crate::error::{Cause, Fault, ReadError};
 use crate::load::Loader;
-use crate::model::{Need, Service};
-use crate::surroundings::read_text;
+use crate::model::{Requirement, Service};
+use crate::project_env::read_text;
 
 /// Moves the variables of `env_file` into `environment`, where those of the Compose file win.
 pub fn environment(service: &mut Service, project: &Variables, loader: &Loader) -> Result<(), Fault> {
@@ -20,8 +20,8 @@ pub fn environment(service: &mut Service, project: &Variables, loader: &Loader) 
     for file in std::mem::take(&mut service.env_file) {
         let text = match read_text(&file.path, loader.host) {
             Err(fault)
-                if file.required == Need::Optional
-                    && matches!(*fault.cause, Cause::Read { why: Unreadable::Missing, .. }) =>
+                if file.required == Requirement::Optional
+                    && matches!(*fault.cause, Cause::Read { reason: ReadError::Missing, .. }) =>
             {
                 continue;
             }
@@ -60,5 +60,5 @@ pub fn labels(service: &mut Service, loader: &Loader) -> Result<(), Fault> {
 }
 
 fn wrong(file: &str, fault: dotenv::Fault) -> Fault {
-    Fault::nowhere(Cause::EnvironmentFile { file: file.to_owned(), line: fault.line, why: fault.why })
+    Fault::nowhere(Cause::EnvironmentFile { file: file.to_owned(), line: fault.line, reason: fault.reason })
 }

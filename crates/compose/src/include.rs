@@ -1,16 +1,16 @@
 //! `include`: whole projects that become part of this one.
 
 use crate::dotenv::Variables;
-use crate::error::{Cause, Fault, Limit, Unreadable, Within};
+use crate::error::{Cause, Fault, Limit, ReadError, Within};
 use crate::load::{Group, Loader};
 use crate::path;
+use crate::project_env::{local, merge, read_env_files};
 use crate::resolve::{self, Base};
-use crate::surroundings::{local, merge, read_env_files};
 use crate::tree::{Map, Node, Step, Value};
 use crate::yaml::Document;
 
 /// Files may include each other so many times in a row.
-const DEEPEST: usize = 30;
+const MAX_DEPTH: usize = 30;
 
 const SECTIONS: [&str; 6] = ["services", "volumes", "networks", "secrets", "configs", "models"];
 
@@ -38,61 +38,60 @@ impl Loader<'_> {
     }
 
     /// Reads the files of one item of the list.
-    fn open(&self, item: &Node, group: &Group) -> Result<Included, Fault> {
-        let files = texts(item.get("path").unwrap_or(item)).map(|file| local(self.host, group.folder, file));
+    fn open(&self, item: &Node, group: &Group) -> Result<IncludeEntry, Fault> {
+        let files = texts(item.get("path").unwrap_or(item)).map(|file| local(self.host, group.dir, file));
         let files: Vec<String> = files.collect::<Result<_, _>>().map_err(|cause| item.fault(cause))?;
         let first = files.first().ok_or_else(|| item.fault(Cause::Missing("path".to_owned())))?;
         if let Some(start) = group.includers.iter().position(|includer| includer == first) {
             let names = group.includers[start..].iter().chain([first]).cloned().collect();
             return Err(item.fault(Cause::Loop(names)));
         }
-        if group.includers.len() > DEEPEST {
+        if group.includers.len() > MAX_DEPTH {
             return Err(item.fault(Limit::Depth));
         }
-        let folder = match item.get("project_directory").and_then(Node::text).filter(|text| !text.is_empty())
-        {
-            Some(folder) => path::join(group.folder, folder),
+        let dir = match item.get("project_directory").and_then(Node::text).filter(|text| !text.is_empty()) {
+            Some(dir) => path::join(group.dir, dir),
             None => path::parent(first),
         };
-        let env_files = self.env_files(item, &folder, group);
+        let env_files = self.env_files(item, &dir, group);
         let mut variables = group.variables.clone();
         merge(
             &mut variables,
             read_env_files(&env_files, group.variables, self.host, &self.budget, &self.unset)?,
         );
         let documents = files.into_iter().map(|file| self.parse(&file).map(|documents| (file, documents)));
-        Ok(Included { documents: documents.collect::<Result<_, _>>()?, folder, variables })
+        Ok(IncludeEntry { documents: documents.collect::<Result<_, _>>()?, dir, variables })
     }
 
     /// Loads what was read. Its paths become relative to the group's folder.
-    fn included(&self, included: Included, group: &Group) -> Result<Node, Fault> {
-        let Included { documents, folder, variables } = included;
-        let inner = Group { folder: &folder, variables: &variables, includers: group.includers };
+    fn included(&self, included: IncludeEntry, group: &Group) -> Result<Node, Fault> {
+        let IncludeEntry { documents, dir, variables } = included;
+        let inner = Group { dir: &dir, variables: &variables, includers: group.includers };
         let mut model = self.group(documents, &inner)?;
-        let base = Base { folder: &path::relative(group.folder, &folder), home: self.home.as_deref() };
+        let base = Base { dir: &path::relative(group.dir, &dir), home: self.home.as_deref() };
         resolve::paths(&mut model, &base)?;
         resolve::variables(&mut model, &variables, &self.budget)?;
         Ok(model)
     }
 
-    fn env_files(&self, item: &Node, folder: &str, group: &Group) -> Vec<String> {
+    fn env_files(&self, item: &Node, dir: &str, group: &Group) -> Vec<String> {
         let given = item.get("env_file").into_iter().flat_map(texts);
-        let given: Vec<String> = given.map(|file| path::join(group.folder, file)).collect();
+        let given: Vec<String> = given.map(|file| path::join(group.dir, file)).collect();
         if !given.is_empty() {
             return given;
         }
-        let default = path::join(folder, ".env");
+        let default = path::join(dir, ".env");
         match self.host.read(&default) {
-            Err(Unreadable::Missing | Unreadable::Folder) => Vec::new(),
+            Err(ReadError::Missing | ReadError::Dir) => Vec::new(),
             _ => vec![default],
         }
     }
 }
 
 /// The files of one item, and what their paths and variables mean.
-struct Included {
+struct IncludeEntry {
     documents: Vec<(String, Vec<Document>)>,
-    folder: String,
+    dir: String,
     variables: Variables,
 }
 

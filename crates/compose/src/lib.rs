@@ -5,14 +5,14 @@
 //! knows the variables.
 //!
 //! ```
-//! use gantry_compose::{Host, Request, Unreadable, Variables, load};
+//! use gantry_compose::{Host, Request, ReadError, Variables, load};
 //!
 //! struct Memory;
 //!
 //! impl Host for Memory {
-//!     fn read(&self, path: &str) -> Result<Vec<u8>, Unreadable> {
+//!     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
 //!         let text = "services: {web: {image: 'nginx:${TAG:-1}', ports: ['8080:80']}}";
-//!         if path == "/shop/compose.yaml" { Ok(text.into()) } else { Err(Unreadable::Missing) }
+//!         if path == "/shop/compose.yaml" { Ok(text.into()) } else { Err(ReadError::Missing) }
 //!     }
 //!
 //!     fn variables(&self) -> Variables {
@@ -20,7 +20,7 @@
 //!     }
 //! }
 //!
-//! let request = Request { folder: "/shop".to_owned(), ..Request::default() };
+//! let request = Request { dir: "/shop".to_owned(), ..Request::default() };
 //! let project = load(&request, &Memory)?.project;
 //! assert_eq!(project.name, "shop");
 //! assert_eq!(project.services["web"].image, "nginx:1");
@@ -31,24 +31,24 @@
 //! # The way of a project
 //!
 //! ```text
-//! Request ── surroundings ──► files, folder, variables
-//!   each file: yaml ─► interpolate ─► extends ─► include ─► merge ─► unique ─► schema ─► canonical
-//!   then: complete ─► resolve ─► normalize ─► model ─► select ─► consistency ─► Project ─► output
+//! Request ── project_env ───► files, folder, variables
+//!   each file: yaml ─► interpolate ─► extends ─► include ─► merge ─► dedup ─► schema ─► canonical
+//!   then: defaults ─► resolve ─► normalize ─► model ─► select ─► consistency ─► Project ─► output
 //! ```
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `surroundings`, `dotenv` | finds the files, and reads `.env` |
+//! | `project_env`, `dotenv` | finds the files, and reads `.env` |
 //! | `yaml`, `tree` | YAML to trees whose nodes know their places; types as Go's library decides them |
 //! | `template`, `interpolate` | variables and the types that they get |
 //! | `extends`, `include`, `load` | other files |
-//! | `merge`, `unique` | the rule of each key when two files have it |
+//! | `merge`, `dedup` | the rule of each key when two files have it |
 //! | `schema` | known keys and their types |
-//! | `canonical`, `ports`, `mounts`, `complete` | short forms to long ones, defaults of single values |
+//! | `canonical`, `ports`, `mounts`, `defaults` | short forms to long ones, defaults of single values |
 //! | `resolve`, `normalize` | paths, values of variables, and what follows from the whole project |
 //! | [`model`] | the typed model, each key once: its name, its type, its meaning |
 //! | `select`, `consistency`, `files` | profiles, references, `env_file` and `label_file` |
-//! | [`places`](Places) | where each key stands, for what is found out later |
+//! | [`locations`](Locations) | where each key stands, for what is found out later |
 //! | [`application`] | what a cluster needs to run the project |
 //! | `portable` | one file for other machines |
 //! | `output`, `raw` | YAML and JSON, with values or with variables |
@@ -59,8 +59,9 @@
 pub mod application;
 mod budget;
 mod canonical;
-mod complete;
 mod consistency;
+mod dedup;
+mod defaults;
 mod dotenv;
 mod duration;
 mod error;
@@ -69,6 +70,7 @@ mod files;
 mod include;
 mod interpolate;
 mod load;
+mod locations;
 mod merge;
 pub mod model;
 mod mounts;
@@ -76,10 +78,10 @@ mod normalize;
 mod number;
 mod output;
 mod path;
-mod places;
 mod portable;
 mod ports;
 mod project;
+mod project_env;
 mod raw;
 mod request;
 mod resolve;
@@ -87,10 +89,8 @@ mod schema;
 mod select;
 mod shell;
 mod suggest;
-mod surroundings;
 mod template;
 mod tree;
-mod unique;
 mod yaml;
 
 #[cfg(test)]
@@ -101,15 +101,15 @@ mod recorded;
 
 pub use consistency::Contradiction;
 pub use dotenv::Variables;
-pub use error::{Cause, Error, Limit, Place, Unreadable};
+pub use error::{Cause, Error, Limit, Location, ReadError};
+pub use locations::Locations;
 pub use model::{Project, Service};
 pub use mounts::InvalidMount;
-pub use places::Places;
 pub use portable::{Portable, portable};
 pub use ports::InvalidPort;
-pub use project::{Loaded, load};
+pub use project::{LoadedProject, load};
 pub use raw::{Raw, Variable, raw};
-pub use request::{Host, Request, Skip, Unused};
+pub use request::{Host, Request, Skip, UnusedResources};
 pub use schema::keys;
 pub use suggest::Hint;
-pub use template::Invalid;
+pub use template::TemplateError;

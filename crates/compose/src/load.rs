@@ -1,22 +1,22 @@
 //! Loading brings the files of a project together in one tree.
 
 use crate::budget::Budget;
-use crate::canonical::{Unread, canonical};
+use crate::canonical::{OnUnresolved, canonical};
 use crate::dotenv::Variables;
 use crate::error::{Cause, Fault};
 use crate::extends::Bases;
+use crate::project_env::read_text;
 use crate::request::Host;
-use crate::surroundings::read_text;
 use crate::template::{self, Scope, Unset};
 use crate::tree::{Map, Node, Value};
 use crate::yaml::{self, Document};
-use crate::{complete, interpolate, merge, schema, unique};
+use crate::{dedup, defaults, interpolate, merge, schema};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
 /// To read a file another time costs as much as so many nodes.
-const AGAIN: u64 = 500;
+const REREAD_COST: u64 = 500;
 
 /// What all files of a project share.
 pub struct Loader<'a> {
@@ -40,7 +40,7 @@ pub enum Interpolation {
 /// Files that are merged, and what their relative paths and variables mean.
 pub struct Group<'a> {
     /// Absolute.
-    pub folder: &'a str,
+    pub dir: &'a str,
     pub variables: &'a Variables,
     /// Files whose `include` led here.
     pub includers: &'a [String],
@@ -53,7 +53,7 @@ impl Loader<'_> {
         let mut sources = self.sources.borrow_mut();
         if sources.iter().any(|source| source == path) {
             // Files that include each other twice would be read more often with each level.
-            self.budget.spend(AGAIN).and_then(|()| self.budget.write(&text)).map_err(Fault::nowhere)?;
+            self.budget.spend(REREAD_COST).and_then(|()| self.budget.write(&text)).map_err(Fault::nowhere)?;
         }
         sources.push(path.to_owned());
         let number = u32::try_from(sources.len()).unwrap_or(u32::MAX);
@@ -70,8 +70,8 @@ impl Loader<'_> {
                 model = self.add(model, document, &path, group, &bases)?;
             }
         }
-        complete::defaults(&mut model);
-        complete::check(&mut model)?;
+        defaults::defaults(&mut model);
+        defaults::check(&mut model)?;
         Ok(model)
     }
 
@@ -92,7 +92,7 @@ impl Loader<'_> {
         }
         self.include(&mut document.root, path, group)?;
         let mut model = merge::files(model, document.root)?;
-        unique::unique(&mut model)?;
+        dedup::unique(&mut model)?;
         schema::check(&model)?;
         model.map_mut().map(|map| map.remove("version"));
         self.shorten(&mut model)?;
@@ -117,11 +117,11 @@ impl Loader<'_> {
     /// Brings a tree into its canonical form, in which items can be the same that did not look it.
     pub fn shorten(&self, model: &mut Node) -> Result<(), Fault> {
         let unread = match self.interpolation {
-            Interpolation::Replace => Unread::Refuse,
-            Interpolation::Keep => Unread::Keep,
+            Interpolation::Replace => OnUnresolved::Refuse,
+            Interpolation::Keep => OnUnresolved::Keep,
         };
         canonical(model, unread, &self.budget)?;
-        unique::unique(model)
+        dedup::unique(model)
     }
 
     /// The project's name in the files, if they give it one.

@@ -6,14 +6,14 @@ pub(crate) mod develop;
 pub(crate) mod field;
 pub(crate) mod limits;
 pub(crate) mod mount;
-pub(crate) mod place;
 pub(crate) mod policy;
 pub(crate) mod port;
-pub(crate) mod program;
+pub(crate) mod process;
 pub(crate) mod project;
 pub(crate) mod resource;
 pub(crate) mod service;
 pub(crate) mod service_parts;
+pub(crate) mod sharing;
 pub(crate) mod text;
 
 pub use build::{Build, Ssh};
@@ -27,15 +27,15 @@ pub use limits::{Blkio, Device, Hosts, Throttle, Ulimit, WeightDevice};
 pub use mount::{
     Bind, ImageOptions, Memory, Mount, MountKind, Propagation, Recursive, RootMode, SeLinux, VolumeOptions,
 };
-pub use place::{Link, Namespace, NetworkMode, Tmpfs, VolumesFrom};
 pub use policy::{PullPolicy, Restart};
 pub use port::{Port, PortMode, Ports, Protocol};
-pub use program::{Command, Healthcheck, Hook, Test};
+pub use process::{Command, Healthcheck, Hook, Test};
 pub use project::Project;
 pub use resource::{Config, Ipam, Model, Network, Pool, Secret, Volume};
 pub use service::Service;
 pub use service_parts::{
     Attachment, Cgroup, Condition, CredentialSpec, Dependency, EnvFile, FileMount, Logging, ModelBinding,
-    Need, Provider,
+    Provider, Requirement,
 };
+pub use sharing::{Link, Namespace, NetworkMode, Tmpfs, VolumesFrom};
 pub use text::{Mode, Size};

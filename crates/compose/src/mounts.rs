@@ -21,15 +21,15 @@ pub enum InvalidMount {
 
 /// The parts of the short form.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Short<'t> {
+pub struct ShortMount<'t> {
     pub source: &'t str,
     pub target: &'t str,
     pub options: &'t str,
 }
 
 /// Splits the short form at its colons. Those of variables and of Windows drives do not count.
-pub fn split(text: &str) -> Result<Short<'_>, Cause> {
-    let wrong = |why| Cause::Mount { mount: text.to_owned(), why };
+pub fn split(text: &str) -> Result<ShortMount<'_>, Cause> {
+    let wrong = |reason| Cause::Mount { mount: text.to_owned(), reason };
     if text.is_empty() {
         return Err(wrong(InvalidMount::Empty));
     }
@@ -38,9 +38,9 @@ pub fn split(text: &str) -> Result<Short<'_>, Cause> {
         return Err(wrong(InvalidMount::Part));
     }
     match parts[..] {
-        [target] => Ok(Short { source: "", target, options: "" }),
-        [source, target] => Ok(Short { source, target, options: "" }),
-        [source, target, options] => Ok(Short { source, target, options }),
+        [target] => Ok(ShortMount { source: "", target, options: "" }),
+        [source, target] => Ok(ShortMount { source, target, options: "" }),
+        [source, target, options] => Ok(ShortMount { source, target, options }),
         _ => Err(wrong(InvalidMount::Colons)),
     }
 }

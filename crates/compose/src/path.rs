@@ -24,15 +24,15 @@ pub fn clean(path: &str) -> String {
 }
 
 /// The path as seen from a folder.
-pub fn join(folder: &str, path: &str) -> String {
-    if path.starts_with('/') { clean(path) } else { clean(&format!("{folder}/{path}")) }
+pub fn join(dir: &str, path: &str) -> String {
+    if path.starts_with('/') { clean(path) } else { clean(&format!("{dir}/{path}")) }
 }
 
 /// The folder that holds a file.
 pub fn parent(path: &str) -> String {
     match path.rsplit_once('/') {
         Some(("", _)) => "/".to_owned(),
-        Some((folder, _)) => clean(folder),
+        Some((dir, _)) => clean(dir),
         None => ".".to_owned(),
     }
 }
@@ -43,11 +43,11 @@ pub fn name(path: &str) -> &str {
 }
 
 /// The way from one folder to a path below or beside it. Both are absolute.
-pub fn relative(folder: &str, path: &str) -> String {
-    let (folder, path) = (clean(folder), clean(path));
+pub fn relative(dir: &str, path: &str) -> String {
+    let (dir, path) = (clean(dir), clean(path));
     let parts =
         |path: &str| path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
-    let (from, to) = (parts(&folder), parts(&path));
+    let (from, to) = (parts(&dir), parts(&path));
     let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
     let up = std::iter::repeat_n("..".to_owned(), from.len() - common);
     let way: Vec<String> = up.chain(to[common..].iter().cloned()).collect();
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn paths_are_joined_and_cleaned() {
-        for (folder, path, result) in [
+        for (dir, path, result) in [
             ("/a", "b", "/a/b"),
             ("/a", "./b/../c", "/a/c"),
             ("/a", "/b/", "/b"),
@@ -76,7 +76,7 @@ mod tests {
             (".", "b", "b"),
             ("/a", "../..", "/"),
         ] {
-            assert_eq!(join(folder, path), result);
+            assert_eq!(join(dir, path), result);
         }
         assert_eq!(relative("/a/b", "/a/c/d"), "../c/d");
         assert_eq!(relative("/a", "/a"), ".");

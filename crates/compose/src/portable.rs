@@ -6,8 +6,8 @@ use crate::load::Interpolation;
 use crate::output::{Output, yaml};
 use crate::path;
 use crate::project::{loader, locate, merge};
+use crate::project_env::read_text;
 use crate::request::{Host, Request, Skip};
-use crate::surroundings::read_text;
 use crate::tree::{Map, Node, Value};
 use gantry_model::digest::Digest;
 use std::collections::BTreeMap;
@@ -33,20 +33,20 @@ pub fn portable(
     let make = || {
         let merged = merge(&request, &loader)?;
         let mut tree = merged.tree;
-        let mut luggage = Luggage { folder: merged.surroundings.folder, host, files: BTreeMap::new() };
+        let mut bundled = BundledFiles { dir: merged.env.dir, host, files: BTreeMap::new() };
         for (name, service) in entries(&mut tree, "services") {
-            luggage.service(service, images.get(name)).within(name).within("services")?;
+            bundled.service(service, images.get(name)).within(name).within("services")?;
         }
         for (name, config) in entries(&mut tree, "configs") {
-            luggage.config(config).within(name).within("configs")?;
+            bundled.config(config).within(name).within("configs")?;
         }
         for (name, secret) in entries(&mut tree, "secrets") {
             if let Some(file) = secret.get("file") {
-                let why = "a secret is not published. Use `environment` or `external` in place of a file";
-                return Err(file.fault(Cause::Stays(why))).within("file").within(name).within("secrets");
+                let reason = "a secret is not published. Use `environment` or `external` in place of a file";
+                return Err(file.fault(Cause::Stays(reason))).within("file").within(name).within("secrets");
             }
         }
-        Ok(Portable { text: yaml::print(&Output::from(&tree)), files: luggage.files })
+        Ok(Portable { text: yaml::print(&Output::from(&tree)), files: bundled.files })
     };
     make().map_err(|fault| locate(fault, &loader))
 }
@@ -57,19 +57,19 @@ fn entries<'a>(tree: &'a mut Node, section: &str) -> impl Iterator<Item = (&'a s
 }
 
 /// The files that come along.
-struct Luggage<'a> {
-    folder: String,
+struct BundledFiles<'a> {
+    dir: String,
     host: &'a dyn Host,
     files: BTreeMap<String, String>,
 }
 
-impl Luggage<'_> {
+impl BundledFiles<'_> {
     fn service(&mut self, service: &mut Node, image: Option<&String>) -> Result<(), Fault> {
         if let Some(build) = service.get("build")
             && service.get("image").is_none()
         {
-            let why = "whoever runs it can't build it. Add an `image`, under which it is pushed";
-            return Err(build.fault(Cause::Stays(why))).within("build");
+            let reason = "whoever runs it can't build it. Add an `image`, under which it is pushed";
+            return Err(build.fault(Cause::Stays(reason))).within("build");
         }
         for (_, file) in service.get_mut("env_file").into_iter().flat_map(Node::children_mut) {
             let is_optional =
@@ -109,7 +109,7 @@ impl Luggage<'_> {
             Err(fault) if is_optional && matches!(*fault.cause, Cause::Read { .. }) => return Ok(()),
             text => text?,
         };
-        let name = format!("{}.env", Digest::of(text.as_bytes()).hex());
+        let name = format!("{}.env", Digest::from_content(text.as_bytes()).hex());
         path.value = Value::text(name.as_str());
         self.files.insert(name, text);
         Ok(())
@@ -120,7 +120,7 @@ impl Luggage<'_> {
         if name.contains('$') {
             return Err(path.fault(Cause::Stays("the path of a file that is published can't have variables")));
         }
-        let read = read_text(&path::join(&self.folder, name), self.host);
+        let read = read_text(&path::join(&self.dir, name), self.host);
         read.map_err(|fault| Fault { at: Some(path.at), ..fault })
     }
 }

@@ -4,7 +4,7 @@ use crate::error::Cause;
 use crate::tree::{Map, Mark, Node, Value};
 
 /// So many ports exist.
-const ALL: u32 = 65_536;
+const PORT_COUNT: u32 = 65_536;
 
 /// What is wrong with the short form of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum InvalidPort {
 
 /// Turns the short form into the long one; a range into one port each.
 pub fn long(text: &str, at: Mark) -> Result<Vec<Node>, Cause> {
-    read(text, at).map_err(|why| Cause::Port { port: text.to_owned(), why })
+    read(text, at).map_err(|reason| Cause::Port { port: text.to_owned(), reason })
 }
 
 fn read(text: &str, at: Mark) -> Result<Vec<Node>, InvalidPort> {
@@ -72,7 +72,7 @@ fn split(text: &str) -> (&str, &str, &str) {
 fn range(text: &str) -> Option<(u32, u32)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (first.parse().ok()?, last.parse().ok()?);
-    (first <= last && last < ALL).then_some((first, last))
+    (first <= last && last < PORT_COUNT).then_some((first, last))
 }
 
 fn entry(host: &str, published: Option<String>, target: u32, protocol: &str, at: Mark) -> Node {

@@ -1,19 +1,19 @@
 //! From a request to a project.
 
 use crate::dotenv::Variables;
-use crate::error::{Cause, Error, Fault, Place};
+use crate::error::{Cause, Error, Fault, Location};
 use crate::load::{Group, Interpolation, Loader};
+use crate::locations::Locations;
 use crate::model::Project;
-use crate::places::Places;
+use crate::project_env::{self, ProjectEnv};
 use crate::request::{Host, Request};
 use crate::resolve::{self, Base};
-use crate::surroundings::{self, Surroundings};
 use crate::tree::{Mark, Node};
 use crate::{consistency, files, normalize, path, select};
 
 /// A project, and what deserves a warning.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Loaded {
+pub struct LoadedProject {
     /// The project.
     pub project: Project,
     /// Variables that are used, but have no value. They count as empty.
@@ -21,10 +21,10 @@ pub struct Loaded {
 }
 
 /// Loads a project: its files are found, read, merged, worked out and checked.
-pub fn load(request: &Request, host: &dyn Host) -> Result<Loaded, Error> {
+pub fn load(request: &Request, host: &dyn Host) -> Result<LoadedProject, Error> {
     let loader = loader(host, Interpolation::Replace);
     let project = project(request, &loader).map_err(|fault| locate(fault, &loader))?;
-    Ok(Loaded { project, unset: loader.unset.take().into_iter().collect() })
+    Ok(LoadedProject { project, unset: loader.unset.take().into_iter().collect() })
 }
 
 pub fn loader(host: &dyn Host, interpolation: Interpolation) -> Loader<'_> {
@@ -44,37 +44,37 @@ pub fn locate(fault: Fault, loader: &Loader) -> Error {
     let sources = loader.sources.borrow();
     let place = |at: Mark| {
         let file = sources.get((at.file as usize).checked_sub(1)?)?.clone();
-        Some(Place { file, line: at.line, column: at.column })
+        Some(Location { file, line: at.line, column: at.column })
     };
     let unset = loader.unset.borrow().iter().cloned().collect();
-    Error { place: fault.at.and_then(place), path: fault.path(), cause: *fault.cause, unset }
+    Error { location: fault.at.and_then(place), path: fault.path(), cause: *fault.cause, unset }
 }
 
 /// The merged tree, before it becomes a typed model.
-pub struct Merged {
+pub struct MergedTree {
     pub tree: Node,
     pub name: String,
-    pub surroundings: Surroundings,
+    pub env: ProjectEnv,
 }
 
 /// Reads and merges all files.
-pub fn merge(request: &Request, loader: &Loader) -> Result<Merged, Fault> {
-    let mut surroundings = surroundings::find(request, loader.host, &loader.budget, &loader.unset)?;
+pub fn merge(request: &Request, loader: &Loader) -> Result<MergedTree, Fault> {
+    let mut env = project_env::find(request, loader.host, &loader.budget, &loader.unset)?;
     let parse = |file: &String| Ok((file.clone(), loader.parse(file)?));
-    let files = surroundings.files.iter().map(parse).collect::<Result<Vec<_>, Fault>>()?;
-    let given = loader.name(&files, &surroundings.variables)?;
-    let name = name(request, given, &surroundings)?;
-    surroundings.variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name.clone());
-    let group = Group { folder: &surroundings.folder, variables: &surroundings.variables, includers: &[] };
+    let files = env.files.iter().map(parse).collect::<Result<Vec<_>, Fault>>()?;
+    let given = loader.name(&files, &env.variables)?;
+    let name = name(request, given, &env)?;
+    env.variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name.clone());
+    let group = Group { dir: &env.dir, variables: &env.variables, includers: &[] };
     let mut tree = loader.group(files, &group)?;
     if tree.map().is_none_or(|map| map.is_empty()) {
         return Err(Fault::new(Mark { file: 1, line: 1, column: 1 }, Cause::Empty));
     }
     // Who wants to see the variables does not want their values.
     let none = Variables::new();
-    let variables = if loader.interpolation == Interpolation::Keep { &none } else { &surroundings.variables };
+    let variables = if loader.interpolation == Interpolation::Keep { &none } else { &env.variables };
     if !request.skip.paths {
-        let base = Base { folder: &surroundings.folder, home: loader.home.as_deref() };
+        let base = Base { dir: &env.dir, home: loader.home.as_deref() };
         resolve::paths(&mut tree, &base)?;
     }
     resolve::variables(&mut tree, variables, &loader.budget)?;
@@ -84,11 +84,11 @@ pub fn merge(request: &Request, loader: &Loader) -> Result<Merged, Fault> {
     if !request.skip.normalization {
         normalize::normalize(&mut tree, &name, variables, &loader.budget)?;
     }
-    Ok(Merged { tree, name, surroundings })
+    Ok(MergedTree { tree, name, env })
 }
 
-fn name(request: &Request, given: Option<String>, surroundings: &Surroundings) -> Result<String, Fault> {
-    let variable = surroundings.variables.get("COMPOSE_PROJECT_NAME");
+fn name(request: &Request, given: Option<String>, environment: &ProjectEnv) -> Result<String, Fault> {
+    let variable = environment.variables.get("COMPOSE_PROJECT_NAME");
     let set = request.name.as_ref().or(variable).filter(|name| !name.is_empty());
     if let Some(name) = set {
         let valid = *name == normal(name);
@@ -97,7 +97,7 @@ fn name(request: &Request, given: Option<String>, surroundings: &Surroundings) -
     match given {
         Some(name) if request.skip.normalization => Ok(name),
         Some(name) => Ok(normal(&name)),
-        None => Ok(normal(path::name(&surroundings.home))),
+        None => Ok(normal(path::name(&environment.home))),
     }
 }
 
@@ -109,17 +109,17 @@ fn normal(name: &str) -> String {
 }
 
 fn project(request: &Request, loader: &Loader) -> Result<Project, Fault> {
-    let Merged { tree, name, surroundings } = merge(request, loader)?;
+    let MergedTree { tree, name, env } = merge(request, loader)?;
     let mut project = Project::read(&tree)?;
     project.name = name;
-    project.files = surroundings.files;
-    project.folder = surroundings.folder;
-    project.variables = surroundings.variables;
-    select::activate(&mut project, &surroundings.profiles);
+    project.files = env.files;
+    project.dir = env.dir;
+    project.variables = env.variables;
+    select::activate(&mut project, &env.profiles);
     if !request.skip.consistency {
         consistency::check(&project, &tree)?;
     }
-    select::only(&mut project, &request.services, &surroundings.profiles)?;
+    select::only(&mut project, &request.services, &env.profiles)?;
     for (name, service) in &mut project.services {
         let place = |fault: Fault, key| consistency::fault(&tree, &["services", name, key], *fault.cause);
         if !request.skip.environment {
@@ -128,9 +128,9 @@ fn project(request: &Request, loader: &Loader) -> Result<Project, Fault> {
         }
         files::labels(service, loader).map_err(|fault| place(fault, "label_file"))?;
     }
-    if request.unused == crate::request::Unused::Remove {
+    if request.unused == crate::request::UnusedResources::Remove {
         project.drop_unused();
     }
-    project.places = Places::new(tree, &loader.sources.borrow());
+    project.locations = Locations::new(tree, &loader.sources.borrow());
     Ok(project)
 }

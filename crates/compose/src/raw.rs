@@ -6,7 +6,7 @@ use crate::load::Interpolation;
 use crate::output::{Output, json, yaml};
 use crate::project::{loader, locate, merge};
 use crate::request::{Host, Request};
-use crate::template::{Operator, Piece, piece};
+use crate::template::{Operator, Segment, piece};
 use crate::tree::{Node, Value};
 use std::collections::BTreeMap;
 
@@ -67,19 +67,19 @@ fn collect(node: &Node, found: &mut BTreeMap<String, Variable>) {
 }
 
 /// Variables may stand in the defaults of others so many times.
-const DEEPEST: usize = 50;
+const MAX_DEPTH: usize = 50;
 
 fn scan(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
     let budget = Budget::default();
     let mut rest = text;
     while let Ok((piece, behind)) = piece(rest, &budget)
         && !rest.is_empty()
-        && depth < DEEPEST
+        && depth < MAX_DEPTH
     {
         rest = behind;
         let (name, operator) = match piece {
-            Piece::Named(name) => (name, None),
-            Piece::Braced(braced) => (braced.name, braced.rest),
+            Segment::Named(name) => (name, None),
+            Segment::Braced(braced) => (braced.name, braced.rest),
             _ => continue,
         };
         let mut variable = Variable::default();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// Where relative paths begin.
 pub struct Base<'a> {
-    pub folder: &'a str,
+    pub dir: &'a str,
     /// What `~` stands for.
     pub home: Option<&'a str>,
 }
@@ -27,7 +27,7 @@ impl Base<'_> {
         let Some((node, text)) = with_text(node) else { return };
         let expanded = self.home(&text);
         let is_relative = !expanded.is_empty() && !expanded.starts_with('/');
-        node.value = Value::text(if is_relative { path::join(self.folder, &expanded) } else { expanded });
+        node.value = Value::text(if is_relative { path::join(self.dir, &expanded) } else { expanded });
     }
 
     /// As `local`, for paths that may be those of Windows.
@@ -35,7 +35,7 @@ impl Base<'_> {
         let Some((node, text)) = with_text(node) else { return };
         let expanded = self.home(&text);
         let is_absolute = expanded.starts_with('/') || path::is_windows(&expanded);
-        node.value = Value::text(if is_absolute { expanded } else { path::join(self.folder, &expanded) });
+        node.value = Value::text(if is_absolute { expanded } else { path::join(self.dir, &expanded) });
     }
 
     /// A build context is a path unless it names a service, an image, a repository or an address.

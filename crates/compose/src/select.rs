@@ -1,7 +1,7 @@
 //! The choice of services, by profiles and by name.
 
 use crate::error::{Cause, Fault};
-use crate::model::{Need, Project};
+use crate::model::{Project, Requirement};
 use crate::suggest::nearest;
 use std::collections::BTreeSet;
 
@@ -24,15 +24,15 @@ pub fn only(project: &mut Project, names: &[String], profiles: &[String]) -> Res
     let profiles: Vec<String> = profiles.iter().cloned().chain(more).collect();
     activate(project, &profiles);
     let mut wanted: BTreeSet<String> = BTreeSet::new();
-    let mut rest: Vec<(String, Need)> = Vec::new();
+    let mut rest: Vec<(String, Requirement)> = Vec::new();
     for pattern in names {
         let found: Vec<_> = project.services.keys().filter(|name| matches(pattern, name)).cloned().collect();
         let found = if found.is_empty() { vec![pattern.clone()] } else { found };
-        rest.extend(found.into_iter().map(|name| (name, Need::Required)));
+        rest.extend(found.into_iter().map(|name| (name, Requirement::Required)));
     }
     while let Some((name, need)) = rest.pop() {
         let Some(service) = project.services.get(&name) else {
-            if need == Need::Optional {
+            if need == Requirement::Optional {
                 continue;
             }
             let hint = nearest(&name, project.services.keys().map(String::as_str));

@@ -2,7 +2,7 @@
 
 /// What the splitter is inside of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Inside {
+enum SplitState {
     Nothing,
     /// This quote, which ends it.
     Quote(char),
@@ -29,11 +29,11 @@ impl Words {
 /// Docker's splitter stops at the first `;`, `&`, `|`, `<` or `>` outside quotes, and drops the rest. So do we.
 pub fn split(text: &str) -> Option<Vec<String>> {
     let mut words = Words::default();
-    let mut inside = Inside::Nothing;
+    let mut inside = SplitState::Nothing;
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match (c, inside) {
-            ('\\', Inside::Nothing | Inside::Quote('"' | '`') | Inside::Brackets) => {
+            ('\\', SplitState::Nothing | SplitState::Quote('"' | '`') | SplitState::Brackets) => {
                 let next = chars.next()?;
                 words.begin().push(match next {
                     't' => '\t',
@@ -41,9 +41,9 @@ pub fn split(text: &str) -> Option<Vec<String>> {
                     other => other,
                 });
             }
-            (' ' | '\t' | '\r' | '\n', Inside::Nothing) => words.done.extend(words.last.take()),
-            (';' | '&' | '|' | '<', Inside::Nothing) => break,
-            ('>', Inside::Nothing) => {
+            (' ' | '\t' | '\r' | '\n', SplitState::Nothing) => words.done.extend(words.last.take()),
+            (';' | '&' | '|' | '<', SplitState::Nothing) => break,
+            ('>', SplitState::Nothing) => {
                 // `2>` names a stream, not an argument.
                 words.last = words.last.filter(|word| !word.starts_with(|c: char| c.is_ascii_digit()));
                 break;
@@ -52,21 +52,21 @@ pub fn split(text: &str) -> Option<Vec<String>> {
         }
     }
     words.done.extend(words.last);
-    (inside == Inside::Nothing).then_some(words.done)
+    (inside == SplitState::Nothing).then_some(words.done)
 }
 
 /// Adds a character that ends no word. None if it is a bracket in a wrong place.
-fn step(c: char, inside: Inside, words: &mut Words) -> Option<Inside> {
+fn step(c: char, inside: SplitState, words: &mut Words) -> Option<SplitState> {
     let word = words.begin();
     let next = match (c, inside) {
-        ('"' | '\'', Inside::Nothing) => return Some(Inside::Quote(c)),
-        ('"' | '\'', Inside::Quote(open)) if open == c => return Some(Inside::Nothing),
-        ('`', Inside::Nothing) => Inside::Quote(c),
-        ('`', Inside::Quote('`')) => Inside::Nothing,
-        ('(', Inside::Nothing) if word.ends_with('$') => Inside::Brackets,
-        ('(', Inside::Nothing | Inside::Brackets) => return None,
-        (')', Inside::Nothing) => Inside::Brackets,
-        (')', Inside::Brackets) => Inside::Nothing,
+        ('"' | '\'', SplitState::Nothing) => return Some(SplitState::Quote(c)),
+        ('"' | '\'', SplitState::Quote(open)) if open == c => return Some(SplitState::Nothing),
+        ('`', SplitState::Nothing) => SplitState::Quote(c),
+        ('`', SplitState::Quote('`')) => SplitState::Nothing,
+        ('(', SplitState::Nothing) if word.ends_with('$') => SplitState::Brackets,
+        ('(', SplitState::Nothing | SplitState::Brackets) => return None,
+        (')', SplitState::Nothing) => SplitState::Brackets,
+        (')', SplitState::Brackets) => SplitState::Nothing,
         _ => inside,
     };
     word.push(c);

@@ -3,9 +3,9 @@
 use std::fmt;
 
 /// More changes than this make another word.
-const FAR: usize = 3;
+const MAX_DISTANCE: usize = 3;
 /// So many known words are looked at.
-const MOST: usize = 1_000;
+const MAX_CANDIDATES: usize = 1_000;
 
 /// What the user may have meant. Printed behind a message, it is ` (did you mean X?)` or nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,9 +20,9 @@ impl fmt::Display for Hint {
 /// Finds the nearest of the known words, if one is like the word at all.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
     // In a word of three letters, two changes leave nothing of it.
-    let far = FAR.min(word.chars().count().div_ceil(2));
+    let far = MAX_DISTANCE.min(word.chars().count().div_ceil(2));
     let wanted: Vec<char> = word.chars().take(100).collect();
-    let distances = known.into_iter().take(MOST).map(|known| (distance(&wanted, known), known));
+    let distances = known.into_iter().take(MAX_CANDIDATES).map(|known| (distance(&wanted, known), known));
     let best = distances.filter(|(distance, _)| *distance < far).min();
     Hint(best.map(|(_, known)| known.to_owned()))
 }
@@ -30,8 +30,8 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint
 /// How many characters must be added, removed, replaced or exchanged with their neighbours.
 fn distance(word: &[char], other: &str) -> usize {
     let other: Vec<char> = other.chars().take(100).collect();
-    if word.len().abs_diff(other.len()) >= FAR {
-        return FAR;
+    if word.len().abs_diff(other.len()) >= MAX_DISTANCE {
+        return MAX_DISTANCE;
     }
     let mut before: Vec<usize> = Vec::new();
     let mut row: Vec<usize> = (0..=other.len()).collect();

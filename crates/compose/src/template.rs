@@ -8,11 +8,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 /// Variables may stand in the defaults of others so many times.
-const DEEPEST: usize = 50;
+const MAX_DEPTH: usize = 50;
 
 /// Why a template has no value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Invalid {
+pub enum TemplateError {
     /// `${` that does not begin a variable.
     #[error("{0:?} is not a variable; write $$ for a dollar sign")]
     Syntax(String),
@@ -60,7 +60,7 @@ pub struct Braced<'t> {
 
 /// A piece of a template.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Piece<'t> {
+pub enum Segment<'t> {
     Text(&'t str),
     Dollar,
     Named(&'t str),
@@ -69,21 +69,21 @@ pub enum Piece<'t> {
 }
 
 /// Takes the first piece off a template that is not empty.
-pub fn piece<'t>(text: &'t str, budget: &Budget) -> Result<(Piece<'t>, &'t str), Limit> {
-    let Some(dollar) = text.find('$') else { return Ok((Piece::Text(text), "")) };
+pub fn piece<'t>(text: &'t str, budget: &Budget) -> Result<(Segment<'t>, &'t str), Limit> {
+    let Some(dollar) = text.find('$') else { return Ok((Segment::Text(text), "")) };
     if dollar > 0 {
-        return Ok((Piece::Text(&text[..dollar]), &text[dollar..]));
+        return Ok((Segment::Text(&text[..dollar]), &text[dollar..]));
     }
     let rest = &text[1..];
     if let Some(rest) = rest.strip_prefix('$') {
-        return Ok((Piece::Dollar, rest));
+        return Ok((Segment::Dollar, rest));
     }
     if let Some(inside) = rest.strip_prefix('{') {
         return braced(text, inside, budget);
     }
     match name(rest) {
-        "" => Ok((Piece::Text("$"), rest)),
-        name => Ok((Piece::Named(name), &rest[name.len()..])),
+        "" => Ok((Segment::Text("$"), rest)),
+        name => Ok((Segment::Named(name), &rest[name.len()..])),
     }
 }
 
@@ -93,15 +93,15 @@ fn name(text: &str) -> &str {
     if text.starts_with(|c: char| c.is_ascii_digit()) { "" } else { &text[..end] }
 }
 
-fn braced<'t>(text: &'t str, inside: &'t str, budget: &Budget) -> Result<(Piece<'t>, &'t str), Limit> {
-    let invalid = Ok((Piece::Invalid, ""));
+fn braced<'t>(text: &'t str, inside: &'t str, budget: &Budget) -> Result<(Segment<'t>, &'t str), Limit> {
+    let invalid = Ok((Segment::Invalid, ""));
     let name = name(inside);
     let behind = &inside[name.len()..];
     if name.is_empty() {
         return invalid;
     }
     if let Some(rest) = behind.strip_prefix('}') {
-        return Ok((Piece::Braced(Braced { name, rest: None }), rest));
+        return Ok((Segment::Braced(Braced { name, rest: None }), rest));
     }
     let (colon, word) = behind.strip_prefix(':').map_or((false, behind), |word| (true, word));
     let operator = match word.bytes().next() {
@@ -122,7 +122,7 @@ fn braced<'t>(text: &'t str, inside: &'t str, budget: &Budget) -> Result<(Piece<
     if end < start {
         return invalid;
     }
-    Ok((Piece::Braced(Braced { name, rest: Some((operator, colon, &text[start..end])) }), &text[end + 1..]))
+    Ok((Segment::Braced(Braced { name, rest: Some((operator, colon, &text[start..end])) }), &text[end + 1..]))
 }
 
 /// The brace that closes the first one, or the line without it: a variable ends in the line in which it
@@ -150,21 +150,21 @@ fn closing(text: &str) -> Result<usize, &str> {
 }
 
 /// Replaces all variables of a template.
-pub fn substitute(text: &str, scope: &Scope) -> Result<String, Invalid> {
-    expand(text, scope, DEEPEST)
+pub fn substitute(text: &str, scope: &Scope) -> Result<String, TemplateError> {
+    expand(text, scope, MAX_DEPTH)
 }
 
-fn expand(text: &str, scope: &Scope, depth: usize) -> Result<String, Invalid> {
+fn expand(text: &str, scope: &Scope, depth: usize) -> Result<String, TemplateError> {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
     while !rest.is_empty() {
         let (piece, behind) = piece(rest, scope.budget)?;
         match piece {
-            Piece::Text(text) => result.push_str(text),
-            Piece::Dollar => result.push('$'),
-            Piece::Named(name) => result.push_str(&value(name, scope)?),
-            Piece::Braced(braced) => result.push_str(&choose(&braced, scope, depth)?),
-            Piece::Invalid => return Err(Invalid::Syntax(excerpt(rest))),
+            Segment::Text(text) => result.push_str(text),
+            Segment::Dollar => result.push('$'),
+            Segment::Named(name) => result.push_str(&value(name, scope)?),
+            Segment::Braced(braced) => result.push_str(&choose(&braced, scope, depth)?),
+            Segment::Invalid => return Err(TemplateError::Syntax(excerpt(rest))),
         }
         rest = behind;
     }
@@ -178,13 +178,13 @@ fn excerpt(text: &str) -> String {
     line[..end].chars().take(60).collect()
 }
 
-fn find<'a>(name: &str, scope: &Scope<'a>) -> Result<Option<Cow<'a, str>>, Invalid> {
+fn find<'a>(name: &str, scope: &Scope<'a>) -> Result<Option<Cow<'a, str>>, TemplateError> {
     let value = (scope.lookup)(name);
     scope.budget.write(value.as_deref().unwrap_or_default())?;
     Ok(value)
 }
 
-fn value<'a>(name: &str, scope: &Scope<'a>) -> Result<Cow<'a, str>, Invalid> {
+fn value<'a>(name: &str, scope: &Scope<'a>) -> Result<Cow<'a, str>, TemplateError> {
     let value = find(name, scope)?;
     if value.is_none() {
         scope.unset.borrow_mut().insert(name.to_owned());
@@ -192,7 +192,7 @@ fn value<'a>(name: &str, scope: &Scope<'a>) -> Result<Cow<'a, str>, Invalid> {
     Ok(value.unwrap_or_default())
 }
 
-fn choose<'a>(braced: &Braced, scope: &Scope<'a>, depth: usize) -> Result<Cow<'a, str>, Invalid> {
+fn choose<'a>(braced: &Braced, scope: &Scope<'a>, depth: usize) -> Result<Cow<'a, str>, TemplateError> {
     let Some((operator, colon, other)) = braced.rest else { return value(braced.name, scope) };
     let depth = depth.checked_sub(1).ok_or(Limit::Depth)?;
     // The other text is worked out even if it is not used, so a variable that it requires must exist.
@@ -201,7 +201,9 @@ fn choose<'a>(braced: &Braced, scope: &Scope<'a>, depth: usize) -> Result<Cow<'a
     let exists = value.as_deref().is_some_and(|value| !colon || !value.is_empty());
     match (operator, exists) {
         (Operator::Default, false) | (Operator::Replace, true) => Ok(other.into()),
-        (Operator::Require, false) => Err(Invalid::Required { name: braced.name.to_owned(), reason: other }),
+        (Operator::Require, false) => {
+            Err(TemplateError::Required { name: braced.name.to_owned(), reason: other })
+        }
         _ => Ok(value.unwrap_or_default()),
     }
 }

@@ -1,6 +1,6 @@
 //! Foreign files give an error soon and in bounded memory, never a crash.
 
-use gantry_compose::{Cause, Error, Host, Limit, Request, Unreadable, Variables, load};
+use gantry_compose::{Cause, Error, Host, Limit, ReadError, Request, Variables, load};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 struct Files(BTreeMap<String, String>);
 
 impl Host for Files {
-    fn read(&self, path: &str) -> Result<Vec<u8>, Unreadable> {
-        self.0.get(path).map(|text| text.clone().into_bytes()).ok_or(Unreadable::Missing)
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
+        self.0.get(path).map(|text| text.clone().into_bytes()).ok_or(ReadError::Missing)
     }
 
     fn variables(&self) -> Variables {
@@ -27,7 +27,7 @@ fn spent() -> Duration {
 fn answer(files: &[(&str, String)]) -> Result<usize, Error> {
     let files = files.iter().map(|(name, text)| (format!("/p/{name}"), text.clone())).collect();
     let start = spent();
-    let loaded = load(&Request { folder: "/p".to_owned(), ..Request::default() }, &Files(files));
+    let loaded = load(&Request { dir: "/p".to_owned(), ..Request::default() }, &Files(files));
     let time = spent() - start;
     assert!(time < Duration::from_secs(20), "took {time:?}");
     loaded.map(|loaded| loaded.project.services.len())
@@ -125,14 +125,14 @@ fn a_large_file_is_read() {
 fn bytes_that_are_no_text_are_refused() {
     struct Bytes;
     impl Host for Bytes {
-        fn read(&self, path: &str) -> Result<Vec<u8>, Unreadable> {
-            if path == "/p/compose.yaml" { Ok(vec![0xff, 0xfe, 0]) } else { Err(Unreadable::Missing) }
+        fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
+            if path == "/p/compose.yaml" { Ok(vec![0xff, 0xfe, 0]) } else { Err(ReadError::Missing) }
         }
 
         fn variables(&self) -> Variables {
             Variables::new()
         }
     }
-    let error = load(&Request { folder: "/p".to_owned(), ..Request::default() }, &Bytes).unwrap_err();
+    let error = load(&Request { dir: "/p".to_owned(), ..Request::default() }, &Bytes).unwrap_err();
     assert_eq!(error.cause, Cause::Encoding);
 }

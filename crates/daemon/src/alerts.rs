@@ -4,14 +4,14 @@
 //! and web hooks are told when one begins and ends. Users change the rules in a file.
 
 mod cluster;
+mod custom;
 mod node;
-mod own;
 pub mod rules;
 mod webhook;
 
 use crate::daemon::Daemon;
 use jiff::Timestamp;
-use rules::{Current, Rules};
+use rules::{ActiveRules, Rules};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Time between two looks.
-const STEP: Duration = Duration::from_secs(5);
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ pub struct Alert {
     is_of_cluster: bool,
     /// For how long it must be so before anybody is told.
     #[serde(skip)]
-    patience: Duration,
+    pending_for: Duration,
 }
 
 impl Alert {
@@ -67,7 +67,7 @@ impl Alert {
             advice: String::new(),
             since: Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
-            patience: Duration::ZERO,
+            pending_for: Duration::ZERO,
         }
     }
 
@@ -83,12 +83,12 @@ impl Alert {
 
     /// Many things are wrong for a moment and then mend themselves.
     fn after(mut self, seconds: u64) -> Alert {
-        self.patience = Duration::from_secs(seconds);
+        self.pending_for = Duration::from_secs(seconds);
         self
     }
 
     fn is_due(&self, now: Timestamp) -> bool {
-        now.duration_since(self.since).unsigned_abs() >= self.patience
+        now.duration_since(self.since).unsigned_abs() >= self.pending_for
     }
 }
 
@@ -101,7 +101,7 @@ pub struct Alerts {
 
 /// What has changed between two looks.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct News {
+struct AlertChanges {
     begun: Vec<Alert>,
     ended: Vec<Alert>,
 }
@@ -125,10 +125,10 @@ impl Alerts {
     }
 
     /// Takes the result of a look.
-    fn update(&self, found: Vec<Alert>, now: Timestamp, before: Timestamp) -> News {
+    fn update(&self, found: Vec<Alert>, now: Timestamp, before: Timestamp) -> AlertChanges {
         self.has_looked.store(true, Ordering::Relaxed);
         let mut known = self.lock();
-        let mut news = News::default();
+        let mut news = AlertChanges::default();
         let mut next = BTreeMap::new();
         for mut alert in found {
             let key = (alert.rule.clone(), alert.about.clone());
@@ -152,11 +152,11 @@ impl Alerts {
 /// Looks again and again until the daemon stops.
 pub async fn watch(daemon: Arc<Daemon>, stop: CancellationToken) {
     let mut before = Timestamp::now();
-    let mut current = Current::default();
-    while stop.run_until_cancelled(tokio::time::sleep(STEP)).await.is_some() {
+    let mut current = ActiveRules::default();
+    while stop.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
         let now = Timestamp::now();
         let refused = current.refresh(daemon.settings.alert_rules.as_deref(), &daemon.name);
-        let found = look(&daemon, &current.rules).into_iter().chain(refused).collect();
+        let found = evaluate(&daemon, &current.rules).into_iter().chain(refused).collect();
         let news = daemon.alerts.update(found, now, before);
         before = now;
         for alert in &news.begun {
@@ -165,14 +165,14 @@ pub async fn watch(daemon: Arc<Daemon>, stop: CancellationToken) {
         for alert in &news.ended {
             tracing::info!(rule = %alert.rule, about = alert.about, "it is over: {}", alert.summary);
         }
-        webhook::tell(&daemon, news.begun, news.ended, now);
+        webhook::notify(&daemon, news.begun, news.ended, now);
     }
 }
 
-fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
-    let mut found = cluster::look(daemon, rules);
-    found.extend(node::look(daemon, rules));
-    found.extend(own::look(daemon, rules));
+fn evaluate(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
+    let mut found = cluster::evaluate(daemon, rules);
+    found.extend(node::evaluate(daemon, rules));
+    found.extend(custom::evaluate(daemon, rules));
     found
 }
 
@@ -185,13 +185,17 @@ mod tests {
         let alerts = Alerts::default();
         let at = |second: i64| Timestamp::from_second(second).unwrap();
         let short = || vec![Alert::new("Short", Severity::Warning, "web").after(10); 2];
-        assert_eq!(alerts.update(short(), at(100), at(95)), News::default());
-        assert_eq!(alerts.update(short(), at(105), at(100)), News::default());
+        assert_eq!(alerts.update(short(), at(100), at(95)), AlertChanges::default());
+        assert_eq!(alerts.update(short(), at(105), at(100)), AlertChanges::default());
         let begun = alerts.update(short(), at(110), at(105)).begun;
         assert_eq!((begun.len(), begun[0].since), (1, at(100)));
-        assert_eq!(alerts.update(short(), at(115), at(110)), News::default());
+        assert_eq!(alerts.update(short(), at(115), at(110)), AlertChanges::default());
         assert_eq!(alerts.update(Vec::new(), at(120), at(115)).ended.len(), 1);
-        assert_eq!(alerts.update(short(), at(125), at(120)), News::default());
-        assert_eq!(alerts.update(Vec::new(), at(130), at(125)), News::default(), "nobody had heard of it");
+        assert_eq!(alerts.update(short(), at(125), at(120)), AlertChanges::default());
+        assert_eq!(
+            alerts.update(Vec::new(), at(130), at(125)),
+            AlertChanges::default(),
+            "nobody had heard of it"
+        );
     }
 }

@@ -6,7 +6,7 @@
 use crate::daemon::Daemon;
 use gantry_cluster::{AttachRequest, Attachment, Cluster, ErrorKind};
 use gantry_engine::error::Cause;
-use gantry_engine::{BoxFuture, Engine, Given, NetworkSource};
+use gantry_engine::{BoxFuture, ClusterAttachment, Engine, NetworkSource};
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::id::{ContainerId, TaskId};
 use gantry_model::overlay::{IpFamily, Subnet};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How often to look for unused attachments.
-const ROUND: Duration = Duration::from_secs(5);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Requests attachments from the cluster.
 pub struct ClusterNetworks {
@@ -55,12 +55,12 @@ impl ClusterNetworks {
         container: &ContainerId,
         names: Vec<String>,
         wanted: &EndpointSpec,
-    ) -> Result<Option<Given>, Cause> {
+    ) -> Result<Option<ClusterAttachment>, Cause> {
         let held = self.held(container, &[network]);
         if let Some(place) = held.as_ref().filter(|place| place.names == names) {
             return Ok(Some(given(place)));
         }
-        let asked = |family| wanted.addresses.iter().find(|ip| IpFamily::of(**ip) == family);
+        let asked = |family| wanted.addresses.iter().find(|ip| IpFamily::from_address(**ip) == family);
         let text = |ip: Option<&IpAddr>| ip.map(ToString::to_string).unwrap_or_default();
         let request = AttachRequest {
             network: network.to_owned(),
@@ -85,9 +85,12 @@ impl ClusterNetworks {
     }
 }
 
-fn given(place: &Attachment) -> Given {
+fn given(place: &Attachment) -> ClusterAttachment {
     let addresses = place.addresses.iter().filter_map(|cidr| Subnet::parse(cidr).ok());
-    Given { network_id: place.network_id.to_string(), addresses: addresses.map(Subnet::address).collect() }
+    ClusterAttachment {
+        network_id: place.network_id.to_string(),
+        addresses: addresses.map(Subnet::address).collect(),
+    }
 }
 
 impl NetworkSource for ClusterNetworks {
@@ -97,7 +100,7 @@ impl NetworkSource for ClusterNetworks {
         container: &'a ContainerId,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
-    ) -> BoxFuture<'a, Result<Option<Given>, Cause>> {
+    ) -> BoxFuture<'a, Result<Option<ClusterAttachment>, Cause>> {
         Box::pin(self.ask(network, container, names, wanted))
     }
 
@@ -130,9 +133,9 @@ impl NetworkSource for ClusterNetworks {
 
 /// Returns the attachments of removed containers, if there was no leader at the time, or the daemon died in
 /// between.
-pub async fn give_back_unused(daemon: Arc<Daemon>, stop: CancellationToken) {
-    let mut suspects = Suspects::default();
-    while tokio::time::timeout(ROUND, stop.cancelled()).await.is_err() {
+pub async fn release_unused(daemon: Arc<Daemon>, stop: CancellationToken) {
+    let mut suspects = UnusedCandidates::default();
+    while tokio::time::timeout(CLEANUP_INTERVAL, stop.cancelled()).await.is_err() {
         let places = daemon.cluster.attachments().unwrap_or_default();
         let unused = places.into_iter().filter(|place| !in_use(&daemon.engine, place));
         for task in suspects.again(unused.map(|place| place.task).collect()) {
@@ -155,9 +158,9 @@ fn in_use(engine: &Engine, place: &Attachment) -> bool {
 /// The attachments that were unused at the last check. A single check proves nothing: a container that is
 /// just joining a network has an attachment before its record says so.
 #[derive(Debug, Default)]
-struct Suspects(HashSet<TaskId>);
+struct UnusedCandidates(HashSet<TaskId>);
 
-impl Suspects {
+impl UnusedCandidates {
     /// The attachments that were unused this time and last time.
     fn again(&mut self, unused: HashSet<TaskId>) -> Vec<TaskId> {
         let known = std::mem::replace(&mut self.0, unused);
@@ -181,13 +184,13 @@ mod tests {
             names: Vec::new(),
         };
         let addresses = ["10.0.1.7", "fd00::7"].map(|ip| ip.parse().unwrap()).to_vec();
-        assert_eq!(given(&place), Given { network_id: "net1".to_owned(), addresses });
+        assert_eq!(given(&place), ClusterAttachment { network_id: "net1".to_owned(), addresses });
     }
 
     #[test]
     fn a_place_is_given_back_when_it_is_unused_twice() {
         let set = |ids: &[&str]| ids.iter().map(|id| TaskId::parse(id).unwrap()).collect::<HashSet<_>>();
-        let mut suspects = Suspects::default();
+        let mut suspects = UnusedCandidates::default();
         assert_eq!(suspects.again(set(&["joining", "gone"])), []);
         assert_eq!(suspects.again(set(&["gone", "new"])), [TaskId::parse("gone").unwrap()]);
         assert_eq!(suspects.again(set(&["joining"])), []);

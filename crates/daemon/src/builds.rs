@@ -4,18 +4,18 @@
 //! |---|---|
 //! | [`backend`] | answers BuildKit's clients (`/grpc`) |
 //! | [`classic`] | answers `POST /build` |
-//! | [`here`] | answers `gantry build` on the same machine |
+//! | [`local`] | answers `gantry build` on the same machine |
 //! | `tenants` | keeps the sessions, builds and history of clients with different rights apart |
 //! | `client` | gets from a client's session what only the client has: files, secrets, an SSH agent, credentials |
-//! | `recipe` | a Dockerfile with what lies beside it, and the request that it makes with a client's options |
-//! | `running` | a build that runs while its client still talks |
+//! | `dockerfile` | a Dockerfile with what lies beside it, and the request that it makes with a client's options |
+//! | `running_build` | a build that runs while its client still talks |
 //! | `export` | brings a finished image where the client wants it |
 //! | `attest` | which statements about an image a client wants |
-//! | `exchange` | caches outside this node |
+//! | `remote_cache` | caches outside this node |
 //! | `check` | `docker build --check` and `--call` |
 //! | `history` | the latest builds |
 //! | [`cache`] | what is kept for later builds |
-//! | `steps` | the steps as spans |
+//! | `step_spans` | the steps as spans |
 //! | `failure` | why a build failed, with the lines of its Dockerfile |
 
 mod attest;
@@ -24,26 +24,26 @@ pub mod cache;
 mod check;
 pub mod classic;
 mod client;
-mod exchange;
+mod dockerfile;
 mod export;
 mod failure;
-pub mod here;
 mod history;
 mod ignored;
-mod recipe;
-mod running;
-mod steps;
+pub mod local;
+mod remote_cache;
+mod running_build;
+mod step_spans;
 mod tenants;
 
 pub use tenants::Tenants;
 
+use crate::auth::admission::build::AdmittedBuild;
 use crate::pull::Puller;
-use crate::rights::admission::build::Pass;
 use gantry_builder::error::Cause;
-use gantry_builder::journal::Entry;
-use gantry_builder::{Attestations, Builder, Built, Inputs, Journal, Result};
+use gantry_builder::progress::StepProgress;
+use gantry_builder::{Attestations, Builder, BuiltImage, Inputs, ProgressWriter, Result};
 use gantry_engine::{Engine, Event};
-use gantry_images::{Pushed, Store};
+use gantry_images::{PushOutcome, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
@@ -53,7 +53,7 @@ use std::sync::Arc;
 
 /// The parts of this node that builds need.
 #[derive(Clone)]
-pub struct Node {
+pub struct BuildEnv {
     /// The daemon's id.
     pub id: String,
     /// Builds.
@@ -72,7 +72,7 @@ pub struct Node {
     pub networks: Arc<gantry_network::Networks>,
 }
 
-impl Node {
+impl BuildEnv {
     /// The address at which containers reach the host. A migration may change that of the default network.
     fn host_gateway(&self) -> Option<IpAddr> {
         self.host_gateway.or_else(|| {
@@ -84,11 +84,11 @@ impl Node {
     /// Records an image with what is to be stated about it, and gives it these names.
     async fn put(
         &self,
-        pass: &Pass,
-        images: &[Arc<Built>],
+        pass: &AdmittedBuild,
+        images: &[Arc<BuiltImage>],
         names: &[Reference],
         wanted: &Attestations,
-    ) -> Result<Stored> {
+    ) -> Result<StoredImage> {
         let mut others = Vec::new();
         let images = images.iter().map(|image| pass.image(image, names)).collect::<Result<Vec<_>>>()?;
         let id = match images.as_slice() {
@@ -105,18 +105,18 @@ impl Node {
             self.engine.publish(Event::local("image", "tag", id.to_string()).with("name", name.familiar()));
         }
         others.retain(|other| *other != id);
-        Ok(Stored { id, others })
+        Ok(StoredImage { id, others })
     }
 
     /// The same, with lines of progress in a step.
     async fn store(
         &self,
-        pass: &Pass,
-        images: &[Arc<Built>],
+        pass: &AdmittedBuild,
+        images: &[Arc<BuiltImage>],
         names: &[Reference],
         wanted: &Attestations,
-        entry: &Entry,
-    ) -> Result<Stored> {
+        entry: &StepProgress,
+    ) -> Result<StoredImage> {
         let begun = Timestamp::now();
         let stored = self.put(pass, images, names, wanted).await?;
         entry.transfer(&format!("writing image {}", stored.id), 0, 0, begun, true);
@@ -128,7 +128,7 @@ impl Node {
 
     async fn record(
         &self,
-        image: &Arc<Built>,
+        image: &Arc<BuiltImage>,
         names: &[Reference],
         wanted: &Attestations,
     ) -> Result<ImageId> {
@@ -140,8 +140,13 @@ impl Node {
     }
 
     /// Records images that leave the node and are not to stay.
-    async fn lend(&self, pass: &Pass, images: &[Arc<Built>], wanted: &Attestations) -> Result<Lent> {
-        let mut lent = Lent { ids: Vec::new(), images: Arc::clone(&self.images) };
+    async fn store_temporary(
+        &self,
+        pass: &AdmittedBuild,
+        images: &[Arc<BuiltImage>],
+        wanted: &Attestations,
+    ) -> Result<TemporaryImages> {
+        let mut lent = TemporaryImages { ids: Vec::new(), images: Arc::clone(&self.images) };
         for image in images {
             lent.ids.push(self.record(&pass.image(image, &[])?, &[], wanted).await?);
         }
@@ -151,11 +156,11 @@ impl Node {
     /// Pushes an image of this node under one of its names.
     async fn push(
         &self,
-        pass: &Pass,
+        pass: &AdmittedBuild,
         name: &Reference,
         client: &dyn Inputs,
-        (journal, entry): (&Journal, &Entry),
-    ) -> Result<Pushed> {
+        (journal, entry): (&ProgressWriter, &StepProgress),
+    ) -> Result<PushOutcome> {
         pass.push(name)?;
         let (begun, title) = (Timestamp::now(), format!("pushing {name}"));
         entry.transfer(&title, 0, 0, begun, false);
@@ -163,27 +168,27 @@ impl Node {
         let registries = self.puller.registries();
         let pushed = self.images.push(name, None, login, registries, Arc::new(())).await?;
         entry.transfer(&title, 0, 0, begun, true);
-        if let Some(why) = &pushed.unstated {
-            journal.warn(why.clone(), "A registry needs to take OCI artifacts for that.");
+        if let Some(reason) = &pushed.unstated {
+            journal.warn(reason.clone(), "A registry needs to take OCI artifacts for that.");
         }
         Ok(pushed)
     }
 }
 
 /// A recorded image.
-struct Stored {
+struct StoredImage {
     id: ImageId,
     /// The images for its other platforms.
     others: Vec<ImageId>,
 }
 
 /// Images without a name. Dropping this removes them, unless they have got one.
-struct Lent {
+struct TemporaryImages {
     ids: Vec<ImageId>,
     images: Arc<Store>,
 }
 
-impl Drop for Lent {
+impl Drop for TemporaryImages {
     fn drop(&mut self) {
         let (ids, images) = (std::mem::take(&mut self.ids), Arc::clone(&self.images));
         std::thread::spawn(move || {

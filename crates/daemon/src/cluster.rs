@@ -13,7 +13,7 @@ use std::net::IpAddr;
 
 impl Daemon {
     /// The value of the `Swarm` header of `/_ping`.
-    pub fn swarm_word(&self) -> &'static str {
+    pub fn swarm_header(&self) -> &'static str {
         let info = self.cluster.info();
         match (info.local_node_state, info.control_available) {
             _ if info.alone => LocalNodeState::Inactive.as_str(),

@@ -1,16 +1,16 @@
 //! The parts of the daemon, as every handler sees them.
 
 use crate::alerts::Alerts;
+use crate::auth::Authorizer;
 use crate::builds;
-use crate::collection::{self, Collector};
+use crate::dashboard::Access;
 use crate::faults::Injections;
-use crate::front::acme::Failures;
+use crate::gc::{self, Collector};
 use crate::history::History;
 use crate::host::Host;
+use crate::http_ingress::acme::Failures;
 use crate::job_trace;
-use crate::panel::Access;
 use crate::pull::Puller;
-use crate::rights::Gate;
 use crate::routes::{Locks, Relays, Subscriptions};
 use crate::settings::Settings;
 use futures_util::{StreamExt, stream};
@@ -23,17 +23,17 @@ use gantry_model::container::ContainerStatus;
 use gantry_model::node::Node;
 use gantry_network::Networks;
 use gantry_registry::Registry;
-use gantry_router::Front;
+use gantry_router::HttpIngress;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 /// So many containers are read at the same time.
-const AT_ONCE: usize = 8;
+const READ_CONCURRENCY: usize = 8;
 
 /// Labels that tell to what a container belongs, with their names in figures (cAdvisor's) and in logs (OpenTelemetry's).
-pub const KEPT_LABELS: [(&str, &str, &str); 3] = [
+pub const EXPORTED_LABELS: [(&str, &str, &str); 3] = [
     (
         LABEL_PROJECT,
         "container_label_com_docker_compose_project",
@@ -68,7 +68,7 @@ pub struct Daemon {
     /// Networks of this node.
     pub networks: Arc<Networks>,
     /// The router of this node.
-    pub front: Arc<Front>,
+    pub http_ingress: Arc<HttpIngress>,
     /// Hosts for which no certificate could be got.
     pub certificates: Failures,
     /// Containers, volumes, events.
@@ -78,7 +78,7 @@ pub struct Daemon {
     /// Takes over from Docker.
     pub migrations: gantry_migration::Migrations,
     /// The parts that builds need.
-    pub node: builds::Node,
+    pub node: builds::BuildEnv,
     /// The server for BuildKit's clients.
     pub builds: builds::Tenants,
     /// The node's own registry, if it has one.
@@ -94,11 +94,11 @@ pub struct Daemon {
     /// What removes things that nothing uses.
     pub collector: Collector,
     /// Why the trace of jobs can't be written.
-    pub job_trace: job_trace::Failure,
+    pub job_trace: job_trace::LastError,
     /// Who may do what.
-    pub rights: Gate,
+    pub authorizer: Authorizer,
     /// Who may see the panel.
-    pub panel: Access,
+    pub dashboard: Access,
     /// Who changes which application.
     pub applications: Locks,
     /// The output that is on its way to attached clients.
@@ -133,7 +133,7 @@ impl Daemon {
             let stats = self.engine.containers.stats(view.id.as_str()).await.ok()?;
             Some((keep(view), stats))
         });
-        read.buffered(AT_ONCE).filter_map(std::future::ready).collect().await
+        read.buffered(READ_CONCURRENCY).filter_map(std::future::ready).collect().await
     }
 
     /// Whether this node leads the managers of its cluster.
@@ -170,20 +170,20 @@ impl Daemon {
             "No cgroups are delegated to this user: no limits, pause, top or stats",
         );
         match self.settings.rootless() {
-            Some(folder) => folder.trouble().iter().for_each(|text| need(false, text)),
+            Some(dir) => dir.network_problem().iter().for_each(|text| need(false, text)),
             None => need(crate::host::forwarding(), "IPv4 forwarding is disabled"),
         }
         need(
-            self.settings.isolation.link_rate.is_none() || self.networks.promisable_rate().is_some(),
+            self.settings.isolation.link_rate.is_none() || self.networks.reservable_rate().is_some(),
             "--network-rate has no effect: the daemon's log says why",
         );
         need(
-            self.networks.promised_rate() <= self.networks.promisable_rate().unwrap_or(0),
+            self.networks.guaranteed_rate() <= self.networks.reservable_rate().unwrap_or(0),
             "running tasks were promised more bandwidth than --network-rate allows now: raise it, or replace them",
         );
-        crate::signatures::warning(&self.settings.reach).iter().for_each(|text| need(false, text));
+        crate::signatures::warning(&self.settings.registries).iter().for_each(|text| need(false, text));
         self.engine.warnings().iter().for_each(|text| need(false, text));
-        collection::warning(self).iter().for_each(|text| need(false, text));
+        gc::warning(self).iter().for_each(|text| need(false, text));
         self.settings.warnings.iter().for_each(|text| need(false, text));
         warnings
     }

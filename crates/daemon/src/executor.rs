@@ -8,29 +8,29 @@
 
 mod container;
 mod controller;
+mod custom_metric;
 mod describe;
 mod failure;
-mod figure;
 mod files;
 mod functions;
-pub(crate) mod generic;
+pub(crate) mod generic_resources;
 mod handover;
 mod hooks;
-mod listening;
-mod resident;
+mod one_off;
+mod preflight;
+mod resident_job;
 mod run_logs;
-mod single;
-mod trial;
+mod tcp_sockets;
 mod usage;
 
-use crate::front;
+use crate::http_ingress;
 use crate::pull::Puller;
 use controller::{Controller, Images};
 use failure::Failure;
 use futures_util::StreamExt;
 use gantry_cluster::executor::{
-    Executor, FrontDoor, ImageArchive, ImageSource, LogChunk, LogOptions, LogSource, LogStream, TaskContext,
-    TaskController, TaskError, async_trait,
+    Executor, HttpIngressUpdate, ImageArchive, ImageSource, LogChunk, LogOptions, LogSource, LogStream,
+    TaskContext, TaskController, TaskError, async_trait,
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
 use gantry_model::container::ContainerStatus;
@@ -39,13 +39,13 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
-use gantry_model::node::{NodeDescription, PathTrouble};
+use gantry_model::node::{NodeDescription, PathProblem};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::ServiceSpec;
 use gantry_model::task::Task;
 use gantry_network::Networks;
 use gantry_planner::State;
-use gantry_router::Front;
+use gantry_router::HttpIngress;
 use std::collections::HashSet;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
@@ -56,8 +56,8 @@ use tokio_stream::wrappers::ReceiverStream;
 pub use container::{COMPANION, LABEL_TASK_ID, outline, outline_of_mount};
 pub use describe::Description;
 pub(crate) use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
+pub use preflight::Candidate;
 pub use run_logs::RunLogs;
-pub use trial::Candidate;
 
 /// The request for a container that is like those of a service, but belongs to no task.
 pub fn single(
@@ -67,16 +67,16 @@ pub fn single(
     state: &State,
     hostname: &str,
 ) -> Result<CreateRequest, TaskError> {
-    let company = |name: &str| controller::company(engine, name, 1);
+    let company = |name: &str| controller::colocated_container(engine, name, 1);
     let socket = engine.config().api_socket.as_deref();
-    single::request(service, asked, state, hostname, socket, company).map_err(TaskError::from)
+    one_off::request(service, asked, state, hostname, socket, company).map_err(TaskError::from)
 }
 
 /// The executor of this node.
 pub struct NodeExecutor {
     engine: Engine,
     networks: Arc<Networks>,
-    front: Arc<Front>,
+    http_ingress: Arc<HttpIngress>,
     puller: Arc<Puller>,
     description: Description,
     run_logs: RunLogs,
@@ -91,13 +91,22 @@ impl NodeExecutor {
     pub fn new(
         engine: Engine,
         networks: Arc<Networks>,
-        front: Arc<Front>,
+        http_ingress: Arc<HttpIngress>,
         puller: Arc<Puller>,
         description: Description,
         run_logs: RunLogs,
         clients: mpsc::Sender<UnixStream>,
     ) -> Self {
-        Self { engine, networks, front, puller, description, run_logs, clients, own_networks: Arc::default() }
+        Self {
+            engine,
+            networks,
+            http_ingress,
+            puller,
+            description,
+            run_logs,
+            clients,
+            own_networks: Arc::default(),
+        }
     }
 }
 
@@ -146,20 +155,20 @@ impl Executor for NodeExecutor {
     }
 
     async fn learn_overlay(&self, overlay: OverlayState) {
-        self.front.learn(|wanted| front::place(wanted, &overlay));
+        self.http_ingress.learn(|wanted| http_ingress::set_location(wanted, &overlay));
         self.networks.learn_overlay(overlay);
     }
 
-    async fn learn_front(&self, door: FrontDoor) {
-        self.front.learn(|wanted| front::learn(wanted, door));
+    async fn learn_http_ingress(&self, door: HttpIngressUpdate) {
+        self.http_ingress.learn(|wanted| http_ingress::learn(wanted, door));
     }
 
     async fn follow_overlay(&self) -> Result<(), TaskError> {
-        let (networks, front) = (Arc::clone(&self.networks), Arc::clone(&self.front));
+        let (networks, http_ingress) = (Arc::clone(&self.networks), Arc::clone(&self.http_ingress));
         let follow = move || {
             let applied = networks.follow_overlay();
             // A router that doesn't answer is started again, and must not hold up the rest.
-            if let Err(error) = front.follow() {
+            if let Err(error) = http_ingress.follow() {
                 tracing::warn!(error = chain(&error), "the router does not follow");
             }
             applied
@@ -192,7 +201,7 @@ impl Executor for NodeExecutor {
     fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController> {
         let (engine, run_logs) = (self.engine.clone(), self.run_logs.clone());
         if let Some(call) = task.task.call().cloned() {
-            return Arc::new(resident::Caller::new(engine, run_logs, task.task, call));
+            return Arc::new(resident_job::CallController::new(engine, run_logs, task.task, call));
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
         let images = Images { puller: Arc::clone(&self.puller), source: images };
@@ -234,7 +243,7 @@ impl Executor for NodeExecutor {
             if let Err(error) = self.engine.containers.remove(view.id.as_str(), options).await {
                 tracing::warn!(
                     container = view.id.short(),
-                    error = error.whole(),
+                    error = error.full_message(),
                     "the container of a past task stays"
                 );
             }
@@ -270,31 +279,32 @@ impl Executor for NodeExecutor {
         self.engine.extend_lease(until).map_err(TaskError::from)
     }
 
-    async fn tell(&self, address: &str, document: String) -> Result<(), TaskError> {
-        let told = gantry_images::client::tell(address, document.into(), self.puller.registries());
+    async fn send_webhook(&self, address: &str, document: String) -> Result<(), TaskError> {
+        let told = gantry_images::client::post_json(address, document.into(), self.puller.registries());
         told.await.map_err(TaskError::from)
     }
 
     async fn loads(&self) -> Vec<ServiceLoad> {
-        let services = self.front.scaled();
+        let services = self.http_ingress.scaled();
         if services.is_empty() {
             return Vec::new();
         }
-        let front = Arc::clone(&self.front);
-        let loads = gantry_task::spawn_blocking(move || front.loads(services)).await.unwrap_or_default();
+        let http_ingress = Arc::clone(&self.http_ingress);
+        let loads =
+            gantry_task::spawn_blocking(move || http_ingress.loads(services)).await.unwrap_or_default();
         usage::add(&self.engine, loads).await
     }
 
-    async fn figure(&self, address: &str) -> Result<f64, TaskError> {
-        figure::fetch(address, self.puller.registries()).await.map_err(TaskError::from)
+    async fn fetch_metric(&self, address: &str) -> Result<f64, TaskError> {
+        custom_metric::fetch(address, self.puller.registries()).await.map_err(TaskError::from)
     }
 
     fn waiting(&self) -> Option<watch::Receiver<u64>> {
-        Some(self.front.waiting())
+        Some(self.http_ingress.waiting())
     }
 
-    fn path_trouble(&self) -> Vec<PathTrouble> {
-        self.networks.path_trouble()
+    fn path_problems(&self) -> Vec<PathProblem> {
+        self.networks.path_problems()
     }
 
     fn silent_nodes(&self) -> Vec<NodeId> {

@@ -27,27 +27,27 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Time between two readings.
-const STEP: Duration = Duration::from_secs(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// Readings in the last hour.
-const HOUR: usize = 360;
+const SAMPLES_PER_HOUR: usize = 360;
 /// Readings of which a point of the last day is the mean.
-const MEAN: u16 = 30;
+const SAMPLES_PER_POINT: u16 = 30;
 /// Points in the last day.
-const DAY: usize = 288;
+const POINTS_PER_DAY: usize = 288;
 /// Readings take at most one part in so many of the daemon's time.
-const SHARE: u32 = 50;
+const DUTY_CYCLE_DIVISOR: u32 = 50;
 /// Longer names of services are no names. They are what an image's labels say.
-const NAME: usize = 256;
+const MAX_NAME_LEN: usize = 256;
 /// Labels with the service of a container, by its id or by its application and name.
-const SERVICE: &str = "com.docker.swarm.service.id";
-const COMPOSE: [&str; 2] = [LABEL_PROJECT, LABEL_SERVICE];
+const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
+const COMPOSE_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_SERVICE];
 
 /// The figures of a moment: processor in percent of one, memory in bytes, received, sent, read and written bytes in a
 /// second, processes.
 pub type Values = [f32; 7];
 
 /// A moment on the clock that only goes forward, and in seconds since 1970.
-type Now = (Instant, u32);
+type SampleTime = (Instant, u32);
 
 /// The figures at a time, in seconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -101,14 +101,19 @@ impl Subject {
     /// The service to which a container belongs.
     fn service_of(view: &ContainerView) -> Option<Subject> {
         let labels = &view.spec.program.labels;
-        let named = || Some(format!("{}/{}", labels.get(COMPOSE[0])?, labels.get(COMPOSE[1])?));
-        labels.get(SERVICE).cloned().or_else(named).filter(|name| name.len() <= NAME).map(Subject::Service)
+        let named = || Some(format!("{}/{}", labels.get(COMPOSE_LABELS[0])?, labels.get(COMPOSE_LABELS[1])?));
+        labels
+            .get(LABEL_SERVICE_ID)
+            .cloned()
+            .or_else(named)
+            .filter(|name| name.len() <= MAX_NAME_LEN)
+            .map(Subject::Service)
     }
 }
 
 /// The history of a subject.
 #[derive(Debug, Default)]
-struct Track {
+struct Series {
     last: Option<(Instant, Reading)>,
     hour: VecDeque<Point>,
     day: VecDeque<Point>,
@@ -117,9 +122,9 @@ struct Track {
     count: u16,
 }
 
-impl Track {
+impl Series {
     /// Takes a reading. Returns what was used since the last one.
-    fn read(&mut self, (at, time): Now, reading: Reading) -> Option<Values> {
+    fn read(&mut self, (at, time): SampleTime, reading: Reading) -> Option<Values> {
         let (before, old) = self.last.replace((at, reading))?;
         let values = rates(&old, &reading, at.duration_since(before).as_secs_f64());
         self.add(time, values);
@@ -127,12 +132,12 @@ impl Track {
     }
 
     fn add(&mut self, time: u32, values: Values) {
-        push(&mut self.hour, Point { time, values }, HOUR);
+        push(&mut self.hour, Point { time, values }, SAMPLES_PER_HOUR);
         self.sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
         self.count += 1;
-        if self.count == MEAN {
-            let values = self.sum.map(|sum| sum / f32::from(MEAN));
-            push(&mut self.day, Point { time, values }, DAY);
+        if self.count == SAMPLES_PER_POINT {
+            let values = self.sum.map(|sum| sum / f32::from(SAMPLES_PER_POINT));
+            push(&mut self.day, Point { time, values }, POINTS_PER_DAY);
             (self.sum, self.count) = (Values::default(), 0);
         }
     }
@@ -183,7 +188,7 @@ fn rates(old: &Reading, new: &Reading, seconds: f64) -> Values {
 /// The figures as clients get them: one list for each, with the same length.
 #[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Curves {
+pub struct Charts {
     times: Vec<u32>,
     #[serde(rename = "CPU")]
     cpu: Vec<f32>,
@@ -200,7 +205,7 @@ pub struct Curves {
 
 /// Which part of the history is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Span {
+pub enum TimeRange {
     /// Readings of the last hour.
     Hour,
     /// Means over the last day.
@@ -213,7 +218,7 @@ pub enum Span {
 #[derive(Debug)]
 pub struct History {
     path: PathBuf,
-    tracks: Mutex<HashMap<Subject, Track>>,
+    tracks: Mutex<HashMap<Subject, Series>>,
     /// The volumes in use, with the sizes that were measured last.
     volumes: Mutex<HashMap<String, u64>>,
 }
@@ -228,37 +233,37 @@ impl History {
         History { path, tracks: Mutex::new(tracks), volumes: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Subject, Track>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Subject, Series>> {
         self.tracks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The curves of a subject; empty ones if it has no history.
-    pub fn curves(&self, subject: &Subject, span: Span) -> Curves {
+    pub fn charts(&self, subject: &Subject, span: TimeRange) -> Charts {
         let tracks = self.lock();
-        let mut curves = Curves::default();
-        let Some(track) = tracks.get(subject) else { return curves };
+        let mut charts = Charts::default();
+        let Some(track) = tracks.get(subject) else { return charts };
         let (points, first) = match span {
-            Span::Hour => (&track.hour, 0),
-            Span::Day => (&track.day, 0),
-            Span::Now => (&track.hour, track.hour.len().saturating_sub(1)),
+            TimeRange::Hour => (&track.hour, 0),
+            TimeRange::Day => (&track.day, 0),
+            TimeRange::Now => (&track.hour, track.hour.len().saturating_sub(1)),
         };
-        let unfinished = track.unfinished().filter(|_| span == Span::Day);
+        let unfinished = track.unfinished().filter(|_| span == TimeRange::Day);
         let points = points.iter().skip(first).chain(&unfinished);
         if matches!(subject, Subject::Volume(_)) {
-            (curves.times, curves.size) = points.map(|point| (point.time, point.values[0])).unzip();
-            return curves;
+            (charts.times, charts.size) = points.map(|point| (point.time, point.values[0])).unzip();
+            return charts;
         }
         for Point { time, values: [cpu, memory, received, sent, read, written, processes] } in points {
-            curves.times.push(*time);
-            curves.cpu.push(*cpu);
-            curves.memory.push(*memory);
-            curves.received.push(*received);
-            curves.sent.push(*sent);
-            curves.read.push(*read);
-            curves.written.push(*written);
-            curves.processes.push(*processes);
+            charts.times.push(*time);
+            charts.cpu.push(*cpu);
+            charts.memory.push(*memory);
+            charts.received.push(*received);
+            charts.sent.push(*sent);
+            charts.read.push(*read);
+            charts.written.push(*written);
+            charts.processes.push(*processes);
         }
-        curves
+        charts
     }
 
     /// The figures of the last minute's last reading.
@@ -284,13 +289,13 @@ pub async fn record(daemon: Arc<Daemon>, stop: CancellationToken) {
         let begun = Instant::now();
         read_all(&daemon).await;
         readings += 1;
-        if readings == MEAN {
+        if readings == SAMPLES_PER_POINT {
             readings = 0;
             let daemon = Arc::clone(&daemon);
             drop(gantry_task::spawn_blocking(move || daemon.history.keep()).await);
         }
         let taken = begun.elapsed();
-        pause = STEP.saturating_sub(taken).max(taken * SHARE);
+        pause = SAMPLE_INTERVAL.saturating_sub(taken).max(taken * DUTY_CYCLE_DIVISOR);
     }
     daemon.history.keep();
 }
@@ -323,8 +328,8 @@ fn of_size(size: u64) -> Values {
 
 /// Adds the readings of running containers to their histories and those of their services. Forgets containers that are gone.
 fn take(
-    tracks: &mut HashMap<Subject, Track>,
-    now: Now,
+    tracks: &mut HashMap<Subject, Series>,
+    now: SampleTime,
     running: impl Iterator<Item = (String, Option<Subject>, Reading)>,
     known: &HashSet<String>,
 ) {
@@ -360,13 +365,13 @@ mod tests {
 
     #[test]
     fn the_day_is_made_of_means_and_nothing_grows_for_ever() {
-        let mut track = Track::default();
+        let mut track = Series::default();
         let start = Instant::now();
         for count in 0..20_000u32 {
-            track.read((start + STEP * count, count), reading(u64::from(count)));
+            track.read((start + SAMPLE_INTERVAL * count, count), reading(u64::from(count)));
         }
-        assert_eq!((track.hour.len(), track.day.len()), (HOUR, DAY));
-        assert_eq!((track.hour.capacity(), track.day.capacity()), (HOUR, DAY));
+        assert_eq!((track.hour.len(), track.day.len()), (SAMPLES_PER_HOUR, POINTS_PER_DAY));
+        assert_eq!((track.hour.capacity(), track.day.capacity()), (SAMPLES_PER_HOUR, POINTS_PER_DAY));
         // One second of processor time in ten seconds.
         let wanted = [10.0, 5.0, 100.0, 0.0, 0.0, 0.0, 2.0];
         assert_eq!(track.hour.back().unwrap().values, wanted);
@@ -384,7 +389,7 @@ mod tests {
         let service = Subject::Service("web".into());
         let start = Instant::now();
         let mut look = |count: u32, running: &[&str]| {
-            let now = (start + STEP * count, 1_000_000 + 10 * count);
+            let now = (start + SAMPLE_INTERVAL * count, 1_000_000 + 10 * count);
             let readings =
                 running.iter().map(|id| ((*id).to_owned(), Some(service.clone()), reading(u64::from(count))));
             take(&mut tracks, now, readings, &running.iter().map(|id| (*id).to_owned()).collect());
@@ -403,15 +408,15 @@ mod tests {
 
     #[test]
     fn the_history_survives_the_daemon() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("history");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("history");
         let history = History::open(path.clone());
         let a = Subject::Container("a".into());
-        assert_eq!(history.curves(&a, Span::Hour), Curves::default());
+        assert_eq!(history.charts(&a, TimeRange::Hour), Charts::default());
         let start = Instant::now();
         for count in 0..70 {
             let mut tracks = history.lock();
-            let now = (start + STEP * count, count);
+            let now = (start + SAMPLE_INTERVAL * count, count);
             for subject in [&a, &Subject::Service("b".into()), &Subject::Node] {
                 tracks.entry(subject.clone()).or_default().read(now, reading(u64::from(count)));
             }
@@ -419,12 +424,12 @@ mod tests {
         history.keep();
         let again = History::open(path.clone());
         for subject in [&a, &Subject::Service("b".into()), &Subject::Node] {
-            assert_eq!(again.curves(subject, Span::Hour), history.curves(subject, Span::Hour));
-            assert_eq!(again.curves(subject, Span::Day).times.len(), 2);
-            assert_eq!(again.curves(subject, Span::Now).times.len(), 1);
+            assert_eq!(again.charts(subject, TimeRange::Hour), history.charts(subject, TimeRange::Hour));
+            assert_eq!(again.charts(subject, TimeRange::Day).times.len(), 2);
+            assert_eq!(again.charts(subject, TimeRange::Now).times.len(), 1);
         }
         let whole = std::fs::read(&path).unwrap();
         std::fs::write(&path, &whole[..whole.len() / 2]).unwrap();
-        assert_eq!(History::open(path).curves(&a, Span::Hour), Curves::default());
+        assert_eq!(History::open(path).charts(&a, TimeRange::Hour), Charts::default());
     }
 }

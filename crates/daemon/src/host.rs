@@ -79,7 +79,7 @@ pub struct Disk {
 
 impl Disk {
     /// The one with this path; `None` if the kernel doesn't tell.
-    pub fn of(path: &Path) -> Option<Disk> {
+    pub fn for_path(path: &Path) -> Option<Disk> {
         let disk = rustix::fs::statvfs(path).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Some(Disk { size: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })

@@ -2,16 +2,16 @@
 //! answers, hijacking.
 
 pub mod body;
-pub mod call;
 pub mod client;
 pub mod error;
 pub mod hijack;
 pub mod progress;
+pub mod request_context;
 pub mod routing;
 pub mod stream;
 pub mod websocket;
 
-pub use body::{Heard, Json};
-pub use call::Call;
+pub use body::{Json, JsonWithWarnings};
 pub use error::{ApiError, Reply};
 pub use hijack::{Hijack, InputEnd};
+pub use request_context::RequestContext;

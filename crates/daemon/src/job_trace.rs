@@ -21,10 +21,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The time between two writes, and between two that fail.
-const STEP: Duration = Duration::from_secs(1);
-const AGAIN: Duration = Duration::from_secs(3);
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The events of so many runs are written together.
-const BATCH: usize = 1000;
+const BATCH_SIZE: usize = 1000;
 
 /// Where the trace goes. Printed, it shows no password.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,9 +51,9 @@ impl FromStr for Target {
 
 /// Why the trace can't be written now.
 #[derive(Debug, Default)]
-pub struct Failure(Mutex<Option<String>>);
+pub struct LastError(Mutex<Option<String>>);
 
-impl Failure {
+impl LastError {
     /// The reason, if the last write has failed.
     pub fn get(&self) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -120,7 +120,7 @@ fn events(run: &Run) -> Vec<Event<'_>> {
 }
 
 /// The events that a run did not have before.
-fn news<'r>(change: &Changed<'r, Run>) -> Vec<Event<'r>> {
+fn new_events<'r>(change: &Changed<'r, Run>) -> Vec<Event<'r>> {
     let known: HashSet<String> =
         change.before.into_iter().flat_map(|run| events(run)).map(|event| event.id).collect();
     change.now.into_iter().flat_map(|run| events(run)).filter(|event| !known.contains(&event.id)).collect()
@@ -128,8 +128,8 @@ fn news<'r>(change: &Changed<'r, Run>) -> Vec<Event<'r>> {
 
 /// An open target.
 enum Sink {
-    File(file::Lines),
-    Postgres(postgres::Table),
+    File(file::FileSink),
+    Postgres(postgres::PostgresSink),
 }
 
 impl Sink {
@@ -137,11 +137,11 @@ impl Sink {
         let mut changes = state.runs().changes(written.runs());
         changes.retain(|change| change.now.is_some());
         changes.sort_unstable_by_key(|change| change.now.map(|run| run.version));
-        for changes in changes.chunks(BATCH) {
+        for changes in changes.chunks(BATCH_SIZE) {
             match self {
                 Self::File(lines) => lines.write(state, changes).await?,
                 Self::Postgres(table) => {
-                    table.write(&changes.iter().flat_map(news).collect::<Vec<_>>()).await?
+                    table.write(&changes.iter().flat_map(new_events).collect::<Vec<_>>()).await?
                 }
             }
         }
@@ -155,8 +155,8 @@ impl Sink {
 /// Writes the trace while this node is a manager, until the daemon stops.
 pub async fn write(daemon: Arc<Daemon>, stop: CancellationToken) {
     let mut sink = match daemon.settings.job_trace.clone() {
-        Some(Target::File(path)) => Sink::File(file::Lines::new(path, &daemon.settings.data_root)),
-        Some(Target::Postgres(config)) => Sink::Postgres(postgres::Table::new(config)),
+        Some(Target::File(path)) => Sink::File(file::FileSink::new(path, &daemon.settings.data_root)),
+        Some(Target::Postgres(config)) => Sink::Postgres(postgres::PostgresSink::new(config)),
         None => return,
     };
     let writing = async {
@@ -164,7 +164,7 @@ pub async fn write(daemon: Arc<Daemon>, stop: CancellationToken) {
         loop {
             let state = daemon.cluster.known_state().unwrap_or_else(|| Arc::clone(&written));
             let failure = sink.write(&written, &state).await.err().map(|error| chain(&error));
-            let pause = if failure.is_some() { AGAIN } else { STEP };
+            let pause = if failure.is_some() { RETRY_DELAY } else { WRITE_INTERVAL };
             if failure.is_none() {
                 written = state;
             }

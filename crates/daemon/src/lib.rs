@@ -10,15 +10,15 @@
 //! | [`rootless`] | the namespaces of a daemon without root, and the process that keeps them | |
 //! | [`systemd`] | its sockets, readiness, the watchdog, the cgroup of what outlives the daemon | a clock |
 //! | [`server`], [`listen`] | sockets, connections, the version prefix, hijacking with `200 OK` | clients |
-//! | [`rights`] | who may do what, scoped sockets, the audit log | requests, the cluster's rules |
+//! | [`auth`] | who may do what, scoped sockets, the audit log | requests, the cluster's rules |
 //! | [`registry`] | Gantry's own registry, beside the daemon or alone | clients |
 //! | [`http`] | errors, requests, streamed answers, hijacked sessions | |
 //! | [`history`], [`alerts`] | what was used, and what needs attention | clocks |
-//! | [`collection`] | removes what nothing uses | a clock, the disk, pulls, clients |
+//! | [`gc`] | removes what nothing uses | a clock, the disk, pulls, clients |
 //! | [`telemetry`] | logs and traces for OpenTelemetry | the log, containers, requests |
 //! | [`job_trace`] | the events of jobs, for a file or PostgreSQL | a clock |
-//! | [`panel`] | pages for browsers, and who may see them | clients |
-//! | `front` | what the router of this node has to know | orders of the managers |
+//! | [`dashboard`] | pages for browsers, and who may see them | clients |
+//! | `http_ingress` | what the router of this node has to know | orders of the managers |
 //! | [`faults`] | faults on purpose: the leader's part, and each node's | clocks, the store, the leader |
 //! | [`builds`] | images from Dockerfiles | clients |
 //! | `signatures` | shows the signature policy, and tells what it has refused | pulls |
@@ -27,27 +27,27 @@
 
 pub mod alerts;
 pub mod attachments;
-pub mod authorization;
+pub mod auth;
+pub mod authz_plugins;
 mod builds;
 pub mod cluster;
-pub mod collection;
 pub mod daemon;
+mod dashboard;
 pub mod drivers;
 mod executor;
 pub mod faults;
-mod front;
+pub mod gc;
 pub mod history;
 pub mod host;
 pub mod http;
+mod http_ingress;
 pub mod job_trace;
 pub mod listen;
+pub mod live_migration;
 pub mod lock;
 mod metrics;
-pub mod moving;
-mod panel;
 pub mod pull;
 pub mod registry;
-pub mod rights;
 pub mod rootless;
 pub mod routes;
 pub mod server;
@@ -57,7 +57,7 @@ pub mod start;
 pub mod systemd;
 pub mod telemetry;
 
-pub use panel::confine;
+pub use dashboard::confine;
 
 use settings::Invocation;
 use std::process::ExitCode;
@@ -102,7 +102,9 @@ pub fn main(args: &[String]) -> ExitCode {
             return exit_code(start::halt::run(*settings));
         }
         Ok(Invocation::HandOver(cgroup)) => {
-            return exit_code(systemd::Keepers::open(&cgroup).and_then(|keepers| keepers.gather()));
+            return exit_code(
+                systemd::HelperCgroup::open(&cgroup).and_then(|helper_cgroup| helper_cgroup.gather()),
+            );
         }
         Ok(Invocation::Run(settings)) => *settings,
         Err(error) => {

@@ -18,10 +18,10 @@ use tokio_rustls::TlsAcceptor;
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// A socket or its file could not be used.
-    #[error("{act} {address}")]
+    #[error("{operation} {address}")]
     Socket {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The address.
         address: String,
         /// The cause.
@@ -121,7 +121,8 @@ fn is_same(one: &Host, other: &Host) -> bool {
 /// which every user could reach.
 fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Host, Listener), ListenError> {
     let failed = || socket("take", "a socket of systemd");
-    let refused = |act| socket(act, "a socket of systemd")(std::io::ErrorKind::PermissionDenied.into());
+    let refused =
+        |operation| socket(operation, "a socket of systemd")(std::io::ErrorKind::PermissionDenied.into());
     rustix::io::ioctl_fionbio(&fd, true).map_err(|errno| failed()(errno.into()))?;
     let unix = std::os::unix::net::UnixListener::from(fd);
     let Ok(address) = unix.local_addr() else {
@@ -160,9 +161,12 @@ pub async fn plain(address: SocketAddr) -> Result<TcpListener, ListenError> {
     TcpListener::bind(address).await.map_err(socket("listen on", address))
 }
 
-fn socket(act: &'static str, address: impl std::fmt::Display) -> impl FnOnce(std::io::Error) -> ListenError {
+fn socket(
+    operation: &'static str,
+    address: impl std::fmt::Display,
+) -> impl FnOnce(std::io::Error) -> ListenError {
     let address = address.to_string();
-    move |source| ListenError::Socket { act, address, source }
+    move |source| ListenError::Socket { operation, address, source }
 }
 
 /// Binds a unix socket. It gets another name first, and then replaces the old one by a rename, so that no
@@ -171,8 +175,8 @@ async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError>
     if UnixStream::connect(path).await.is_ok() {
         return Err(ListenError::Taken(path.to_owned()));
     }
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(socket("make the folder of", path.display()))?;
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir).map_err(socket("make the folder of", path.display()))?;
     }
     let fresh = path.with_extension(format!("new-{}", std::process::id()));
     let _ = std::fs::remove_file(&fresh);
@@ -180,7 +184,7 @@ async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError>
     let group = match group {
         Some(name) => Some(group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?),
         // In a user namespace, its number would mean another group.
-        None => group_id("docker").filter(|_| gantry_linux::userns::is_hosts()),
+        None => group_id("docker").filter(|_| gantry_linux::userns::is_initial()),
     };
     let mode = if group.is_some() { 0o660 } else { 0o600 };
     std::os::unix::fs::chown(&fresh, None, group).map_err(socket("set the group of", path.display()))?;
@@ -242,8 +246,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_stale_socket_is_replaced_and_a_live_one_respected() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("x.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.sock");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let host = Host::Unix(path.clone());
         assert!(matches!(open(&host, None, Some("no such")).await, Err(ListenError::NoGroup(_))));
@@ -257,8 +261,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_socket_of_systemd_stands_for_its_address_and_keeps_its_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("x.sock");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.sock");
         let given = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let settings = Settings { hosts: vec![Host::Unix(path.clone())], ..Settings::default() };
         assert_eq!(all(&settings, vec![given.into()]).await.unwrap().len(), 1);

@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another daemon uses the folder.
-    #[error("another gantry (process {holder}) uses the data folder {}: stop it, or give another folder", folder.display())]
+    #[error("another gantry (process {holder}) uses the data folder {}: stop it, or give another folder", dir.display())]
     Taken {
         /// The folder.
-        folder: PathBuf,
+        dir: PathBuf,
         /// The process id that the other daemon wrote to the file.
         holder: String,
     },
     /// The file system refused an operation.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The file or folder.
         path: PathBuf,
         /// The cause.
@@ -37,13 +37,13 @@ pub struct DataLock {
 
 impl DataLock {
     /// Creates the folder if necessary, and locks it.
-    pub fn claim(folder: &Path) -> Result<Self, LockError> {
-        let io = |act: &'static str, path: &Path| {
+    pub fn claim(dir: &Path) -> Result<Self, LockError> {
+        let io = |operation: &'static str, path: &Path| {
             let path = path.to_owned();
-            move |source: std::io::Error| LockError::Io { act, path, source }
+            move |source: std::io::Error| LockError::Io { operation, path, source }
         };
-        std::fs::create_dir_all(folder).map_err(io("make the data folder", folder))?;
-        let path = folder.join("daemon.lock");
+        std::fs::create_dir_all(dir).map_err(io("make the data folder", dir))?;
+        let path = dir.join("daemon.lock");
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         let file = rustix::fs::open(&path, flags, Mode::from_raw_mode(0o600))
             .map_err(|errno| io("open the lock file", &path)(errno.into()))?;
@@ -51,7 +51,7 @@ impl DataLock {
             Ok(true) => {}
             Ok(false) => {
                 let holder = std::fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
-                return Err(LockError::Taken { folder: folder.to_owned(), holder });
+                return Err(LockError::Taken { dir: dir.to_owned(), holder });
             }
             Err(error) => return Err(io("lock", &path)(error)),
         }
@@ -67,11 +67,11 @@ mod tests {
 
     #[test]
     fn a_second_daemon_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = DataLock::claim(folder.path()).unwrap();
-        let error = DataLock::claim(folder.path()).unwrap_err().to_string();
+        let dir = tempfile::tempdir().unwrap();
+        let held = DataLock::claim(dir.path()).unwrap();
+        let error = DataLock::claim(dir.path()).unwrap_err().to_string();
         assert!(error.contains(&std::process::id().to_string()), "{error}");
         drop(held);
-        DataLock::claim(folder.path()).unwrap();
+        DataLock::claim(dir.path()).unwrap();
     }
 }

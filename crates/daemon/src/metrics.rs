@@ -3,10 +3,10 @@
 //!
 //! Figures of containers have cAdvisor's names and labels, those of the process the names of Prometheus' own clients. So
 //! existing dashboards fit. All others begin with `gantry_`. There are a few for each running container, each service and
-//! each network. Of each kind only [`NAMED`] are named, and a figure tells how many are left out.
+//! each network. Of each kind only [`MAX_LABELED_OBJECTS`] are named, and a figure tells how many are left out.
 
 mod containers;
-mod front;
+mod http_ingress;
 mod jobs;
 mod networks;
 mod node;
@@ -32,14 +32,14 @@ use std::sync::Arc;
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// So many containers, services, networks and jobs are named at most.
-const NAMED: usize = 1000;
+const MAX_LABELED_OBJECTS: usize = 1000;
 
 /// Keeps the first of a list. Returns the figure that tells how many were left out.
-fn bound<T>(all: &mut Vec<T>, name: &'static str) -> Figure {
-    let left_out = all.len().saturating_sub(NAMED);
-    all.truncate(NAMED);
-    Figure::gauge(name, "So many have no figures of their own, because there are too many")
-        .of(number(left_out))
+fn bound<T>(all: &mut Vec<T>, name: &'static str) -> Metric {
+    let left_out = all.len().saturating_sub(MAX_LABELED_OBJECTS);
+    all.truncate(MAX_LABELED_OBJECTS);
+    Metric::gauge(name, "So many have no figures of their own, because there are too many")
+        .with_value(number(left_out))
 }
 
 /// Names of labels with their values.
@@ -47,7 +47,7 @@ type Labels = Vec<(&'static str, String)>;
 
 /// One figure.
 #[derive(Debug)]
-struct Figure {
+struct Metric {
     /// Its name, without `_total`.
     name: &'static str,
     help: &'static str,
@@ -55,25 +55,25 @@ struct Figure {
     values: Vec<(Labels, f64)>,
 }
 
-impl Figure {
+impl Metric {
     /// Something that only grows until the daemon, the container or the machine starts again.
-    fn counter(name: &'static str, help: &'static str) -> Figure {
-        Figure { name, help, kind: MetricType::Counter, values: Vec::new() }
+    fn counter(name: &'static str, help: &'static str) -> Metric {
+        Metric { name, help, kind: MetricType::Counter, values: Vec::new() }
     }
 
     /// Something that goes up and down.
-    fn gauge(name: &'static str, help: &'static str) -> Figure {
-        Figure { kind: MetricType::Gauge, ..Figure::counter(name, help) }
+    fn gauge(name: &'static str, help: &'static str) -> Metric {
+        Metric { kind: MetricType::Gauge, ..Metric::counter(name, help) }
     }
 
     /// The same with its only value.
-    fn of(mut self, value: f64) -> Figure {
+    fn with_value(mut self, value: f64) -> Metric {
         self.values.push((Labels::new(), value));
         self
     }
 
     /// The same with a value for each state, size or whatever a label tells.
-    fn by<'a>(mut self, label: &'static str, values: impl IntoIterator<Item = (&'a str, f64)>) -> Figure {
+    fn by<'a>(mut self, label: &'static str, values: impl IntoIterator<Item = (&'a str, f64)>) -> Metric {
         self.values.extend(values.into_iter().map(|(name, value)| (vec![(label, name.to_owned())], value)));
         self
     }
@@ -87,7 +87,7 @@ pub(crate) fn number(count: impl TryInto<u64>) -> f64 {
 
 /// The figures of one moment.
 #[derive(Debug)]
-struct Snapshot(Vec<Figure>);
+struct Snapshot(Vec<Metric>);
 
 impl Collector for Snapshot {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
@@ -116,15 +116,15 @@ pub fn routes() -> Routes {
 }
 
 async fn metrics(daemon: Shared) -> Reply {
-    let mut figures = node::figures(&daemon);
-    figures.extend(containers::figures(&daemon).await);
-    figures.extend(networks::figures(&daemon));
-    figures.extend(swarm::figures(&daemon));
-    figures.extend(jobs::figures(&daemon));
-    figures.extend(node::registry(&daemon).await);
-    figures.extend(front::figures(&daemon).await);
+    let mut metrics = node::metrics(&daemon);
+    metrics.extend(containers::metrics(&daemon).await);
+    metrics.extend(networks::metrics(&daemon));
+    metrics.extend(swarm::metrics(&daemon));
+    metrics.extend(jobs::metrics(&daemon));
+    metrics.extend(node::registry(&daemon).await);
+    metrics.extend(http_ingress::metrics(&daemon).await);
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Snapshot(figures)));
+    registry.register_collector(Box::new(Snapshot(metrics)));
     let mut text = String::new();
     text::encode(&mut text, &registry)
         .map_err(|error| ApiError::internal(format!("write the figures: {error}")))?;
@@ -139,7 +139,11 @@ mod tests {
 
     #[test]
     fn what_is_left_out_is_counted() {
-        for (count, kept, left_out) in [(3, 3, 0.0), (NAMED, NAMED, 0.0), (NAMED + 7, NAMED, 7.0)] {
+        for (count, kept, left_out) in [
+            (3, 3, 0.0),
+            (MAX_LABELED_OBJECTS, MAX_LABELED_OBJECTS, 0.0),
+            (MAX_LABELED_OBJECTS + 7, MAX_LABELED_OBJECTS, 7.0),
+        ] {
             let mut all: Vec<usize> = (0..count).collect();
             assert_eq!(bound(&mut all, "a").values, [(Labels::new(), left_out)]);
             assert_eq!(all, (0..kept).collect::<Vec<_>>());
@@ -147,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_written_as_openmetrics() {
-        let figures = vec![
-            Figure::gauge("a", "A").of(1.5),
-            Figure::counter("b", "B").by("state", [("x\"y", 2.0)]),
-            Figure::gauge("c", "C"),
+    fn metrics_are_written_as_openmetrics() {
+        let metrics = vec![
+            Metric::gauge("a", "A").with_value(1.5),
+            Metric::counter("b", "B").by("state", [("x\"y", 2.0)]),
+            Metric::gauge("c", "C"),
         ];
         let mut registry = Registry::default();
-        registry.register_collector(Box::new(Snapshot(figures)));
+        registry.register_collector(Box::new(Snapshot(metrics)));
         let mut text = String::new();
         text::encode(&mut text, &registry).unwrap();
         let wanted = "# HELP a A\n# TYPE a gauge\na 1.5\n# HELP b B\n# TYPE b counter\nb_total{state=\"x\\\"y\"} 2.0\n# EOF\n";

@@ -1,7 +1,7 @@
 //! Pulls for tasks: which registry is asked, with which credentials, and when an existing image is good
 //! enough.
 
-use crate::http::call::decode_auth;
+use crate::http::request_context::decode_auth;
 use crate::telemetry::span::{self, step};
 use bytes::Bytes;
 use gantry_api::auth::AuthConfig;
@@ -20,7 +20,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 /// How long a registry may take to answer if a usable image exists.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node does not get an image.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub enum PullError {
     #[error(transparent)]
     Images(Box<gantry_images::Error>),
     /// The registry is slow, and there is an image that will do.
-    #[error("the registry did not answer within {} s", PATIENCE.as_secs())]
+    #[error("the registry did not answer within {} s", REGISTRY_TIMEOUT.as_secs())]
     Slow,
     /// No manager gives it.
     #[error(transparent)]
@@ -75,7 +75,7 @@ impl Puller {
 
     /// An image that is here. It counts as used, so that it is not collected before its container exists.
     fn in_use(&self, name: &str) -> Option<Image> {
-        self.images.note_image_use(&self.images.resolve(name).ok()?, Timestamp::now());
+        self.images.record_image_use(&self.images.resolve(name).ok()?, Timestamp::now());
         self.images.get(name).ok()
     }
 
@@ -103,7 +103,7 @@ impl Puller {
             return Ok(());
         }
         // The archive will lack the layers that are here now.
-        let _shelter = self.images.shelter();
+        let _shelter = self.images.block_eviction();
         let known = self.images.known_chains().iter().map(ToString::to_string).collect();
         let archive = fetch(known).await?;
         let images = Arc::clone(&self.images);
@@ -162,7 +162,8 @@ impl Puller {
         if here.is_none() {
             return pull.await;
         }
-        if let Err(error) = tokio::time::timeout(PATIENCE, pull).await.unwrap_or(Err(PullError::Slow)) {
+        if let Err(error) = tokio::time::timeout(REGISTRY_TIMEOUT, pull).await.unwrap_or(Err(PullError::Slow))
+        {
             tracing::warn!(image, reason = chain(&error), "pull failed; the image that is here is used");
         }
         Ok(())

@@ -2,11 +2,13 @@
 
 use crate::http::error::chain;
 use crate::lock::{DataLock, LockError};
-use crate::settings::{LogFormat, OwnRegistry, Reach, SettingsError};
+use crate::settings::{EmbeddedRegistrySettings, LogFormat, RegistryAccess, SettingsError};
 use gantry_registry::access::{HtpasswdError, TokenError};
 use gantry_registry::problem::Problem;
 use gantry_registry::tls::TlsError;
-use gantry_registry::{Access, Front, Options, Registry, Setup, Tls, Tokens, Users, Way};
+use gantry_registry::{
+    Access, AuthMethod, Options, Registry, RegistryConfig, ServeOptions, Tls, Tokens, Users,
+};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,15 +17,15 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-mod collection;
+mod authorizer;
 mod events;
-mod warden;
+mod gc;
 
+pub use authorizer::RegistryAuthorizer;
 pub(crate) use events::forward_events;
-pub use warden::Warden;
 
 /// The default data folder of `gantry registry`.
-const DATA: &str = "/var/lib/gantry-registry";
+const DEFAULT_DATA_DIR: &str = "/var/lib/gantry-registry";
 
 /// Why the registry cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -65,10 +67,10 @@ pub enum RegistryError {
     #[error("opening the registry was interrupted")]
     Interrupted(#[source] tokio::task::JoinError),
     /// Signals or threads cannot be set up.
-    #[error("{act}")]
+    #[error("{operation}")]
     System {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         source: std::io::Error,
@@ -89,40 +91,46 @@ impl RunningRegistry {
     pub async fn start(
         path: PathBuf,
         address: SocketAddr,
-        told: &OwnRegistry,
-        reach: &Reach,
-        warden: Option<Arc<Warden>>,
+        told: &EmbeddedRegistrySettings,
+        reach: &RegistryAccess,
+        authorizer: Option<Arc<RegistryAuthorizer>>,
     ) -> Result<Self, RegistryError> {
-        let front = front(told, warden)?;
-        if front.tls.is_none() && !matches!(front.access.way, Way::Open) && !address.ip().is_loopback() {
+        let http_ingress = security_config(told, authorizer)?;
+        if http_ingress.tls.is_none()
+            && !matches!(http_ingress.access.method, AuthMethod::Open)
+            && !address.ip().is_loopback()
+        {
             tracing::warn!(%address, "the registry has no TLS: passwords and tokens travel in clear unless something in front of it encrypts");
         }
         let lock = DataLock::claim(&path)?;
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener = listener.map_err(|source| RegistryError::Address { address, source })?;
         let registries = Arc::new(reach.registries().map_err(Box::new)?);
-        let setup = Setup {
+        let setup = RegistryConfig {
             options: Options { untagged: told.untagged, redirect: !told.no_redirect, ..Options::default() },
             bucket: told.storage.clone(),
             role: told.role(),
-            reach: gantry_registry::Reach { registries, credentials: told.remote_auth.clone() },
+            remote_config: gantry_registry::RemoteConfig {
+                registries,
+                credentials: told.remote_auth.clone(),
+            },
         };
-        let folder = path.clone();
-        let registry = gantry_task::spawn_blocking(move || open(&folder, setup)).await;
+        let dir = path.clone();
+        let registry = gantry_task::spawn_blocking(move || open(&dir, setup)).await;
         let registry = registry.map_err(RegistryError::Interrupted)??;
-        collection::note_storage(&path, told.storage.as_ref()).map_err(|source| RegistryError::System {
-            act: "note the storage in the registry's folder",
+        gc::record_storage(&path, told.storage.as_ref()).map_err(|source| RegistryError::System {
+            operation: "note the storage in the registry's folder",
             source,
         })?;
         let stop = CancellationToken::new();
         let ending = stop.clone();
-        collection::listen(Arc::clone(&registry), &path, told.untagged, stop.clone()).map_err(|source| {
-            RegistryError::System { act: "listen for orders in the registry's folder", source }
+        gc::listen(Arc::clone(&registry), &path, told.untagged, stop.clone()).map_err(|source| {
+            RegistryError::System { operation: "listen for orders in the registry's folder", source }
         })?;
-        let tls = front.tls.is_some();
+        let tls = http_ingress.tls.is_some();
         let served = Arc::clone(&registry);
         let task = gantry_task::spawn(async move {
-            if let Err(error) = served.serve(listener, front, ending).await {
+            if let Err(error) = served.serve(listener, http_ingress, ending).await {
                 tracing::error!(%address, %error, "the registry ended");
             }
         });
@@ -140,27 +148,30 @@ impl RunningRegistry {
 }
 
 /// Opens a registry. Blocks.
-fn open(folder: &Path, setup: Setup) -> Result<Arc<Registry>, RegistryError> {
-    let place = setup.bucket.as_ref().map_or_else(|| folder.display().to_string(), ToString::to_string);
-    Registry::open_with(folder, setup).map_err(|source| RegistryError::Storage { place, source })
+fn open(dir: &Path, setup: RegistryConfig) -> Result<Arc<Registry>, RegistryError> {
+    let place = setup.bucket.as_ref().map_or_else(|| dir.display().to_string(), ToString::to_string);
+    Registry::open_with(dir, setup).map_err(|source| RegistryError::Storage { place, source })
 }
 
 /// The registry's TLS and authentication.
-fn front(told: &OwnRegistry, warden: Option<Arc<Warden>>) -> Result<Front, RegistryError> {
+fn security_config(
+    told: &EmbeddedRegistrySettings,
+    authorizer: Option<Arc<RegistryAuthorizer>>,
+) -> Result<ServeOptions, RegistryError> {
     let tls = match (&told.tls_cert, &told.tls_key) {
         (Some(certificate), Some(key)) => Some(Tls::open(certificate, key)?),
         _ => None,
     };
     let token = &told.token;
-    let way = match (&told.htpasswd, &token.realm, &token.service, &token.issuer, &token.certificate) {
-        (Some(users), ..) => Way::Users(Users::open(users)?),
+    let method = match (&told.htpasswd, &token.realm, &token.service, &token.issuer, &token.certificate) {
+        (Some(users), ..) => AuthMethod::Users(Users::open(users)?),
         (None, Some(realm), Some(service), Some(issuer), Some(certificate)) => {
-            Way::Tokens(Tokens::open(realm, service, issuer, certificate)?)
+            AuthMethod::Tokens(Tokens::open(realm, service, issuer, certificate)?)
         }
-        _ => Way::Open,
+        _ => AuthMethod::Open,
     };
-    let warden = warden.map(|warden| warden as _);
-    Ok(Front { tls, access: Access { way, anonymous_pull: told.anonymous_pull, warden } })
+    let authorizer = authorizer.map(|authorizer| authorizer as _);
+    Ok(ServeOptions { tls, access: Access { method, anonymous_pull: told.anonymous_pull, authorizer } })
 }
 
 /// Printed by `gantry registry --help`.
@@ -203,12 +214,12 @@ Without --htpasswd and --auth-token-… everybody who reaches it may do everythi
 #[derive(Debug, PartialEq, Eq)]
 enum Invocation {
     Help,
-    Run { registry: Box<OwnRegistry>, reach: Box<Reach>, data: PathBuf, debug: bool },
+    Run { registry: Box<EmbeddedRegistrySettings>, reach: Box<RegistryAccess>, data: PathBuf, debug: bool },
 }
 
 fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
-    let (mut registry, mut reach) = (OwnRegistry::default(), Reach::default());
-    let mut data = PathBuf::from(DATA);
+    let (mut registry, mut reach) = (EmbeddedRegistrySettings::default(), RegistryAccess::default());
+    let mut data = PathBuf::from(DEFAULT_DATA_DIR);
     let mut debug = false;
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -252,7 +263,7 @@ fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
 /// `gantry registry ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
 pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|word| word == "gc") {
-        return collection::main(&args[1..]);
+        return gc::main(&args[1..]);
     }
     let (registry, reach, data, debug) = match parse(args) {
         Ok(Invocation::Help) => {
@@ -275,8 +286,8 @@ pub fn main(args: &[String]) -> ExitCode {
     }
 }
 
-fn run(told: &OwnRegistry, reach: &Reach, data: PathBuf) -> Result<(), RegistryError> {
-    let system = |act| move |source| RegistryError::System { act, source };
+fn run(told: &EmbeddedRegistrySettings, reach: &RegistryAccess, data: PathBuf) -> Result<(), RegistryError> {
+    let system = |operation| move |source| RegistryError::System { operation, source };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("gantry-registry")
@@ -293,7 +304,7 @@ fn run(told: &OwnRegistry, reach: &Reach, data: PathBuf) -> Result<(), RegistryE
             // It ends by itself only if its listener fails. The log says why.
             _ = &mut registry.task => return Ok(()),
         }
-        registry.end(gantry_registry::FAREWELL).await;
+        registry.end(gantry_registry::SHUTDOWN_TIMEOUT).await;
         Ok(())
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -312,11 +323,11 @@ mod tests {
     #[test]
     fn flags_of_the_registry_are_read() {
         let found = parsed("--listen 0.0.0.0:5000 --data=/d --anonymous-pull --htpasswd /h -D");
-        let registry = OwnRegistry {
+        let registry = EmbeddedRegistrySettings {
             listen: Some(SocketAddr::from(([0, 0, 0, 0], 5000))),
             htpasswd: Some("/h".into()),
             anonymous_pull: true,
-            ..OwnRegistry::default()
+            ..EmbeddedRegistrySettings::default()
         };
         assert_eq!(
             found,

@@ -1,9 +1,9 @@
 //! The daemon of an ordinary user: it becomes root of a user namespace, with a mount namespace of its own.
 //!
-//! Both belong to the [`keeper`], so the next daemon finds them, with the containers in them. The daemon stays in the host's
+//! Both belong to the [`pause`], so the next daemon finds them, with the containers in them. The daemon stays in the host's
 //! network, where it reaches registries and binds ports. Bridges and rules are in another namespace, which pasta connects.
 
-pub mod keeper;
+pub mod pause;
 
 use gantry_engine::ids;
 use gantry_linux::namespace::{self, Namespaces};
@@ -30,10 +30,10 @@ pub enum RootlessError {
     #[error("use {}: it must belong to this user, and be closed to others", .0.display())]
     Foreign(PathBuf),
     /// The kernel or a file refused.
-    #[error("{act}")]
+    #[error("{operation}")]
     System {
         /// The failed action.
-        act: String,
+        operation: String,
         /// The cause.
         #[source]
         source: io::Error,
@@ -42,17 +42,17 @@ pub enum RootlessError {
 
 type Result<T> = std::result::Result<T, RootlessError>;
 
-fn failed<E: Into<io::Error>>(act: impl Into<String>) -> impl FnOnce(E) -> RootlessError {
-    move |source| RootlessError::System { act: act.into(), source: source.into() }
+fn failed<E: Into<io::Error>>(operation: impl Into<String>) -> impl FnOnce(E) -> RootlessError {
+    move |source| RootlessError::System { operation: operation.into(), source: source.into() }
 }
 
 /// The keeper's folder.
 #[derive(Debug, Clone)]
-pub struct Folder(PathBuf);
+pub struct PauseDir(PathBuf);
 
-impl Folder {
+impl PauseDir {
     /// That of a daemon with this run folder.
-    pub fn of(run_root: &Path) -> Self {
+    pub fn new(run_root: &Path) -> Self {
         Self(run_root.join("rootless"))
     }
 
@@ -62,7 +62,7 @@ impl Folder {
     }
 
     /// The file with the keeper's id and start time. The keeper ends without it.
-    fn note(&self) -> PathBuf {
+    fn pid_file(&self) -> PathBuf {
         self.0.join("keeper")
     }
 
@@ -76,7 +76,7 @@ impl Folder {
     }
 
     /// Why containers can't reach anything outside now.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn network_problem(&self) -> Option<String> {
         let is_ready = self.pasta().metadata().is_ok_and(|file| file.len() > 0);
         (!is_ready).then(|| {
             format!("pasta does not run, so containers reach nothing outside: see {}", self.log().display())
@@ -84,13 +84,13 @@ impl Folder {
     }
 
     /// Lets the keeper end.
-    pub fn dismiss(&self) {
+    pub fn stop_pause_process(&self) {
         // Otherwise it stays for the next daemon.
-        let _ = std::fs::remove_file(self.note());
+        let _ = std::fs::remove_file(self.pid_file());
     }
 
-    fn keeper(&self) -> Option<(i32, OwnedFd)> {
-        let note = std::fs::read_to_string(self.note()).ok()?;
+    fn pause_process(&self) -> Option<(i32, OwnedFd)> {
+        let note = std::fs::read_to_string(self.pid_file()).ok()?;
         let (pid, started) = note.split_once(' ')?;
         let pid = pid.parse().ok()?;
         let pidfd = process::pidfd(pid).ok()?;
@@ -102,62 +102,66 @@ impl Folder {
 
     /// Makes it, and keeps other daemons out until the file is dropped.
     fn lock(&self) -> Result<std::fs::File> {
-        let act = || format!("make the folder {}", self.0.display());
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed(act()))?;
-        let folder = std::fs::File::open(&self.0).map_err(failed(act()))?;
-        let about = folder.metadata().map_err(failed(act()))?;
+        let operation = || format!("make the folder {}", self.0.display());
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)
+            .map_err(failed(operation()))?;
+        let dir = std::fs::File::open(&self.0).map_err(failed(operation()))?;
+        let about = dir.metadata().map_err(failed(operation()))?;
         if about.uid() != rustix::process::geteuid().as_raw() || about.mode() & 0o022 != 0 {
             return Err(RootlessError::Foreign(self.0.clone()));
         }
-        rustix::fs::flock(&folder, rustix::fs::FlockOperation::LockExclusive).map_err(failed(act()))?;
-        Ok(folder)
+        rustix::fs::flock(&dir, rustix::fs::FlockOperation::LockExclusive).map_err(failed(operation()))?;
+        Ok(dir)
     }
 
     /// Moves this process into the namespaces, which are made if there are none. It must have one thread.
     pub fn enter(&self) -> Result<()> {
         let _alone = self.lock()?;
-        let keeper = match self.keeper() {
+        let pause_process = match self.pause_process() {
             Some((_, pidfd)) => pidfd,
-            None => self.start_keeper()?,
+            None => self.start_pause_process()?,
         };
         let here = std::env::current_dir();
-        namespace::join(keeper, Namespaces::USER | Namespaces::MOUNT)
+        namespace::join(pause_process, Namespaces::USER | Namespaces::MOUNT)
             .map_err(failed("join the keeper's namespaces"))?;
         // The kernel has made `/` the working folder. The old one matters only for relative paths, which then fail.
         let _ = here.and_then(std::env::set_current_dir);
         Ok(())
     }
 
-    fn start_keeper(&self) -> Result<OwnedFd> {
+    fn start_pause_process(&self) -> Result<OwnedFd> {
         let [uids, gids] = own_ids()?;
         crate::start::in_path("pasta").ok_or(RootlessError::Missing("pasta", "passt"))?;
-        let act = "start the keeper of the namespaces";
-        let mut command = Command::new(std::env::current_exe().map_err(failed(act))?);
-        command.arg("keeper").arg(std::path::absolute(&self.0).map_err(failed(act))?).current_dir("/");
+        let operation = "start the keeper of the namespaces";
+        let mut command = Command::new(std::env::current_exe().map_err(failed(operation))?);
+        command.arg("keeper").arg(std::path::absolute(&self.0).map_err(failed(operation))?).current_dir("/");
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .map_err(failed(act))?;
+            .map_err(failed(operation))?;
         let pipes = child.stdin.take().zip(child.stdout.take().map(BufReader::new));
-        let (mut orders, mut reports) = pipes.ok_or(io::ErrorKind::BrokenPipe).map_err(failed(act))?;
+        let (mut orders, mut reports) = pipes.ok_or(io::ErrorKind::BrokenPipe).map_err(failed(operation))?;
         let mut hear = || {
             let mut line = String::new();
-            reports.read_line(&mut line).map_err(failed(act))?;
+            reports.read_line(&mut line).map_err(failed(operation))?;
             match line.trim() {
-                keeper::DONE => Ok(()),
+                pause::DONE => Ok(()),
                 "" => Err(RootlessError::Program("keeper", "it ended without a word".to_owned())),
-                why => Err(RootlessError::Program("keeper", why.to_owned())),
+                reason => Err(RootlessError::Program("keeper", reason.to_owned())),
             }
         };
         let pid = child.id().cast_signed();
         hear()?;
         map("newuidmap", pid, &uids)?;
         map("newgidmap", pid, &gids)?;
-        writeln!(orders, "{}", keeper::DONE).map_err(failed(act))?;
+        writeln!(orders, "{}", pause::DONE).map_err(failed(operation))?;
         hear()?;
-        process::pidfd(pid).map_err(failed(act))
+        process::pidfd(pid).map_err(failed(operation))
     }
 }
 
@@ -165,10 +169,10 @@ impl Folder {
 fn own_ids() -> Result<[Vec<namespace::IdRange>; 2]> {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let ranges = |own: u32, file| {
-        let more = ids::ranges_of(&uid.to_string(), (ids::USERS.0, file))?;
+        let more = ids::ranges_of(&uid.to_string(), (ids::USER_FILES.0, file))?;
         Ok::<_, RootlessError>(userns::stacked(std::iter::once((own, 1)).chain(more)))
     };
-    Ok([ranges(uid, ids::USERS.1)?, ranges(gid, ids::GROUPS.1)?])
+    Ok([ranges(uid, ids::USER_FILES.1)?, ranges(gid, ids::GROUP_FILES.1)?])
 }
 
 fn map(program: &'static str, pid: i32, ranges: &[namespace::IdRange]) -> Result<()> {

@@ -2,30 +2,30 @@
 
 mod alerts;
 mod applications;
+mod auth;
 mod build;
-mod classes;
-mod collection;
 mod configs;
 mod connections;
 mod containers;
+mod dashboard;
 mod exec;
 mod faults;
 #[cfg(test)]
 mod fields;
+mod gc;
 mod history;
 mod hosts;
 mod images;
 mod jobs;
+mod live_migration;
 mod maintenance;
 mod migration;
-mod moves;
 mod networks;
 mod nodes;
-mod panel;
 mod plugins;
+mod qos_classes;
 mod quotas;
 mod registry;
-mod rights;
 mod schedulers;
 mod secrets;
 mod services;
@@ -44,9 +44,9 @@ pub(crate) use images::transfer::tags_of as image_tags;
 pub(crate) use networks::find as find_network;
 pub use schedulers::Subscriptions;
 
+use crate::auth::guard;
 use crate::daemon::Daemon;
 use crate::http::ApiError;
-use crate::rights::guard;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware;
@@ -68,23 +68,23 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(store::routes())
         .merge(migration::routes())
         .merge(nodes::routes())
-        .merge(panel::routes())
+        .merge(dashboard::routes())
         .merge(registry::routes())
         .merge(history::routes())
         .merge(connections::routes())
         .merge(alerts::routes())
-        .merge(collection::routes())
+        .merge(gc::routes())
         .merge(services::routes())
         .merge(tasks::routes())
-        .merge(moves::routes())
+        .merge(live_migration::routes())
         .merge(jobs::routes())
-        .merge(classes::routes())
+        .merge(qos_classes::routes())
         .merge(quotas::routes())
         .merge(maintenance::routes())
         .merge(schedulers::routes())
         .merge(faults::routes())
         .merge(hosts::routes())
-        .merge(rights::routes())
+        .merge(auth::routes())
         .merge(secrets::routes())
         .merge(configs::routes())
         .merge(crate::metrics::routes())
@@ -98,7 +98,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
     let routes = match daemon.settings.plugins.authorization.is_empty() {
         true => routes,
         false => {
-            routes.layer(middleware::from_fn_with_state(Arc::clone(&daemon), crate::authorization::guard))
+            routes.layer(middleware::from_fn_with_state(Arc::clone(&daemon), crate::authz_plugins::guard))
         }
     };
     routes.layer(middleware::from_fn_with_state(Arc::clone(&daemon), guard::identify)).with_state(daemon)

@@ -1,7 +1,7 @@
 //! The HTTP server: accepts connections, and reads the first head of each. Then hyper handles the connection,
 //! or this server does for a raw hijack.
 
-pub(crate) mod cord;
+pub(crate) mod abortable;
 mod head;
 pub(crate) mod linger;
 pub(crate) mod memory;
@@ -10,15 +10,15 @@ pub(crate) mod prefixed;
 mod raw;
 mod service;
 
+use crate::auth::{self, forwarded_identity};
 use crate::daemon::Daemon;
 use crate::listen::Listener;
-use crate::rights::{self, introduction};
+use abortable::AbortHandle;
 use axum::Router;
-use cord::Cord;
 use head::Peeked;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use linger::Lingering;
-use peer::{Client, Peer, Process};
+use peer::{Client, Peer, PeerProcess};
 use prefixed::Prefixed;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +30,13 @@ use tokio_util::task::TaskTracker;
 pub use service::handle;
 
 /// How long a client may take for the first head. This is long, because clients keep spare connections open.
-const HEAD_TIME: Duration = Duration::from_secs(300);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a TLS client may take for its handshake.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most connections of one scoped socket, and of one address without a certificate. Such clients must not take all
 /// descriptors.
-const UNTRUSTED: usize = 4096;
+const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
 
 /// Serves one address until `stop`. `tasks` tracks the connections.
 pub async fn serve(
@@ -46,7 +46,7 @@ pub async fn serve(
     stop: CancellationToken,
     tasks: TaskTracker,
 ) {
-    let places = Arc::new(Semaphore::new(UNTRUSTED));
+    let places = Arc::new(Semaphore::new(MAX_UNTRUSTED_CONNECTIONS));
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
@@ -54,13 +54,13 @@ pub async fn serve(
         };
         match accepted {
             Ok(Accepted::Unix(stream, scope)) => {
-                let process = Process::of(&stream);
+                let process = PeerProcess::from_stream(&stream);
                 let client = scope.map_or(Client::Local(process), |name| Client::Scoped(name, process));
-                if let Some(cord) = Cord::for_client(&client, &places) {
+                if let Some(abort_handle) = AbortHandle::for_client(&client, &places) {
                     tasks.spawn(gantry_task::boxed(connection(
                         stream,
                         client,
-                        cord,
+                        abort_handle,
                         router.clone(),
                         stop.clone(),
                     )));
@@ -73,11 +73,11 @@ pub async fn serve(
             Ok(Accepted::Tls(handshake, address)) => {
                 let (router, stop, places) = (router.clone(), stop.clone(), Arc::clone(&places));
                 tasks.spawn(gantry_task::boxed(async move {
-                    match tokio::time::timeout(HANDSHAKE_TIME, *handshake).await {
+                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, *handshake).await {
                         Ok(Ok(stream)) => {
                             let client = Client::of_tls(&stream, address);
-                            if let Some(cord) = Cord::for_client(&client, &places) {
-                                connection(stream, client, cord, router, stop).await;
+                            if let Some(abort_handle) = AbortHandle::for_client(&client, &places) {
+                                connection(stream, client, abort_handle, router, stop).await;
                             }
                         }
                         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
@@ -111,7 +111,7 @@ async fn accept(daemon: &Daemon, listener: &mut Listener) -> std::io::Result<Acc
         }
         Listener::Tls(listener, acceptors) => {
             let (stream, address) = listener.accept().await?;
-            let acceptor = if rights::has_users(daemon) { &acceptors.any } else { &acceptors.certified };
+            let acceptor = if auth::has_users(daemon) { &acceptors.any } else { &acceptors.certified };
             stream.set_nodelay(true)?;
             keep_alive(&stream)?;
             Ok(Accepted::Tls(Box::new(acceptor.accept(stream)), address.ip()))
@@ -132,28 +132,34 @@ fn keep_alive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
 
 /// Serves a connection that comes from a manager, or from the daemon itself.
 async fn from_cluster(mut stream: tokio::net::UnixStream, router: Router, stop: CancellationToken) {
-    let read =
-        stop.run_until_cancelled(tokio::time::timeout(HEAD_TIME, introduction::read(&mut stream))).await;
+    let read = stop
+        .run_until_cancelled(tokio::time::timeout(HEADER_READ_TIMEOUT, forwarded_identity::read(&mut stream)))
+        .await;
     let Some(Ok(Ok(introduction))) = read else { return };
-    let client = introduction.map_or(Client::Cluster, |it| Client::Introduced(Arc::new(it)));
-    connection(stream, client, Cord::default(), router, stop).await;
+    let client = introduction.map_or(Client::Cluster, |it| Client::Forwarded(Arc::new(it)));
+    connection(stream, client, AbortHandle::default(), router, stop).await;
 }
 
 /// Serves one connection.
-async fn connection<C>(stream: C, client: Client, cord: Cord, router: Router, stop: CancellationToken)
-where
+async fn connection<C>(
+    stream: C,
+    client: Client,
+    abort_handle: AbortHandle,
+    router: Router,
+    stop: CancellationToken,
+) where
     C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
-    let mut stream = cord.tie(stream);
+    let mut stream = abort_handle.wrap(stream);
     let peeked = tokio::select! {
         () = stop.cancelled() => return,
-        peeked = tokio::time::timeout(HEAD_TIME, head::peek(&mut stream)) => peeked,
+        peeked = tokio::time::timeout(HEADER_READ_TIMEOUT, head::peek(&mut stream)) => peeked,
     };
     match peeked {
         Ok(Ok(Peeked::Ordinary(bytes))) => {
-            ordinary(Prefixed::new(bytes, stream), client, cord, router, stop).await
+            ordinary(Prefixed::new(bytes, stream), client, abort_handle, router, stop).await
         }
-        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, &cord, router).await,
+        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, &abort_handle, router).await,
         Ok(Ok(Peeked::Closed)) => {}
         Ok(Err(error)) => tracing::debug!(%error, "read a request head"),
         Err(_) => tracing::debug!("client sent no request"),
@@ -161,15 +167,20 @@ where
     memory::work_ended();
 }
 
-async fn ordinary<C>(stream: Prefixed<C>, client: Client, cord: Cord, router: Router, stop: CancellationToken)
-where
+async fn ordinary<C>(
+    stream: Prefixed<C>,
+    client: Client,
+    abort_handle: AbortHandle,
+    router: Router,
+    stop: CancellationToken,
+) where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
         let router = router.clone();
         let mut request = request.map(axum::body::Body::new);
         client.mark(&mut request);
-        cord.mark(&mut request);
+        abort_handle.mark(&mut request);
         async move { Ok::<_, std::convert::Infallible>(handle(router, request).await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

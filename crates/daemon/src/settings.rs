@@ -1,32 +1,32 @@
 //! The daemon's settings: flags of `gantry daemon` override the keys of daemon.json, which override the
 //! defaults.
 
-mod collection;
 mod defaults;
 mod dockerd;
+mod embedded_registry;
 mod features;
 mod file;
 mod flags;
-mod front;
+mod gc;
+mod http_ingress;
 mod isolation;
 pub(crate) mod logging;
-mod own_registry;
 mod plugins;
-mod reach;
+mod registries;
 
-pub use collection::{Also, Collection};
 pub use defaults::Defaults;
+pub use embedded_registry::{EmbeddedRegistrySettings, TokenIssuer};
 pub use features::Features;
 pub use flags::USAGE;
-pub use front::FrontSettings;
+pub use gc::{ExtraTarget, GcSettings};
+pub use http_ingress::HttpIngressSettings;
 pub use isolation::Isolation;
-pub use own_registry::{OwnRegistry, TokenIssuer};
 pub use plugins::PluginSettings;
-pub use reach::Reach;
+pub use registries::RegistryAccess;
 
 use crate::alerts::rules::{self, RulesError};
-use crate::panel::PanelSettings;
-use gantry_engine::config::OWN_RUNTIMES;
+use crate::dashboard::DashboardSettings;
+use gantry_engine::config::BUILTIN_RUNTIME_NAMES;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -114,7 +114,7 @@ pub enum SettingsError {
     #[error(
         "the panel needs --panel-tls-cert and --panel-tls-key, unless it listens on a loopback address only"
     )]
-    PanelWithoutTls,
+    DashboardWithoutTls,
     /// Only one of the two files is given.
     #[error(
         "the registry needs both a certificate and its key: give --tls-cert and --tls-key (of the daemon: --registry-tls-…)"
@@ -198,7 +198,7 @@ pub struct Settings {
     /// Certificates for TCP.
     pub tls: Option<TlsFiles>,
     /// The configured ways to registries.
-    pub reach: Reach,
+    pub registries: RegistryAccess,
     /// Additional runtimes: the executable of each name.
     pub runtimes: BTreeMap<String, PathBuf>,
     /// Name of the default runtime.
@@ -219,7 +219,7 @@ pub struct Settings {
     /// Default for the address at which other nodes reach this one.
     pub default_addr: Option<IpAddr>,
     /// Gantry's own registry.
-    pub own_registry: OwnRegistry,
+    pub own_registry: EmbeddedRegistrySettings,
     /// File for the process id.
     pub pidfile: Option<PathBuf>,
     /// Labels of the daemon, `key=value`.
@@ -251,7 +251,7 @@ pub struct Settings {
     /// Size of /dev/shm in bytes.
     pub default_shm_size: Option<u64>,
     /// Folders of files that describe devices (CDI); `None`: the engine's default.
-    pub device_folders: Option<Vec<PathBuf>>,
+    pub device_dirs: Option<Vec<PathBuf>>,
     /// What can be switched off.
     pub features: Features,
     /// Where plug-ins are found, and which of them decide about requests.
@@ -269,11 +269,11 @@ pub struct Settings {
     /// Where a manager writes the events of jobs.
     pub job_trace: Option<crate::job_trace::Target>,
     /// The panel's address, and who may log in there.
-    pub panel: PanelSettings,
+    pub dashboard: DashboardSettings,
     /// The front door.
-    pub front: FrontSettings,
+    pub http_ingress: HttpIngressSettings,
     /// What is collected, and when.
-    pub collection: Collection,
+    pub gc: GcSettings,
     /// More defaults for containers and networks.
     pub defaults: Defaults,
     /// What tasks can reserve, and what keeps containers apart.
@@ -298,9 +298,9 @@ impl Default for Settings {
             run_root: PathBuf::from("/run/gantry"),
             hosts: Vec::new(),
             tls: None,
-            reach: Reach::default(),
+            registries: RegistryAccess::default(),
             runtimes: BTreeMap::new(),
-            default_runtime: OWN_RUNTIMES[0].to_owned(),
+            default_runtime: BUILTIN_RUNTIME_NAMES[0].to_owned(),
             runtime_path: None,
             cgroup_parent: CGROUP_PARENT.to_owned(),
             delegated_cgroup: None,
@@ -308,7 +308,7 @@ impl Default for Settings {
             log_format: LogFormat::Text,
             node_name: None,
             default_addr: None,
-            own_registry: OwnRegistry::default(),
+            own_registry: EmbeddedRegistrySettings::default(),
             pidfile: None,
             labels: Vec::new(),
             dns: Vec::new(),
@@ -324,7 +324,7 @@ impl Default for Settings {
             criu: PathBuf::from("criu"),
             stop_timeout: None,
             default_shm_size: None,
-            device_folders: None,
+            device_dirs: None,
             features: Features::default(),
             plugins: PluginSettings::default(),
             metrics_addr: None,
@@ -332,9 +332,9 @@ impl Default for Settings {
             alert_webhooks: Vec::new(),
             alert_rules: None,
             job_trace: None,
-            panel: PanelSettings::default(),
-            front: FrontSettings::default(),
-            collection: Collection::default(),
+            dashboard: DashboardSettings::default(),
+            http_ingress: HttpIngressSettings::default(),
+            gc: GcSettings::default(),
             default_ulimits: Vec::new(),
             defaults: Defaults::default(),
             isolation: Isolation::default(),
@@ -379,9 +379,9 @@ pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
 
 fn read_with(args: &[String], usual: Option<PathBuf>) -> Result<Invocation, SettingsError> {
     let flags = match flags::parse(args)? {
-        flags::Parsed::Help => return Ok(Invocation::Help),
-        flags::Parsed::Version => return Ok(Invocation::Version),
-        flags::Parsed::Pairs(pairs) => pairs,
+        flags::ParsedArgs::Help => return Ok(Invocation::Help),
+        flags::ParsedArgs::Version => return Ok(Invocation::Version),
+        flags::ParsedArgs::Pairs(pairs) => pairs,
     };
     let named =
         flags.iter().rev().find(|(name, _)| name == "config-file").map(|(_, value)| PathBuf::from(value));
@@ -453,7 +453,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
             settings.labels.push(text());
         }
         "cdi-spec-dirs" => {
-            settings.device_folders.get_or_insert_default().extend((!value.is_empty()).then(|| value.into()));
+            settings.device_dirs.get_or_insert_default().extend((!value.is_empty()).then(|| value.into()));
         }
         "features" if settings.features.apply(value)? => {}
         "metrics-addr" => {
@@ -493,18 +493,18 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         }
         "alert-webhooks" | "otlp-endpoint" => return Err(bad(name, value, "http://… or https://…")),
         "panel-listen" => {
-            settings.panel.listen =
+            settings.dashboard.listen =
                 Some(number(name, value, "an address with a port, such as 0.0.0.0:9321")?);
         }
-        "panel-tls-cert" => settings.panel.tls_cert = Some(value.into()),
-        "panel-tls-key" => settings.panel.tls_key = Some(value.into()),
-        "panel-htpasswd" => settings.panel.htpasswd = Some(value.into()),
-        _ if settings.reach.apply(name, value)? => {}
+        "panel-tls-cert" => settings.dashboard.tls_cert = Some(value.into()),
+        "panel-tls-key" => settings.dashboard.tls_key = Some(value.into()),
+        "panel-htpasswd" => settings.dashboard.htpasswd = Some(value.into()),
+        _ if settings.registries.apply(name, value)? => {}
         _ if settings.defaults.apply(name, value)? => {}
         _ if settings.isolation.apply(name, value)? => {}
         _ if settings.plugins.apply(name, value)? => {}
-        _ if settings.collection.apply(name, value)? => {}
-        _ if settings.front.apply(name, value)? => {}
+        _ if settings.gc.apply(name, value)? => {}
+        _ if settings.http_ingress.apply(name, value)? => {}
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}
         _ => match dockerd::otherwise(name, value) {
             Some(warning) => settings.warnings.extend(warning),
@@ -539,12 +539,12 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
         return Err(SettingsError::TcpWithoutTls(host.to_string()));
     }
     settings.own_registry.check()?;
-    settings.collection.check()?;
+    settings.gc.check()?;
     settings.alert_rules.as_deref().map(rules::read).transpose()?;
-    let panel = &settings.panel;
-    let is_far = panel.listen.is_some_and(|address| !address.ip().is_loopback());
-    if panel.tls_cert.is_some() != panel.tls_key.is_some() || is_far && panel.tls_cert.is_none() {
-        return Err(SettingsError::PanelWithoutTls);
+    let dashboard = &settings.dashboard;
+    let is_far = dashboard.listen.is_some_and(|address| !address.ip().is_loopback());
+    if dashboard.tls_cert.is_some() != dashboard.tls_key.is_some() || is_far && dashboard.tls_cert.is_none() {
+        return Err(SettingsError::DashboardWithoutTls);
     }
     settings.warnings.extend(logging::settle(&mut settings.log_driver, &mut settings.log_opts));
     let Defaults { bridge_ipv6, bridge_address6, bridge_range6, .. } = &settings.defaults;
@@ -552,7 +552,7 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
         settings.warnings.push("bip6 and fixed-cidr-v6 have no effect without ipv6=true".to_owned());
     }
     let default = settings.default_runtime.as_str();
-    let known = OWN_RUNTIMES.contains(&default) || settings.runtimes.contains_key(default);
+    let known = BUILTIN_RUNTIME_NAMES.contains(&default) || settings.runtimes.contains_key(default);
     if known { Ok(()) } else { Err(SettingsError::NoSuchRuntime(settings.default_runtime.clone())) }
 }
 

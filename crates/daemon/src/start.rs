@@ -8,35 +8,35 @@
 //! (the node's tasks keep running) · engine (its records are already durable; monitors and containers keep
 //! running) · networks · socket files and pidfile.
 
+mod configs;
 mod format;
 pub mod halt;
-mod parts;
 
-pub(crate) use parts::in_path;
+pub(crate) use configs::in_path;
 
 use crate::alerts::{self, Alerts};
 use crate::attachments::{self, ClusterNetworks};
-use crate::builds::{Node, Tenants};
-use crate::collection::{self, Collector};
+use crate::builds::{BuildEnv, Tenants};
 use crate::daemon::Daemon;
+use crate::dashboard::{self, Access, DashboardError};
 use crate::executor::{Description, NodeExecutor, RunLogs};
 use crate::faults;
-use crate::front;
+use crate::gc::{self, Collector};
 use crate::history::{self, History};
 use crate::host::Host;
+use crate::http_ingress;
 use crate::job_trace;
 use crate::listen::{self, ListenError, Listener};
 use crate::lock::{DataLock, LockError};
 use crate::metrics;
-use crate::panel::{self, Access, PanelError};
 use crate::pull::Puller;
-use crate::registry::{RegistryError, RunningRegistry, Warden};
+use crate::registry::{RegistryAuthorizer, RegistryError, RunningRegistry};
 use crate::rootless::RootlessError;
 use crate::routes;
 use crate::server;
 use crate::settings::{LogFormat, Settings, SettingsError};
-use crate::systemd::{self, Keepers, Manager};
-use crate::telemetry::{self, Tap};
+use crate::systemd::{self, HelperCgroup, ServiceManager};
+use crate::telemetry::{self, LogLayer};
 use gantry_builder::{Builder, BuilderConfig};
 use gantry_cluster::{Cluster, ClusterConfig};
 use gantry_engine::{Engine, EngineConfig, Event};
@@ -44,7 +44,7 @@ use gantry_images::Store;
 use gantry_network::{NetworkConfig, Networks};
 use gantry_plugin::Plugins;
 use gantry_registry::Registry;
-use gantry_router::Front;
+use gantry_router::HttpIngress;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -56,9 +56,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long running requests may take when the daemon stops.
-const GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Clients from the cluster that wait until the API is served.
-const CLIENTS: usize = 16;
+const CLIENT_BACKLOG: usize = 16;
 
 /// Why the daemon cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ pub enum StartError {
         path: PathBuf,
         /// The cause.
         #[source]
-        source: gantry_model::format::Unreadable,
+        source: gantry_model::format::FormatError,
     },
     /// The API's sockets cannot be opened.
     #[error(transparent)]
@@ -128,7 +128,7 @@ pub enum StartError {
     Registry(#[from] RegistryError),
     /// The panel cannot be served.
     #[error(transparent)]
-    Panel(#[from] PanelError),
+    Dashboard(#[from] DashboardError),
     /// The cluster cannot be opened.
     #[error("take this node's part in its cluster up again")]
     Cluster(#[source] gantry_cluster::Error),
@@ -139,10 +139,10 @@ pub enum StartError {
     #[error("stop all containers: {0} of them did not end")]
     Halt(usize),
     /// A background thread died.
-    #[error("{act} was interrupted")]
+    #[error("{operation} was interrupted")]
     Interrupted {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         source: tokio::task::JoinError,
@@ -151,10 +151,10 @@ pub enum StartError {
     #[error("gantry-runtime was not found beside {} nor in PATH: install it there or give --runtime-path", .0.display())]
     NoRuntime(PathBuf),
     /// A file of the daemon itself cannot be used.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     File {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The file.
         path: PathBuf,
         /// The cause.
@@ -162,19 +162,19 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// Signals or threads cannot be set up.
-    #[error("{act}")]
+    #[error("{operation}")]
     System {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         source: std::io::Error,
     },
 }
 
-fn file(act: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StartError {
+fn file(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StartError {
     let path = path.to_owned();
-    move |source| StartError::File { act, path, source }
+    move |source| StartError::File { operation, path, source }
 }
 
 /// Turns on logging at `error`, `warn`, `info`, `debug` or `trace`.
@@ -194,8 +194,8 @@ pub fn init_log(level: &str, format: LogFormat) {
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // In tests, one process may do this twice. That is not an error.
     let _ = match format {
-        LogFormat::Json => builder.json().finish().with(Tap).try_init(),
-        LogFormat::Text => builder.with_ansi(false).finish().with(Tap).try_init(),
+        LogFormat::Json => builder.json().finish().with(LogLayer).try_init(),
+        LogFormat::Text => builder.with_ansi(false).finish().with(LogLayer).try_init(),
     };
 }
 
@@ -203,9 +203,9 @@ pub fn init_log(level: &str, format: LogFormat) {
 pub fn run(settings: Settings) -> Result<(), StartError> {
     // This comes first: nothing else may take their numbers, and no child may inherit them.
     let activated = systemd::sockets()
-        .map_err(|source| StartError::System { act: "take the sockets of systemd", source })?;
-    if let Some(folder) = settings.rootless() {
-        folder.enter()?;
+        .map_err(|source| StartError::System { operation: "take the sockets of systemd", source })?;
+    if let Some(dir) = settings.rootless() {
+        dir.enter()?;
     }
     on_threads(serve(settings, activated))
 }
@@ -217,7 +217,7 @@ fn on_threads(work: impl Future<Output = Result<(), StartError>>) -> Result<(), 
         // Each plug-in that hangs may hold 256.
         .max_blocking_threads(2048)
         .build()
-        .map_err(|source| StartError::System { act: "start the threads of the daemon", source })?;
+        .map_err(|source| StartError::System { operation: "start the threads of the daemon", source })?;
     let result = runtime.block_on(work);
     // Blocking work without a caller (such as a cancelled unpack) must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(2));
@@ -231,37 +231,43 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     let lock = DataLock::claim(&settings.data_root)?;
     format::claim(&settings.data_root)?;
     std::fs::create_dir_all(&settings.run_root).map_err(file("make the run folder", &settings.run_root))?;
-    let keepers = settings.delegated_cgroup.as_deref().map(Keepers::open).transpose();
-    let keepers = keepers.map_err(StartError::Delegation)?;
-    let warden = Arc::new(Warden::new(&settings.data_root));
+    let helper_cgroup = settings.delegated_cgroup.as_deref().map(HelperCgroup::open).transpose();
+    let helper_cgroup = helper_cgroup.map_err(StartError::Delegation)?;
+    let authorizer = Arc::new(RegistryAuthorizer::new(&settings.data_root));
     let registry = match settings.own_registry.listen {
         Some(address) => {
-            let folder = settings.data_root.join("registry");
-            let warden = Some(Arc::clone(&warden));
+            let dir = settings.data_root.join("registry");
+            let authorizer = Some(Arc::clone(&authorizer));
             Some(
-                RunningRegistry::start(folder, address, &settings.own_registry, &settings.reach, warden)
-                    .await?,
+                RunningRegistry::start(
+                    dir,
+                    address,
+                    &settings.own_registry,
+                    &settings.registries,
+                    authorizer,
+                )
+                .await?,
             )
         }
         None => None,
     };
-    let (clients, arrivals) = mpsc::channel(CLIENTS);
+    let (clients, arrivals) = mpsc::channel(CLIENT_BACKLOG);
     let content = registry.as_ref().map(|running| Arc::clone(&running.registry));
     let daemon = open(settings, content, clients).await?;
-    warden.serve(Arc::clone(&daemon));
+    authorizer.serve(Arc::clone(&daemon));
     let mut listeners = vec![Listener::Cluster(arrivals)];
     listeners.extend(listen::all(&daemon.settings, activated).await?);
-    let figures = match daemon.settings.metrics_addr {
+    let metrics = match daemon.settings.metrics_addr {
         Some(address) => Some(listen::plain(address).await?),
         None => None,
     };
     let pidfile = daemon.settings.pidfile.as_deref().map(Pidfile::write).transpose()?;
     let hosts: Vec<String> = daemon.settings.hosts.iter().map(ToString::to_string).collect();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), api = %hosts.join(" "), "daemon is ready");
-    serve_until_told(&daemon, listeners, figures, keepers).await?;
+    serve_until_shutdown(&daemon, listeners, metrics, helper_cgroup).await?;
     tracing::info!("daemon ends; containers live on");
     if let Some(registry) = registry {
-        registry.end(GRACE).await;
+        registry.end(SHUTDOWN_GRACE_PERIOD).await;
     }
     close(&daemon).await;
     drop(pidfile);
@@ -271,9 +277,9 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
 
 /// Checks the settings like a start, but opens nothing.
 pub fn check(settings: &Settings) -> Result<(), StartError> {
-    parts::engine_config(settings, "")?;
-    parts::network_config(settings)?;
-    settings.reach.registries()?;
+    configs::engine_config(settings, "")?;
+    configs::network_config(settings)?;
+    settings.registries.registries()?;
     Ok(())
 }
 
@@ -284,37 +290,37 @@ async fn open(
 ) -> Result<Arc<Daemon>, StartError> {
     let host = Host::observe();
     let name = settings.node_name.clone().unwrap_or_else(|| host.hostname.clone());
-    let engine_config = parts::engine_config(&settings, &name)?;
-    let network_config = parts::network_config(&settings)?;
-    let mut registries = settings.reach.registries()?;
+    let engine_config = configs::engine_config(&settings, &name)?;
+    let network_config = configs::network_config(&settings)?;
+    let mut registries = settings.registries.registries()?;
     if let Err(error) =
         gantry_migration::link_socket(&settings.data_root, engine_config.api_socket.as_deref())
     {
         tracing::warn!(error = crate::http::error::chain(&error), "answer at Docker's socket");
     }
     let (images, networks, engine) = open_engine(&settings, engine_config, network_config).await?;
-    registries.refusals = Some(crate::signatures::tell_refusals(engine.clone()));
+    registries.refusals = Some(crate::signatures::report_refusals(engine.clone()));
     let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
     let id = identity(&settings.data_root)?;
-    let front = front::open(&settings)
-        .map_err(|source| StartError::System { act: "prepare the front door", source })?;
-    let parts = Parts {
+    let http_ingress = http_ingress::open(&settings)
+        .map_err(|source| StartError::System { operation: "prepare the front door", source })?;
+    let parts = ExecutorParts {
         engine: &engine,
         networks: &networks,
-        front: &front,
+        http_ingress: &http_ingress,
         puller: &puller,
         host: &host,
         name: &name,
     };
     let cluster = open_cluster(&settings, parts, clients.clone()).await?;
     let history = History::open(settings.data_root.join("history"));
-    let panel = Access::open(&settings.data_root, &settings.panel)?;
+    let dashboard = Access::open(&settings.data_root, &settings.dashboard)?;
     let node = open_builds(&settings, &id, &engine, &images, &puller, &networks).await?;
-    let records = settings.data_root.join(BUILDS).join("history");
+    let records = settings.data_root.join(BUILDS_DIR).join("history");
     let builds = blocking("reading the history of builds", move || Tenants::open(records)).await?;
     let migrations = gantry_migration::Migrations::new(gantry_migration::Node {
         id: id.clone(),
-        folder: settings.data_root.clone(),
+        dir: settings.data_root.clone(),
         engine: engine.clone(),
         images: Arc::clone(&images),
         networks: Arc::clone(&networks),
@@ -324,7 +330,7 @@ async fn open(
     migrations.resume();
     let listeners = Arc::default();
     let daemon = Daemon {
-        rights: crate::rights::Gate::open(&settings, &name),
+        authorizer: crate::auth::Authorizer::open(&settings, &name),
         injections: faults::Injections::new(&settings),
         settings,
         host,
@@ -333,8 +339,8 @@ async fn open(
         images,
         puller,
         networks,
-        front,
-        certificates: front::acme::Failures::default(),
+        http_ingress,
+        certificates: http_ingress::acme::Failures::default(),
         engine,
         cluster,
         migrations,
@@ -343,10 +349,10 @@ async fn open(
         registry,
         clients,
         history,
-        job_trace: job_trace::Failure::default(),
+        job_trace: job_trace::LastError::default(),
         alerts: Alerts::default(),
         collector: Collector::default(),
-        panel,
+        dashboard,
         applications: crate::routes::Locks::default(),
         relays: crate::routes::Relays::default(),
         schedulers: crate::routes::Subscriptions::default(),
@@ -362,10 +368,10 @@ async fn open_engine(
     mut network_config: NetworkConfig,
 ) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
     let root = config.data_dir.clone();
-    config.plugins = Plugins::open(parts::plugins_config(settings), root.join("plugin-debts"))?;
+    config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-debts"))?;
     network_config.plugins = config.plugins.clone();
-    let folder = root.join("images");
-    let images = blocking("opening the images", move || Store::open(folder)).await?;
+    let dir = root.join("images");
+    let images = blocking("opening the images", move || Store::open(dir)).await?;
     let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
     let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
     let networks = networks.map_err(StartError::Networks)?;
@@ -375,7 +381,7 @@ async fn open_engine(
 }
 
 /// The builder's folder in the data root. Only the daemon's user can enter it.
-const BUILDS: &str = "builds";
+const BUILDS_DIR: &str = "builds";
 
 /// Opens the builder, with what its builds need.
 async fn open_builds(
@@ -385,16 +391,16 @@ async fn open_builds(
     images: &Arc<Store>,
     puller: &Arc<Puller>,
     networks: &Arc<Networks>,
-) -> Result<Node, StartError> {
-    let folder = settings.data_root.join(BUILDS);
-    let config = BuilderConfig { folder: folder.clone(), registries: Arc::clone(puller.registries()) };
+) -> Result<BuildEnv, StartError> {
+    let dir = settings.data_root.join(BUILDS_DIR);
+    let config = BuilderConfig { dir: dir.clone(), registries: Arc::clone(puller.registries()) };
     let (own_engine, own_images) = (engine.clone(), Arc::clone(images));
     let builder =
         blocking("opening the builder", move || Builder::open(config, own_engine, own_images)).await?;
     let gateways = &settings.defaults.host_gateways;
-    Ok(Node {
+    Ok(BuildEnv {
         id: id.to_owned(),
-        builder: builder.map_err(|source| StartError::Builder { path: folder, source })?,
+        builder: builder.map_err(|source| StartError::Builder { path: dir, source })?,
         engine: engine.clone(),
         images: Arc::clone(images),
         puller: Arc::clone(puller),
@@ -406,10 +412,10 @@ async fn open_builds(
 }
 
 /// The parts that the cluster's executor needs.
-struct Parts<'a> {
+struct ExecutorParts<'a> {
     engine: &'a Engine,
     networks: &'a Arc<Networks>,
-    front: &'a Arc<Front>,
+    http_ingress: &'a Arc<HttpIngress>,
     puller: &'a Arc<Puller>,
     host: &'a Host,
     name: &'a str,
@@ -418,25 +424,27 @@ struct Parts<'a> {
 /// Opens this node's part in its cluster, if it has one, and connects the engine to the cluster's networks.
 async fn open_cluster(
     settings: &Settings,
-    parts: Parts<'_>,
+    parts: ExecutorParts<'_>,
     clients: mpsc::Sender<UnixStream>,
 ) -> Result<Cluster, StartError> {
-    let Parts { engine, networks, front, puller, host, name } = parts;
-    let link = networks.promisable_rate().into_iter().flat_map(gantry_model::class::offers);
+    let ExecutorParts { engine, networks, http_ingress, puller, host, name } = parts;
+    let link = networks.reservable_rate().into_iter().flat_map(gantry_model::qos_class::offers);
     let description = Description {
         hostname: name.to_owned(),
         host: host.clone(),
         labels: settings.labels.clone(),
         resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
-        addresses: crate::panel::addresses(settings, name),
+        addresses: crate::dashboard::addresses(settings, name),
     };
-    let (networks, front, puller) = (Arc::clone(networks), Arc::clone(front), Arc::clone(puller));
+    let (networks, http_ingress, puller) =
+        (Arc::clone(networks), Arc::clone(http_ingress), Arc::clone(puller));
     let run_logs = RunLogs::new(&settings.data_root);
-    let executor = NodeExecutor::new(engine.clone(), networks, front, puller, description, run_logs, clients);
+    let executor =
+        NodeExecutor::new(engine.clone(), networks, http_ingress, puller, description, run_logs, clients);
     let config = ClusterConfig {
         state_dir: settings.data_root.join("cluster"),
         executor: Arc::new(executor),
-        timing: parts::timing(settings.cluster_heartbeat_ms),
+        timing: configs::timing(settings.cluster_heartbeat_ms),
     };
     let cluster = Cluster::open(config).await.map_err(StartError::Cluster)?;
     engine.sandboxes.set_source(Arc::new(ClusterNetworks::new(cluster.clone())));
@@ -445,10 +453,10 @@ async fn open_cluster(
 
 /// Runs work that waits for disks or the kernel, in a thread that may block.
 async fn blocking<T: Send + 'static>(
-    act: &'static str,
+    operation: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StartError> {
-    gantry_task::spawn_blocking(work).await.map_err(|source| StartError::Interrupted { act, source })
+    gantry_task::spawn_blocking(work).await.map_err(|source| StartError::Interrupted { operation, source })
 }
 
 async fn close(daemon: &Daemon) {
@@ -460,26 +468,28 @@ async fn close(daemon: &Daemon) {
         tracing::warn!(error = crate::http::error::chain(&error), "close the networks");
     }
     let counts = daemon.engine.containers.counts();
-    if let Some(folder) = daemon.settings.rootless().filter(|_| counts.running + counts.paused == 0) {
-        folder.dismiss();
+    if let Some(dir) = daemon.settings.rootless().filter(|_| counts.running + counts.paused == 0) {
+        dir.stop_pause_process();
     }
 }
 
-async fn serve_until_told(
+async fn serve_until_shutdown(
     daemon: &Arc<Daemon>,
     listeners: Vec<Listener>,
-    figures: Option<TcpListener>,
-    keepers: Option<Keepers>,
+    metrics: Option<TcpListener>,
+    helper_cgroup: Option<HelperCgroup>,
 ) -> Result<(), StartError> {
-    let act = "listen for signals";
-    let mut term = signal(SignalKind::terminate()).map_err(|source| StartError::System { act, source })?;
+    let operation = "listen for signals";
+    let mut term =
+        signal(SignalKind::terminate()).map_err(|source| StartError::System { operation, source })?;
     let mut interrupt =
-        signal(SignalKind::interrupt()).map_err(|source| StartError::System { act, source })?;
-    let mut hangup = signal(SignalKind::hangup()).map_err(|source| StartError::System { act, source })?;
+        signal(SignalKind::interrupt()).map_err(|source| StartError::System { operation, source })?;
+    let mut hangup =
+        signal(SignalKind::hangup()).map_err(|source| StartError::System { operation, source })?;
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
     tasks.spawn(gantry_task::boxed(forward_events(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(attachments::give_back_unused(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(attachments::release_unused(Arc::clone(daemon), stop.clone())));
     tasks.spawn(gantry_task::boxed(telemetry::send(Arc::clone(daemon), stop.clone())));
     tasks.spawn(gantry_task::boxed(history::record(Arc::clone(daemon), stop.clone())));
     tasks.spawn(gantry_task::boxed(history::measure_volumes(Arc::clone(daemon), stop.clone())));
@@ -488,11 +498,11 @@ async fn serve_until_told(
     tasks.spawn(gantry_task::boxed(metrics::plugins::serve(Arc::clone(daemon), stop.clone())));
     tasks.spawn(gantry_task::boxed(alerts::watch(Arc::clone(daemon), stop.clone())));
     tasks.spawn(gantry_task::boxed(faults::run(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(front::acme::keep(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(http_ingress::acme::keep(Arc::clone(daemon), stop.clone())));
     let router = routes::router(Arc::clone(daemon));
-    tasks.spawn(gantry_task::boxed(server::memory::give_back(stop.clone())));
-    tasks.spawn(gantry_task::boxed(collection::watch(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(crate::rights::follow(
+    tasks.spawn(gantry_task::boxed(server::memory::release_when_idle(stop.clone())));
+    tasks.spawn(gantry_task::boxed(gc::watch(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(crate::auth::follow(
         Arc::clone(daemon),
         router.clone(),
         stop.clone(),
@@ -507,8 +517,8 @@ async fn serve_until_told(
             tasks.clone(),
         )));
     }
-    panel::listen(daemon, stop.clone()).await?;
-    if let Some(listener) = figures {
+    dashboard::listen(daemon, stop.clone()).await?;
+    if let Some(listener) = metrics {
         let served = axum::serve(listener, metrics::router(Arc::clone(daemon)));
         let served = served.with_graceful_shutdown(stop.clone().cancelled_owned());
         tasks.spawn(gantry_task::boxed(async move {
@@ -517,12 +527,12 @@ async fn serve_until_told(
             }
         }));
     }
-    let manager = Manager::of_this_process();
-    tasks.spawn(gantry_task::boxed(manager.clone().reassure(Arc::clone(daemon), stop.clone())));
-    if let Some(keepers) = keepers {
-        tasks.spawn(gantry_task::boxed(keepers.gather_regularly(stop.clone())));
+    let manager = ServiceManager::of_this_process();
+    tasks.spawn(gantry_task::boxed(manager.clone().run_watchdog(Arc::clone(daemon), stop.clone())));
+    if let Some(helper_cgroup) = helper_cgroup {
+        tasks.spawn(gantry_task::boxed(helper_cgroup.gather_regularly(stop.clone())));
     }
-    manager.tell("READY=1");
+    manager.notify("READY=1");
     loop {
         tokio::select! {
             _ = term.recv() => break,
@@ -530,10 +540,10 @@ async fn serve_until_told(
             _ = hangup.recv() => tracing::info!("SIGHUP: settings are read at start only; restart the daemon, containers live on"),
         }
     }
-    manager.tell("STOPPING=1");
+    manager.notify("STOPPING=1");
     stop.cancel();
     tasks.close();
-    if tokio::time::timeout(GRACE, tasks.wait()).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, tasks.wait()).await.is_err() {
         tracing::debug!("requests still run; they are cut off");
     }
     Ok(())

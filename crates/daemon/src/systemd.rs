@@ -1,9 +1,9 @@
 //! What the daemon owes to systemd: it takes its sockets (sd_listen_fds(3)), and says when it is ready and that it still
 //! works (sd_notify(3)). Without systemd none of this does anything.
 
-mod keepers;
+mod helpers;
 
-pub use keepers::Keepers;
+pub use helpers::HelperCgroup;
 
 use crate::daemon::Daemon;
 use std::io;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 /// The number of the first socket.
 const FIRST_SOCKET: i32 = 3;
 /// The daemon is examined so often within the watchdog's time, so one slow answer does not end it.
-const EXAMINATIONS: u32 = 4;
+const CHECKS_PER_WATCHDOG_PERIOD: u32 = 4;
 
 /// The number in a variable, if another variable says that it is meant for this process.
 fn own_number(name: &str, addressee: &str) -> Option<u64> {
@@ -40,12 +40,12 @@ pub fn sockets() -> io::Result<Vec<OwnedFd>> {
 
 /// The service manager that has started the daemon, if there is one.
 #[derive(Debug, Clone)]
-pub struct Manager {
+pub struct ServiceManager {
     address: Option<SocketAddr>,
     watchdog: Option<Duration>,
 }
 
-impl Manager {
+impl ServiceManager {
     /// The one that the environment names.
     pub fn of_this_process() -> Self {
         let address = std::env::var("NOTIFY_SOCKET").ok().and_then(|name| match name.strip_prefix('@') {
@@ -56,7 +56,7 @@ impl Manager {
     }
 
     /// Sends a message.
-    pub fn tell(&self, message: &str) {
+    pub fn notify(&self, message: &str) {
         let Some(address) = &self.address else { return };
         let sent = UnixDatagram::unbound().and_then(|socket| {
             socket.set_write_timeout(Some(Duration::from_secs(5)))?;
@@ -68,25 +68,25 @@ impl Manager {
     }
 
     /// Feeds the watchdog as long as the daemon works.
-    pub async fn reassure(self, daemon: Arc<Daemon>, stop: CancellationToken) {
-        stop.run_until_cancelled(self.feed_watchdog(|| examine(Arc::clone(&daemon)))).await;
+    pub async fn run_watchdog(self, daemon: Arc<Daemon>, stop: CancellationToken) {
+        stop.run_until_cancelled(self.feed_watchdog(|| health_check(Arc::clone(&daemon)))).await;
     }
 
     async fn feed_watchdog<F: Future<Output = io::Result<()>>>(&self, examine: impl Fn() -> F) {
         let Some(time) = self.watchdog else { return };
         loop {
             match examine().await {
-                Ok(()) => self.tell("WATCHDOG=1"),
+                Ok(()) => self.notify("WATCHDOG=1"),
                 Err(error) => tracing::warn!(%error, "ask the daemon whether it works"),
             }
-            tokio::time::sleep(time / EXAMINATIONS).await;
+            tokio::time::sleep(time / CHECKS_PER_WATCHDOG_PERIOD).await;
         }
     }
 }
 
 /// Ends well only if the API answers, a thread for blocking work is to be had, and nobody holds the records of containers,
 /// images or networks for ever. The cluster is not asked: a restart would not bring other managers back.
-async fn examine(daemon: Arc<Daemon>) -> io::Result<()> {
+async fn health_check(daemon: Arc<Daemon>) -> io::Result<()> {
     let (mut client, served) = UnixStream::pair()?;
     daemon.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
     client.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: gantry\r\nConnection: close\r\n\r\n").await?;
@@ -107,11 +107,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_watchdog_is_fed_only_after_a_good_examination() {
-        let folder = tempfile::tempdir().unwrap();
-        let systemd = UnixDatagram::bind(folder.path().join("notify")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let systemd = UnixDatagram::bind(dir.path().join("notify")).unwrap();
         systemd.set_nonblocking(true).unwrap();
         let manager =
-            Manager { address: systemd.local_addr().ok(), watchdog: Some(Duration::from_millis(4)) };
+            ServiceManager { address: systemd.local_addr().ok(), watchdog: Some(Duration::from_millis(4)) };
         let (count, stop) = (Cell::new(0), CancellationToken::new());
         let examine = || async {
             match count.replace(count.get() + 1) {

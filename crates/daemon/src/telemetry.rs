@@ -15,7 +15,7 @@ use gantry_images::client;
 use gantry_model::error::chain;
 use jiff::Timestamp;
 use message::{Log, Source};
-use span::{Place, Span};
+use span::{Span, SpanContext};
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -29,13 +29,13 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 /// So many records wait for their turn.
-const QUEUE: usize = 8192;
+const QUEUE_SIZE: usize = 8192;
 /// Most records in one message.
-const TOGETHER: usize = 1000;
+const MAX_BATCH_SIZE: usize = 1000;
 /// The longest time that a record waits for others.
-const PAUSE: Duration = Duration::from_secs(1);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a message is sent until it is given up.
-const TRIES: u32 = 6;
+const MAX_ATTEMPTS: u32 = 6;
 
 /// Something to send.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ static RECORDS: OnceLock<Queue> = OnceLock::new();
 
 /// Begins to collect.
 pub fn begin() {
-    let (records, end) = mpsc::channel(QUEUE);
+    let (records, end) = mpsc::channel(QUEUE_SIZE);
     RECORDS.get_or_init(|| Queue { records, end: Mutex::new(Some(end)), lost: AtomicU64::new(0) });
 }
 
@@ -72,12 +72,12 @@ impl Queue {
 
 /// Takes the daemon's own log.
 #[derive(Debug)]
-pub struct Tap;
+pub struct LogLayer;
 
-impl<S: Subscriber> Layer<S> for Tap {
+impl<S: Subscriber> Layer<S> for LogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let Some(queue) = RECORDS.get() else { return };
-        let mut words = Words::default();
+        let mut words = EventFields::default();
         event.record(&mut words);
         queue.add(Record::Log(Log {
             time: Timestamp::now(),
@@ -85,19 +85,19 @@ impl<S: Subscriber> Layer<S> for Tap {
             text: words.message,
             fields: words.others,
             source: Source::Daemon,
-            place: Place::present(),
+            span_context: SpanContext::current(),
         }));
     }
 }
 
 /// The fields of an event.
 #[derive(Debug, Default)]
-struct Words {
+struct EventFields {
     message: String,
     others: Vec<(&'static str, String)>,
 }
 
-impl Visit for Words {
+impl Visit for EventFields {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "message" => value.clone_into(&mut self.message),
@@ -122,7 +122,7 @@ pub async fn send(daemon: Arc<Daemon>, stop: CancellationToken) {
     let mut batch = Vec::new();
     let mut is_heard = true;
     while !stop.is_cancelled() {
-        let wait = tokio::time::timeout(PAUSE, records.recv_many(&mut batch, TOGETHER));
+        let wait = tokio::time::timeout(BATCH_TIMEOUT, records.recv_many(&mut batch, MAX_BATCH_SIZE));
         if stop.run_until_cancelled(wait).await.is_none() {
             // The last words are worth a try.
             while let Ok(record) = records.try_recv() {
@@ -151,10 +151,10 @@ pub async fn send(daemon: Arc<Daemon>, stop: CancellationToken) {
             let address = format!("{}/v1/{kind}", endpoint.trim_end_matches('/'));
             let sent = deliver(&daemon, &address, Bytes::from(text.to_string()), &stop).await;
             // This goes into the log, and so here. It is said only when it changes.
-            if let Err(why) = &sent
+            if let Err(reason) = &sent
                 && is_heard
             {
-                tracing::warn!(why, "logs and traces are lost, because nobody takes them");
+                tracing::warn!(reason, "logs and traces are lost, because nobody takes them");
             }
             is_heard = sent.is_ok();
         }
@@ -171,9 +171,9 @@ async fn deliver(
     let mut pause = Duration::from_millis(500);
     let mut tries = 1;
     loop {
-        match client::tell(address, text.clone(), daemon.puller.registries()).await {
+        match client::post_json(address, text.clone(), daemon.puller.registries()).await {
             Ok(()) => return Ok(()),
-            Err(error) if tries == TRIES || stop.is_cancelled() => return Err(chain(&error)),
+            Err(error) if tries == MAX_ATTEMPTS || stop.is_cancelled() => return Err(chain(&error)),
             Err(_) => drop(stop.run_until_cancelled(tokio::time::sleep(pause)).await),
         }
         tries += 1;

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 /// The kernel draws it at each start of the machine (random(4)).
-const BOOT: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// What the first line begins with. The number is that of the format.
-const HEAD: &str = "journal 1 ";
+const HEADER_PREFIX: &str = "journal 1 ";
 
 /// A file of lines; see the module's text.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct Journal {
 impl Journal {
     /// Opens or creates the file, and gives the lines that a process left which died. They stay until [`Journal::restart`].
     pub fn open(path: &Path) -> io::Result<(Journal, Vec<String>)> {
-        let head = format!("{HEAD}{}\n", fs::read_to_string(BOOT)?.trim());
+        let head = format!("{HEADER_PREFIX}{}\n", fs::read_to_string(BOOT_ID_PATH)?.trim());
         let file = reopen(path)?;
         // After a crash of the machine it may hold anything.
         let left = String::from_utf8(fs::read(path)?).unwrap_or_default();
@@ -79,8 +79,8 @@ mod tests {
 
     #[test]
     fn what_a_dead_process_left_is_read_until_the_journal_restarts() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("j");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("j");
         let (journal, left) = Journal::open(&path).unwrap();
         assert!(left.is_empty());
         journal.append("one").unwrap();
@@ -98,8 +98,8 @@ mod tests {
 
     #[test]
     fn what_is_from_before_the_start_of_the_machine_is_not_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("j");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("j");
         for old in [b"journal 1 another\none\n".as_slice(), b"\0\0\xff\n", b"journal 2 x\none\n", b""] {
             fs::write(&path, old).unwrap();
             assert!(Journal::open(&path).unwrap().1.is_empty());

@@ -24,15 +24,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub type Result<T, E = redb::Error> = std::result::Result<T, E>;
 
 /// Most bytes that are allocated beyond the file's end.
-const MOST_AHEAD: u64 = 16 * 1024 * 1024;
+const MAX_PREALLOCATION: u64 = 16 * 1024 * 1024;
 
-type Open = Box<dyn Fn() -> Result<redb::Database> + Send + Sync>;
+type Opener = Box<dyn Fn() -> Result<redb::Database> + Send + Sync>;
 
 /// An open file. There is one transaction at a time.
 pub struct Database {
     /// The file whose blocks are allocated ahead.
     path: PathBuf,
-    open: Open,
+    open: Opener,
     state: Mutex<State>,
 }
 
@@ -67,7 +67,7 @@ impl Database {
         Self::with(path, Box::new(open))
     }
 
-    fn with(path: &Path, open: Open) -> Result<Self> {
+    fn with(path: &Path, open: Opener) -> Result<Self> {
         let state = State { database: Some(open()?), allocated: 0 };
         let database = Self { path: path.to_owned(), open, state: Mutex::new(state) };
         database.allocate(&mut database.lock());
@@ -131,7 +131,7 @@ impl Database {
             let length = std::fs::metadata(&self.path)?.len();
             if length != state.allocated {
                 let file = File::options().write(true).open(&self.path)?;
-                fallocate(&file, FallocateFlags::KEEP_SIZE, 0, length + length.min(MOST_AHEAD))?;
+                fallocate(&file, FallocateFlags::KEEP_SIZE, 0, length + length.min(MAX_PREALLOCATION))?;
             }
             Ok(length)
         };
@@ -171,7 +171,7 @@ mod tests {
     struct Disk(FileBackend, Arc<AtomicBool>);
 
     impl Disk {
-        fn room(&self) -> std::io::Result<()> {
+        fn check_space(&self) -> std::io::Result<()> {
             if self.1.load(Ordering::SeqCst) { Err(std::io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         }
     }
@@ -184,14 +184,14 @@ mod tests {
             self.0.read(offset, out)
         }
         fn set_len(&self, len: u64) -> std::io::Result<()> {
-            self.room()?;
+            self.check_space()?;
             self.0.set_len(len)
         }
         fn sync_data(&self) -> std::io::Result<()> {
             self.0.sync_data()
         }
         fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
-            self.room()?;
+            self.check_space()?;
             self.0.write(offset, data)
         }
     }
@@ -220,9 +220,9 @@ mod tests {
 
     #[test]
     fn writes_succeed_again_when_a_full_disk_has_room() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let full = Arc::new(AtomicBool::new(false));
-        let database = on_disk(&folder.path().join("d.redb"), &full);
+        let database = on_disk(&dir.path().join("d.redb"), &full);
         put(&database, 1, 10).unwrap();
         full.store(true, Ordering::SeqCst);
         for _ in 0..3 {
@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_change_that_fails_by_itself_changes_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let database = Database::open(&folder.path().join("d.redb"), 1024 * 1024).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(&dir.path().join("d.redb"), 1024 * 1024).unwrap();
         put(&database, 1, 10).unwrap();
         let refused: Result<()> = database.write(|transaction| {
             transaction.open_table(TABLE)?.remove(1)?;
@@ -252,8 +252,8 @@ mod tests {
 
     #[test]
     fn the_blocks_of_the_file_and_of_its_next_growth_are_allocated() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("d.redb");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("d.redb");
         let database = Database::open(&path, 1024 * 1024).unwrap();
         let allocated =
             || (std::fs::metadata(&path).unwrap().blocks() * 512, std::fs::metadata(&path).unwrap().len());
@@ -261,6 +261,6 @@ mod tests {
         assert!(blocks >= 2 * length, "{blocks} of {length}");
         put(&database, 1, 8 * 1024 * 1024).unwrap();
         let (blocks, longer) = allocated();
-        assert!(longer > length && blocks >= longer + longer.min(MOST_AHEAD), "{blocks} of {longer}");
+        assert!(longer > length && blocks >= longer + longer.min(MAX_PREALLOCATION), "{blocks} of {longer}");
     }
 }

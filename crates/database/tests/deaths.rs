@@ -52,8 +52,8 @@ fn run_for(life: Duration, path: &Path) -> Option<u64> {
 
 #[test]
 fn what_was_acknowledged_outlives_a_kill() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("numbers.redb");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("numbers.redb");
     let mut told = 0;
     for round in 0..150 {
         // In some rounds it dies while it recovers from the last death.

@@ -8,7 +8,7 @@ mod word;
 
 pub use build::{InvalidFile, InvalidPlan, InvalidStep};
 pub use instruction::{InvalidFlag, InvalidInstruction, InvalidMount};
-pub use word::{InvalidWord, Substitution};
+pub use word::{InvalidWord, SubstitutionError};
 
 use crate::source::{Lines, excerpt};
 use std::fmt;
@@ -76,8 +76,8 @@ impl std::error::Error for Error {
 
 /// The beginning of a text of the user, short enough for a message.
 pub(crate) fn shown(text: &str) -> String {
-    const MOST: usize = 300;
-    match text.char_indices().nth(MOST) {
+    const MAX_DISPLAYED_LEN: usize = 300;
+    match text.char_indices().nth(MAX_DISPLAYED_LEN) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }

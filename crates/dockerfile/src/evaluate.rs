@@ -11,13 +11,13 @@ mod title;
 
 use crate::error::{Error, InvalidPlan, Problem};
 use crate::expand::{Style, expand};
-use crate::instruction::{Command, Instruction, Written};
+use crate::instruction::{Command, Instruction, SourceText};
 use crate::lint::{Linter, Rule};
-use crate::plan::{Base, Budget, Planned, Surroundings};
+use crate::plan::{Base, Budget, GlobalScope, PlannedStage};
 use crate::source::Lines;
 use crate::step::{History, Operation, Source, StageId, Step};
 use crate::suggest;
-use gantry_model::container::Program;
+use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
 use state::State;
 use std::collections::HashMap;
@@ -25,7 +25,7 @@ use title::Titles;
 
 /// A stage as steps. The history of its image is that of what it begins with, and then that of the steps.
 #[derive(Debug, Clone)]
-pub struct Evaluated {
+pub struct EvaluatedStage {
     /// The stage.
     pub stage: StageId,
     /// What is to be done, in order.
@@ -35,7 +35,7 @@ pub struct Evaluated {
     /// How users see the step that makes the base image available; empty if the stage begins with another or with nothing.
     pub from_title: String,
     /// How containers of its image run.
-    pub program: Program,
+    pub program: ProcessConfig,
     /// The image's author.
     pub author: Option<String>,
     /// What it is built for. It is the target platform, unless `FROM --platform` says otherwise.
@@ -47,25 +47,25 @@ pub struct Evaluated {
 
 /// Evaluates a stage; `below` is the one that it begins with.
 pub(crate) fn stage(
-    (surroundings, planned): (&Surroundings, &Planned),
+    (global_scope, planned): (&GlobalScope, &PlannedStage),
     stage: StageId,
-    below: Option<&Evaluated>,
+    below: Option<&EvaluatedStage>,
     budget: &mut Budget,
     linter: &mut Linter,
-) -> Result<Evaluated, Error> {
-    let unknown = || Error::new(InvalidPlan::UnknownBase(surroundings.name(stage)));
+) -> Result<EvaluatedStage, Error> {
+    let unknown = || Error::new(InvalidPlan::UnknownBase(global_scope.name(stage)));
     let state = match &planned.from {
         Source::Stage(_) => below.ok_or_else(unknown)?.state.next(),
         Source::Scratch | Source::Context => State::new(&Base::default()),
         Source::Image(..) | Source::Named(_) => State::new(planned.base.as_ref().ok_or_else(unknown)?),
     };
     budget.spend(state.bytes())?;
-    let instructions = instructions(surroundings, planned, stage);
+    let instructions = instructions(global_scope, planned, stage);
     let mut titles =
-        Titles::new(surroundings, planned, stage, instructions.iter().map(|(one, _)| &one.command));
+        Titles::new(global_scope, planned, stage, instructions.iter().map(|(one, _)| &one.command));
     let from_title = titles.from(&planned.from);
     let mut evaluator = Evaluator {
-        surroundings,
+        global_scope,
         planned,
         stage,
         state,
@@ -87,21 +87,21 @@ pub(crate) fn stage(
 
 /// What a stage consists of, and whether it comes from `ONBUILD`. A named context stands for all of it.
 fn instructions<'a>(
-    surroundings: &'a Surroundings,
-    planned: &'a Planned,
+    global_scope: &'a GlobalScope,
+    planned: &'a PlannedStage,
     stage: StageId,
 ) -> Vec<(&'a Instruction, bool)> {
     if planned.is_replaced {
         return Vec::new();
     }
-    let own = surroundings.file.stages[stage.0].instructions.iter().map(|own| (own, false));
+    let own = global_scope.file.stages[stage.0].instructions.iter().map(|own| (own, false));
     planned.triggers.iter().map(|trigger| (trigger, true)).chain(own).collect()
 }
 
 /// A stage while it is evaluated.
 struct Evaluator<'a> {
-    surroundings: &'a Surroundings,
-    planned: &'a Planned,
+    global_scope: &'a GlobalScope,
+    planned: &'a PlannedStage,
     stage: StageId,
     state: State,
     titles: Titles,
@@ -133,7 +133,7 @@ impl Evaluator<'_> {
         operation: Operation,
         history: Option<History>,
         title: String,
-        written: &Written,
+        written: &SourceText,
     ) -> Result<(), Error> {
         self.budget.spend(title.len() + history.as_ref().map_or(0, |history| history.created_by.len()))?;
         self.steps.push(Step { operation, history, title, lines: written.lines });
@@ -141,11 +141,11 @@ impl Evaluator<'_> {
     }
 
     /// Replaces the variables of an argument.
-    fn word(&mut self, word: &str, written: &Written) -> Result<String, Error> {
-        self.expanded(word, self.surroundings.file.escape, Style::Word, written)
+    fn word(&mut self, word: &str, written: &SourceText) -> Result<String, Error> {
+        self.expanded(word, self.global_scope.file.escape, Style::Word, written)
     }
 
-    fn words(&mut self, words: &[String], written: &Written) -> Result<Vec<String>, Error> {
+    fn words(&mut self, words: &[String], written: &SourceText) -> Result<Vec<String>, Error> {
         words.iter().map(|word| self.word(word, written)).collect()
     }
 
@@ -154,7 +154,7 @@ impl Evaluator<'_> {
         word: &str,
         escape: char,
         style: Style,
-        written: &Written,
+        written: &SourceText,
     ) -> Result<String, Error> {
         let variables = &self.state.variables;
         let found = expand(word, escape, style, &|name| variables.get(name));
@@ -174,9 +174,9 @@ impl Evaluator<'_> {
     }
 
     /// How users see a step.
-    fn title(&mut self, written: &Written) -> Result<String, Error> {
+    fn title(&mut self, written: &SourceText) -> Result<String, Error> {
         let variables = &self.state.variables;
-        let escape = self.surroundings.file.escape;
+        let escape = self.global_scope.file.escape;
         let text = match expand(&written.text, escape, Style::Word, &|name| variables.get(name)) {
             Ok(found) => {
                 self.budget.spend(found.cost)?;
@@ -187,12 +187,12 @@ impl Evaluator<'_> {
         Ok(self.titles.next(&text, variables))
     }
 
-    fn finish(self, from_title: String) -> Evaluated {
+    fn finish(self, from_title: String) -> EvaluatedStage {
         let mut program = self.state.program();
-        if self.surroundings.is_target(self.stage) {
-            program.labels.extend(self.surroundings.options.labels.clone());
+        if self.global_scope.is_target(self.stage) {
+            program.labels.extend(self.global_scope.options.labels.clone());
         }
-        Evaluated {
+        EvaluatedStage {
             stage: self.stage,
             steps: self.steps,
             from: self.planned.from.clone(),
@@ -207,6 +207,6 @@ impl Evaluator<'_> {
 }
 
 /// A problem with an instruction.
-fn fail(written: &Written, problem: impl Into<Problem>) -> Error {
+fn fail(written: &SourceText, problem: impl Into<Problem>) -> Error {
     Error::at(written.lines, problem)
 }

@@ -2,16 +2,16 @@
 
 mod pattern;
 
-use crate::error::{InvalidWord, Substitution, shown};
-use pattern::{End, Reach};
+use crate::error::{InvalidWord, SubstitutionError, shown};
+use pattern::{End, Greediness};
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::str::Chars;
 
 /// `${A:-${B:-…}}` may go so deep.
-const DEEPEST: usize = 50;
+const MAX_DEPTH: usize = 50;
 /// No word grows beyond this, whatever its variables hold.
-const LONGEST: usize = 64 << 20;
+const MAX_WORD_LEN: usize = 64 << 20;
 
 /// How a word is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ struct Lexer<'w, 'a> {
     found: Expanded,
 }
 
-type Text = Result<String, Substitution>;
+type Text = Result<String, SubstitutionError>;
 
 impl<'a> Lexer<'_, 'a> {
     /// Reads up to a character outside of quotes, or to the end. In patterns escapes stay.
@@ -92,17 +92,17 @@ impl<'a> Lexer<'_, 'a> {
         }
         match stop {
             None => Ok(text),
-            Some('/') => Err(Substitution::OpenPattern),
-            Some(_) => Err(Substitution::OpenBrace),
+            Some('/') => Err(SubstitutionError::OpenPattern),
+            Some(_) => Err(SubstitutionError::OpenBrace),
         }
     }
 
-    fn single_quoted(&mut self, text: &mut String) -> Result<(), Substitution> {
+    fn single_quoted(&mut self, text: &mut String) -> Result<(), SubstitutionError> {
         let keeps_quotes = self.style == Style::Shown;
         text.extend(keeps_quotes.then_some('\''));
         loop {
             match self.chars.next() {
-                None => return Err(Substitution::OpenQuote("single-quote")),
+                None => return Err(SubstitutionError::OpenQuote("single-quote")),
                 Some('\'') => break,
                 Some(c) => text.push(c),
             }
@@ -111,12 +111,12 @@ impl<'a> Lexer<'_, 'a> {
         Ok(())
     }
 
-    fn double_quoted(&mut self, text: &mut String, keeps_escapes: bool) -> Result<(), Substitution> {
+    fn double_quoted(&mut self, text: &mut String, keeps_escapes: bool) -> Result<(), SubstitutionError> {
         let keeps_quotes = self.style == Style::Shown;
         text.extend(keeps_quotes.then_some('"'));
         loop {
             match self.chars.next() {
-                None => return Err(Substitution::OpenQuote("double-quote")),
+                None => return Err(SubstitutionError::OpenQuote("double-quote")),
                 Some('"') => break,
                 Some('$') => text.push_str(&self.dollar()?),
                 Some(c) if c == self.escape => {
@@ -138,7 +138,7 @@ impl<'a> Lexer<'_, 'a> {
     fn dollar(&mut self) -> Text {
         if self.chars.next_if_eq(&'{').is_some() {
             self.depth += 1;
-            let text = if self.depth > DEEPEST { Err(Substitution::Deep) } else { self.braces() };
+            let text = if self.depth > MAX_DEPTH { Err(SubstitutionError::Deep) } else { self.braces() };
             self.depth -= 1;
             return text;
         }
@@ -155,12 +155,12 @@ impl<'a> Lexer<'_, 'a> {
     /// Reads what follows `${`.
     fn braces(&mut self) -> Text {
         match self.chars.peek() {
-            None => return Err(Substitution::OpenBrace),
-            Some('{' | '}' | ':') => return Err(Substitution::Bad),
+            None => return Err(SubstitutionError::OpenBrace),
+            Some('{' | '}' | ':') => return Err(SubstitutionError::Bad),
             _ => {}
         }
         let name = self.name();
-        let operator = self.chars.next().ok_or(Substitution::OpenBrace)?;
+        let operator = self.chars.next().ok_or(SubstitutionError::OpenBrace)?;
         match operator {
             '}' => match self.get(&name)? {
                 None if self.style == Style::Shown => Ok(format!("${{{name}}}")),
@@ -168,12 +168,12 @@ impl<'a> Lexer<'_, 'a> {
             },
             ':' => match self.chars.next() {
                 Some(operator @ ('-' | '+' | '?')) => self.choice(&name, operator, true),
-                other => Err(Substitution::Modifier([':'].into_iter().chain(other).collect())),
+                other => Err(SubstitutionError::Modifier([':'].into_iter().chain(other).collect())),
             },
             '-' | '+' | '?' => self.choice(&name, operator, false),
             '#' | '%' => self.trimmed(&name, operator),
             '/' => self.replaced(&name),
-            other => Err(Substitution::Modifier(other.to_string())),
+            other => Err(SubstitutionError::Modifier(other.to_string())),
         }
     }
 
@@ -195,17 +195,17 @@ impl<'a> Lexer<'_, 'a> {
                 let usual =
                     if value.is_some() { "is not allowed to be empty" } else { "is not allowed to be unset" };
                 let message = if word.is_empty() { usual.to_owned() } else { shown(&word) };
-                Err(Substitution::Required { name: shown(name), message })
+                Err(SubstitutionError::Required { name: shown(name), message })
             }
         }
     }
 
     /// `${V#p}`, `${V##p}`, `${V%p}`, `${V%%p}`.
     fn trimmed(&mut self, name: &str, operator: char) -> Text {
-        let reach = self.chars.next_if_eq(&operator).map_or(Reach::Shortest, |_| Reach::Longest);
+        let reach = self.chars.next_if_eq(&operator).map_or(Greediness::Shortest, |_| Greediness::Longest);
         let word = self.until(Some('}'), true)?;
         let Some(value) = self.get(name)? else {
-            let twice = if reach == Reach::Longest { operator.to_string() } else { String::new() };
+            let twice = if reach == Greediness::Longest { operator.to_string() } else { String::new() };
             return Ok(self.untouched(format!("${{{name}{operator}{twice}{word}}}")));
         };
         let end = if operator == '#' { End::Front } else { End::Back };
@@ -247,7 +247,7 @@ impl<'a> Lexer<'_, 'a> {
         name
     }
 
-    fn get(&mut self, name: &str) -> Result<Option<&'a str>, Substitution> {
+    fn get(&mut self, name: &str) -> Result<Option<&'a str>, SubstitutionError> {
         let value = (self.variable)(name);
         self.grow(value.map_or(0, str::len))?;
         let names = if value.is_some() { &mut self.found.known } else { &mut self.found.unknown };
@@ -257,9 +257,9 @@ impl<'a> Lexer<'_, 'a> {
         Ok(value)
     }
 
-    fn grow(&mut self, bytes: usize) -> Result<(), Substitution> {
+    fn grow(&mut self, bytes: usize) -> Result<(), SubstitutionError> {
         self.grown += bytes;
-        if self.grown > LONGEST { Err(Substitution::Large) } else { Ok(()) }
+        if self.grown > MAX_WORD_LEN { Err(SubstitutionError::Large) } else { Ok(()) }
     }
 }
 

@@ -13,7 +13,7 @@ pub struct Git {
     /// A branch, a tag or a commit; none: the repository's default branch.
     pub reference: Option<String>,
     /// A folder in it; none: all of it.
-    pub folder: Option<String>,
+    pub dir: Option<String>,
     /// The commit that it must be, or how that begins.
     pub checksum: Option<String>,
     /// Whether `.git` comes along; none: it was not said.
@@ -35,10 +35,10 @@ impl Git {
         if !is_repository(remote) {
             return Ok(None);
         }
-        let (reference, folder) = fragment.split_once(':').unwrap_or((fragment, ""));
+        let (reference, dir) = fragment.split_once(':').unwrap_or((fragment, ""));
         let mut git = Git { remote: remote.to_owned(), ..Git::default() };
         git.reference = Some(reference.to_owned()).filter(|reference| !reference.is_empty());
-        git.folder = subfolder(folder);
+        git.dir = subdir(dir);
         for part in query.split('&').filter(|part| !part.is_empty()) {
             let (key, value) = part.split_once('=').unwrap_or((part, ""));
             git.set(&decoded(key), decoded(value))
@@ -61,7 +61,7 @@ impl Git {
             "ref" => agree("ref", &mut self.reference, value)?,
             "tag" => agree("ref", &mut self.reference, prefixed("refs/tags/", value))?,
             "branch" => agree("ref", &mut self.reference, prefixed("refs/heads/", value))?,
-            "subdir" => agree("subdir", &mut self.folder, subfolder(&value).unwrap_or_default())?,
+            "subdir" => agree("subdir", &mut self.dir, subdir(&value).unwrap_or_default())?,
             "checksum" | "commit" => self.checksum = Some(value),
             "mtime" if value == "commit" => self.has_commit_time = true,
             "mtime" if value == "checkout" => self.has_commit_time = false,
@@ -102,8 +102,8 @@ fn is_repository(remote: &str) -> bool {
         .is_some_and(|(user, host)| is_word(user, &['_']) && is_word(host, &['.']))
 }
 
-fn subfolder(path: &str) -> Option<String> {
-    Some(path::rooted(path)[1..].to_owned()).filter(|folder| !folder.is_empty())
+fn subdir(path: &str) -> Option<String> {
+    Some(path::rooted(path)[1..].to_owned()).filter(|dir| !dir.is_empty())
 }
 
 fn prefixed(prefix: &str, value: String) -> String {
@@ -145,7 +145,7 @@ mod tests {
     fn git_sources_are_told_from_files_and_urls() {
         let of = |url: &str| {
             let git = Git::parse(url).unwrap()?;
-            Some((git.remote, git.reference.unwrap_or_default(), git.folder.unwrap_or_default()))
+            Some((git.remote, git.reference.unwrap_or_default(), git.dir.unwrap_or_default()))
         };
         let git = |a: &str, b: &str, c: &str| Some((a.to_owned(), b.to_owned(), c.to_owned()));
         assert_eq!(of("git://h/repo.git#v1:/sub/"), git("git://h/repo.git", "v1", "sub"));

@@ -3,7 +3,7 @@
 use crate::path;
 
 /// Longer patterns match no path that a kernel accepts.
-const LONGEST: usize = 4096;
+const MAX_PATTERN_LEN: usize = 4096;
 
 /// A text is no pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +24,7 @@ enum Part {
     /// Any text.
     Rest,
     /// Any folders, or none: the first of two parts.
-    Folders,
+    Dirs,
     /// Within those folders: any text that ends in `/`.
     Within,
 }
@@ -35,7 +35,7 @@ pub(crate) enum DoubleStar {
     /// The same as `*`.
     Star,
     /// Any folders, as in `.dockerignore`.
-    Folders,
+    Dirs,
 }
 
 /// A pattern that is ready to match.
@@ -56,7 +56,7 @@ impl Glob {
 
     pub(crate) fn with(pattern: &str, double_star: DoubleStar) -> Result<Glob, InvalidPattern> {
         let invalid = || InvalidPattern(pattern.chars().take(300).collect());
-        if pattern.len() > LONGEST {
+        if pattern.len() > MAX_PATTERN_LEN {
             return Err(invalid());
         }
         let parts = parts(pattern, double_star).ok_or_else(invalid)?;
@@ -106,7 +106,7 @@ impl Glob {
             if places[place] {
                 match self.parts[place] {
                     Part::Any | Part::Rest => places[place + 1] = true,
-                    Part::Folders => places[place + 1..place + 3].fill(true),
+                    Part::Dirs => places[place + 1..place + 3].fill(true),
                     _ => {}
                 }
             }
@@ -125,7 +125,7 @@ impl Part {
             }
             Part::Any => (c != '/', false),
             Part::Rest => (true, false),
-            Part::Folders => (false, false),
+            Part::Dirs => (false, false),
             Part::Within => (true, c == '/'),
         }
     }
@@ -136,11 +136,11 @@ fn parts(pattern: &str, double_star: DoubleStar) -> Option<Vec<Part>> {
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
-            '*' if double_star == DoubleStar::Folders && chars.next_if_eq(&'*').is_some() => {
+            '*' if double_star == DoubleStar::Dirs && chars.next_if_eq(&'*').is_some() => {
                 chars.next_if_eq(&'/');
                 match chars.peek() {
                     None => parts.push(Part::Rest),
-                    Some(_) => parts.extend([Part::Folders, Part::Within]),
+                    Some(_) => parts.extend([Part::Dirs, Part::Within]),
                 }
             }
             '*' if parts.last() == Some(&Part::Any) => {}
@@ -204,7 +204,7 @@ pub struct Wildcard {
     /// The whole source, from the root.
     pub path: String,
     /// Where to look, from the root.
-    pub folder: String,
+    pub dir: String,
     /// What the paths beneath it must match. Files whose names begin with a dot match as others do.
     pub pattern: Glob,
     /// How many parts a path beneath has if it matches: one more than the pattern has slashes.
@@ -219,7 +219,7 @@ impl Wildcard {
         let pattern = &path[split..];
         Ok(Some(Wildcard {
             path: path.to_owned(),
-            folder: path::rooted(&unescaped(&path[..split])),
+            dir: path::rooted(&unescaped(&path[..split])),
             pattern: Glob::parse(pattern)?,
             depth: pattern.matches('/').count() + 1,
         }))
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn a_source_is_looked_for_below_its_first_wildcard() {
         let found = Wildcard::parse("/a/b\\*/c*/d").unwrap().unwrap();
-        assert_eq!((found.folder.as_str(), found.depth), ("/a/b*", 2));
+        assert_eq!((found.dir.as_str(), found.depth), ("/a/b*", 2));
         assert!(found.pattern.matches("cx/d"));
         assert_eq!(Wildcard::parse("/a\\*").unwrap(), None);
     }

@@ -34,7 +34,7 @@ enum Form {
 
 /// What the patterns say about a folder. It saves the work of asking again for each file in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Folder {
+pub struct DirMatch {
     /// The folder itself matches.
     pub is_matched: bool,
     matched: Vec<bool>,
@@ -88,41 +88,40 @@ impl Patterns {
 
     /// Whether a file matches, by itself or with a folder that it is in. The path is relative and clean.
     pub fn matches(&self, path: &str) -> bool {
-        let mut folder = Folder::default();
+        let mut dir = DirMatch::default();
         for (slash, _) in path.match_indices('/') {
-            folder = self.folder(&folder, &path[..slash]);
+            dir = self.dir(&dir, &path[..slash]);
         }
-        self.matches_in(&folder, path)
+        self.matches_in(&dir, path)
     }
 
     /// Whether a file of this folder matches. The path is that from the root.
-    pub fn matches_in(&self, folder: &Folder, path: &str) -> bool {
+    pub fn matches_in(&self, dir: &DirMatch, path: &str) -> bool {
         self.patterns.iter().enumerate().fold(false, |matched, (index, pattern)| {
             // Only a pattern that would change the answer has to be asked.
             let decides = pattern.is_exception == matched;
-            if decides && (folder.has(index) || pattern.matches(path)) { !matched } else { matched }
+            if decides && (dir.has(index) || pattern.matches(path)) { !matched } else { matched }
         })
     }
 
-    /// What the patterns say about a folder in another one; [`Folder::default`] is the root.
-    pub fn folder(&self, parent: &Folder, path: &str) -> Folder {
+    /// What the patterns say about a folder in another one; [`DirMatch::default`] is the root.
+    pub fn dir(&self, parent: &DirMatch, path: &str) -> DirMatch {
         let matched: Vec<bool> = (0..)
             .zip(&self.patterns)
             .map(|(index, pattern)| parent.has(index) || pattern.matches(path))
             .collect();
         let last = matched.iter().rposition(|matched| *matched);
-        Folder { is_matched: last.is_some_and(|last| !self.patterns[last].is_exception), matched }
+        DirMatch { is_matched: last.is_some_and(|last| !self.patterns[last].is_exception), matched }
     }
 
     /// Whether a folder matches with all that is in it, because no later exception can match in there. Then nobody has to look.
-    pub fn covers(&self, folder: &Folder, path: &str) -> bool {
-        let last = folder.matched.iter().rposition(|matched| *matched).unwrap_or(0);
-        folder.is_matched
-            && !self.patterns[last..].iter().any(|one| one.is_exception && one.can_match_in(path))
+    pub fn covers(&self, dir: &DirMatch, path: &str) -> bool {
+        let last = dir.matched.iter().rposition(|matched| *matched).unwrap_or(0);
+        dir.is_matched && !self.patterns[last..].iter().any(|one| one.is_exception && one.can_match_in(path))
     }
 }
 
-impl Folder {
+impl DirMatch {
     fn has(&self, pattern: usize) -> bool {
         self.matched.get(pattern).copied().unwrap_or_default()
     }
@@ -142,7 +141,7 @@ impl Pattern {
                 None => Form::End(end.to_owned()),
             },
             (_, Some(begin)) if is_plain(begin) => Form::Begin(begin.to_owned()),
-            _ => Form::Glob(Glob::with(text, DoubleStar::Folders)?),
+            _ => Form::Glob(Glob::with(text, DoubleStar::Dirs)?),
         };
         Ok(Pattern { text: text.to_owned(), is_exception, form })
     }
@@ -160,8 +159,8 @@ impl Pattern {
     }
 
     /// Whether a path beneath a folder can match.
-    fn can_match_in(&self, folder: &str) -> bool {
-        let inside = format!("{folder}/");
+    fn can_match_in(&self, dir: &str) -> bool {
+        let inside = format!("{dir}/");
         match &self.form {
             Form::Exact => self.text.starts_with(&inside),
             Form::Begin(begin) => begin.starts_with(&inside) || inside.starts_with(begin),
@@ -206,10 +205,10 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_left_out_unless_an_exception_may_match_in_it() {
+    fn a_directory_is_left_out_unless_an_exception_may_match_in_it() {
         let skips = |patterns: &str, path: &str| {
             let ignore = Patterns::read(patterns.as_bytes()).unwrap();
-            ignore.covers(&ignore.folder(&Folder::default(), path), path)
+            ignore.covers(&ignore.dir(&DirMatch::default(), path), path)
         };
         assert!(skips("d", "d"));
         assert!(skips("*\n!a\n!d/e", "b"));

@@ -24,7 +24,7 @@ pub struct Stage {
     /// `FROM` itself.
     pub from: From,
     /// Where it stands, and how it is written.
-    pub written: Written,
+    pub written: SourceText,
     /// What follows.
     pub instructions: Vec<Instruction>,
 }
@@ -54,7 +54,7 @@ impl Stage {
 
 /// How an instruction stands in the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Written {
+pub struct SourceText {
     /// Where.
     pub lines: Lines,
     /// Its first word, in the letters of the user.
@@ -65,7 +65,7 @@ pub struct Written {
     pub comments: Vec<String>,
 }
 
-impl Written {
+impl SourceText {
     /// What a comment above says about a name: `# NAME description`.
     pub fn description_of(&self, name: &str) -> Option<&str> {
         self.comments.iter().find_map(|comment| comment.strip_prefix(name)?.strip_prefix(' '))
@@ -76,7 +76,7 @@ impl Written {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Instruction {
     /// Where it stands, and how it is written.
-    pub written: Written,
+    pub written: SourceText,
     /// What it says.
     pub command: Command,
 }

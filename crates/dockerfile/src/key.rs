@@ -13,7 +13,7 @@ impl Operation {
     pub fn key(&self) -> Option<String> {
         let key = match self {
             Operation::Configure => return None,
-            Operation::MakeFolder { path, owner } => json!({"folder": path, "owner": owner}),
+            Operation::MakeDir { path, owner } => json!({"folder": path, "owner": owner}),
             Operation::Copy(copy) => of_copy(copy),
             Operation::Run(run) => of_run(run),
         };

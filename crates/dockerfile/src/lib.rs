@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! text ── parse ──► Dockerfile ── Plan::new(Options) ──► Plan ── missing / provide ──► base images known
-//!                                                         └──── evaluate(stage) ─────► Evaluated { steps, program, … }
+//!                                                         └──── evaluate(stage) ─────► EvaluatedStage { steps, program, … }
 //! ```
 //!
 //! ```
@@ -23,7 +23,7 @@
 //!     for step in &plan.evaluate(stage)?.steps {
 //!         match &step.operation {
 //!             Operation::Configure => {}
-//!             Operation::MakeFolder { .. } | Operation::Copy(_) => {}
+//!             Operation::MakeDir { .. } | Operation::Copy(_) => {}
 //!             Operation::Run(run) => assert_eq!(run.arguments, ["/bin/sh", "-c", "make $V"]),
 //!         }
 //!     }
@@ -39,8 +39,8 @@
 //! | `parse`, [`instruction`] | text to instructions | [`parse()`], [`Dockerfile`] |
 //! | `expand` | variables and quotes of a word | [`expand()`], [`Style`] |
 //! | `plan` | global arguments, needed stages, sources | [`Plan`], [`Options`], [`Base`] |
-//! | `evaluate`, `step` | instructions to steps, history, configuration | [`Evaluated`], [`Step`], [`Operation`], [`Source`] |
-//! | `key`, `demand` | what a cache key and a transfer of files need | [`Operation::key`], [`Demand::of`] |
+//! | `evaluate`, `step` | instructions to steps, history, configuration | [`EvaluatedStage`], [`Step`], [`Operation`], [`Source`] |
+//! | `key`, `required_paths` | what a cache key and a transfer of files need | [`Operation::key`], [`RequiredPaths::for_source`] |
 //! | [`ignore`], [`glob`] | `.dockerignore`, `--exclude`, wildcards | [`ignore::Patterns`], [`glob::Glob`] |
 //! | `mode`, `git` | values of `--chmod` and git URLs | [`Mode`], [`Git`] |
 //! | `lint` | rules of `docker build --check` | [`Warning`], [`Plan::warnings`] |
@@ -52,7 +52,6 @@
 //! - A Dockerfile is foreign input. Parsing is linear in its size; all later work has a limit (`plan::Budget`).
 
 mod boolean;
-mod demand;
 pub mod error;
 mod evaluate;
 mod expand;
@@ -67,14 +66,14 @@ mod parse;
 mod path;
 mod plan;
 mod quote;
+mod required_paths;
 mod source;
 mod step;
 mod suggest;
 mod variables;
 
-pub use demand::Demand;
 pub use error::Error;
-pub use evaluate::Evaluated;
+pub use evaluate::EvaluatedStage;
 pub use expand::{Expanded, Style, expand};
 pub use git::Git;
 pub use instruction::{Device, Dockerfile, Network, Security};
@@ -82,5 +81,6 @@ pub use lint::{Checks, Rule, Warning};
 pub use mode::Mode;
 pub use parse::{is_built_in, parse};
 pub use plan::{Base, Options, Plan, Scope};
+pub use required_paths::RequiredPaths;
 pub use source::{Lines, excerpt};
 pub use step::*;

@@ -7,7 +7,7 @@ pub(crate) mod structure;
 pub use checks::Checks;
 pub use rule::Rule;
 
-use crate::instruction::Written;
+use crate::instruction::SourceText;
 use crate::source::Lines;
 
 /// What a rule found.
@@ -29,7 +29,7 @@ impl Warning {
 }
 
 /// Nobody reads more of them, and each costs time.
-const MOST: usize = 1_000;
+const MAX_WARNINGS: usize = 1_000;
 
 /// Collects warnings, without those that the Dockerfile does not want.
 #[derive(Debug, Clone, Default)]
@@ -45,7 +45,7 @@ impl Linter {
     }
 
     /// Adds a warning about an instruction. A comment above it can turn the rule off.
-    pub fn warn(&mut self, rule: Rule, written: &Written, message: impl FnOnce() -> String) {
+    pub fn warn(&mut self, rule: Rule, written: &SourceText, message: impl FnOnce() -> String) {
         self.warn_at(rule, written.lines, &written.comments, message);
     }
 
@@ -58,7 +58,7 @@ impl Linter {
         message: impl FnOnce() -> String,
     ) {
         self.asked += 1;
-        if self.asked <= MOST && self.checks.allow(rule, comments) {
+        if self.asked <= MAX_WARNINGS && self.checks.allow(rule, comments) {
             self.warnings.push(Warning { rule, message: message(), lines });
         }
     }

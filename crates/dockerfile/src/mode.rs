@@ -50,11 +50,11 @@ impl Mode {
     }
 
     /// The permissions of a file or folder that had `old`.
-    pub fn apply(&self, old: u32, is_folder: bool) -> u32 {
+    pub fn apply(&self, old: u32, is_dir: bool) -> u32 {
         match self {
             Mode::Exact(mode) => *mode,
             Mode::Changes(changes) => {
-                let is_executable = is_folder || old & 0o111 != 0;
+                let is_executable = is_dir || old & 0o111 != 0;
                 changes.iter().fold(old & 0o7777, |mode, change| change.apply(mode, is_executable))
             }
         }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn modes_are_those_of_chmod() {
-        for (text, old, is_folder, new) in [
+        for (text, old, is_dir, new) in [
             ("640", 0o755, false, 0o640),
             ("4755", 0, false, 0o4755),
             ("u=rwX,go=rX", 0o640, false, 0o644),
@@ -139,7 +139,7 @@ mod tests {
             ("+t", 0o777, true, 0o1777),
             ("=r", 0o6755, false, 0o444),
         ] {
-            assert_eq!(Mode::parse(text).unwrap().apply(old, is_folder), new, "{text} of {old:o}");
+            assert_eq!(Mode::parse(text).unwrap().apply(old, is_dir), new, "{text} of {old:o}");
         }
         for bad in ["", "8", "10000", "u", "u=q", "rwx", "u+x,", "+x;"] {
             assert_eq!(Mode::parse(bad), None, "{bad}");

@@ -19,7 +19,7 @@ use crate::source::Lines;
 use command::Parsed;
 use statement::Statements;
 
-const MOST_INSTRUCTIONS: usize = 50_000;
+const MAX_INSTRUCTIONS: usize = 50_000;
 
 /// Reads a Dockerfile. Bytes that are no UTF-8 are replaced, because old files have them in comments.
 ///
@@ -41,9 +41,9 @@ pub fn parse(text: &[u8]) -> Result<Dockerfile, Error> {
     };
     let mut statements = Statements::new(text, file.escape);
     statements.skip(directives.lines);
-    let mut left = MOST_INSTRUCTIONS;
+    let mut left = MAX_INSTRUCTIONS;
     while let Some(statement) = statements.next()? {
-        let too_long = || Error::at(statement.written.lines, InvalidFile::TooLong(MOST_INSTRUCTIONS));
+        let too_long = || Error::at(statement.written.lines, InvalidFile::TooLong(MAX_INSTRUCTIONS));
         left = left.checked_sub(1).ok_or_else(too_long)?;
         file.blank_continuations.extend(statement.blank_line.map(Lines::one));
         let written = statement.written;

@@ -20,19 +20,19 @@ pub fn clean(path: &str) -> String {
 }
 
 /// A path seen from a folder. An absolute path stays as it is written.
-pub fn join(folder: &str, path: &str) -> String {
+pub fn join(dir: &str, path: &str) -> String {
     match path {
-        "" => rooted(folder),
+        "" => rooted(dir),
         path if path.starts_with('/') => path.to_owned(),
-        path => clean(&format!("/{folder}/{path}")),
+        path => clean(&format!("/{dir}/{path}")),
     }
 }
 
 /// As [`join`], for the target of a copy: a slash at the end stays, because it says that the target is a folder.
-pub fn target(folder: &str, path: &str) -> String {
-    let mut joined = join(folder, path);
-    let is_folder = matches!(path, "" | ".") || path.ends_with('/') || path.ends_with("/.");
-    if is_folder && !joined.ends_with('/') {
+pub fn target(dir: &str, path: &str) -> String {
+    let mut joined = join(dir, path);
+    let is_dir = matches!(path, "" | ".") || path.ends_with('/') || path.ends_with("/.");
+    if is_dir && !joined.ends_with('/') {
         joined.push('/');
     }
     joined

@@ -14,10 +14,10 @@ mod sources;
 
 pub(crate) use budget::Budget;
 pub use options::{Base, Options, Scope};
-pub(crate) use sources::Surroundings;
+pub(crate) use sources::GlobalScope;
 
 use crate::error::{Error, InvalidPlan, shown};
-use crate::evaluate::{self, Evaluated};
+use crate::evaluate::{self, EvaluatedStage};
 use crate::instruction::{Command, Dockerfile, Instruction};
 use crate::lint::{Checks, Linter, Rule, Warning, structure};
 use crate::parse;
@@ -30,8 +30,8 @@ use std::sync::Arc;
 /// Which stages are needed, and what is known about them.
 #[derive(Debug)]
 pub struct Plan {
-    surroundings: Surroundings,
-    stages: Vec<Planned>,
+    global_scope: GlobalScope,
+    stages: Vec<PlannedStage>,
     target: StageId,
     budget: Budget,
     linter: Linter,
@@ -39,7 +39,7 @@ pub struct Plan {
 
 /// A stage of the plan.
 #[derive(Debug)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedStage {
     pub from: Source,
     /// A named context has this stage's name and stands in its place.
     pub is_replaced: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Planned {
     /// What `ONBUILD` of the base says.
     pub triggers: Vec<Instruction>,
     pub base: Option<Base>,
-    pub evaluated: Option<Arc<Evaluated>>,
+    pub evaluated: Option<Arc<EvaluatedStage>>,
 }
 
 impl Plan {
@@ -62,11 +62,11 @@ impl Plan {
         let checks = Checks::parse(checks.map_or("", String::as_str)).map_err(Error::new)?;
         let (mut linter, mut budget) = (Linter::new(checks), Budget::default());
         structure::check(&file, &mut linter);
-        let surroundings = Surroundings::new(file, options, &mut budget)?;
-        let stages = surroundings.stages(&mut budget, &mut linter)?;
-        let target = surroundings.target()?;
-        let mut plan = Plan { surroundings, stages, target, budget, linter };
-        let wanted = match plan.surroundings.options.scope {
+        let global_scope = GlobalScope::new(file, options, &mut budget)?;
+        let stages = global_scope.stages(&mut budget, &mut linter)?;
+        let target = global_scope.target()?;
+        let mut plan = Plan { global_scope, stages, target, budget, linter };
+        let wanted = match plan.global_scope.options.scope {
             Scope::Target => vec![target],
             Scope::All => (0..plan.stages.len()).map(StageId).collect(),
         };
@@ -91,12 +91,12 @@ impl Plan {
 
     /// A stage's name, or `stage-N`.
     pub fn name(&self, stage: StageId) -> String {
-        self.surroundings.name(stage)
+        self.global_scope.name(stage)
     }
 
     /// The time that all files and the history get, in place of now: `SOURCE_DATE_EPOCH`.
     pub fn epoch(&self) -> Option<Timestamp> {
-        self.surroundings.epoch
+        self.global_scope.epoch
     }
 
     /// Needed stages that begin with an image or a named context whose configuration is not known yet.
@@ -115,10 +115,10 @@ impl Plan {
     /// If a trigger cannot be understood.
     pub fn provide(&mut self, stage: StageId, base: Base) -> Result<(), Error> {
         let planned = &mut self.stages[stage.0];
-        let written = &self.surroundings.file.stages[stage.0].written;
+        let written = &self.global_scope.file.stages[stage.0].written;
         let wanted = &planned.platform;
         if let Some(actual) = base.platform.as_ref().filter(|actual| !same_machine(actual, wanted)) {
-            let name = &self.surroundings.file.stages[stage.0].from.base;
+            let name = &self.global_scope.file.stages[stage.0].from.base;
             let message = || {
                 format!(
                     "Base image {name} was pulled with platform \"{actual}\", expected \"{wanted}\" for current build"
@@ -140,7 +140,7 @@ impl Plan {
     ///
     /// # Errors
     /// If a variable is missing, a path or a flag makes no sense, or a base image is not known yet.
-    pub fn evaluate(&mut self, stage: StageId) -> Result<Arc<Evaluated>, Error> {
+    pub fn evaluate(&mut self, stage: StageId) -> Result<Arc<EvaluatedStage>, Error> {
         let mut chain = Vec::new();
         let mut next = Some(stage);
         while let Some(stage) = next.filter(|stage| self.stages[stage.0].evaluated.is_none()) {
@@ -149,7 +149,7 @@ impl Plan {
         }
         let mut below = next.and_then(|stage| self.stages[stage.0].evaluated.clone());
         for stage in chain.into_iter().rev() {
-            let known = (&self.surroundings, &self.stages[stage.0]);
+            let known = (&self.global_scope, &self.stages[stage.0]);
             let evaluated = Arc::new(evaluate::stage(
                 known,
                 stage,
@@ -198,7 +198,7 @@ impl Plan {
 
     /// What `ONBUILD` in a stage says to one that begins with it.
     fn triggers_of(&mut self, base: StageId, stage: StageId) -> Result<Vec<Instruction>, Error> {
-        let file = &self.surroundings.file;
+        let file = &self.global_scope.file;
         if self.stages[base.0].is_replaced {
             return Ok(Vec::new());
         }
@@ -220,12 +220,12 @@ impl Plan {
         if planned.is_replaced {
             return Ok(Vec::new());
         }
-        let own = &self.surroundings.file.stages[stage.0].instructions;
+        let own = &self.global_scope.file.stages[stage.0].instructions;
         let mut needed = Vec::new();
         for instruction in planned.triggers.iter().chain(own) {
             let fail = |problem| Error::at(instruction.written.lines, problem);
             for from in sources::names(&instruction.command) {
-                if let Source::Stage(source) = self.surroundings.source(from, stage).map_err(fail)? {
+                if let Source::Stage(source) = self.global_scope.source(from, stage).map_err(fail)? {
                     needed.push(source);
                 }
             }
@@ -238,7 +238,7 @@ fn same_machine(one: &Platform, other: &Platform) -> bool {
     one.os == other.os && one.architecture == other.architecture
 }
 
-impl Surroundings {
+impl GlobalScope {
     /// Whether a stage is the one that is built.
     pub fn is_target(&self, stage: StageId) -> bool {
         self.target().is_ok_and(|target| target == stage)

@@ -43,7 +43,7 @@ pub enum Operation {
     /// Nothing: only the image's configuration changes.
     Configure,
     /// To make a folder with mode 755 and its parents, where there is none.
-    MakeFolder {
+    MakeDir {
         /// Its path.
         path: String,
         /// `user[:group]` that owns what is made; none: root.

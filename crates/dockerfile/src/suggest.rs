@@ -3,9 +3,9 @@
 use std::fmt;
 
 /// More changes than this make another word.
-const FAR: usize = 3;
+const DISTANCE_LIMIT: usize = 3;
 /// So many known words are looked at.
-const MOST: usize = 1_000;
+const MAX_CANDIDATES: usize = 1_000;
 
 /// What the user may have meant. Printed behind a message, it is ` (did you mean X?)` or nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,8 +20,8 @@ impl fmt::Display for Hint {
 /// Finds the nearest of the known words; none if the word is known itself, or like no other.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
     let wanted: Vec<char> = word.chars().take(100).collect();
-    let mut best = (FAR, None);
-    for candidate in known.into_iter().take(MOST) {
+    let mut best = (DISTANCE_LIMIT, None);
+    for candidate in known.into_iter().take(MAX_CANDIDATES) {
         if candidate == word {
             return Hint(None);
         }
@@ -44,8 +44,8 @@ pub fn nearest_in_any_case<'a>(word: &str, known: impl IntoIterator<Item = &'a s
 /// Levenshtein's distance: how many characters must be added, removed or replaced.
 fn distance(word: &[char], other: &str) -> usize {
     let other: Vec<char> = other.chars().take(100).collect();
-    if word.len().abs_diff(other.len()) >= FAR {
-        return FAR;
+    if word.len().abs_diff(other.len()) >= DISTANCE_LIMIT {
+        return DISTANCE_LIMIT;
     }
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (i, a) in word.iter().enumerate() {

@@ -9,7 +9,7 @@ const OVERHEAD: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Variables {
     list: Vec<(String, String)>,
-    places: HashMap<String, usize>,
+    indices: HashMap<String, usize>,
     bytes: usize,
 }
 
@@ -31,19 +31,19 @@ impl Variables {
 
     /// The value of a variable.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.places.get(name).map(|place| self.list[*place].1.as_str())
+        self.indices.get(name).map(|place| self.list[*place].1.as_str())
     }
 
     /// Sets a variable. One that was there keeps its place.
     pub fn set(&mut self, name: &str, value: &str) {
-        match self.places.get(name) {
+        match self.indices.get(name) {
             Some(place) => {
                 let old = &mut self.list[*place].1;
                 self.bytes = self.bytes - old.len() + value.len();
                 value.clone_into(old);
             }
             None => {
-                self.places.insert(name.to_owned(), self.list.len());
+                self.indices.insert(name.to_owned(), self.list.len());
                 self.list.push((name.to_owned(), value.to_owned()));
                 self.bytes += name.len() + value.len() + OVERHEAD;
             }

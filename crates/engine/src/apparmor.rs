@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// The name of the engine's profile.
-const OWN: &str = "gantry-default";
+const DEFAULT_PROFILE: &str = "gantry-default";
 const UNCONFINED: &str = "unconfined";
 const PARSERS: [&str; 3] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
-const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
+const LOADED_PROFILES_PATH: &str = "/sys/kernel/security/apparmor/profiles";
 
 /// A container may use its files and its network. It may not mount, touch processes with other profiles, or change the kernel
 /// through /proc and /sys, even with the capabilities for it. Parameters of its own namespaces and cgroups stay writable.
@@ -41,9 +41,9 @@ const RULES: &str = "
 
 /// The program that loads profiles, if this engine can use AppArmor.
 fn parser() -> Option<&'static str> {
-    static FOUND: OnceLock<Option<&str>> = OnceLock::new();
-    *FOUND.get_or_init(|| {
-        let can_load = gantry_linux::userns::is_hosts() && Path::new(LOADED).exists();
+    static PARSER: OnceLock<Option<&str>> = OnceLock::new();
+    *PARSER.get_or_init(|| {
+        let can_load = gantry_linux::userns::is_initial() && Path::new(LOADED_PROFILES_PATH).exists();
         PARSERS.into_iter().find(|path| can_load && Path::new(path).exists())
     })
 }
@@ -57,12 +57,12 @@ pub fn is_enabled() -> bool {
 pub fn profile(security: &Security) -> Result<String> {
     let name = match security.options.apparmor.as_deref() {
         None if security.privileged => UNCONFINED,
-        None | Some("docker-default") => OWN,
+        None | Some("docker-default") => DEFAULT_PROFILE,
         Some(name) => name,
     };
     match name {
         _ if is_enabled() => Ok(name.to_owned()),
-        OWN | UNCONFINED => Ok(String::new()),
+        DEFAULT_PROFILE | UNCONFINED => Ok(String::new()),
         _ => Err(parameter(format!("apparmor={name}: AppArmor is not enabled on this host"))),
     }
 }
@@ -78,15 +78,15 @@ pub(crate) fn ensure(profile: &str) -> Result<()> {
     static IS_CURRENT: Mutex<bool> = Mutex::new(false);
     let Some(parser) = parser().filter(|_| profile != UNCONFINED) else { return Ok(()) };
     let mut is_current = IS_CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
-    let loaded = std::fs::read_to_string(LOADED).map_err(io("read", LOADED))?;
+    let loaded = std::fs::read_to_string(LOADED_PROFILES_PATH).map_err(io("read", LOADED_PROFILES_PATH))?;
     let is_loaded =
         loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile));
-    if profile != OWN && !is_loaded {
+    if profile != DEFAULT_PROFILE && !is_loaded {
         return Err(parameter(format!(
             "apparmor={profile}: the kernel has no such profile; load it with apparmor_parser"
         )));
     }
-    if profile == OWN && !(is_loaded && *is_current) {
+    if profile == DEFAULT_PROFILE && !(is_loaded && *is_current) {
         load(parser).map_err(io("load the profile gantry-default with", parser))?;
         *is_current = true;
     }
@@ -98,7 +98,7 @@ fn load(parser: &str) -> std::io::Result<()> {
     let own = std::fs::read_to_string("/proc/self/attr/apparmor/current").unwrap_or_default();
     let own = own.rsplit_once(" (").map_or(UNCONFINED, |(name, _)| name);
     let text = format!(
-        "profile {OWN} flags=(attach_disconnected,mediate_deleted) {{{RULES}  signal (receive) peer={own:?},\n}}\n"
+        "profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediate_deleted) {{{RULES}  signal (receive) peer={own:?},\n}}\n"
     );
     let mut command = Command::new(parser);
     command

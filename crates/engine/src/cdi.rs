@@ -49,16 +49,16 @@ struct Device {
 }
 
 /// Where a device is described.
-struct Place {
+struct DeviceEntry {
     file: Rc<File>,
     index: usize,
     /// The number of its folder. Later folders go first.
-    folder: usize,
+    dir: usize,
     /// Whether another file of the folder describes the same device.
     is_double: bool,
 }
 
-impl Place {
+impl DeviceEntry {
     fn edits(&self) -> &Edits {
         &self.file.devices[self.index].container_edits
     }
@@ -70,38 +70,38 @@ impl Place {
 
 /// All devices that files describe.
 pub(crate) struct Devices {
-    places: BTreeMap<String, Place>,
+    entries: BTreeMap<String, DeviceEntry>,
     /// Files that can't be used, with the reason.
     faults: Vec<String>,
 }
 
 impl Devices {
     /// Reads the files in these folders. A folder that is not there has none.
-    pub fn read(folders: &[PathBuf]) -> Self {
-        let mut devices = Self { places: BTreeMap::new(), faults: Vec::new() };
-        for (number, folder) in folders.iter().enumerate() {
-            for path in files_in(folder) {
+    pub fn read(dirs: &[PathBuf]) -> Self {
+        let mut devices = Self { entries: BTreeMap::new(), faults: Vec::new() };
+        for (number, dir) in dirs.iter().enumerate() {
+            for path in files_in(dir) {
                 match read(&path) {
                     Ok(file) => devices.add(file, number),
-                    Err(why) => devices.faults.push(format!("{}: {why}", path.display())),
+                    Err(reason) => devices.faults.push(format!("{}: {reason}", path.display())),
                 }
             }
         }
         devices
     }
 
-    fn add(&mut self, file: File, folder: usize) {
+    fn add(&mut self, file: File, dir: usize) {
         let file = Rc::new(file);
         for (index, device) in file.devices.iter().enumerate() {
             let name = format!("{}={}", file.kind, device.name);
-            let is_double = self.places.get(&name).is_some_and(|other| other.folder == folder);
-            self.places.insert(name, Place { file: Rc::clone(&file), index, folder, is_double });
+            let is_double = self.entries.get(&name).is_some_and(|other| other.dir == dir);
+            self.entries.insert(name, DeviceEntry { file: Rc::clone(&file), index, dir, is_double });
         }
     }
 
     /// The devices that one file describes, in the order of their names.
-    fn described(&self) -> impl Iterator<Item = (claims::Device, &Place)> {
-        let single = self.places.iter().filter(|(_, place)| !place.is_double);
+    fn described(&self) -> impl Iterator<Item = (claims::Device, &DeviceEntry)> {
+        let single = self.entries.iter().filter(|(_, place)| !place.is_double);
         single.map(|(name, place)| (place.device(name), place))
     }
 
@@ -117,7 +117,7 @@ impl Devices {
 
     /// The files that can't be used, and the devices that can't because two files describe them.
     pub fn faults(&self) -> impl Iterator<Item = String> {
-        let double = self.places.iter().filter(|(_, place)| place.is_double);
+        let double = self.entries.iter().filter(|(_, place)| place.is_double);
         self.faults
             .iter()
             .cloned()
@@ -146,9 +146,9 @@ impl Devices {
     pub fn give(&self, names: &[String], spec: &mut oci::Spec) -> Result<()> {
         let mut done: Vec<*const File> = Vec::new();
         for name in names {
-            let Some(place) = self.places.get(name) else { continue };
+            let Some(place) = self.entries.get(name) else { continue };
             let edit = |edits: &Edits, spec: &mut oci::Spec| {
-                edits.apply(spec).map_err(|why| parameter(format!("add the device {name}: {why}")))
+                edits.apply(spec).map_err(|reason| parameter(format!("add the device {name}: {reason}")))
             };
             if !done.contains(&Rc::as_ptr(&place.file)) {
                 done.push(Rc::as_ptr(&place.file));
@@ -168,12 +168,16 @@ impl Devices {
         let names: Vec<String> = there.iter().map(|device| device.name.clone()).collect();
         let mut chosen: Vec<claims::Device> = Vec::new();
         for request in requests {
-            let found = request.choose(&names).map_err(|why| {
+            let found = request.choose(&names).map_err(|reason| {
                 // If it would be met without the others, they are the reason.
                 if request.choose(&self.names()).is_err() {
                     let described: Vec<String> = self.described().map(|(device, _)| device.name).collect();
                     let is_gone = request.choose(&described).is_ok();
-                    return self.refusal(if is_gone { "a requested device is missing" } else { &why });
+                    return self.unresolved_error(if is_gone {
+                        "a requested device is missing"
+                    } else {
+                        &reason
+                    });
                 }
                 let held =
                     reserved().map(|(claim, held)| (claim.holder.clone(), held.name.clone())).collect();
@@ -200,18 +204,18 @@ impl Devices {
     }
 
     /// The error for a request that nothing meets, with all that may be its cause.
-    fn refusal(&self, why: &str) -> Error {
+    fn unresolved_error(&self, reason: &str) -> Error {
         let gone = self.described().filter_map(|(device, place)| {
             Some(format!("{} is described, but {} is gone", device.name, place.edits().missing()?))
         });
         let causes: String = gone.chain(self.faults()).map(|cause| format!("; {cause}")).collect();
-        parameter(format!("{why}{causes}"))
+        parameter(format!("{reason}{causes}"))
     }
 }
 
 /// The files of a folder that describe devices, in order.
-fn files_in(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let describes = |path: &PathBuf| path.extension().is_some_and(|end| end == "json" || end == "yaml");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(describes).collect();
     files.sort();

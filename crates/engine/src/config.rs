@@ -1,6 +1,6 @@
 //! The engine's configuration: its folders, its runtimes, and the defaults for containers.
 
-use gantry_linux::userns::Shift;
+use gantry_linux::userns::IdMap;
 use gantry_model::container::{CgroupNamespace, Dns, IpcMode, SecurityOptions, Ulimit};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,9 +72,9 @@ pub struct EngineConfig {
     /// Default number of seconds between stop signal and SIGKILL.
     pub default_stop_timeout: u64,
     /// Folders of files in which vendors describe devices (Container Device Interface). Later ones go first.
-    pub device_folders: Vec<PathBuf>,
+    pub device_dirs: Vec<PathBuf>,
     /// The ids of containers that ask for nothing else; `None`: those of the engine.
-    pub remap: Option<Shift>,
+    pub remap: Option<IdMap>,
     /// Whether it may make cgroups. An engine without root may need to do without.
     pub has_cgroups: bool,
     /// Whether containers get labels of SELinux. The kernel must have it.
@@ -102,8 +102,8 @@ impl EngineConfig {
             data_dir: data_dir.into(),
             run_dir: run_dir.into(),
             monitor,
-            runtimes: BTreeMap::from([(OWN_RUNTIME.to_owned(), own)]),
-            default_runtime: OWN_RUNTIME.to_owned(),
+            runtimes: BTreeMap::from([(BUILTIN_RUNTIME.to_owned(), own)]),
+            default_runtime: BUILTIN_RUNTIME.to_owned(),
             init_binary: None,
             criu: PathBuf::from("criu"),
             default_init: false,
@@ -124,7 +124,7 @@ impl EngineConfig {
             selinux: false,
             has_cgroups: true,
             remap: None,
-            device_folders: ["/etc/cdi", "/var/run/cdi"].map(PathBuf::from).into(),
+            device_dirs: ["/etc/cdi", "/var/run/cdi"].map(PathBuf::from).into(),
             default_stop_timeout: 10,
             plugins: gantry_plugin::Plugins::default(),
             restarts: true,
@@ -134,6 +134,6 @@ impl EngineConfig {
 }
 
 /// Name of our own runtime among the configured ones.
-pub const OWN_RUNTIME: &str = "gantry-runtime";
+pub const BUILTIN_RUNTIME: &str = "gantry-runtime";
 /// All names of our own runtime. Existing files call an engine's built-in runtime by Docker's names.
-pub const OWN_RUNTIMES: [&str; 3] = [OWN_RUNTIME, "io.containerd.runc.v2", "runc"];
+pub const BUILTIN_RUNTIME_NAMES: [&str; 3] = [BUILTIN_RUNTIME, "io.containerd.runc.v2", "runc"];

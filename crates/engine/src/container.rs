@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The part of a container's state that others can wait for.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Life {
+pub(crate) struct LifecycleState {
     /// Number of ended runs.
     pub exits: u64,
     /// Its process exists.
@@ -37,11 +37,11 @@ pub(crate) struct Life {
 
 /// The state of automatic restarts.
 #[derive(Debug, Default)]
-pub(crate) struct Restart {
+pub(crate) struct RestartState {
     /// Cancels the pending start.
     pub pending: Option<CancellationToken>,
     /// The last pause, from which the next one follows.
-    pub last_pause: Option<Duration>,
+    pub last_backoff: Option<Duration>,
 }
 
 /// One container.
@@ -51,10 +51,10 @@ pub(crate) struct Container {
     pub operation: tokio::sync::Mutex<()>,
     record: Mutex<Record>,
     run: Mutex<Option<Run>>,
-    pub life: watch::Sender<Life>,
+    pub life: watch::Sender<LifecycleState>,
     /// Clients that attached before the start.
     pub pending: Mutex<Vec<Client>>,
-    pub restart: Mutex<Restart>,
+    pub restart: Mutex<RestartState>,
     pub execs: Mutex<BTreeSet<String>>,
     /// Set while the user restarts the container, so that its end does not remove it.
     pub keep: watch::Sender<bool>,
@@ -75,7 +75,7 @@ impl Container {
             operation: tokio::sync::Mutex::new(()),
             record: Mutex::new(record),
             run: Mutex::new(None),
-            life: watch::Sender::new(Life { exit, ..Life::default() }),
+            life: watch::Sender::new(LifecycleState { exit, ..LifecycleState::default() }),
             pending: Mutex::default(),
             restart: Mutex::default(),
             execs: Mutex::default(),
@@ -112,7 +112,7 @@ impl Container {
     }
 
     /// Moves the state machine, or returns why this is refused.
-    pub fn step(&self, step: Step, act: &'static str) -> Result<()> {
+    pub fn step(&self, step: Step, operation: &'static str) -> Result<()> {
         let mut record = self.record();
         match state::next(record.state.status, step) {
             Some(status) => {
@@ -120,7 +120,7 @@ impl Container {
                 Ok(())
             }
             None => Err(Error::Refused {
-                act,
+                operation,
                 container: record.id.short().to_owned(),
                 reason: format!("it is {}", record.state.status.as_str()),
             }),
@@ -128,7 +128,7 @@ impl Container {
     }
 
     /// Cancels a pending restart. Returns whether there was one.
-    pub fn call_off_restart(&self) -> bool {
+    pub fn cancel_restart(&self) -> bool {
         let pending = self.restart.lock().unwrap_or_else(PoisonError::into_inner).pending.take();
         pending.map(|token| token.cancel()).is_some()
     }
@@ -139,8 +139,12 @@ impl Container {
     }
 
     /// Waits until the condition is met. `seen` is the state when the wait was registered.
-    pub async fn wait(mut life: watch::Receiver<Life>, seen: &Life, condition: WaitCondition) -> Exit {
-        let over = |now: &Life| match condition {
+    pub async fn wait(
+        mut life: watch::Receiver<LifecycleState>,
+        seen: &LifecycleState,
+        condition: WaitCondition,
+    ) -> Exit {
+        let over = |now: &LifecycleState| match condition {
             WaitCondition::NotRunning => {
                 now.removed || now.exits > seen.exits || !(now.running || now.restarting)
             }

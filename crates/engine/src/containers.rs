@@ -4,66 +4,66 @@
 //! |---|---|
 //! | `create`, `launch`, `lifecycle`, `control`, `remove` | the life of a container, in this order |
 //! | `import` | a container that another engine has made |
-//! | `moving` | a running container that goes to another engine |
+//! | `live_migration` | a running container that goes to another engine |
 //! | `reopen` | what a new engine does with the containers of a dead one |
 //! | `transient` | processes on a root file system that do not belong to a container |
-//! | `network`, `addresses`, `links`, `berths` | their networks |
-//! | `surroundings`, `image_mounts`, `files`, `places` | what a start prepares around a process |
+//! | `network`, `addresses`, `links`, `shared_sandbox` | their networks |
+//! | `environment`, `image_mounts`, `files`, `init_layer` | what a start prepares around a process |
 //! | `health`, `archive`, `observe` | health checks, copying files, statistics, images |
 //! | `merge`, `mounts`, `endpoints`, `restart`, `image_config`, `ps` | decisions, pure |
 //! | `exits` | the exit codes of containers that have just removed themselves |
 
 mod addresses;
 mod archive;
-mod berths;
 mod confinement;
 mod control;
 mod create;
 mod endpoints;
+mod environment;
 mod exits;
 mod files;
 mod health;
 pub(crate) mod image_config;
 mod image_mounts;
 mod import;
+mod init_layer;
+mod label_guard;
 mod launch;
 mod lifecycle;
 mod links;
+mod live_migration;
 pub(crate) mod merge;
 mod mounts;
-mod moving;
 mod network;
 mod observe;
-mod places;
+mod preflight;
 mod ps;
 mod remove;
 mod reopen;
 mod restart;
-mod same;
-mod surroundings;
+mod shared_sandbox;
 mod transient;
-mod trial;
-mod users;
+mod userns;
 
 pub use archive::ArchiveReader;
 pub use transient::{Transient, TransientRequest};
 
-use crate::container::{Container, Life};
+use crate::container::{Container, LifecycleState};
 use crate::context::Context;
-use crate::directory::Directory;
 use crate::error::{Error, Result};
+use crate::index::ContainerIndex;
 use crate::processes::Processes;
 use crate::record::LogChoice;
 use crate::request::{Counts, Exit, Filters, WaitCondition};
 use crate::sandboxes::Sandboxes;
 use crate::view::{ContainerView, NetworkView};
 use crate::volumes::Volumes;
-use addresses::Departed;
-use berths::Berths;
+use addresses::FormerAddresses;
 use exits::Exits;
 use gantry_images::Store;
 use gantry_model::container::{ContainerMount, ContainerStatus, MountSource as Source};
 use gantry_model::id::ContainerId;
+use shared_sandbox::SharedSandboxes;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -73,13 +73,13 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct Containers {
     context: Arc<Context>,
-    directory: Arc<Directory>,
+    index: Arc<ContainerIndex>,
     volumes: Volumes,
     sandboxes: Sandboxes,
     processes: Processes,
     exits: Arc<Mutex<Exits>>,
-    departed: Arc<Mutex<Departed>>,
-    berths: Arc<Berths>,
+    former_addresses: Arc<Mutex<FormerAddresses>>,
+    shared_sandboxes: Arc<SharedSandboxes>,
 }
 
 impl std::fmt::Debug for Containers {
@@ -91,8 +91,8 @@ impl std::fmt::Debug for Containers {
 /// A registered wait. It misses nothing that happens after its registration.
 #[derive(Debug)]
 pub struct Wait {
-    life: watch::Receiver<Life>,
-    seen: Life,
+    life: watch::Receiver<LifecycleState>,
+    seen: LifecycleState,
     condition: WaitCondition,
 }
 
@@ -106,13 +106,13 @@ impl Wait {
 impl Containers {
     pub(crate) fn new(
         context: Arc<Context>,
-        directory: Arc<Directory>,
+        index: Arc<ContainerIndex>,
         volumes: Volumes,
         sandboxes: Sandboxes,
         processes: Processes,
     ) -> Self {
-        let (exits, departed, berths) = Default::default();
-        Self { context, directory, volumes, sandboxes, processes, exits, departed, berths }
+        let (exits, former_addresses, shared_sandboxes) = Default::default();
+        Self { context, index, volumes, sandboxes, processes, exits, former_addresses, shared_sandboxes }
     }
 
     /// The exits of removed containers.
@@ -120,13 +120,13 @@ impl Containers {
         self.exits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn departed(&self) -> MutexGuard<'_, Departed> {
-        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn former_addresses(&self) -> MutexGuard<'_, FormerAddresses> {
+        self.former_addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A container by id, unique prefix of the id, or name.
     pub fn get(&self, reference: &str) -> Result<ContainerView> {
-        Ok(self.view(&*self.directory.find(reference)?))
+        Ok(self.view(&*self.index.find(reference)?))
     }
 
     /// All containers, the newest first.
@@ -139,7 +139,7 @@ impl Containers {
     /// All containers in any order. Each is copied when its turn comes, so thousands need the memory of one.
     pub fn each(&self) -> impl Iterator<Item = ContainerView> + Send + use<> {
         let this = self.clone();
-        self.directory.all().into_iter().map(move |container| this.view(&container))
+        self.index.all().into_iter().map(move |container| this.view(&container))
     }
 
     /// Finds a container by one of its labels. Copies only this one, however many containers there are.
@@ -147,7 +147,7 @@ impl Containers {
         let has = |container: &&Arc<Container>| {
             container.record().spec.program.labels.get(label).is_some_and(|other| other == value)
         };
-        self.directory.all().iter().find(has).map(|container| self.view(container))
+        self.index.all().iter().find(has).map(|container| self.view(container))
     }
 
     /// The containers that match the filters, newest first. `all` includes those that do not run. `limit` is
@@ -168,9 +168,9 @@ impl Containers {
     /// The present data of a container.
     fn view(&self, container: &Container) -> ContainerView {
         let mut record = container.record().clone();
-        record.spec.hostname = self.directory.hostname_of(&record);
-        record.spec.links = self.directory.shown_links(&record);
-        let folder = self.context.container_folder(&container.id);
+        record.spec.hostname = self.index.hostname_of(&record);
+        record.spec.links = self.index.shown_links(&record);
+        let dir = self.context.container_dir(&container.id);
         let words = record.spec.program.command_line();
         let mut state = record.state.shown();
         state.pid = container.run().map_or(0, |run| run.pid);
@@ -204,9 +204,9 @@ impl Containers {
                 LogChoice::JsonFile { .. } if !is_forwarded => self.context.log_path(&container.id),
                 _ => PathBuf::new(),
             },
-            resolv_conf_path: folder.join("resolv.conf"),
-            hostname_path: folder.join("hostname"),
-            hosts_path: folder.join("hosts"),
+            resolv_conf_path: dir.join("resolv.conf"),
+            hostname_path: dir.join("hostname"),
+            hosts_path: dir.join("hosts"),
             restart_count: record.restart_count,
             exec_ids: self.processes.open(container),
             lower: record.rootfs.lower,
@@ -217,11 +217,11 @@ impl Containers {
     /// Registers a wait; [`Wait::done`] then waits. Nothing that happens in between is missed. It also works
     /// for a container that has just removed itself.
     pub fn wait(&self, reference: &str, condition: WaitCondition) -> Result<Wait> {
-        let container = match self.directory.find(reference) {
+        let container = match self.index.find(reference) {
             Ok(container) => container,
             Err(error) => {
-                let exit = self.exits().of(reference, Instant::now()).ok_or(error)?;
-                let seen = Life { removed: true, exit, ..Life::default() };
+                let exit = self.exits().get(reference, Instant::now()).ok_or(error)?;
+                let seen = LifecycleState { removed: true, exit, ..LifecycleState::default() };
                 return Ok(Wait { life: watch::Sender::new(seen.clone()).subscribe(), seen, condition });
             }
         };
@@ -233,7 +233,7 @@ impl Containers {
     /// How many containers there are.
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
-        for container in self.directory.all() {
+        for container in self.index.all() {
             counts.containers += 1;
             match container.status() {
                 ContainerStatus::Running | ContainerStatus::Restarting => counts.running += 1,
@@ -252,7 +252,7 @@ impl Containers {
             let record = c.record();
             record.image_id == image_id || record.mounts.iter().any(mounts)
         };
-        self.directory.all().iter().filter(|c| uses(c)).map(|c| c.id.clone()).collect()
+        self.index.all().iter().filter(|c| uses(c)).map(|c| c.id.clone()).collect()
     }
 }
 
@@ -274,6 +274,6 @@ fn image_error(error: gantry_images::Error) -> Error {
     Error::Images(Box::new(error))
 }
 
-fn refused(act: &'static str, container: &Container, reason: &str) -> Error {
-    Error::Refused { act, container: container.id.short().to_owned(), reason: reason.to_owned() }
+fn refused(operation: &'static str, container: &Container, reason: &str) -> Error {
+    Error::Refused { operation, container: container.id.short().to_owned(), reason: reason.to_owned() }
 }

@@ -2,12 +2,12 @@
 //! and the signal to stop.
 
 use crate::claims::Claims;
-use crate::config::{EngineConfig, OWN_RUNTIMES, RuntimeEntry, RuntimeKind};
+use crate::config::{BUILTIN_RUNTIME_NAMES, EngineConfig, RuntimeEntry, RuntimeKind};
+use crate::dirs::{make_private, remove_small};
 use crate::error::{Error, Result, io};
 use crate::events::{Event, EventLog};
-use crate::folders::{make_private, remove_small};
-use crate::record::{Kept, Records};
-use crate::turns::Turns;
+use crate::record::{LoadedRecords, Records};
+use crate::start_limiter::StartLimiter;
 use crate::view::Confinement;
 use gantry_images::Store;
 use gantry_images::trash::Trash;
@@ -25,7 +25,7 @@ pub(crate) struct Context {
     pub records: Records,
     pub events: EventLog,
     /// The starts of containers.
-    pub starts: Turns,
+    pub starts: StartLimiter,
     pub claims: Claims,
     /// Ends the engine's background work.
     pub closing: CancellationToken,
@@ -56,25 +56,23 @@ pub(crate) fn random_id() -> Result<String> {
     Ok(ContainerId::from_random(bytes).into())
 }
 
-fn open_trash(folder: &Path) -> Result<Trash> {
-    Trash::open(folder.join("trash"))
-        .map_err(|error| io("open trash in", folder)(std::io::Error::other(crate::error::whole(&error))))
+fn open_trash(dir: &Path) -> Result<Trash> {
+    Trash::open(dir.join("trash"))
+        .map_err(|error| io("open trash in", dir)(std::io::Error::other(crate::error::whole(&error))))
 }
 
-fn discard(trash: &Trash, folder: &Path) -> Result<()> {
-    trash
-        .discard(folder)
-        .map_err(|error| io("discard", folder)(std::io::Error::other(crate::error::whole(&error))))
+fn discard(trash: &Trash, dir: &Path) -> Result<()> {
+    trash.discard(dir).map_err(|error| io("discard", dir)(std::io::Error::other(crate::error::whole(&error))))
 }
 
 impl Context {
     /// Creates the folders, and reads the database.
-    pub fn open(mut config: EngineConfig, images: Arc<Store>) -> Result<(Arc<Self>, Kept)> {
+    pub fn open(mut config: EngineConfig, images: Arc<Store>) -> Result<(Arc<Self>, LoadedRecords)> {
         let own = RuntimeEntry { path: config.monitor.clone(), kind: RuntimeKind::Own };
-        for name in OWN_RUNTIMES {
+        for name in BUILTIN_RUNTIME_NAMES {
             config.runtimes.entry(name.to_owned()).or_insert_with(|| own.clone());
         }
-        for folder in [
+        for dir in [
             // The records contain the environments of containers, the run folder contains secrets, and images
             // contain set-user-id programs. Ordinary users of the host must not reach any of them
             // (CVE-2021-41091).
@@ -88,7 +86,7 @@ impl Context {
             config.run_dir.join("f"),
             config.run_dir.join("trash"),
         ] {
-            make_private(&folder)?;
+            make_private(&dir)?;
         }
         let (trash, run_trash) = (open_trash(&config.data_dir)?, open_trash(&config.run_dir)?);
         let (records, kept) = Records::open(&config.data_dir.join("engine.redb"))?;
@@ -107,7 +105,7 @@ impl Context {
             images,
             records,
             events: EventLog::default(),
-            starts: Turns::default(),
+            starts: StartLimiter::default(),
             claims: Claims::default(),
             closing: CancellationToken::new(),
             trash,
@@ -119,13 +117,13 @@ impl Context {
     }
 
     /// The folder of a container's durable files.
-    pub fn container_folder(&self, id: &ContainerId) -> PathBuf {
+    pub fn container_dir(&self, id: &ContainerId) -> PathBuf {
         self.config.data_dir.join("containers").join(id.as_str())
     }
 
     /// The folder of a container's monitor. It is named by half of the id, so that the socket's path stays
     /// within 108 bytes.
-    pub fn run_folder(&self, id: &str) -> PathBuf {
+    pub fn run_dir(&self, id: &str) -> PathBuf {
         self.config.run_dir.join("c").join(&id[..32.min(id.len())])
     }
 
@@ -135,13 +133,13 @@ impl Context {
     }
 
     /// The folder of an exec's monitor.
-    pub fn exec_folder(&self, id: &str) -> PathBuf {
+    pub fn exec_dir(&self, id: &str) -> PathBuf {
         self.config.run_dir.join("x").join(&id[..32.min(id.len())])
     }
 
     /// The json-file log of a container.
     pub fn log_path(&self, id: &ContainerId) -> PathBuf {
-        self.container_folder(id).join(format!("{id}-json.log"))
+        self.container_dir(id).join(format!("{id}-json.log"))
     }
 
     /// The folder for a runtime's state.
@@ -173,20 +171,21 @@ impl Context {
     }
 
     /// Refuses an act if the engine has no cgroups.
-    pub fn need_cgroups(&self, act: &str) -> Result<()> {
-        let why = "it needs cgroups, and none are delegated to the user of this engine (docs/isolation.md)";
-        if self.config.has_cgroups { Ok(()) } else { Err(Error::Parameter(format!("{act}: {why}"))) }
+    pub fn need_cgroups(&self, operation: &str) -> Result<()> {
+        let reason =
+            "it needs cgroups, and none are delegated to the user of this engine (docs/isolation.md)";
+        if self.config.has_cgroups { Ok(()) } else { Err(Error::Parameter(format!("{operation}: {reason}"))) }
     }
 
     /// Moves a folder to the trash, from which it is deleted in the background.
-    pub fn discard(&self, folder: &Path) -> Result<()> {
-        discard(&self.trash, folder)
+    pub fn discard(&self, dir: &Path) -> Result<()> {
+        discard(&self.trash, dir)
     }
 
     /// The same for the folder of a monitor.
-    pub fn discard_run(&self, folder: &Path) -> Result<()> {
+    pub fn discard_run(&self, dir: &Path) -> Result<()> {
         // A full file system may have no room for the new name.
-        discard(&self.run_trash, folder).or_else(|_| remove_small(folder))
+        discard(&self.run_trash, dir).or_else(|_| remove_small(dir))
     }
 
     /// Publishes an event.

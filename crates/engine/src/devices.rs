@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 /// The devices of a container, with their access rights.
-pub(crate) fn of(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
+pub(crate) fn for_spec(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     let mut list = Vec::new();
     if spec.security.privileged {
         list.extend(all_devices()?);
@@ -92,12 +92,13 @@ pub(crate) fn elsewhere(wanted: &oci::Device) -> Option<PathBuf> {
 
 /// All device nodes of the host, for privileged containers, except those that every container has anyway.
 fn all_devices() -> Result<Vec<(oci::Device, String)>> {
-    const OWN: [&str; 8] = ["null", "zero", "full", "random", "urandom", "tty", "console", "ptmx"];
+    const DEFAULT_DEVICES: [&str; 8] =
+        ["null", "zero", "full", "random", "urandom", "tty", "console", "ptmx"];
     let nodes = nodes_below(Path::new("/dev"))?;
     let wanted = nodes.into_iter().filter(|path| {
         let name = path.strip_prefix("/dev").unwrap_or(path);
-        !OWN.iter().any(|own| name == Path::new(own))
-            && !["pts", "shm", "mqueue", "fd"].iter().any(|folder| name.starts_with(folder))
+        !DEFAULT_DEVICES.iter().any(|own| name == Path::new(own))
+            && !["pts", "shm", "mqueue", "fd"].iter().any(|dir| name.starts_with(dir))
     });
     Ok(wanted
         .filter_map(|path| device(&path, &path.to_string_lossy()))
@@ -106,15 +107,15 @@ fn all_devices() -> Result<Vec<(oci::Device, String)>> {
 }
 
 /// Device nodes in a folder of the host and below it.
-fn nodes_below(folder: &Path) -> Result<Vec<PathBuf>> {
+fn nodes_below(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut nodes = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        let entries = std::fs::read_dir(&folder).map_err(io("list devices in", &folder))?;
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        let entries = std::fs::read_dir(&dir).map_err(io("list devices in", &dir))?;
         for entry in entries.flatten() {
             let Ok(kind) = entry.file_type() else { continue };
             if kind.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             } else if kind.is_char_device() || kind.is_block_device() {
                 nodes.push(entry.path());
             }
@@ -125,8 +126,8 @@ fn nodes_below(folder: &Path) -> Result<Vec<PathBuf>> {
 }
 
 fn hierarchies() -> Result<&'static Hierarchies> {
-    static FOUND: OnceLock<std::result::Result<Hierarchies, String>> = OnceLock::new();
-    FOUND
+    static HIERARCHIES: OnceLock<std::result::Result<Hierarchies, String>> = OnceLock::new();
+    HIERARCHIES
         .get_or_init(|| Hierarchies::detect().map_err(|error| crate::error::whole(&error)))
         .as_ref()
         .map_err(|error| io("find cgroups in", "/proc/self/mountinfo")(std::io::Error::other(error.clone())))
@@ -138,8 +139,8 @@ pub(crate) fn find_cgroups() -> Result<()> {
     if hierarchies()?.iter().any(|hierarchy| hierarchy.mount.join("cgroup.procs").exists()) {
         return Ok(());
     }
-    let why = "none can be seen there (`ip netns exec` hides them: start the engine with `nsenter --net=FILE` instead)";
-    Err(io("find control groups in", "/sys/fs/cgroup")(std::io::Error::other(why)))
+    let reason = "none can be seen there (`ip netns exec` hides them: start the engine with `nsenter --net=FILE` instead)";
+    Err(io("find control groups in", "/sys/fs/cgroup")(std::io::Error::other(reason)))
 }
 
 /// Whether the host has only the unified hierarchy.

@@ -4,12 +4,12 @@ use crate::cdi::Devices;
 use crate::config::EngineConfig;
 use crate::containers::Containers;
 use crate::context::Context;
-use crate::directory::Directory;
 use crate::error::{Result, io};
 use crate::events::Event;
+use crate::index::ContainerIndex;
 use crate::plugins::ManagedPlugins;
 use crate::processes::Processes;
-use crate::request::{DiskUsage, Filters, Flow};
+use crate::request::{DiskUsage, Filters, ResultStream};
 use crate::sandboxes::Sandboxes;
 use crate::view::DeviceView;
 use crate::volumes::Volumes;
@@ -58,7 +58,7 @@ impl Engine {
         Box::pin(async move {
             crate::devices::find_cgroups()?;
             let (context, kept) = Context::open(config, images)?;
-            let directory = Arc::new(Directory::new(Arc::clone(&context)));
+            let directory = Arc::new(ContainerIndex::new(Arc::clone(&context)));
             let volumes = Volumes::new(Arc::clone(&context), kept.volumes);
             let sandboxes = Sandboxes::new(Arc::clone(&context), networks, kept.sandboxes);
             let processes = Processes::new(Arc::clone(&context), Arc::clone(&directory));
@@ -72,9 +72,9 @@ impl Engine {
             let plugins = ManagedPlugins::open(Arc::clone(&context)).await?;
             volumes.find(&kept.unreadable).await?;
             containers.reopen(kept.containers, kept.unreadable).await?;
-            processes.pack_logs();
+            processes.compress_logs();
             crate::cdi::watch::begin(Arc::clone(&context));
-            let paying = context.config.plugins.debts().begin_paying();
+            let paying = context.config.plugins.pending_cleanups().start_worker();
             gantry_task::spawn(context.closing.clone().run_until_cancelled_owned(paying));
             Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
         })
@@ -106,12 +106,12 @@ impl Engine {
 
     /// The devices that vendors' files describe, by their whole names: `nvidia.com/gpu=0`.
     pub fn device_names(&self) -> Vec<String> {
-        Devices::read(&self.config().device_folders).names()
+        Devices::read(&self.config().device_dirs).names()
     }
 
     /// What does not work now, although nobody gets an error: descriptions of devices, and logs that wait for their receivers.
     pub fn warnings(&self) -> Vec<String> {
-        let devices = Devices::read(&self.config().device_folders);
+        let devices = Devices::read(&self.config().device_dirs);
         let faults =
             devices.faults().map(|fault| format!("A description of devices is passed over: {fault}"));
         faults.chain(self.processes.forwarders.warnings()).collect()
@@ -119,7 +119,7 @@ impl Engine {
 
     /// The devices that vendors' files describe, each once, also those that have vanished.
     pub fn devices(&self) -> Vec<DeviceView> {
-        Devices::read(&self.config().device_folders).views(&self.context.claims.all())
+        Devices::read(&self.config().device_dirs).views(&self.context.claims.all())
     }
 
     /// What needs the plug-in with this full name, each as `volume data`.
@@ -141,7 +141,7 @@ impl Engine {
         since: Option<Timestamp>,
         until: Option<Timestamp>,
         filters: Filters,
-    ) -> Result<Flow<Event>> {
+    ) -> Result<ResultStream<Event>> {
         crate::filter::only(&filters, &crate::events::FILTER_KEYS)?;
         let closing = self.context.closing.clone();
         let stream = self.context.events.subscribe(since, until, filters).map(Ok);

@@ -117,10 +117,10 @@ pub enum Error {
     #[error("Container {0} is paused, unpause the container before {1}")]
     Paused(String, &'static str),
     /// The container's present state does not allow this step.
-    #[error("cannot {act} container {container}: {reason}")]
+    #[error("cannot {operation} container {container}: {reason}")]
     Refused {
         /// The requested action.
-        act: &'static str,
+        operation: &'static str,
         /// Id or name.
         container: String,
         /// The reason.
@@ -183,10 +183,10 @@ pub enum Error {
     #[error(transparent)]
     Images(Box<gantry_images::Error>),
     /// The kernel refused something in a sandbox.
-    #[error("{act}")]
+    #[error("{operation}")]
     Sandbox {
         /// The failed action and its object.
-        act: String,
+        operation: String,
         /// The cause.
         #[source]
         source: Cause,
@@ -201,10 +201,10 @@ pub enum Error {
     #[error("OCI runtime exec failed: {0}")]
     ExecStart(Failure),
     /// A system call on a path failed.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The path.
         path: PathBuf,
         /// The cause.
@@ -215,10 +215,10 @@ pub enum Error {
     #[error("resolve path in container")]
     Root(#[from] gantry_linux::root::RootError),
     /// The engine's own records could not be read or written.
-    #[error("{act} the engine's records (engine.redb)")]
+    #[error("{operation} the engine's records (engine.redb)")]
     Records {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         source: Box<redb::Error>,
@@ -229,13 +229,13 @@ pub enum Error {
         /// The container.
         id: String,
         /// The formats.
-        source: gantry_model::format::Newer,
+        source: gantry_model::format::NewerFormatError,
     },
     /// One of the engine's own documents could not be read or written.
-    #[error("{act}")]
+    #[error("{operation}")]
     Document {
         /// The failed action and its object.
-        act: String,
+        operation: String,
         /// The cause.
         #[source]
         source: serde_json::Error,
@@ -337,7 +337,7 @@ impl Error {
     }
 
     /// The message with all its causes, joined by `: `.
-    pub fn whole(&self) -> String {
+    pub fn full_message(&self) -> String {
         whole(self)
     }
 }
@@ -352,9 +352,9 @@ fn is_clients_fault(failure: &Failure) -> bool {
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Adds the failed action and the path to an I/O error.
-pub(crate) fn io(act: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
+pub(crate) fn io(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
     let path = path.into();
-    move |source| Error::Io { act, path, source }
+    move |source| Error::Io { operation, path, source }
 }
 
 /// Shorthand for an invalid parameter.

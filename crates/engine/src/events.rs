@@ -1,10 +1,10 @@
 //! Events: what happened to which object. The engine keeps the last thousand, and sends them to subscribers.
 
-mod kept;
+mod history;
 
 use crate::request::Filters;
+use history::History;
 use jiff::Timestamp;
-use kept::Kept;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -107,13 +107,13 @@ pub const FILTER_KEYS: [&str; 14] = [
 /// The event log of one engine.
 #[derive(Debug)]
 pub struct EventLog {
-    kept: Mutex<Kept>,
+    kept: Mutex<History>,
     live: broadcast::Sender<Arc<Event>>,
 }
 
 impl Default for EventLog {
     fn default() -> Self {
-        let (live, _) = broadcast::channel(kept::MOST);
+        let (live, _) = broadcast::channel(history::MAX_EVENTS);
         Self { kept: Mutex::default(), live }
     }
 }

@@ -221,7 +221,7 @@ pub fn is_ready(health: Option<HealthStatus>) -> bool {
 mod tests {
     use super::*;
     use crate::view::{NetworkView, StateView};
-    use gantry_model::container::{BoundAddress, Program, Spec};
+    use gantry_model::container::{BoundAddress, ProcessConfig, Spec};
     use gantry_model::id::ContainerId;
     use std::collections::BTreeMap;
 
@@ -230,7 +230,7 @@ mod tests {
         let ports = BTreeMap::from([("80/tcp".parse().unwrap(), vec![place])]);
         let labels =
             BTreeMap::from([("tier".to_owned(), name.to_owned()), ("app".to_owned(), "x".to_owned())]);
-        let program = Program { labels, ..Program::default() };
+        let program = ProcessConfig { labels, ..ProcessConfig::default() };
         ContainerView {
             id: ContainerId::from_random([number; 32]),
             name: name.to_owned(),

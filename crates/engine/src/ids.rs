@@ -4,16 +4,16 @@
 //! Files in folders of the host do get them, so a container keeps its own ids until it is removed.
 
 use crate::error::{Error, Result, io, parameter};
-pub use gantry_linux::userns::Shift;
+pub use gantry_linux::userns::IdMap;
 use gantry_linux::userns::{stacked, subordinate};
 use std::collections::BTreeSet;
 
 /// The ids of one container.
-const BLOCK: u32 = 1 << 16;
+const IDS_PER_CONTAINER: u32 = 1 << 16;
 /// Ids that neither useradd nor systemd gives away (systemd's UIDS-GIDS.md).
-const SPARE: std::ops::Range<u32> = 0x7000_0000..0x7ffe_0000;
+const UNASSIGNED_IDS: std::ops::Range<u32> = 0x7000_0000..0x7ffe_0000;
 /// The account that dockerd makes for `default`.
-const DOCKERS: &str = "dockremap";
+const DOCKER_REMAP_USER: &str = "dockremap";
 
 /// A file of accounts; empty if the host has none.
 fn read(path: &str) -> Result<String> {
@@ -42,19 +42,20 @@ pub fn ranges_of(account: &str, (accounts, ranges): (&str, &str)) -> Result<Vec<
 }
 
 /// The files for users.
-pub const USERS: (&str, &str) = ("/etc/passwd", "/etc/subuid");
+pub const USER_FILES: (&str, &str) = ("/etc/passwd", "/etc/subuid");
 /// The files for groups.
-pub const GROUPS: (&str, &str) = ("/etc/group", "/etc/subgid");
+pub const GROUP_FILES: (&str, &str) = ("/etc/group", "/etc/subgid");
 
 /// The ids for `userns-remap`: `default`, `user` or `user:group`.
-pub fn remap(setting: &str) -> Result<Shift> {
+pub fn remap(setting: &str) -> Result<IdMap> {
     if setting == "default" {
-        return remap(DOCKERS).or_else(|_| spare(&given()?).next().map(block).ok_or_else(none_left));
+        return remap(DOCKER_REMAP_USER)
+            .or_else(|_| spare(&given()?).next().map(block).ok_or_else(none_left));
     }
     let (user, group) = setting.split_once(':').unzip();
-    let groups = group.map_or((USERS.0, GROUPS.1), |_| GROUPS);
-    let uids = stacked(ranges_of(user.unwrap_or(setting), USERS)?);
-    Ok(Shift { uids, gids: stacked(ranges_of(group.unwrap_or(setting), groups)?) })
+    let groups = group.map_or((USER_FILES.0, GROUP_FILES.1), |_| GROUP_FILES);
+    let uids = stacked(ranges_of(user.unwrap_or(setting), USER_FILES)?);
+    Ok(IdMap { uids, gids: stacked(ranges_of(group.unwrap_or(setting), groups)?) })
 }
 
 /// The first id of a block that no account has, and that is none of these. It is never that of `default`, because that setting
@@ -67,8 +68,8 @@ pub(crate) fn unused(container: &str, taken: &BTreeSet<u32>) -> Result<u32> {
 }
 
 /// The block that begins with this id.
-pub(crate) fn block(first: u32) -> Shift {
-    Shift { uids: vec![(0, first, BLOCK)], gids: vec![(0, first, BLOCK)] }
+pub(crate) fn block(first: u32) -> IdMap {
+    IdMap { uids: vec![(0, first, IDS_PER_CONTAINER)], gids: vec![(0, first, IDS_PER_CONTAINER)] }
 }
 
 fn none_left() -> Error {
@@ -77,14 +78,15 @@ fn none_left() -> Error {
 
 /// The ranges of all accounts.
 fn given() -> Result<Vec<(u32, u32)>> {
-    Ok(subordinate(&[read(USERS.1)?, read(GROUPS.1)?].join("\n"), |_| true))
+    Ok(subordinate(&[read(USER_FILES.1)?, read(GROUP_FILES.1)?].join("\n"), |_| true))
 }
 
 /// The first ids of the blocks that no account has.
 fn spare(given: &[(u32, u32)]) -> impl Iterator<Item = u32> {
-    let is_given =
-        |block: u32| given.iter().any(|(first, count)| *first < block + BLOCK && block < first + count);
-    SPARE.step_by(BLOCK as usize).filter(move |block| !is_given(*block))
+    let is_given = |block: u32| {
+        given.iter().any(|(first, count)| *first < block + IDS_PER_CONTAINER && block < first + count)
+    };
+    UNASSIGNED_IDS.step_by(IDS_PER_CONTAINER as usize).filter(move |block| !is_given(*block))
 }
 
 #[cfg(test)]
@@ -93,8 +95,8 @@ mod tests {
 
     #[test]
     fn a_block_shares_no_id_with_an_account_or_a_container() {
-        let block = |number: u32| SPARE.start + number * BLOCK;
-        assert_eq!(spare(&[(100_000, BLOCK)]).next(), Some(block(0)));
+        let block = |number: u32| UNASSIGNED_IDS.start + number * IDS_PER_CONTAINER;
+        assert_eq!(spare(&[(100_000, IDS_PER_CONTAINER)]).next(), Some(block(0)));
         assert_eq!(spare(&[(block(2) - 1, 2)]).nth(1), Some(block(3)));
         assert_eq!(spare(&[(1, u32::MAX - 1)]).next(), None);
         let mut taken: BTreeSet<u32> = spare(&given().unwrap()).skip(1).collect();

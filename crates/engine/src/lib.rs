@@ -12,9 +12,9 @@
 //! | `plugins` | managed plug-ins: their packages and processes |
 //! | `volumes` | volumes and their drivers |
 //! | `sandboxes` | network namespaces, and the source of attachments to networks of the cluster |
-//! | `directory`, `links` | all containers by id and name, and their links |
+//! | `index`, `links` | all containers by id and name, and their links |
 //! | `container`, `run`, `monitor` | one container in memory, its process, the monitor's socket |
-//! | `context`, `record`, `claims`, `folders` | what all parts share: configuration, database, who has which device, folders |
+//! | `context`, `record`, `claims`, `dirs` | what all parts share: configuration, database, who has which device, folders |
 //! | `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`, `signal` | how a specification is applied |
 //! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
 //!
@@ -30,13 +30,14 @@ mod container;
 mod containers;
 mod context;
 mod devices;
-mod directory;
+mod dirs;
 mod engine;
 pub mod error;
 pub mod events;
 pub mod filter;
-mod folders;
 pub mod ids;
+mod index;
+mod label_guard;
 mod links;
 mod locks;
 mod log_driver;
@@ -48,13 +49,12 @@ mod record;
 pub mod request;
 mod rootfs;
 mod run;
-mod same;
 mod sandboxes;
 pub mod selinux;
 mod signal;
 mod spec;
+mod start_limiter;
 pub mod stats;
-mod turns;
 pub mod view;
 mod volumes;
 
@@ -66,14 +66,16 @@ pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;
 pub use futures_util::future::BoxFuture;
+pub use label_guard::{LABEL_SAME, LABEL_SAME_IMAGE};
 pub use log_driver::{check_log_defaults, check_log_options, log_drivers};
 pub use plugins::{ManagedPlugins, PluginSource};
 pub use processes::Processes;
 pub use record::Rootfs;
 pub use request::*;
-pub use same::{LABEL_SAME, LABEL_SAME_IMAGE};
-pub use sandboxes::{Given, NetworkSource, Sandboxes};
-pub use spec::usual::{has_usual_paths, is_usual_capability};
+pub use sandboxes::{ClusterAttachment, NetworkSource, Sandboxes};
+pub use spec::default_security::{has_default_paths, is_default_capability};
 pub use stats::Stats;
 pub use view::*;
-pub use volumes::{Contents, Found, Gathered, Occupied, VolumeDriver, VolumeStock, Volumes};
+pub use volumes::{
+    Contents, DiscoveredVolume, GatherOutcome, OverwritePolicy, VolumeDriver, VolumeGcInfo, Volumes,
+};

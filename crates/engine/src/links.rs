@@ -5,8 +5,8 @@
 //! link is a name for the resolver (`containers::endpoints::place_links`).
 
 use crate::container::Container;
-use crate::directory::Directory;
 use crate::error::{Conflict, Result};
+use crate::index::ContainerIndex;
 use crate::record::Record;
 use gantry_model::container::{Link, NetworkMode, Port};
 use gantry_model::overlay::{IpFamily, Transport};
@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The links of a container on the default bridge network.
-pub(crate) fn of(record: &Record) -> impl Iterator<Item = &Link> + '_ {
+pub(crate) fn for_record(record: &Record) -> impl Iterator<Item = &Link> + '_ {
     let here = record.spec.network.is_bridge();
     record.spec.links.iter().filter(move |_| here)
 }
@@ -27,10 +27,12 @@ fn addresses(record: &Record) -> Vec<IpAddr> {
     [IpFamily::V4, IpFamily::V6].into_iter().filter_map(of).collect()
 }
 
-impl Directory {
+impl ContainerIndex {
     /// The containers that this one is linked to, without those that were removed since.
     fn linked(&self, record: &Record) -> Vec<(Arc<Container>, String)> {
-        of(record).filter_map(|link| Some((self.find(&link.container).ok()?, link.alias.clone()))).collect()
+        for_record(record)
+            .filter_map(|link| Some((self.find(&link.container).ok()?, link.alias.clone())))
+            .collect()
     }
 
     /// Refuses a start if a linked container does not run, because it has no address.

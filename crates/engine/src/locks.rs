@@ -9,7 +9,7 @@ pub(crate) struct Locks(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
 impl Locks {
     /// Waits for other operations on this name. There will be no other one until the guard is dropped.
-    pub async fn alone(&self, wanted: &str) -> tokio::sync::OwnedMutexGuard<()> {
+    pub async fn acquire(&self, wanted: &str) -> tokio::sync::OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             // Locks are cloned only under the map's lock. So if the map has the last reference, no operation

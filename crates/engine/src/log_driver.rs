@@ -12,20 +12,20 @@ use std::collections::BTreeMap;
 type Options = BTreeMap<String, String>;
 
 /// The drivers without a receiver.
-const LOCAL: [&str; 3] = ["json-file", "local", "none"];
+const LOCAL_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 /// The beginning of the options for the cache.
-const CACHE: &str = "cache-";
+const CACHE_PREFIX: &str = "cache-";
 
 /// The names of the built-in drivers.
 pub fn log_drivers() -> Vec<&'static str> {
-    let mut all = [LOCAL.as_slice(), &gantry_logging::NAMES].concat();
+    let mut all = [LOCAL_DRIVERS.as_slice(), &gantry_logging::NAMES].concat();
     all.sort_unstable();
     all
 }
 
 /// Whether the output goes to a receiver.
 pub(crate) fn is_forwarded(log: &Log) -> bool {
-    !LOCAL.contains(&log.driver.as_str())
+    !LOCAL_DRIVERS.contains(&log.driver.as_str())
 }
 
 /// Fills in the daemon's defaults. Its options are those of its own driver, but the cache is the same for all.
@@ -34,8 +34,11 @@ pub(crate) fn complete(log: &mut Log, defaults: &EngineConfig) {
         log.driver.clone_from(&defaults.default_log_driver);
     }
     for (key, value) in &defaults.default_log_options {
-        if if key.starts_with(CACHE) { is_forwarded(log) } else { log.driver == defaults.default_log_driver }
-        {
+        if if key.starts_with(CACHE_PREFIX) {
+            is_forwarded(log)
+        } else {
+            log.driver == defaults.default_log_driver
+        } {
             log.options.entry(key.clone()).or_insert_with(|| value.clone());
         }
     }
@@ -47,7 +50,7 @@ pub fn check_log_defaults(defaults: &EngineConfig) -> Result<()> {
     complete(&mut log, defaults);
     // A plug-in may be installed later.
     read(&log, defaults)?;
-    file(&defaults.default_log_options, CACHE, defaults).map(drop)
+    file(&defaults.default_log_options, CACHE_PREFIX, defaults).map(drop)
 }
 
 /// Refuses options with which no node could create a container. The node's defaults may still add one that is required.
@@ -71,12 +74,12 @@ fn read(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> 
     }
     if is_forwarded(log) {
         gantry_logging::check(&log.driver, &log.options).map_err(rejected)?;
-        let cache = file(&log.options, CACHE, defaults)?;
+        let cache = file(&log.options, CACHE_PREFIX, defaults)?;
         let is_disabled = switch(&log.options, "cache-disabled")?.unwrap_or(false);
         return Ok((if is_disabled { LogChoice::None } else { cache }, Vec::new()));
     }
     let is_known = |key: &str| {
-        matches!(key.strip_prefix(CACHE).unwrap_or(key), "max-size" | "max-file" | "compress")
+        matches!(key.strip_prefix(CACHE_PREFIX).unwrap_or(key), "max-size" | "max-file" | "compress")
             || matches!(key, "labels" | "labels-regex" | "env" | "env-regex" | "tag")
             || matches!(key, "mode" | "max-buffer-size" | "cache-disabled")
     };
@@ -138,8 +141,8 @@ fn file(options: &Options, prefix: &str, defaults: &EngineConfig) -> Result<LogC
 /// Options that have no effect on a file, as sentences for the user.
 fn warnings(options: &Options) -> Vec<String> {
     // With these values, the options request the normal behaviour.
-    const ANYWAY: [(&str, &str); 3] = [("mode", "blocking"), ("max-buffer-size", ""), ("tag", "")];
-    let given = ANYWAY.iter().filter_map(|(key, anyway)| options.get_key_value(*key).zip(Some(anyway)));
+    const NO_OP_VALUES: [(&str, &str); 3] = [("mode", "blocking"), ("max-buffer-size", ""), ("tag", "")];
+    let given = NO_OP_VALUES.iter().filter_map(|(key, anyway)| options.get_key_value(*key).zip(Some(anyway)));
     given
         .filter(|((_, value), anyway)| value.as_str() != **anyway)
         .map(|((key, value), _)| format!("log option {key}={value} has no effect"))

@@ -1,11 +1,11 @@
 //! The engine's side of a monitor: starting it, giving the start order, and using its socket.
 
 use crate::error::{Error, Result, io};
-use crate::request::{Flow, Frame, StdStream};
+use crate::request::{Frame, ResultStream, StdStream};
 use futures_util::future::BoxFuture;
 use gantry_linux::process::with_descriptors;
 use gantry_runtime::monitor::frame::{self, FrameKind, HEADER_LEN, Subscription};
-use gantry_runtime::monitor::report::{CONFIGURED, START_ORDER};
+use gantry_runtime::monitor::report::{CONFIGURED, START_COMMAND};
 use gantry_runtime::monitor::{ATTACH_SOCKET, CONFIG_FILE, ExitStatus, MonitorConfig, Report};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -21,15 +21,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 /// Longer than any normal create takes. A monitor that is silent for this long is broken.
-const PATIENCE: Duration = Duration::from_secs(120);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many frames the daemon buffers for an attached client that does not read. After that, the monitor
 /// waits. A frame has at most 16 KiB.
-const KEPT_FOR_CLIENT: usize = 8;
+const CLIENT_BUFFER_FRAMES: usize = 8;
 const INPUT_BUFFER: usize = 32 * 1024;
 
 /// A monitor that was started and still has reports to send.
 #[derive(Debug)]
-pub(crate) struct Spawned {
+pub(crate) struct SpawnedMonitor {
     id: String,
     dir: PathBuf,
     stdin: ChildStdin,
@@ -40,7 +40,7 @@ pub(crate) struct Spawned {
 /// the engine does meanwhile. Dropping it ends it.
 ///
 /// This works like vfork (without `pre_exec`), so the size of the daemon does not matter.
-pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<Spawned> {
+pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<SpawnedMonitor> {
     spawn_with(executable, id, dir, &[])
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn spawn_with(
     id: &str,
     dir: &Path,
     sockets: &[NamedSocket],
-) -> Result<Spawned> {
+) -> Result<SpawnedMonitor> {
     let log_path = dir.join(LOG_FILE);
     let log = std::fs::File::create(&log_path).map_err(io("create", &log_path))?;
     let mut command = tokio::process::Command::new(executable);
@@ -78,7 +78,7 @@ pub(crate) fn spawn_with(
     let stdin = child.stdin.take().ok_or_else(missing)?;
     let stdout = child.stdout.take().ok_or_else(missing)?;
     reap(child);
-    Ok(Spawned { id: id.to_owned(), dir: dir.to_owned(), stdin, stdout: BufReader::new(stdout) })
+    Ok(SpawnedMonitor { id: id.to_owned(), dir: dir.to_owned(), stdin, stdout: BufReader::new(stdout) })
 }
 
 /// Name of the file for a monitor's output besides its reports.
@@ -91,34 +91,34 @@ fn reap(mut child: Child) {
     });
 }
 
-impl Spawned {
+impl SpawnedMonitor {
     /// Gives the monitor its configuration.
     pub async fn configure(&mut self, config: &MonitorConfig) -> Result<()> {
         let json = serde_json::to_vec(config).map_err(|source| Error::Document {
-            act: format!("write the monitor configuration of {}", self.id),
+            operation: format!("write the monitor configuration of {}", self.id),
             source,
         })?;
         let file = self.dir.join(CONFIG_FILE);
         std::fs::write(&file, json).map_err(io("write", &file))?;
-        self.order(CONFIGURED).await
+        self.send_command(CONFIGURED).await
     }
 
     /// Reads the next report.
     pub async fn report(&mut self) -> Result<Report> {
         let mut line = String::new();
-        let read = tokio::time::timeout(PATIENCE, self.stdout.read_line(&mut line)).await;
+        let read = tokio::time::timeout(REPORT_TIMEOUT, self.stdout.read_line(&mut line)).await;
         let failed = |reason: String| Error::Monitor { id: self.id.clone(), reason };
         match read {
-            Err(_) => Err(failed(format!("it did not report within {} s", PATIENCE.as_secs()))),
+            Err(_) => Err(failed(format!("it did not report within {} s", REPORT_TIMEOUT.as_secs()))),
             Ok(Err(error)) => Err(failed(format!("its report could not be read: {error}"))),
-            Ok(Ok(0)) => Err(failed(format!("it ended without a report{}", self.last_words()))),
+            Ok(Ok(0)) => Err(failed(format!("it ended without a report{}", self.log_tail()))),
             Ok(Ok(_)) => {
                 Report::from_line(&line).map_err(|error| failed(format!("it reported {line:?}: {error}")))
             }
         }
     }
 
-    fn last_words(&self) -> String {
+    fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(self.dir.join(LOG_FILE)).unwrap_or_default();
         match text.trim().lines().next_back() {
             Some(line) => format!(": {line}"),
@@ -127,15 +127,15 @@ impl Spawned {
     }
 
     /// Gives the start order for a created container.
-    pub async fn order_start(&mut self) -> Result<()> {
-        self.order(START_ORDER).await
+    pub async fn send_start(&mut self) -> Result<()> {
+        self.send_command(START_COMMAND).await
     }
 
-    async fn order(&mut self, order: &str) -> Result<()> {
+    async fn send_command(&mut self, order: &str) -> Result<()> {
         let written = self.stdin.write_all(order.as_bytes()).await;
         written.map_err(|error| Error::Monitor {
             id: self.id.clone(),
-            reason: format!("it did not take the order {:?}: {error}{}", order.trim(), self.last_words()),
+            reason: format!("it did not take the order {:?}: {error}{}", order.trim(), self.log_tail()),
         })
     }
 }
@@ -189,7 +189,7 @@ pub(crate) struct Client {
 }
 
 /// How a client is joined to a process.
-pub(crate) struct Joining {
+pub(crate) struct JoinOptions {
     /// Called after the detach keys were pressed.
     pub detached: Box<dyn FnOnce() + Send>,
     /// Resolves when the end of the process has been recorded. Clients ask for it as soon as the output ends,
@@ -217,15 +217,15 @@ pub(crate) struct ClientOptions {
 }
 
 /// The client's ends of input and output.
-pub(crate) struct Ends {
+pub(crate) struct ClientStreams {
     pub input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
-    pub output: Flow<Frame>,
+    pub output: ResultStream<Frame>,
 }
 
 impl Client {
     /// Creates both sides. A limited amount of output is buffered while the client does not read.
-    pub fn new(options: ClientOptions) -> (Client, Ends) {
-        let (output, frames) = mpsc::channel(KEPT_FOR_CLIENT);
+    pub fn new(options: ClientOptions) -> (Client, ClientStreams) {
+        let (output, frames) = mpsc::channel(CLIENT_BUFFER_FRAMES);
         let (input, source) = if options.stdin {
             let (near, far) = tokio::io::duplex(INPUT_BUFFER);
             let keys = options.detach_keys.filter(|keys| !keys.is_empty()).map(DetachKeys::new);
@@ -240,14 +240,14 @@ impl Client {
         if options.stderr {
             wanted = wanted.with(Subscription::STDERR);
         }
-        let ends = Ends { input, output: Box::pin(ReceiverStream::new(frames)) };
+        let ends = ClientStreams { input, output: Box::pin(ReceiverStream::new(frames)) };
         (Client { wanted, output, input: source }, ends)
     }
 
     /// Joins the client to a monitor. The tasks end with the process or the client, or after the detach keys.
-    pub async fn join(self, dir: &Path, joining: Joining) -> std::io::Result<()> {
-        let Joining { detached, recorded, own } = joining;
-        let wanted = if own { self.wanted.with(Subscription::PATIENT) } else { self.wanted };
+    pub async fn join(self, dir: &Path, joining: JoinOptions) -> std::io::Result<()> {
+        let JoinOptions { detached, recorded, own } = joining;
+        let wanted = if own { self.wanted.with(Subscription::BLOCKING) } else { self.wanted };
         let stream = connect(dir, wanted).await?;
         let (from, mut to) = stream.into_split();
         let (dir, output) = (dir.to_owned(), self.output);

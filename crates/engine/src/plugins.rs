@@ -10,18 +10,18 @@
 //! package, so a plug-in is either the old one or the new one. What no record names is removed when the engine opens.
 
 mod bundle;
-mod folder;
+mod dir;
 mod process;
 
 use crate::context::{Context, blocking, random_id};
 use crate::error::{Conflict, Error, Result, parameter, rejected};
 use crate::events::Event;
-use folder::{Draft, Folder, Record};
-use gantry_images::{PluginOffer, PluginPackage, ProgressSink};
+use dir::{PluginDirs, Record, StagedPackage};
+use gantry_images::{PluginPackage, ProgressSink, RemotePlugin};
 use gantry_model::reference::Reference;
 use gantry_plugin::config::{Config, Installed, Layers, Privilege, Settings};
-use gantry_plugin::{Kind, Nothing, Plugin};
-use process::Keeper;
+use gantry_plugin::{EmptyResponse, Kind, Plugin};
+use process::Supervisor;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct ManagedPlugins {
 }
 
 struct Entry {
-    folder: Folder,
+    dir: PluginDirs,
     record: Mutex<Record>,
     /// Held during each change.
     state: tokio::sync::Mutex<State>,
@@ -43,7 +43,7 @@ struct Entry {
 
 enum State {
     Disabled,
-    Enabled(Keeper),
+    Enabled(Supervisor),
     Removed,
 }
 
@@ -53,7 +53,7 @@ pub struct PluginSource {
     /// Its name there.
     pub reference: Reference,
     /// What the registry has.
-    pub offer: PluginOffer,
+    pub offer: RemotePlugin,
     /// What it may have of the host.
     pub granted: Vec<Privilege>,
 }
@@ -77,8 +77,8 @@ impl Entry {
     async fn save(&self, change: impl FnOnce(&mut Record)) -> Result<Record> {
         let mut record = self.record();
         change(&mut record);
-        let (folder, saved) = (self.folder.clone(), record.clone());
-        blocking("saving a plugin", move || folder.write(&saved)).await?;
+        let (dir, saved) = (self.dir.clone(), record.clone());
+        blocking("saving a plugin", move || dir.write(&saved)).await?;
         lock(&self.record).clone_from(&record);
         Ok(record)
     }
@@ -88,24 +88,24 @@ impl ManagedPlugins {
     /// Reads the records. Finds the processes of enabled plug-ins again, or starts them in the background.
     pub(crate) async fn open(context: Arc<Context>) -> Result<Self> {
         let this = Self { context, all: Arc::default() };
-        for (folder, record) in Folder::all(&this.context)? {
+        for (dir, record) in PluginDirs::all(&this.context)? {
             let Some(record) = record else {
-                process::clear(&folder).await;
-                folder.discard();
+                process::clear(&dir).await;
+                dir.discard();
                 continue;
             };
-            folder.tidy(&record);
+            dir.tidy(&record);
             let state = match record.plugin.enabled {
-                true => State::Enabled(Keeper::resume(&folder, &record).await),
+                true => State::Enabled(Supervisor::resume(&dir, &record).await),
                 false => {
                     // An engine may have died while it enabled or disabled the plug-in.
-                    process::clear(&folder).await;
-                    this.context.config.plugins.announce(folder.managed(&record, None));
+                    process::clear(&dir).await;
+                    this.context.config.plugins.announce(dir.managed(&record, None));
                     State::Disabled
                 }
             };
             let name = record.plugin.name.clone();
-            let entry = Entry { folder, record: Mutex::new(record), state: state.into() };
+            let entry = Entry { dir, record: Mutex::new(record), state: state.into() };
             lock(&this.all).insert(name, Arc::new(entry));
         }
         Ok(this)
@@ -124,7 +124,7 @@ impl ManagedPlugins {
     /// Its package, for a push.
     pub fn package(&self, reference: &str) -> Result<PluginPackage> {
         let entry = self.find(reference)?;
-        Ok(entry.folder.package(&entry.record()))
+        Ok(entry.dir.package(&entry.record()))
     }
 
     fn find(&self, reference: &str) -> Result<Arc<Entry>> {
@@ -133,7 +133,7 @@ impl ManagedPlugins {
             return Ok(Arc::clone(entry));
         }
         let mut fitting =
-            all.values().filter(|it| !reference.is_empty() && it.folder.id().starts_with(reference));
+            all.values().filter(|it| !reference.is_empty() && it.dir.id().starts_with(reference));
         match (fitting.next(), fitting.next()) {
             (Some(entry), None) => Ok(Arc::clone(entry)),
             (Some(_), Some(_)) => Err(Error::Ambiguous(reference.to_owned())),
@@ -149,13 +149,13 @@ impl ManagedPlugins {
     /// Makes a plug-in of an archive with `config.json` and `rootfs/`.
     pub async fn create(&self, name: &Reference, archive: impl std::io::Read + Send + 'static) -> Result<()> {
         let name = self.free(name)?;
-        let draft = Draft::new(&self.context)?;
+        let draft = StagedPackage::new(&self.context)?;
         let (draft, config) = blocking("creating a plugin", move || {
             let complete = |given: &[u8], layer: gantry_model::digest::Digest| {
                 let rootfs = Layers { r#type: "layers".to_owned(), diff_ids: vec![layer.to_string()] };
                 let config = Config { rootfs: Some(rootfs), ..Config::parse(given).map_err(rejected)? };
-                let act = "write the configuration of a plugin".to_owned();
-                serde_json::to_vec(&config).map_err(|source| Error::Document { act, source })
+                let operation = "write the configuration of a plugin".to_owned();
+                serde_json::to_vec(&config).map_err(|source| Error::Document { operation, source })
             };
             let config = draft.package.create(archive, complete)?;
             Ok((draft, Config::parse(&config).map_err(rejected)?))
@@ -176,10 +176,14 @@ impl ManagedPlugins {
         self.add(name, source.reference.to_string(), config, draft, "pull").await
     }
 
-    async fn download(&self, source: &PluginSource, progress: &dyn ProgressSink) -> Result<(Draft, Config)> {
+    async fn download(
+        &self,
+        source: &PluginSource,
+        progress: &dyn ProgressSink,
+    ) -> Result<(StagedPackage, Config)> {
         let config = Config::parse(&source.offer.config).map_err(rejected)?;
         config.check_granted(&source.granted).map_err(rejected)?;
-        let draft = Draft::new(&self.context)?;
+        let draft = StagedPackage::new(&self.context)?;
         source.offer.download(&draft.package, progress).await?;
         Ok((draft, config))
     }
@@ -200,21 +204,21 @@ impl ManagedPlugins {
         name: String,
         origin: String,
         config: Config,
-        draft: Draft,
+        draft: StagedPackage,
         action: &'static str,
     ) -> Result<()> {
-        let (id, settings) = (random_id()?, Settings::of(&config));
+        let (id, settings) = (random_id()?, Settings::from_config(&config));
         let plugin = Installed { id, name, enabled: false, settings, plugin_reference: origin, config };
         let (this, record) = (self.clone(), Record { plugin, package: draft.name.clone() });
         blocking("adding a plugin", move || {
-            let (folder, name) = (Folder::new(&this.context, &record.plugin.id), record.plugin.name.clone());
+            let (dir, name) = (PluginDirs::new(&this.context, &record.plugin.id), record.plugin.name.clone());
             let mut all = lock(&this.all);
             if all.contains_key(&name) {
                 return Err(taken(&name));
             }
-            folder.take(draft).and_then(|()| folder.write(&record)).inspect_err(|_| folder.discard())?;
-            this.context.config.plugins.announce(folder.managed(&record, None));
-            let entry = Entry { folder, record: Mutex::new(record), state: State::Disabled.into() };
+            dir.take(draft).and_then(|()| dir.write(&record)).inspect_err(|_| dir.discard())?;
+            this.context.config.plugins.announce(dir.managed(&record, None));
+            let entry = Entry { dir, record: Mutex::new(record), state: State::Disabled.into() };
             all.insert(name.clone(), Arc::new(entry));
             this.event(action, &name);
             Ok(())
@@ -241,10 +245,10 @@ impl ManagedPlugins {
         let entry = self.find(reference)?;
         drop(disabled(&entry, "upgrade").await?);
         let (draft, config) = self.download(&source, progress).await?;
-        self.change(entry.folder.id(), |this, entry| async move {
+        self.change(entry.dir.id(), |this, entry| async move {
             let _alone = disabled(&entry, "upgrade").await?;
             let package = draft.name.clone();
-            entry.folder.take(draft)?;
+            entry.dir.take(draft)?;
             let saved = entry.save(|record| {
                 record.package = package;
                 record.plugin.settings = record.plugin.settings.upgraded(&record.plugin.config, &config);
@@ -253,8 +257,8 @@ impl ManagedPlugins {
             });
             let saved = saved.await;
             let record = entry.record();
-            entry.folder.tidy(&record);
-            this.context.config.plugins.announce(entry.folder.managed(&record, None));
+            entry.dir.tidy(&record);
+            this.context.config.plugins.announce(entry.dir.managed(&record, None));
             saved.map(|_| this.event("pull", &record.plugin.name))
         })
         .await
@@ -272,18 +276,18 @@ impl ManagedPlugins {
     }
 
     /// Starts a plug-in, and waits so long until it listens. If it does not, it stays disabled.
-    pub async fn enable(&self, reference: &str, patience: Duration) -> Result<()> {
+    pub async fn enable(&self, reference: &str, timeout: Duration) -> Result<()> {
         self.change(reference, |this, entry| async move {
             let mut state = disabled(&entry, "enable").await?;
-            let keeper = Keeper::start(&entry.folder, &entry.record(), patience).await?;
+            let supervisor = Supervisor::start(&entry.dir, &entry.record(), timeout).await?;
             match entry.save(|record| record.plugin.enabled = true).await {
                 Ok(record) => {
-                    *state = State::Enabled(keeper);
+                    *state = State::Enabled(supervisor);
                     this.event("enable", &record.plugin.name);
                     Ok(())
                 }
                 Err(error) => {
-                    keeper.stop().await;
+                    supervisor.stop().await;
                     Err(error)
                 }
             }
@@ -306,14 +310,14 @@ impl ManagedPlugins {
     }
 
     async fn stop(&self, name: &str, state: State) {
-        let State::Enabled(keeper) = state else { return };
+        let State::Enabled(supervisor) = state else { return };
         let of_metrics =
             self.context.config.plugins.enabled(Kind::Metrics).into_iter().find(|it| it.name == name);
         if let Some(plugin) = of_metrics.map(|managed| Plugin::managed(managed, Duration::from_secs(2))) {
             // Its process ends anyway.
-            let _ = plugin.call::<Nothing>("MetricsCollector.StopMetrics", &()).await;
+            let _ = plugin.call::<EmptyResponse>("MetricsCollector.StopMetrics", &()).await;
         }
-        keeper.stop().await;
+        supervisor.stop().await;
         self.event("disable", name);
     }
 
@@ -325,11 +329,11 @@ impl ManagedPlugins {
             if matches!(*state, State::Removed) {
                 return Ok(());
             }
-            entry.folder.forget()?;
+            entry.dir.forget()?;
             this.stop(&name, std::mem::replace(&mut *state, State::Removed)).await;
             this.context.config.plugins.withdraw(&name);
             lock(&this.all).remove(&name);
-            entry.folder.discard();
+            entry.dir.discard();
             this.event("remove", &name);
             Ok(())
         })
@@ -352,13 +356,16 @@ fn taken(name: &str) -> Error {
 }
 
 /// The lock of a plug-in that is disabled.
-async fn disabled<'a>(entry: &'a Entry, act: &'static str) -> Result<tokio::sync::MutexGuard<'a, State>> {
+async fn disabled<'a>(
+    entry: &'a Entry,
+    operation: &'static str,
+) -> Result<tokio::sync::MutexGuard<'a, State>> {
     let state = entry.state.lock().await;
     let name = entry.record().plugin.name;
-    match (&*state, act) {
+    match (&*state, operation) {
         (State::Disabled, _) => Ok(state),
         (State::Removed, _) => Err(gantry_plugin::Error::NotFound(name).into()),
         (State::Enabled(_), "enable") => Err(Conflict::PluginEnabled(name).into()),
-        (State::Enabled(_), _) => Err(Conflict::PluginInService { act, name }.into()),
+        (State::Enabled(_), _) => Err(Conflict::PluginInService { operation, name }.into()),
     }
 }

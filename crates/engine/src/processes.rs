@@ -6,7 +6,7 @@ mod forwarding;
 mod logs;
 
 use crate::context::Context;
-use crate::directory::Directory;
+use crate::index::ContainerIndex;
 use exec::Exec;
 use gantry_logging::Forwarders;
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 #[derive(Clone)]
 pub struct Processes {
     context: Arc<Context>,
-    directory: Arc<Directory>,
+    index: Arc<ContainerIndex>,
     execs: Arc<Mutex<HashMap<String, Arc<Exec>>>>,
     /// They send logs to receivers.
     pub(crate) forwarders: Forwarders,
@@ -29,13 +29,13 @@ impl std::fmt::Debug for Processes {
 }
 
 impl Processes {
-    pub(crate) fn new(context: Arc<Context>, directory: Arc<Directory>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, index: Arc<ContainerIndex>) -> Self {
         let forwarders = forwarding::forwarders(&context);
-        Self { context, directory, execs: Arc::default(), forwarders }
+        Self { context, index, execs: Arc::default(), forwarders }
     }
 
     /// Starts the task that compresses rotated logs.
-    pub(crate) fn pack_logs(&self) {
-        gantry_task::spawn(logs::packing::regularly(Arc::clone(&self.context), Arc::clone(&self.directory)));
+    pub(crate) fn compress_logs(&self) {
+        gantry_task::spawn(logs::compression::run(Arc::clone(&self.context), Arc::clone(&self.index)));
     }
 }

@@ -8,16 +8,16 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 /// The first project. Administrators give small numbers to theirs.
-const FIRST: u32 = 1 << 24;
+const FIRST_PROJECT_ID: u32 = 1 << 24;
 /// The lowest project that may be free. The file system knows which are in use, so nothing has to be saved.
-static NEXT: Mutex<u32> = Mutex::new(FIRST);
+static NEXT_PROJECT_ID: Mutex<u32> = Mutex::new(FIRST_PROJECT_ID);
 
 /// Refuses a limit where the file system of a folder can't keep one. `setting` is the user's word for it.
-pub(crate) fn check(setting: &str, folder: &Path) -> Result<()> {
-    if !userns::is_hosts() {
+pub(crate) fn check(setting: &str, dir: &Path) -> Result<()> {
+    if !userns::is_initial() {
         return Err(parameter(format!("set {setting}: quotas need root, and this engine has none")));
     }
-    if !quota::is_enforced(File::open(folder).map_err(io("open", folder))?.as_fd()) {
+    if !quota::is_enforced(File::open(dir).map_err(io("open", dir))?.as_fd()) {
         return Err(parameter(format!(
             "set {setting}: the file system of the data folder enforces no project quotas; it must be XFS or ext4, mounted with prjquota"
         )));
@@ -29,12 +29,12 @@ pub(crate) fn check(setting: &str, folder: &Path) -> Result<()> {
 pub(crate) fn limit(setting: &str, first: &Path, more: &[&Path], bytes: u64) -> Result<()> {
     check(setting, first)?;
     let failed = || io("set the quota of", first);
-    let folder = File::open(first).map_err(failed())?;
-    let mut project = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
-    while quota::is_used(folder.as_fd(), *project).map_err(failed())? {
+    let dir = File::open(first).map_err(failed())?;
+    let mut project = NEXT_PROJECT_ID.lock().unwrap_or_else(PoisonError::into_inner);
+    while quota::is_used(dir.as_fd(), *project).map_err(failed())? {
         *project += 1;
     }
-    quota::limit(folder.as_fd(), *project, bytes).map_err(failed())?;
+    quota::limit(dir.as_fd(), *project, bytes).map_err(failed())?;
     [&[first], more]
         .concat()
         .iter()

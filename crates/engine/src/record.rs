@@ -102,7 +102,7 @@ impl Record {
 
     /// The id of its sandbox, if it has one.
     pub fn sandbox_id(&self) -> &str {
-        self.spec.berth.as_ref().map_or(self.id.as_str(), |berth| &berth.id)
+        self.spec.shared_sandbox.as_ref().map_or(self.id.as_str(), |shared_sandbox| &shared_sandbox.id)
     }
 
     /// Whether it is a transient process, which is a builder's step. Only those have no name.
@@ -122,7 +122,7 @@ fn lists<'de, D: Deserializer<'de>>(
 ) -> std::result::Result<BTreeMap<String, Vec<IpAddr>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(transparent)]
-    struct List(#[serde(with = "gantry_model::several")] Vec<IpAddr>);
+    struct List(#[serde(with = "gantry_model::one_or_many")] Vec<IpAddr>);
     let lists: BTreeMap<String, List> = Deserialize::deserialize(source)?;
     Ok(lists.into_iter().map(|(network, list)| (network, list.0)).collect())
 }
@@ -205,7 +205,7 @@ pub(crate) enum Table {
 }
 
 /// Cache size of the database in bytes. Everything is read once, and after that only written.
-const CACHE: usize = 1 << 20;
+const CACHE_SIZE: usize = 1 << 20;
 
 const CONTAINERS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("containers");
 const VOLUMES: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("volumes");
@@ -226,13 +226,13 @@ struct Change {
     key: String,
     /// `None` removes the record.
     value: Option<Vec<u8>>,
-    haste: Haste,
+    mode: CommitMode,
     done: oneshot::Sender<std::result::Result<(), String>>,
 }
 
 /// When a change is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Haste {
+pub(crate) enum CommitMode {
     /// At once.
     Now,
     /// With the next change that can't wait, or after [`LINGER`].
@@ -251,7 +251,7 @@ pub(crate) struct Records {
 
 /// All records that were read.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct LoadedRecords {
     pub containers: Vec<Record>,
     pub volumes: HashMap<String, VolumeRecord>,
     pub sandboxes: Vec<SandboxRecord>,
@@ -261,17 +261,18 @@ pub(crate) struct Kept {
 
 impl Records {
     /// Opens the database, and reads all records.
-    pub fn open(path: &Path) -> Result<(Records, Kept)> {
-        let failed =
-            |act: &'static str| move |error: redb::Error| Error::Records { act, source: Box::new(error) };
-        let database = Database::open(path, CACHE).map_err(failed("open"))?;
+    pub fn open(path: &Path) -> Result<(Records, LoadedRecords)> {
+        let failed = |operation: &'static str| {
+            move |error: redb::Error| Error::Records { operation, source: Box::new(error) }
+        };
+        let database = Database::open(path, CACHE_SIZE).map_err(failed("open"))?;
         prepare(&database).map_err(failed("prepare"))?;
         let mut unreadable = BTreeSet::new();
         let containers = load(&database, Table::Containers, &mut unreadable, format::container)?;
         let volumes: Vec<VolumeRecord> = load(&database, Table::Volumes, &mut unreadable, plain)?;
         let sandboxes = load(&database, Table::Sandboxes, &mut unreadable, plain)?;
         let volumes = volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect();
-        let kept = Kept { containers, volumes, sandboxes, unreadable };
+        let kept = LoadedRecords { containers, volumes, sandboxes, unreadable };
         let (queue, changes) = mpsc::channel();
         let writer = std::thread::Builder::new()
             .name("records".to_owned())
@@ -294,22 +295,22 @@ impl Records {
         key: &str,
         document: &T,
     ) -> impl Future<Output = Result<()>> + Send + use<T> {
-        self.put_with(Haste::Now, table, key, document)
+        self.put_with(CommitMode::Now, table, key, document)
     }
 
     /// The same for a document that may wait for others.
     pub fn put_with<T: Serialize>(
         &self,
-        haste: Haste,
+        mode: CommitMode,
         table: Table,
         key: &str,
         document: &T,
     ) -> impl Future<Output = Result<()>> + Send + use<T> {
         let value = serde_json::to_vec(document)
-            .map_err(|source| Error::Document { act: format!("write the record of {key}"), source });
+            .map_err(|source| Error::Document { operation: format!("write the record of {key}"), source });
         let (done, ended) = oneshot::channel();
         let queued = value.map(|value| {
-            self.send(Change { table, key: key.to_owned(), value: Some(value), haste, done });
+            self.send(Change { table, key: key.to_owned(), value: Some(value), mode, done });
         });
         async move {
             queued?;
@@ -320,7 +321,7 @@ impl Records {
     /// Removes a document. The future resolves when that is on disk.
     pub fn remove(&self, table: Table, key: &str) -> impl Future<Output = Result<()>> + Send + use<> {
         let (done, ended) = oneshot::channel();
-        self.send(Change { table, key: key.to_owned(), value: None, haste: Haste::Now, done });
+        self.send(Change { table, key: key.to_owned(), value: None, mode: CommitMode::Now, done });
         committed(ended)
     }
 
@@ -343,7 +344,7 @@ async fn committed(ended: oneshot::Receiver<std::result::Result<(), String>>) ->
     match ended.await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(reason)) => Err(Error::Records {
-            act: "write",
+            operation: "write",
             source: Box::new(redb::Error::Io(std::io::Error::other(reason))),
         }),
         Err(_) => Err(Error::Cancelled("the engine's records")),
@@ -380,7 +381,7 @@ fn load<T>(
         Ok(all)
     });
     let rows =
-        rows.map_err(|source: redb::Error| Error::Records { act: "read", source: Box::new(source) })?;
+        rows.map_err(|source: redb::Error| Error::Records { operation: "read", source: Box::new(source) })?;
     let mut documents = Vec::with_capacity(rows.len());
     for (key, bytes) in rows {
         match read(&bytes) {
@@ -417,7 +418,7 @@ fn write_all(database: &Database, changes: &mpsc::Receiver<Change>) {
 /// The changes of one commit.
 fn gather(first: Change, changes: &mpsc::Receiver<Change>, linger: Duration) -> Vec<Change> {
     let (mut batch, until) = (vec![first], Instant::now() + linger);
-    while batch.last().is_some_and(|last| last.haste == Haste::WithNext)
+    while batch.last().is_some_and(|last| last.mode == CommitMode::WithNext)
         && let Some(left) = until.checked_duration_since(Instant::now())
         && let Ok(next) = changes.recv_timeout(left)
     {
@@ -446,25 +447,27 @@ mod tests {
 
     #[test]
     fn a_change_without_haste_waits_for_the_next_one_but_not_for_ever() {
-        let change = |haste| {
+        let change = |mode| {
             let done = oneshot::channel().0;
-            Change { table: Table::Containers, key: String::new(), value: None, haste, done }
+            Change { table: Table::Containers, key: String::new(), value: None, mode, done }
         };
         let (queue, changes) = mpsc::sync_channel(0);
         let hour = Duration::from_secs(3600);
-        assert_eq!(gather(change(Haste::Now), &changes, hour).len(), 1);
-        assert_eq!(gather(change(Haste::WithNext), &changes, LINGER).len(), 1);
+        assert_eq!(gather(change(CommitMode::Now), &changes, hour).len(), 1);
+        assert_eq!(gather(change(CommitMode::WithNext), &changes, LINGER).len(), 1);
         std::thread::scope(|scope| {
-            scope.spawn(|| [Haste::WithNext, Haste::Now].map(|haste| queue.send(change(haste)).is_ok()));
-            assert_eq!(gather(change(Haste::WithNext), &changes, hour).len(), 3);
+            scope.spawn(|| {
+                [CommitMode::WithNext, CommitMode::Now].map(|mode| queue.send(change(mode)).is_ok())
+            });
+            assert_eq!(gather(change(CommitMode::WithNext), &changes, hour).len(), 3);
         });
     }
 
     #[tokio::test]
     async fn what_was_written_is_there_after_opening_again() {
-        let folder = std::env::temp_dir().join(format!("gty-{}-records", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let path = folder.join("engine.redb");
+        let dir = std::env::temp_dir().join(format!("gty-{}-records", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let path = dir.join("engine.redb");
         let volume = |name: &str| VolumeRecord::bare(name.to_owned(), local(), Timestamp::UNIX_EPOCH);
         {
             let (records, kept) = Records::open(&path).unwrap();
@@ -479,6 +482,6 @@ mod tests {
         let (_records, kept) = Records::open(&path).unwrap();
         assert_eq!(kept.volumes.len(), 49);
         assert!(!kept.volumes.contains_key("v7"));
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::view::{ContainerView, StateView};
 use bytes::Bytes;
-use gantry_model::container::{Program, Resources, RestartPolicy, Spec, StopTimeout};
+use gantry_model::container::{ProcessConfig, Resources, RestartPolicy, Spec, StopTimeout};
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use tokio::io::AsyncWrite;
 pub type Filters = BTreeMap<String, Vec<String>>;
 
 /// A stream of results.
-pub type Flow<T> = Pin<Box<dyn futures_util::Stream<Item = crate::error::Result<T>> + Send>>;
+pub type ResultStream<T> = Pin<Box<dyn futures_util::Stream<Item = crate::error::Result<T>> + Send>>;
 
 /// The request to create a container.
 #[derive(Debug, Clone, Default)]
@@ -86,7 +86,7 @@ impl std::fmt::Debug for InjectedFile {
 
 /// The result of creating a container.
 #[derive(Debug, Clone)]
-pub struct Created {
+pub struct CreateResult {
     /// Its id.
     pub id: ContainerId,
     /// Settings that were ignored or changed, for the user.
@@ -227,7 +227,7 @@ pub struct Attachment {
     /// Input for the process.
     pub input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
     /// Output of the process. It ends with the process, or after the detach keys.
-    pub output: Flow<Frame>,
+    pub output: ResultStream<Frame>,
 }
 
 impl std::fmt::Debug for Attachment {
@@ -337,7 +337,7 @@ pub struct CommitRequest {
     /// STOPSIGNAL, HEALTHCHECK).
     pub changes: Vec<String>,
     /// Settings for the image's containers, which override those of this container.
-    pub program: Option<Program>,
+    pub program: Option<ProcessConfig>,
 }
 
 /// Information about a path in a container (Docker's `X-Docker-Container-Path-Stat`).
@@ -357,7 +357,7 @@ pub struct PathStat {
 
 /// The result of a prune.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pruned {
+pub struct PruneResult {
     /// Ids or names of the removed objects.
     pub removed: Vec<String>,
     /// Freed space in bytes.

@@ -6,11 +6,11 @@ use crate::container::Container;
 use crate::error::{Error, Result, io};
 use crate::record::Rootfs;
 use gantry_images::changes::look_up;
-use gantry_linux::mount::{Detached, MountError};
+use gantry_linux::mount::{DetachedMount, MountError};
 use gantry_linux::namespace::{self, Namespaces};
 use gantry_linux::root::{Links, Root};
 use gantry_linux::user::{self, Identity};
-use gantry_linux::userns::Shift;
+use gantry_linux::userns::IdMap;
 use gantry_model::container::{MountSource as Source, clean_path};
 use gantry_runtime::monitor::Failure;
 use rustix::fs::{FileType, Stat};
@@ -19,9 +19,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 /// The longest passwd or group file that is read.
-const LONGEST: u64 = 8 << 20;
+const MAX_USER_FILE_BYTES: u64 = 8 << 20;
 /// The file system type of overlayfs in statfs(2).
-const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
+const OVERLAYFS_MAGIC: rustix::fs::FsWord = 0x794c_7630;
 
 /// Whether the files will be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,19 +32,19 @@ pub(crate) enum Access {
 
 /// A path of the container: a root, and the path beneath it.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct RootedPath {
     pub root: Root,
     pub path: PathBuf,
     pub writable: bool,
     /// How the container sees the owners of the files there, if not as they are.
-    pub shift: Option<Shift>,
+    pub shift: Option<IdMap>,
     /// The mount namespace of the container's process, if the root is its own.
     namespace: Option<OwnedFd>,
     /// Keeps a volume mounted. It is dropped after the root.
     _visit: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
-impl Place {
+impl RootedPath {
     pub fn new(root: Root, path: impl Into<PathBuf>, writable: bool) -> Self {
         Self { root, path: path.into(), writable, shift: None, namespace: None, _visit: None }
     }
@@ -57,18 +57,24 @@ impl Place {
 
 pub(crate) fn mount_error(error: MountError) -> Error {
     let whole = crate::error::whole(&error);
-    Error::Io { act: "mount the layers of", path: "container".into(), source: std::io::Error::other(whole) }
+    Error::Io {
+        operation: "mount the layers of",
+        path: "container".into(),
+        source: std::io::Error::other(whole),
+    }
 }
 
 /// Mounts the layers without attaching the mount anywhere. It disappears with the root.
 pub(crate) fn mount(rootfs: &Rootfs, access: Access) -> Result<Root> {
     let mount = match access {
-        Access::Write => Detached::overlay(&rootfs.lower, Some((&rootfs.upper, &rootfs.work)), false, false),
+        Access::Write => {
+            DetachedMount::overlay(&rootfs.lower, Some((&rootfs.upper, &rootfs.work)), false, false)
+        }
         // The upper layer is used as another read-only layer, so nothing is created in the work folder.
         Access::Read => {
             let mut lower = vec![rootfs.upper.clone()];
             lower.extend(rootfs.lower.iter().cloned());
-            Detached::overlay(&lower, None, false, false)
+            DetachedMount::overlay(&lower, None, false, false)
         }
     };
     root_of(&mount.map_err(mount_error)?)
@@ -87,33 +93,34 @@ pub(crate) fn own_files(container: &Container) -> Result<Root> {
 
 /// A copy of the overlay on which a container runs. What a second overlay shows is undefined while the container writes
 /// (Documentation/filesystems/overlayfs.rst). `None` also if the owners are shifted there, or if the container has changed its root.
-fn mount_in_use(container: &Container) -> Result<Option<Detached>> {
-    let Some(Place { namespace: Some(namespace), shift: None, .. }) = running_root(container)? else {
+fn mount_in_use(container: &Container) -> Result<Option<DetachedMount>> {
+    let Some(RootedPath { namespace: Some(namespace), shift: None, .. }) = running_root(container)? else {
         return Ok(None);
     };
-    let is_overlay = |mount: &Detached| rustix::fs::fstatfs(mount).is_ok_and(|found| found.f_type == OVERLAY);
-    Ok(Detached::bind_root_of(namespace.as_fd()).ok().filter(is_overlay))
+    let is_overlay =
+        |mount: &DetachedMount| rustix::fs::fstatfs(mount).is_ok_and(|found| found.f_type == OVERLAYFS_MAGIC);
+    Ok(DetachedMount::bind_root_of(namespace.as_fd()).ok().filter(is_overlay))
 }
 
-pub(crate) fn root_of(mount: &Detached) -> Result<Root> {
+pub(crate) fn root_of(mount: &DetachedMount) -> Result<Root> {
     let fd = rustix::fs::openat(
         mount.as_fd(),
         ".",
         rustix::fs::OFlags::PATH | rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC,
         rustix::fs::Mode::empty(),
     )
-    .map_err(|error| Error::Io { act: "open", path: "/".into(), source: error.into() })?;
+    .map_err(|error| Error::Io { operation: "open", path: "/".into(), source: error.into() })?;
     Ok(Root::from_fd(fd, "/"))
 }
 
 /// The root of a running container as its own process sees it, including mounts. It stays whole if the process ends.
-fn running_root(container: &Container) -> Result<Option<Place>> {
+fn running_root(container: &Container) -> Result<Option<RootedPath>> {
     let Some(run) = container.run() else { return Ok(None) };
-    let open = || -> std::io::Result<Place> {
+    let open = || -> std::io::Result<RootedPath> {
         // A namespace without users loses its mounts. Paths would then lead to the folders beneath the mount points.
         let namespace = Some(namespace::of_process(run.pid, Namespaces::MOUNT)?);
         let root = Root::open(format!("/proc/{}/root", run.pid))?;
-        Ok(Place { shift: Shift::of_process(run.pid)?, namespace, ..Place::new(root, "/", false) })
+        Ok(RootedPath { shift: IdMap::of_process(run.pid)?, namespace, ..RootedPath::new(root, "/", false) })
     };
     let opened = open();
     // The pid may belong to another process by now. If the container's process is still there, all this was its own.
@@ -129,28 +136,29 @@ fn running_root(container: &Container) -> Result<Option<Place>> {
 
 /// Finds a path of the container. If it does not run, this also looks into its volumes and binds. `remap` has the
 /// ids that it would get.
-pub(crate) fn place<V: Send + Sync + 'static>(
+pub(crate) fn resolve_path<V: Send + Sync + 'static>(
     container: &Container,
     path: &str,
     access: Access,
-    remap: Option<&Shift>,
+    remap: Option<&IdMap>,
     volume: impl Fn(&str) -> Result<(Root, V)>,
-) -> Result<Place> {
+) -> Result<RootedPath> {
     let read_only = container.record().spec.security.readonly_rootfs;
     if let Some(place) = running_root(container)? {
         let writable = below_mount(container, path).is_some() || !read_only;
-        return Ok(Place { path: path.into(), writable, ..place });
+        return Ok(RootedPath { path: path.into(), writable, ..place });
     }
     if let Some((mount, rest)) = below_mount(container, path) {
         return match &mount.source {
-            Source::Bind { path, .. } => {
-                Ok(Place { shift: remap.cloned(), ..host_place(Path::new(path), rest, mount.rw)? })
-            }
+            Source::Bind { path, .. } => Ok(RootedPath {
+                shift: remap.cloned(),
+                ..resolve_host_path(Path::new(path), rest, mount.rw)?
+            }),
             // Containers write a volume's content, so a link in it must not lead out of it.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;
-                let place = volume_place((name, root), subpath, rest, mount.rw)?;
-                Ok(Place { _visit: Some(Box::new(visit)), ..place })
+                let place = resolve_volume_path((name, root), subpath, rest, mount.rw)?;
+                Ok(RootedPath { _visit: Some(Box::new(visit)), ..place })
             }
             // This mount exists only while the container runs.
             Source::Tmpfs { .. } | Source::Image { .. } => {
@@ -159,17 +167,17 @@ pub(crate) fn place<V: Send + Sync + 'static>(
         };
     }
     let rootfs = container.record().rootfs.clone();
-    Ok(Place::new(mount(&rootfs, access)?, path, !read_only))
+    Ok(RootedPath::new(mount(&rootfs, access)?, path, !read_only))
 }
 
 /// A path beneath the source of a mount, which may be a single file.
-fn host_place(source: &Path, rest: PathBuf, writable: bool) -> Result<Place> {
+fn resolve_host_path(source: &Path, rest: PathBuf, writable: bool) -> Result<RootedPath> {
     if source.is_dir() {
-        return Ok(Place::new(Root::open(source)?, rest, writable));
+        return Ok(RootedPath::new(Root::open(source)?, rest, writable));
     }
     let parent = source.parent().unwrap_or(Path::new("/"));
     let name = source.file_name().unwrap_or_default();
-    Ok(Place::new(Root::open(parent)?, name, writable))
+    Ok(RootedPath::new(Root::open(parent)?, name, writable))
 }
 
 /// Opens the part of a volume or an image that a mount names. `base` says which, for errors.
@@ -181,13 +189,18 @@ pub(crate) fn open_subpath(root: &Root, subpath: &str, base: String) -> Result<O
 }
 
 /// A path beneath a folder of a volume, which may be a single file.
-fn volume_place((name, volume): (&str, Root), subpath: &str, rest: PathBuf, writable: bool) -> Result<Place> {
+fn resolve_volume_path(
+    (name, volume): (&str, Root),
+    subpath: &str,
+    rest: PathBuf,
+    writable: bool,
+) -> Result<RootedPath> {
     let part = open_subpath(&volume, subpath, format!("volume {name}"))?;
     let path = volume.host_path().join(subpath);
     let stat = rustix::fs::fstat(&part).map_err(|errno| crate::error::io("stat", &path)(errno.into()))?;
     Ok(match rustix::fs::FileType::from_raw_mode(stat.st_mode).is_dir() {
-        true => Place::new(Root::from_fd(part, path), rest, writable),
-        false => Place::new(volume, subpath, writable),
+        true => RootedPath::new(Root::from_fd(part, path), rest, writable),
+        false => RootedPath::new(volume, subpath, writable),
     })
 }
 
@@ -232,16 +245,16 @@ fn layered_text(rootfs: &Rootfs, path: &str) -> Result<String> {
     let path = Path::new(path);
     let is = |kind: FileType, stat: &Stat| FileType::from_raw_mode(stat.st_mode) == kind;
     let is_link = |path: &Path| look_up(&layers, path).is_some_and(|(_, stat)| is(FileType::Symlink, &stat));
-    let folder = path.parent().unwrap_or(Path::new(""));
+    let dir = path.parent().unwrap_or(Path::new(""));
     let file = match look_up(&layers, path) {
         Some((layer, stat)) if is(FileType::RegularFile, &stat) => layer.open_regular(path, Links::Keep),
         Some((_, stat)) if is(FileType::Symlink, &stat) => mount(rootfs, Access::Read)?.open_file(path),
-        None if folder.ancestors().any(is_link) => mount(rootfs, Access::Read)?.open_file(path),
+        None if dir.ancestors().any(is_link) => mount(rootfs, Access::Read)?.open_file(path),
         _ => return Ok(String::new()),
     };
     let Ok(file) = file else { return Ok(String::new()) };
     let mut bytes = Vec::new();
-    file.take(LONGEST).read_to_end(&mut bytes).map_err(io("read", path))?;
+    file.take(MAX_USER_FILE_BYTES).read_to_end(&mut bytes).map_err(io("read", path))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -251,26 +264,27 @@ mod tests {
 
     #[test]
     fn a_link_in_a_volume_does_not_lead_out_of_it() {
-        let folder = std::env::temp_dir().join(format!("gty-{}-subpath", std::process::id()));
-        std::fs::create_dir_all(folder.join("volume/folder")).unwrap();
-        std::fs::create_dir(folder.join("outside")).unwrap();
-        std::fs::write(folder.join("volume/file"), "x").unwrap();
-        std::os::unix::fs::symlink(folder.join("outside"), folder.join("volume/link")).unwrap();
-        let volume = Root::open(folder.join("volume")).unwrap();
-        let place =
-            |subpath: &str| volume_place(("v", volume.try_clone().unwrap()), subpath, PathBuf::new(), true);
+        let dir = std::env::temp_dir().join(format!("gty-{}-subpath", std::process::id()));
+        std::fs::create_dir_all(dir.join("volume/folder")).unwrap();
+        std::fs::create_dir(dir.join("outside")).unwrap();
+        std::fs::write(dir.join("volume/file"), "x").unwrap();
+        std::os::unix::fs::symlink(dir.join("outside"), dir.join("volume/link")).unwrap();
+        let volume = Root::open(dir.join("volume")).unwrap();
+        let place = |subpath: &str| {
+            resolve_volume_path(("v", volume.try_clone().unwrap()), subpath, PathBuf::new(), true)
+        };
         let outcome = (place("link"), place("folder").unwrap(), place("file").unwrap());
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
         assert!(matches!(outcome.0, Err(Error::SubpathEscapes { .. })));
-        assert_eq!(outcome.1.root.host_path(), folder.join("volume/folder"));
+        assert_eq!(outcome.1.root.host_path(), dir.join("volume/folder"));
         assert_eq!(outcome.2.path, Path::new("file"));
     }
 
     /// Needs root, because links between layers are followed in a mount of the layers.
     #[test]
     fn accounts_are_those_that_the_layers_show_together() {
-        let folder = std::env::temp_dir().join(format!("gty-{}-accounts", std::process::id()));
-        let layer = |name: &str| folder.join(name);
+        let dir = std::env::temp_dir().join(format!("gty-{}-accounts", std::process::id()));
+        let layer = |name: &str| dir.join(name);
         let names = ["upper", "links/etc", "store/store", "hides/etc", "old/etc"];
         names.iter().for_each(|name| std::fs::create_dir_all(layer(name)).unwrap());
         std::os::unix::fs::symlink("/store/passwd", layer("links/etc/passwd")).unwrap();
@@ -285,7 +299,7 @@ mod tests {
             layered_text(&rootfs, "etc/passwd").unwrap()
         };
         let seen = (text(&["links", "store", "old"]), text(&["store", "old"]), text(&["hides", "old"]));
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
         assert_eq!(seen, ("of the store".to_owned(), "old".to_owned(), String::new()));
     }
 }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 /// Name of the file with the process's pid and start time.
 const PID_FILE: &str = "pid";
 /// 128 + SIGKILL.
-const KILLED: i32 = 137;
+const KILLED_EXIT_CODE: i32 = 137;
 
 /// A process that runs.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub(crate) struct Run {
 }
 
 /// A started process, and the connection that reports its end.
-pub(crate) struct Launched {
+pub(crate) struct LaunchedRun {
     pub run: Run,
     pub exit: UnixStream,
 }
@@ -63,22 +63,22 @@ impl Run {
 }
 
 /// Records the running process in a monitor's folder.
-pub(crate) fn note(dir: &Path, pid: i32) -> Result<()> {
+pub(crate) fn record_pid(dir: &Path, pid: i32) -> Result<()> {
     let start_time = gantry_linux::process::start_time(pid).unwrap_or(0);
     let note = dir.join(PID_FILE);
     std::fs::write(&note, format!("{pid} {start_time}")).map_err(io("write", &note))
 }
 
 /// Records the process that a monitor has created, and listens for its end.
-pub(crate) async fn watch(dir: PathBuf, pid: i32) -> Result<Launched> {
+pub(crate) async fn watch(dir: PathBuf, pid: i32) -> Result<LaunchedRun> {
     let pidfd = gantry_linux::process::pidfd(pid).map_err(io("open process of", &dir))?;
-    note(&dir, pid)?;
+    record_pid(&dir, pid)?;
     let exit = monitor::connect(&dir, Subscription::EXIT).await.map_err(io("connect to monitor in", &dir))?;
-    Ok(Launched { run: Run { pid, pidfd: Arc::new(pidfd), dir, over: CancellationToken::new() }, exit })
+    Ok(LaunchedRun { run: Run { pid, pidfd: Arc::new(pidfd), dir, over: CancellationToken::new() }, exit })
 }
 
 /// Finds the process that is recorded in a monitor's folder, if the monitor answers.
-pub(crate) async fn find(dir: &Path) -> Option<Launched> {
+pub(crate) async fn find(dir: &Path) -> Option<LaunchedRun> {
     let note = std::fs::read_to_string(dir.join(PID_FILE)).ok()?;
     let (pid, started) = note.trim().split_once(' ')?;
     let (pid, started): (i32, u64) = (pid.parse().ok()?, started.parse().ok()?);
@@ -95,7 +95,7 @@ pub(crate) async fn find(dir: &Path) -> Option<Launched> {
     }
     let pidfd = pidfd.ok()?;
     let run = Run { pid, pidfd: Arc::new(pidfd), dir: dir.to_owned(), over: CancellationToken::new() };
-    Some(Launched { run, exit })
+    Some(LaunchedRun { run, exit })
 }
 
 /// Reads the exit status in a monitor's folder; `None` if it is missing or unreadable.
@@ -113,13 +113,13 @@ pub(crate) fn read_exit(dir: &Path) -> Option<ExitStatus> {
 pub(crate) fn lost(reason: &str) -> ExitStatus {
     let now = Timestamp::now().to_string();
     ExitStatus {
-        exit_code: KILLED,
+        exit_code: KILLED_EXIT_CODE,
         signal: Some(signal::KILL),
         oom_killed: false,
         started_at: String::new(),
         finished_at: now,
         dropped_log_lines: 0,
-        untold_log_lines: 0,
+        unreported_log_lines: 0,
         error: Some(reason.to_owned()),
     }
 }

@@ -25,7 +25,7 @@ pub trait NetworkSource: Send + Sync + 'static {
         container: &'a ContainerId,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
-    ) -> BoxFuture<'a, std::result::Result<Option<Given>, Cause>>;
+    ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>>;
 
     /// Changes the names of an attached container.
     fn rename<'a>(
@@ -41,7 +41,7 @@ pub trait NetworkSource: Send + Sync + 'static {
 
 /// An attachment to a network of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Given {
+pub struct ClusterAttachment {
     /// The network.
     pub network_id: String,
     /// The container's addresses there, one in each family of the network.
@@ -58,11 +58,11 @@ struct Inner {
     context: Arc<Context>,
     networks: Arc<Networks>,
     source: RwLock<Option<Arc<dyn NetworkSource>>>,
-    standing: Mutex<BTreeMap<String, Standing>>,
+    standalone: Mutex<BTreeMap<String, StandaloneSandbox>>,
 }
 
 /// A standalone sandbox.
-struct Standing {
+struct StandaloneSandbox {
     name: String,
     /// Containers that run in it.
     users: BTreeSet<String>,
@@ -82,14 +82,15 @@ pub(crate) fn error(error: NetworkError) -> Error {
 /// Standalone sandboxes.
 impl Sandboxes {
     pub(crate) fn new(context: Arc<Context>, networks: Arc<Networks>, kept: Vec<SandboxRecord>) -> Self {
-        let standing =
-            |record: SandboxRecord| (record.id, Standing { name: record.name, users: BTreeSet::new() });
-        let standing = Mutex::new(kept.into_iter().map(standing).collect());
-        Self { inner: Arc::new(Inner { context, networks, source: RwLock::default(), standing }) }
+        let standalone = |record: SandboxRecord| {
+            (record.id, StandaloneSandbox { name: record.name, users: BTreeSet::new() })
+        };
+        let standalone = Mutex::new(kept.into_iter().map(standalone).collect());
+        Self { inner: Arc::new(Inner { context, networks, source: RwLock::default(), standalone }) }
     }
 
-    fn standing(&self) -> MutexGuard<'_, BTreeMap<String, Standing>> {
-        self.inner.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn standalone(&self) -> MutexGuard<'_, BTreeMap<String, StandaloneSandbox>> {
+        self.inner.standalone.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Creates a sandbox that containers join with
@@ -103,11 +104,14 @@ impl Sandboxes {
         let record =
             SandboxRecord { id: spec.id.clone(), name: spec.name.clone(), created: Timestamp::now() };
         {
-            let mut standing = self.standing();
+            let mut standing = self.standalone();
             if standing.contains_key(&record.id) {
                 return Err(Conflict::SandboxExists(record.id).into());
             }
-            standing.insert(record.id.clone(), Standing { name: spec.name.clone(), users: BTreeSet::new() });
+            standing.insert(
+                record.id.clone(),
+                StandaloneSandbox { name: spec.name.clone(), users: BTreeSet::new() },
+            );
         }
         // The record is written first. A record without a sandbox counts as not ready, but a sandbox without
         // a record would be removed.
@@ -117,7 +121,7 @@ impl Sandboxes {
             Err(error) => Err(error),
         };
         if made.is_err() {
-            self.standing().remove(&record.id);
+            self.standalone().remove(&record.id);
             drop(records.remove(Table::Sandboxes, &record.id));
         }
         made
@@ -126,7 +130,7 @@ impl Sandboxes {
     /// A standalone sandbox. It is also an error if the machine was restarted since its creation. Then it
     /// must be created again.
     pub fn get(&self, id: &str) -> Result<Sandbox> {
-        if !self.standing().contains_key(id) {
+        if !self.standalone().contains_key(id) {
             return Err(Error::NoSuchSandbox(id.to_owned()));
         }
         self.find(id)
@@ -134,13 +138,13 @@ impl Sandboxes {
 
     /// Ids and names of the standalone sandboxes.
     pub fn list(&self) -> Vec<(String, String)> {
-        self.standing().iter().map(|(id, sandbox)| (id.clone(), sandbox.name.clone())).collect()
+        self.standalone().iter().map(|(id, sandbox)| (id.clone(), sandbox.name.clone())).collect()
     }
 
     /// Removes a standalone sandbox in which no container runs.
     pub async fn remove(&self, id: &str) -> Result<()> {
         let sandbox = {
-            let mut standing = self.standing();
+            let mut standing = self.standalone();
             let sandbox = standing.get(id).ok_or_else(|| Error::NoSuchSandbox(id.to_owned()))?;
             if let Some(user) = sandbox.users.first() {
                 return Err(
@@ -155,14 +159,14 @@ impl Sandboxes {
             Err(error) => Err(error),
         };
         if ended.is_err() {
-            self.standing().extend(sandbox.map(|sandbox| (id.to_owned(), sandbox)));
+            self.standalone().extend(sandbox.map(|sandbox| (id.to_owned(), sandbox)));
         }
         ended
     }
 
     /// Registers a container that starts to run in a standalone sandbox.
     pub(crate) fn join(&self, id: &str, container: &str) -> Result<Sandbox> {
-        let mut standing = self.standing();
+        let mut standing = self.standalone();
         let sandbox = standing.get_mut(id).ok_or_else(|| Error::NoSuchSandbox(id.to_owned()))?;
         let found = self.find(id)?;
         sandbox.users.insert(container.to_owned());
@@ -171,7 +175,7 @@ impl Sandboxes {
 
     /// Unregisters a container whose run is over.
     pub(crate) fn leave(&self, id: &str, container: &str) {
-        if let Some(sandbox) = self.standing().get_mut(id) {
+        if let Some(sandbox) = self.standalone().get_mut(id) {
             sandbox.users.remove(container);
         }
     }
@@ -254,7 +258,7 @@ impl Sandboxes {
 
     /// Removes the sandboxes of containers that no longer run.
     pub(crate) async fn retain(&self, alive: BTreeSet<String>) -> Result<()> {
-        let standing: BTreeSet<String> = self.standing().keys().cloned().collect();
+        let standing: BTreeSet<String> = self.standalone().keys().cloned().collect();
         self.change("looking through sandboxes", move |networks| {
             networks.retain_sandboxes(|id| alive.contains(id) || standing.contains(id))
         })

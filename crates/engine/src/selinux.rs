@@ -11,7 +11,7 @@ const ATTRIBUTE: &str = "security.selinux";
 /// The categories of the usual policies.
 const CATEGORIES: u32 = 1024;
 /// With another label on one of these, the host would not work any more.
-const OF_THE_HOST: &str = "/ /bin /boot /dev /etc /etc/passwd /etc/pki /etc/shadow /home /lib /lib64 /media /mnt /opt /proc /root \
+const PROTECTED_PATHS: &str = "/ /bin /boot /dev /etc /etc/passwd /etc/pki /etc/shadow /home /lib /lib64 /media /mnt /opt /proc /root \
                            /run /sbin /srv /sys /tmp /usr /usr/bin /usr/lib /usr/lib64 /usr/sbin /var /var/lib /var/log";
 
 /// Whether the kernel has SELinux with a policy.
@@ -36,11 +36,11 @@ pub(crate) fn contexts() -> String {
 /// A level that none of these labels has. Callers at the same time get different ones. Other engines of the host draw theirs
 /// at random, so the first one is drawn, too.
 pub(crate) fn new_level(labels: &[String]) -> String {
-    static FIRST: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
-    static DRAWN: AtomicU32 = AtomicU32::new(0);
+    static SEED: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
+    static COUNTER: AtomicU32 = AtomicU32::new(0);
     loop {
-        let first = *FIRST.get_or_init(|| getrandom::u32().unwrap_or_default());
-        let number = first.wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed));
+        let first = *SEED.get_or_init(|| getrandom::u32().unwrap_or_default());
+        let number = first.wrapping_add(COUNTER.fetch_add(1, Ordering::Relaxed));
         let (low, high) = (number % CATEGORIES, number / CATEGORIES % CATEGORIES);
         let level = format!("s0:c{low},c{high}");
         if low < high && !labels.iter().any(|label| label.ends_with(&level)) {
@@ -51,8 +51,8 @@ pub(crate) fn new_level(labels: &[String]) -> String {
 
 /// The labels of a container's processes and of its files.
 pub(crate) fn labels(contexts: &str, asked: &LabelOptions, level: &str) -> (String, String) {
-    let label = |key, usual, wishes: [&String; 3]| {
-        let parts = value(contexts, key).unwrap_or(usual).split(':').zip(wishes);
+    let label = |key, usual, options: [&String; 3]| {
+        let parts = value(contexts, key).unwrap_or(usual).split(':').zip(options);
         let parts: Vec<&str> = parts.map(|(part, wish)| if wish.is_empty() { part } else { wish }).collect();
         format!("{}:{}", parts.join(":"), if asked.level.is_empty() { level } else { &asked.level })
     };
@@ -70,7 +70,7 @@ pub(crate) fn shared(label: &str) -> String {
 /// Gives a label to a file, or to a folder and all in it. Links in it are not followed. Blocks.
 pub(crate) fn relabel(path: &Path, label: &str) -> Result<()> {
     let real = path.canonicalize().map_err(io("relabel", path))?;
-    if OF_THE_HOST.split_whitespace().any(|kept| real == Path::new(kept)) {
+    if PROTECTED_PATHS.split_whitespace().any(|kept| real == Path::new(kept)) {
         return Err(parameter(format!(
             "relabel {}: the host needs its label; leave out z and Z",
             path.display()
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_come_from_the_policy_and_the_wishes() {
+    fn labels_come_from_the_policy_and_the_options() {
         let policy = "# x\nprocess = \"u:r:box_t:s0\"\nro_file=\"u:o:ro_t:s0\"\nfile = \"u:o:file_t:s0\"\n";
         let usual = labels(policy, &LabelOptions::default(), "s0:c1,c2");
         assert_eq!(usual, ("u:r:box_t:s0:c1,c2".to_owned(), "u:o:file_t:s0:c1,c2".to_owned()));

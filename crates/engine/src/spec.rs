@@ -1,11 +1,11 @@
 //! Builds the OCI configuration of a container. This only decides, and changes nothing on the host.
 
-mod class;
+pub(crate) mod default_security;
 pub(crate) mod limits;
 mod mounts;
+mod qos_class;
 pub(crate) mod security;
-pub(crate) mod users;
-pub(crate) mod usual;
+pub(crate) mod userns;
 
 use crate::error::{Result, parameter};
 use crate::record::Record;
@@ -20,17 +20,17 @@ use std::sync::Arc;
 
 /// Decisions about the container's environment that must be made before its configuration can be written.
 #[derive(Debug, Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct Environment {
     /// The user of the process.
     pub identity: Identity,
     /// Path of the network namespace; `None`: the host's.
     pub netns: Option<PathBuf>,
     /// The ipc namespace.
-    pub ipc: Share,
+    pub ipc: NamespaceMode,
     /// The pid namespace.
-    pub pid: Share,
+    pub pid: NamespaceMode,
     /// The uts namespace.
-    pub uts: Share,
+    pub uts: NamespaceMode,
     /// The host folder for /dev/shm; `None`: the container gets its own tmpfs.
     pub shm: Option<PathBuf>,
     /// Host name inside.
@@ -63,7 +63,7 @@ pub(crate) struct Surroundings {
 
 /// Which namespace the container uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Share {
+pub(crate) enum NamespaceMode {
     /// Its own.
     Own,
     /// The host's.
@@ -74,19 +74,19 @@ pub(crate) enum Share {
 
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The longest name for sethostname(2) and setdomainname(2).
-const LONGEST_HOSTNAME: usize = 64;
+const MAX_HOSTNAME_LEN: usize = 64;
 /// Path of the init inside the container.
 const INIT: &str = "/sbin/docker-init";
 
 /// Builds the configuration.
-pub(crate) fn build(record: &Record, around: &Surroundings) -> Result<oci::Spec> {
+pub(crate) fn build(record: &Record, around: &Environment) -> Result<oci::Spec> {
     let spec = &record.spec;
     let privileged = spec.security.privileged;
     let capabilities = security::granted(spec)?;
     let options = security::options(&spec.security, &around.default_security);
     let no_new_privileges = options.no_new_privileges.unwrap_or(false);
     let process = process(spec, around, &capabilities, no_new_privileges)?;
-    let own_uts = around.uts == Share::Own;
+    let own_uts = around.uts == NamespaceMode::Own;
     let linux = oci::Linux {
         namespaces: namespaces(spec, around),
         devices: around.devices.iter().map(|(device, _)| device.clone()).collect(),
@@ -123,7 +123,7 @@ fn paths(asked: Option<&Vec<String>>, privileged: bool, default: fn() -> Vec<Str
 
 fn process(
     spec: &Spec,
-    around: &Surroundings,
+    around: &Environment,
     capabilities: &[String],
     no_new_privileges: bool,
 ) -> Result<oci::Process> {
@@ -147,12 +147,12 @@ fn process(
         ),
         cwd: match spec.program.working_dir.as_str() {
             "" => "/".to_owned(),
-            folder => folder.to_owned(),
+            dir => dir.to_owned(),
         },
         capabilities: Some(defaults::capability_sets(capabilities)),
         rlimits: limits::rlimits(&spec.resources.ulimits, &around.default_ulimits)?,
         no_new_privileges,
-        oom_score_adj: Some(users::oom_score(spec.oom_score_adj)),
+        oom_score_adj: Some(userns::oom_score(spec.oom_score_adj)),
         ..oci::Process::default()
     })
 }
@@ -190,40 +190,40 @@ pub(crate) fn environment(own: &[String], tty: bool, hostname: &str, home: &str)
     all
 }
 
-fn namespaces(spec: &Spec, around: &Surroundings) -> Vec<oci::Namespace> {
+fn namespaces(spec: &Spec, around: &Environment) -> Vec<oci::Namespace> {
     let mut list = vec![oci::Namespace { kind: NamespaceKind::Mount, path: None }];
-    let mut add = |kind, share: &Share| match share {
-        Share::Own => list.push(oci::Namespace { kind, path: None }),
-        Share::Path(path) => list.push(oci::Namespace { kind, path: Some(path.clone()) }),
-        Share::Host => {}
+    let mut add = |kind, share: &NamespaceMode| match share {
+        NamespaceMode::Own => list.push(oci::Namespace { kind, path: None }),
+        NamespaceMode::Path(path) => list.push(oci::Namespace { kind, path: Some(path.clone()) }),
+        NamespaceMode::Host => {}
     };
-    add(NamespaceKind::Network, &around.netns.clone().map_or(Share::Host, Share::Path));
+    add(NamespaceKind::Network, &around.netns.clone().map_or(NamespaceMode::Host, NamespaceMode::Path));
     add(NamespaceKind::Uts, &around.uts);
     add(NamespaceKind::Pid, &around.pid);
     add(NamespaceKind::Ipc, &around.ipc);
     if cgroup_namespace(spec, around.cgroup_v2) == CgroupNamespace::Private {
-        add(NamespaceKind::Cgroup, &Share::Own);
+        add(NamespaceKind::Cgroup, &NamespaceMode::Own);
     }
     list
 }
 
 /// The user's kernel parameters, and defaults for a container with its own network namespace that make
 /// privileges unnecessary: for ports below 1024, and for `ping` without CAP_NET_RAW.
-fn kernel_parameters(spec: &Spec, around: &Surroundings) -> BTreeMap<String, String> {
+fn kernel_parameters(spec: &Spec, around: &Environment) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut set = |name: &str, value: &str| drop(all.insert(name.to_owned(), value.to_owned()));
     if around.netns.is_some() && !matches!(spec.network, NetworkMode::Container(_) | NetworkMode::Sandbox(_))
     {
         set("net.ipv4.ip_unprivileged_port_start", "0");
-        set(users::PING, users::ALL_GROUPS);
+        set(userns::PING_GROUP_RANGE, userns::ALL_GROUPS);
     }
     all.extend(spec.sysctls.clone());
     all
 }
 
-fn resources(spec: &Spec, around: &Surroundings) -> Result<oci::Resources> {
+fn resources(spec: &Spec, around: &Environment) -> Result<oci::Resources> {
     let mut resources = limits::to_oci(&spec.resources)?;
-    class::apply(spec, around.cgroup_v2, &mut resources)?;
+    qos_class::apply(spec, around.cgroup_v2, &mut resources)?;
     if spec.security.privileged {
         resources.devices = defaults::privileged_device_rules();
         return Ok(resources);
@@ -297,9 +297,9 @@ pub(crate) fn check(spec: &Spec) -> Result<()> {
         )));
     }
     for (name, value) in [("Hostname", &spec.hostname), ("Domainname", &spec.domainname)] {
-        if value.len() > LONGEST_HOSTNAME {
+        if value.len() > MAX_HOSTNAME_LEN {
             return Err(parameter(format!(
-                "invalid {name} {value:?}: the kernel takes {LONGEST_HOSTNAME} bytes"
+                "invalid {name} {value:?}: the kernel takes {MAX_HOSTNAME_LEN} bytes"
             )));
         }
     }

@@ -225,6 +225,6 @@ impl ContainerView {
 
     /// Whether it was killed, or could not start, because the node's lease had run out.
     pub fn has_lost_lease(&self) -> bool {
-        self.spec.leased && self.state.error.ends_with(gantry_runtime::monitor::lease::RAN_OUT)
+        self.spec.leased && self.state.error.ends_with(gantry_runtime::monitor::lease::EXPIRED_MESSAGE)
     }
 }

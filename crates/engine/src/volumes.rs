@@ -5,29 +5,29 @@
 //! from the start of its creation until its removal.
 
 mod backup;
-mod collect;
 mod copy;
 mod driver;
 mod fill;
+mod gc;
 mod local;
 mod plugin;
 mod shared;
 mod uses;
 
-pub use backup::Occupied;
-pub use collect::{Contents, VolumeStock};
-pub use driver::{Found, VolumeDriver};
-pub use shared::Gathered;
+pub use backup::OverwritePolicy;
+pub use driver::{DiscoveredVolume, VolumeDriver};
+pub use gc::{Contents, VolumeGcInfo};
+pub use shared::GatherOutcome;
 
 use crate::context::{Context, blocking, random_id};
+use crate::dirs::tree_size;
 use crate::error::{Conflict, Error, Result, rejected};
 use crate::events::Event;
 use crate::filter;
-use crate::folders::tree_size;
+use crate::label_guard;
 use crate::locks::Locks;
 use crate::record::{Table, VolumeRecord};
-use crate::request::{Filters, Pruned, VolumeRequest, VolumeView};
-use crate::same;
+use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
 use gantry_model::container::check_volume_name;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// Docker's label for volumes without a name from the user. `volume prune` removes these.
-const ANONYMOUS: &str = "com.docker.volume.anonymous";
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// The default driver.
 pub(crate) const LOCAL: &str = "local";
 
@@ -142,8 +142,8 @@ impl Volumes {
         self.check(&mut request)?;
         let (this, name) = (self.clone(), named(&request)?);
         let anonymous = request.name.as_deref().is_none_or(str::is_empty);
-        to_its_end("making a volume", async move {
-            let _alone = this.inner.locks.alone(&name).await;
+        run_to_completion("making a volume", async move {
+            let _alone = this.inner.locks.acquire(&name).await;
             Ok(this.view(this.ensure(name, request, anonymous, None).await?))
         })
         .await
@@ -171,7 +171,8 @@ impl Volumes {
         anonymous: bool,
         owner: Option<&str>,
     ) -> Result<VolumeRecord> {
-        let check_owner = |other: &VolumeRecord| same::check("volume", &name, &other.labels, &request.labels);
+        let check_owner =
+            |other: &VolumeRecord| label_guard::check("volume", &name, &other.labels, &request.labels);
         if let Some(known) = self.known(&name) {
             check_owner(&known)?;
             check_agrees(&known, &request)?;
@@ -184,12 +185,12 @@ impl Volumes {
         found.iter().try_for_each(check_owner)?;
         let driver = if request.driver.is_empty() { LOCAL.to_owned() } else { request.driver };
         let mut labels = request.labels;
-        labels.remove(same::LABEL_SAME);
+        labels.remove(label_guard::LABEL_SAME);
         if anonymous {
-            labels.entry(ANONYMOUS.to_owned()).or_default();
+            labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
         let mut record = VolumeRecord {
-            anonymous: labels.contains_key(ANONYMOUS),
+            anonymous: labels.contains_key(ANONYMOUS_LABEL),
             labels,
             options: request.options,
             owner: owner.map(str::to_owned),
@@ -242,7 +243,7 @@ impl Volumes {
 
     /// Whether a volume is only a folder of the engine.
     pub(crate) fn is_plain(&self, name: &str) -> bool {
-        self.get(name).is_ok_and(|volume| volume.driver == "local" && local::is_folder(&volume.options))
+        self.get(name).is_ok_and(|volume| volume.driver == "local" && local::is_dir(&volume.options))
     }
 
     /// A volume by name.
@@ -254,7 +255,7 @@ impl Volumes {
     /// volume whose plug-in fails is forgotten.
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
         let (this, name) = (self.clone(), name.to_owned());
-        to_its_end("removing a volume", async move { this.remove_now(&name, force).await }).await
+        run_to_completion("removing a volume", async move { this.remove_now(&name, force).await }).await
     }
 
     /// Removes the anonymous volume of a container that is gone. If that fails, the next engine tries again.
@@ -268,7 +269,7 @@ impl Volumes {
     }
 
     async fn remove_now(&self, name: &str, force: bool) -> Result<()> {
-        let _alone = self.inner.locks.alone(name).await;
+        let _alone = self.inner.locks.acquire(name).await;
         let record = match self.known(name) {
             None => self.locate(name).await?,
             known => known,
@@ -312,7 +313,7 @@ impl Volumes {
         blocking("removing a volume", move || first.set_aside(&aside)).await?;
         if let Err(error) = self.inner.context.records.remove(Table::Volumes, &name).await {
             if let Err(error) = driver.put_back(&name) {
-                let error = error.whole();
+                let error = error.full_message();
                 tracing::error!(
                     volume = name,
                     error,
@@ -329,7 +330,7 @@ impl Volumes {
 
     /// Removes unused volumes: anonymous ones and, with the filter `all=true`, named ones too. Those of plug-ins stay:
     /// other nodes may use them.
-    pub async fn prune(&self, filters: &Filters) -> Result<Pruned> {
+    pub async fn prune(&self, filters: &Filters) -> Result<PruneResult> {
         self.prune_among(filters, |_, _| true).await
     }
 
@@ -338,11 +339,11 @@ impl Volumes {
         &self,
         filters: &Filters,
         accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
-    ) -> Result<Pruned> {
+    ) -> Result<PruneResult> {
         filter::only(filters, &["label", "label!", "all"])?;
         let all = filters.get("all").is_some_and(|v| v.iter().any(|v| v == "1" || v == "true"));
         let used = self.users();
-        let mut pruned = Pruned::default();
+        let mut pruned = PruneResult::default();
         for volume in self.list(&Filters::new())? {
             let chosen = (all || volume.anonymous)
                 && self.built_in(&volume.driver).is_some()
@@ -394,7 +395,7 @@ impl Volumes {
     pub(crate) async fn find(&self, unreadable: &BTreeSet<String>) -> Result<()> {
         let driver = self.driver(LOCAL);
         let is_known = |name: &str| self.known(name).is_some() || unreadable.contains(name);
-        for Found { name, created } in driver.found(&is_known)? {
+        for DiscoveredVolume { name, created } in driver.found(&is_known)? {
             tracing::warn!(volume = name, "a folder without a record is taken for a volume");
             // The engine gives names of this form to anonymous volumes.
             let anonymous = gantry_model::id::ContainerId::parse(&name).is_ok();
@@ -414,7 +415,12 @@ impl Volumes {
     ) {
         self.inner.is_open.store(true, Ordering::Relaxed);
         let user_runs = |holder: &str| holder.split(' ').next().is_some_and(&runs);
-        self.inner.context.config.plugins.debts().settle_others(plugin::HOLDER, user_runs);
+        self.inner
+            .context
+            .config
+            .plugins
+            .pending_cleanups()
+            .release_orphans(plugin::HOLDER_PREFIX, user_runs);
         let users = self.users();
         let known = lock(&self.inner.known).clone();
         for (name, record) in known {
@@ -426,7 +432,7 @@ impl Volumes {
             let (this, is_external) = (self.clone(), self.external(&record.driver).is_some());
             let removal = async move {
                 if let Err(error) = this.remove(&name, false).await {
-                    let error = error.whole();
+                    let error = error.full_message();
                     tracing::warn!(volume = name, error, "remove the volume of a container that is gone");
                 }
             };
@@ -437,11 +443,11 @@ impl Volumes {
 }
 
 /// Work goes on if its caller gives up. Otherwise it would lose its lock while a driver is still at it.
-async fn to_its_end<T: Send + 'static>(
-    act: &'static str,
+async fn run_to_completion<T: Send + 'static>(
+    operation: &'static str,
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    gantry_task::spawn(work).await.map_err(|_| Error::Cancelled(act))?
+    gantry_task::spawn(work).await.map_err(|_| Error::Cancelled(operation))?
 }
 
 async fn volume_size(volume: &VolumeView) -> Result<u64> {

@@ -18,7 +18,7 @@ fn main() -> ExitCode {
         Some("resolver") => gantry_daemon::resolver(args.into_iter().skip(2)),
         Some("forwarder") => gantry_daemon::forwarder(args.into_iter().skip(2)),
         Some("injector") => gantry_daemon::injector(),
-        Some("keeper") => gantry_daemon::rootless::keeper::main(args.into_iter().skip(2)),
+        Some("keeper") => gantry_daemon::rootless::pause::main(args.into_iter().skip(2)),
         // The panel runs the command line so for somebody who may not read the host.
         Some("confined") => match gantry_daemon::confine() {
             Ok(()) => gantry_cli::main(args[..1].iter().chain(&args[2..]).cloned()),

@@ -11,7 +11,7 @@ use std::mem::MaybeUninit;
 use std::os::unix::net::UnixStream;
 
 /// A message that is longer than this is an error.
-const LIMIT: usize = 256 << 20;
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// Requests that every helper understands. No request of a service has the same JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub(crate) enum Control {
 
 /// The answer to [`Control`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum ControlReply {
     /// To [`Control::Hello`].
     Hello {
         /// Version.
@@ -76,7 +76,7 @@ pub(crate) fn receive(mut stream: &UnixStream) -> io::Result<Option<(Vec<u8>, Ve
     }
     stream.read_exact(&mut length[got.bytes..])?;
     let length = u32::from_be_bytes(length) as usize;
-    if length > LIMIT {
+    if length > MAX_MESSAGE_BYTES {
         return Err(io::Error::other(format!("a message of {length} bytes is too long")));
     }
     let mut body = vec![0; length];

@@ -8,7 +8,7 @@ mod frame;
 mod service;
 mod supervisor;
 
-pub use service::{Service, Serving, prepare, serve};
+pub use service::{Server, Service, prepare, serve};
 pub use supervisor::{Supervisor, watch};
 
 /// A helper, as both sides know it.
@@ -34,15 +34,15 @@ impl Identity {
 
 /// Why a helper could not be started or asked.
 #[derive(Debug, thiserror::Error)]
-#[error("{act}")]
+#[error("{operation}")]
 pub struct Error {
     /// The failed step.
-    pub act: &'static str,
+    pub operation: &'static str,
     /// Cause.
     #[source]
     pub source: std::io::Error,
 }
 
-fn failed(act: &'static str) -> impl FnOnce(std::io::Error) -> Error {
-    move |source| Error { act, source }
+fn failed(operation: &'static str) -> impl FnOnce(std::io::Error) -> Error {
+    move |source| Error { operation, source }
 }

@@ -1,6 +1,6 @@
 //! The helper's side.
 
-use crate::frame::{self, Answer, Control};
+use crate::frame::{self, Control, ControlReply};
 use crate::{Error, Identity, failed};
 use rustix::fd::OwnedFd;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -17,9 +17,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 /// How long a helper waits without work and without a daemon.
-const IDLE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often it looks whether it is still needed.
-const WATCH: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a helper does for its daemon.
 pub trait Service: Send + Sync + 'static {
@@ -37,7 +37,7 @@ pub trait Service: Send + Sync + 'static {
 
 /// A helper that listens.
 #[derive(Debug)]
-pub struct Serving<S> {
+pub struct Server<S> {
     service: Arc<S>,
     path: PathBuf,
     /// Device and inode of the socket's file.
@@ -63,14 +63,14 @@ pub fn prepare(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
 
 /// Listens in a folder, from threads of its own. The process gets its own session, so that signals to the daemon's
 /// terminal or process group do not end it.
-pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Result<Serving<S>, Error> {
+pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Result<Server<S>, Error> {
     // This fails if the process already leads a session.
     let _ = rustix::process::setsid();
     let path = dir.join(identity.socket());
     let listener = bind(&path).map_err(failed("listen"))?;
     let connections = Arc::new(AtomicUsize::new(0));
     let (end, ended) = sync_channel(1);
-    let serving = Serving {
+    let serving = Server {
         service: service.clone(),
         file: file_identity(&path),
         path,
@@ -82,7 +82,7 @@ pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Res
             let (service, connections, end) = (service.clone(), connections.clone(), end.clone());
             connections.fetch_add(1, Ordering::SeqCst);
             std::thread::spawn(move || {
-                if let Err(error) = talk(&stream, identity, &*service, &end) {
+                if let Err(error) = serve_connection(&stream, identity, &*service, &end) {
                     tracing::warn!(%error, "a control connection broke");
                 }
                 connections.fetch_sub(1, Ordering::SeqCst);
@@ -92,18 +92,18 @@ pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Res
     Ok(serving)
 }
 
-impl<S: Service> Serving<S> {
+impl<S: Service> Server<S> {
     /// Blocks until the helper is told to end, until its socket's path is gone or belongs to another, or until it
     /// has had neither work nor a daemon for a while. Then the path is removed.
     pub fn until_unneeded(self) {
         let mut idle_since = Instant::now();
-        while self.ended.recv_timeout(WATCH) == Err(RecvTimeoutError::Timeout) {
+        while self.ended.recv_timeout(IDLE_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             if !self.has_path() {
                 return;
             }
             if self.connections.load(Ordering::SeqCst) > 0 || !self.service.is_idle() {
                 idle_since = Instant::now();
-            } else if idle_since.elapsed() > IDLE {
+            } else if idle_since.elapsed() > IDLE_TIMEOUT {
                 break;
             }
         }
@@ -133,7 +133,7 @@ fn file_identity(path: &Path) -> Option<(u64, u64)> {
 }
 
 /// Serves one connection of a daemon until it closes.
-fn talk<S: Service>(
+fn serve_connection<S: Service>(
     stream: &UnixStream,
     identity: Identity,
     service: &S,
@@ -145,11 +145,11 @@ fn talk<S: Service>(
         match control {
             Some(Control::Hello) => {
                 let version = identity.version.to_owned();
-                frame::send(stream, &Answer::Hello { version, pid: std::process::id() }, &[])?;
+                frame::send(stream, &ControlReply::Hello { version, pid: std::process::id() }, &[])?;
             }
             Some(Control::End) => {
                 // It does not matter if this answer is lost.
-                let _ = frame::send(stream, &Answer::Done, &[]);
+                let _ = frame::send(stream, &ControlReply::Done, &[]);
                 let _ = end.try_send(());
                 return Ok(());
             }

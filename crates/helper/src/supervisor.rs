@@ -1,6 +1,6 @@
 //! The daemon's side.
 
-use crate::frame::{self, Answer, Control};
+use crate::frame::{self, Control, ControlReply};
 use crate::{Error, Identity, failed};
 use rustix::fd::BorrowedFd;
 use serde::Serialize;
@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 /// How long a helper may take to listen, and to answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often it is asked whether it is there.
-const WATCH: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The daemon's connection to one helper process.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Supervisor {
             if let Ok(Some(status)) = child.try_wait() {
                 break Err(failed("start")(io::Error::other(format!("it ended with {status}"))));
             }
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > RESPONSE_TIMEOUT {
                 break Err(failed("connect")(io::Error::new(io::ErrorKind::TimedOut, "it does not listen")));
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -90,7 +90,7 @@ impl Supervisor {
         let listener = stream.as_ref().and_then(|stream| rustix::net::sockopt::socket_peercred(stream).ok());
         *self.stream.lock().unwrap_or_else(PoisonError::into_inner) = stream;
         match self.ask(&Control::Hello, &[]) {
-            Ok(Answer::Hello { version, pid }) => Some((version, pid)),
+            Ok(ControlReply::Hello { version, pid }) => Some((version, pid)),
             _ => {
                 if let Some(listener) = listener {
                     let helper = self.identity.name;
@@ -119,12 +119,12 @@ impl Supervisor {
 
     /// Whether the process answers.
     pub fn is_alive(&self) -> bool {
-        self.ask::<_, Answer>(&Control::Hello, &[]).is_ok()
+        self.ask::<_, ControlReply>(&Control::Hello, &[]).is_ok()
     }
 
     /// Ends the process. One that does not answer ends when its folder is removed.
     pub fn end(&self) {
-        let _ = self.ask::<_, Answer>(&Control::End, &[]);
+        let _ = self.ask::<_, ControlReply>(&Control::End, &[]);
         *self.stream.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
@@ -137,8 +137,8 @@ impl Supervisor {
         let mut connection = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(stream) = &*connection else { return Err(io::ErrorKind::NotConnected.into()) };
         let talk = || -> io::Result<A> {
-            stream.set_read_timeout(Some(PATIENCE))?;
-            stream.set_write_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+            stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
             frame::send(stream, request, fds)?;
             let (text, _) = frame::receive(stream)?.ok_or(io::ErrorKind::UnexpectedEof)?;
             Ok(serde_json::from_slice(&text)?)
@@ -160,7 +160,7 @@ pub fn watch<O: Send + Sync + 'static>(
 ) {
     std::thread::spawn(move || {
         loop {
-            std::thread::sleep(WATCH);
+            std::thread::sleep(PROBE_INTERVAL);
             let Some(owner) = owner.upgrade() else { return };
             if !supervisor.is_alive() {
                 let helper = supervisor.identity.name;

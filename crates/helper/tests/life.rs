@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const OLD: Identity = Identity { name: "counter", version: "1" };
 const NEW: Identity = Identity { name: "counter", version: "2" };
-const FOLDER: &str = "HELPER_FOLDER";
+const DIR: &str = "HELPER_FOLDER";
 const VERSION: &str = "HELPER_VERSION";
 
 /// Adds numbers, and tells the sum and its own process id.
@@ -35,29 +35,29 @@ impl Service for Counter {
 /// Not a test: the helper's main function. It does nothing in a normal run.
 #[test]
 fn helper() {
-    let (Some(folder), Ok(version)) = (std::env::var_os(FOLDER), std::env::var(VERSION)) else { return };
+    let (Some(dir), Ok(version)) = (std::env::var_os(DIR), std::env::var(VERSION)) else { return };
     let identity = if version == OLD.version { OLD } else { NEW };
-    serve(identity, Path::new(&folder), Arc::new(Counter::default())).unwrap().until_unneeded();
+    serve(identity, Path::new(&dir), Arc::new(Counter::default())).unwrap().until_unneeded();
 }
 
 /// A supervisor whose command runs this program as a helper.
-struct Started {
-    folder: tempfile::TempDir,
+struct TestSupervisor {
+    dir: tempfile::TempDir,
 }
 
-impl Started {
+impl TestSupervisor {
     fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap() }
+        Self { dir: tempfile::tempdir().unwrap() }
     }
 
     fn supervisor(&self, identity: Identity) -> Supervisor {
-        Supervisor::new(identity, vec!["unused".into()], self.folder.path())
+        Supervisor::new(identity, vec!["unused".into()], self.dir.path())
     }
 
     fn spawn(&self, identity: Identity) -> std::io::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--exact", "helper", "--quiet"]);
-        command.env(FOLDER, self.folder.path()).env(VERSION, identity.version);
+        command.env(DIR, self.dir.path()).env(VERSION, identity.version);
         command.stdout(std::process::Stdio::null()).spawn()
     }
 
@@ -69,7 +69,7 @@ impl Started {
     }
 }
 
-impl Drop for Started {
+impl Drop for TestSupervisor {
     fn drop(&mut self) {
         let supervisor = self.supervisor(NEW);
         let _ = supervisor.start(|_| Err(std::io::Error::other("only a running one")));
@@ -91,7 +91,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 
 #[test]
 fn the_next_supervisor_finds_the_same_process_with_its_state() {
-    let started = Started::new();
+    let started = TestSupervisor::new();
     let first = started.start(NEW);
     let (sum, pid) = add(&first, 5);
     drop(first);
@@ -100,7 +100,7 @@ fn the_next_supervisor_finds_the_same_process_with_its_state() {
 
 #[test]
 fn a_process_of_another_version_is_replaced_and_ends() {
-    let started = Started::new();
+    let started = TestSupervisor::new();
     let (_, pid) = add(&started.start(OLD), 5);
     let (sum, other) = add(&started.start(NEW), 1);
     assert_eq!(sum, 1);
@@ -110,7 +110,7 @@ fn a_process_of_another_version_is_replaced_and_ends() {
 
 #[test]
 fn a_process_that_another_executable_started_serves_until_the_next_supervisor() {
-    let started = Started::new();
+    let started = TestSupervisor::new();
     let supervisor = started.supervisor(OLD);
     supervisor.start(|_| started.spawn(NEW)).unwrap();
     let (_, pid) = add(&supervisor, 5);
@@ -119,7 +119,7 @@ fn a_process_that_another_executable_started_serves_until_the_next_supervisor() 
 
 #[test]
 fn a_process_that_hangs_is_killed_and_replaced() {
-    let started = Started::new();
+    let started = TestSupervisor::new();
     let (_, pid) = add(&started.start(NEW), 5);
     let process = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
     rustix::process::kill_process(process, rustix::process::Signal::STOP).unwrap();
@@ -132,7 +132,7 @@ fn a_process_that_hangs_is_killed_and_replaced() {
 
 #[test]
 fn a_dead_process_is_started_again() {
-    let started = Arc::new(Started::new());
+    let started = Arc::new(TestSupervisor::new());
     let supervisor = Arc::new(started.start(NEW));
     let (_, pid) = add(&supervisor, 5);
     let again = supervisor.clone();
@@ -148,7 +148,7 @@ fn a_dead_process_is_started_again() {
 
 #[test]
 fn a_program_that_ends_at_once_is_reported() {
-    let started = Started::new();
+    let started = TestSupervisor::new();
     let supervisor = started.supervisor(NEW);
     let error = supervisor.start(|_| Command::new("/bin/false").spawn()).unwrap_err();
     assert!(error.source.to_string().contains("exit status: 1"), "{}", error.source);

@@ -25,12 +25,12 @@ impl ProgressSink for Lines {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [folder, command, rest @ ..] = arguments.as_slice() else {
+    let [dir, command, rest @ ..] = arguments.as_slice() else {
         return Err(
             "usage: images <folder> pull NAME | push NAME | load FILE | save FILE NAME… | list".into()
         );
     };
-    let store = Store::open(folder)?;
+    let store = Store::open(dir)?;
     let begin = Instant::now();
     match (command.as_str(), rest) {
         ("pull", [name]) => {

@@ -15,7 +15,7 @@ use crate::oci::{Descriptor, Manifest, OCI_MANIFEST};
 const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
 const EMPTY: &[u8] = b"{}";
 /// All documents of an artifact may have so many bytes together.
-const LARGEST: u64 = 16 << 20;
+const MAX_TOTAL_SIZE: u64 = 16 << 20;
 
 /// Documents in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Artifact {
         };
         let text = written(&manifest)?;
         client.put_manifest(&reference.selector(), OCI_MANIFEST, &text).await?;
-        Ok(Digest::of(&text))
+        Ok(Digest::from_content(&text))
     }
 
     /// Reads an artifact from its registry, with its digest.
@@ -84,10 +84,10 @@ impl Artifact {
         crate::pull::admit(&client, &reference, (&fetched, &fetched), registries).await?;
         let manifest: Manifest =
             crate::oci::read(&fetched.content).map_err(|error| wrong(error.to_string()))?;
-        let mut left = LARGEST;
+        let mut left = MAX_TOTAL_SIZE;
         let mut documents = Vec::new();
         for layer in manifest.layers {
-            let too_large = || wrong(format!("its documents have more than {LARGEST} bytes"));
+            let too_large = || wrong(format!("its documents have more than {MAX_TOTAL_SIZE} bytes"));
             left = left.checked_sub(layer.size).ok_or_else(too_large)?;
             documents.push(Document {
                 content: client.small_blob(&layer.digest, layer.size).await?,
@@ -108,7 +108,7 @@ pub(crate) async fn put_empty(client: &Client) -> Result<Descriptor> {
 
 /// Stores a blob, unless the repository has it.
 pub(crate) async fn put_blob(client: &Client, media_type: &str, content: &[u8]) -> Result<Descriptor> {
-    let digest = Digest::of(content);
+    let digest = Digest::from_content(content);
     if !client.has_blob(&digest).await?
         && let Some(location) = client.start_upload(&digest, None).await?
     {

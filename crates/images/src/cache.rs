@@ -26,7 +26,7 @@ use crate::progress::ProgressSink;
 use crate::store::Store;
 
 /// A folder of blobs outside this node.
-pub trait Folder: Send + Sync {
+pub trait BlobDir: Send + Sync {
     /// Reads a blob. What comes may be anything: its digest is checked.
     fn read<'a>(&'a self, blob: &'a Digest) -> BoxFuture<'a, io::Result<Box<dyn AsyncRead + Send + Unpin>>>;
 
@@ -65,12 +65,12 @@ impl PackedCache {
     }
 
     /// Writes it into a folder.
-    pub async fn write(&self, folder: &dyn Folder) -> Result<()> {
+    pub async fn write(&self, dir: &dyn BlobDir) -> Result<()> {
         let layers = self.record.layers.iter().map(|layer| &layer.blob);
         let config = Descriptor::new(OCI_CONFIG, self.config, self.record.config_size);
         for blob in layers.chain([&config, self.manifest()]) {
             let content = self.store.content.open_blob(&blob.digest)?;
-            let written = folder.write(&blob.digest, blob.size, content).await;
+            let written = dir.write(&blob.digest, blob.size, content).await;
             written.map_err(Error::io("write to the folder of the cache", blob.digest.to_string()))?;
         }
         Ok(())

@@ -5,12 +5,12 @@
 //! on, and a file without a record is garbage.
 //!
 //! There are two kinds of changes. Most are durable before they are visible. But records of files that were made
-//! just now are [`loose`] at first, because the disk may need seconds for the files.
+//! just now are [`unsynced`] at first, because the disk may need seconds for the files.
 
 mod disk;
-mod loose;
+mod flusher;
 mod record;
-mod settler;
+mod unsynced;
 
 pub(crate) use record::chain_of;
 pub use record::{ContainerRecord, ImageRecord, LayerRecord, LayerRef, MountedImage, PinRecord, StepRecord};
@@ -21,14 +21,14 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use disk::Disk;
+use flusher::Flusher;
 use gantry_database::Database;
 use gantry_model::digest::{Digest, ImageId};
-use gantry_model::format::{Head, Newer};
+use gantry_model::format::{FormatHeader, NewerFormatError};
 use gantry_model::reference::Reference;
-use loose::{Document, is_container};
 use redb::{ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
-use settler::Settler;
+use unsynced::{Document, is_container};
 
 use crate::content::ContentError;
 
@@ -42,10 +42,10 @@ const FORMAT_KEY: &str = "format";
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogError {
     /// The database failed.
-    #[error("{act} the image catalog (images/catalog.redb)")]
+    #[error("{operation} the image catalog (images/catalog.redb)")]
     Database {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// The cause.
         #[source]
         source: Box<redb::Error>,
@@ -70,19 +70,19 @@ pub enum CatalogError {
     Journal(#[source] std::io::Error),
     /// Written by a newer version.
     #[error("read the image catalog")]
-    Newer(#[source] Newer),
+    Newer(#[source] NewerFormatError),
 }
 
 type Result<T> = std::result::Result<T, CatalogError>;
 
 impl From<redb::Error> for CatalogError {
     fn from(source: redb::Error) -> Self {
-        CatalogError::Database { act: "change", source: Box::new(source) }
+        CatalogError::Database { operation: "change", source: Box::new(source) }
     }
 }
 
-fn database<E: Into<redb::Error>>(act: &'static str) -> impl FnOnce(E) -> CatalogError {
-    move |source| CatalogError::Database { act, source: Box::new(source.into()) }
+fn database<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> CatalogError {
+    move |source| CatalogError::Database { operation, source: Box::new(source.into()) }
 }
 
 /// All that the catalog knows.
@@ -193,15 +193,15 @@ impl Change {
 }
 
 /// Loose records become durable in the background at once.
-pub(crate) const SOON: Duration = Duration::ZERO;
+pub(crate) const FLUSH_IMMEDIATELY: Duration = Duration::ZERO;
 /// Loose records become durable together with many others.
-pub(crate) const LATER: Duration = Duration::from_secs(1);
+pub(crate) const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
 /// The catalog of one store.
 #[derive(Debug)]
 pub struct Catalog {
     /// It ends before the disk is closed.
-    settler: Settler,
+    flusher: Flusher,
     disk: Arc<Disk>,
     state: RwLock<State>,
 }
@@ -212,8 +212,8 @@ impl Catalog {
         let disk = Arc::new(Disk::open(path)?);
         let state = RwLock::new(load(&disk.database)?);
         let settling = Arc::clone(&disk);
-        let settler = Settler::start(move || settling.settle()).map_err(CatalogError::Thread)?;
-        Ok(Catalog { settler, disk, state })
+        let flusher = Flusher::start(move || settling.flush()).map_err(CatalogError::Thread)?;
+        Ok(Catalog { flusher, disk, state })
     }
 
     /// What the catalog says now.
@@ -230,28 +230,28 @@ impl Catalog {
         decide: impl FnOnce(&State) -> std::result::Result<(Vec<Change>, T), E>,
     ) -> std::result::Result<T, E> {
         self.decide(decide, |documents| {
-            let loose = &self.disk.loose;
+            let loose = &self.disk.unsynced;
             let comes_after =
                 |document: &Document| loose.has(&document.0) || !is_container(document) && loose.has_images();
             match documents.iter().any(comes_after) {
-                true => self.add_loose(documents, SOON),
+                true => self.add_unsynced(documents, FLUSH_IMMEDIATELY),
                 false => self.disk.write(documents),
             }
         })
     }
 
     /// The same for records that may be loose for some time.
-    pub fn change_loosely<T, E: From<CatalogError>>(
+    pub fn change_unsynced<T, E: From<CatalogError>>(
         &self,
         within: Duration,
         decide: impl FnOnce(&State) -> std::result::Result<(Vec<Change>, T), E>,
     ) -> std::result::Result<T, E> {
-        self.decide(decide, |documents| self.add_loose(documents, within))
+        self.decide(decide, |documents| self.add_unsynced(documents, within))
     }
 
-    fn add_loose(&self, documents: &[Document], within: Duration) -> Result<()> {
-        self.disk.add_loose(documents)?;
-        self.settler.order(within);
+    fn add_unsynced(&self, documents: &[Document], within: Duration) -> Result<()> {
+        self.disk.add_unsynced(documents)?;
+        self.flusher.schedule(within);
         Ok(())
     }
 
@@ -280,16 +280,16 @@ impl Catalog {
     }
 
     /// Whether a crash of the machine would lose this image or one of its layers.
-    pub fn is_loose(&self, image: &ImageId, chain: &[Digest]) -> bool {
-        let loose = &self.disk.loose;
+    pub fn is_unsynced(&self, image: &ImageId, chain: &[Digest]) -> bool {
+        let loose = &self.disk.unsynced;
         !loose.is_empty()
             && (loose.has(&image_key(&image.digest()))
                 || chain.iter().any(|layer| loose.has(&layer_key(layer))))
     }
 
     /// Whether that holds for an image that was made of this container, as far as parents tell.
-    pub fn has_loose_child(&self, container: &str) -> bool {
-        let loose = &self.disk.loose;
+    pub fn has_unsynced_child(&self, container: &str) -> bool {
+        let loose = &self.disk.unsynced;
         if loose.is_empty() {
             return false;
         }
@@ -300,18 +300,18 @@ impl Catalog {
     }
 
     /// Whether all images, names and layers are durable.
-    pub fn has_settled_images(&self) -> bool {
-        !self.disk.loose.has_images()
+    pub fn has_synced_images(&self) -> bool {
+        !self.disk.unsynced.has_images()
     }
 
     /// Makes everything durable, and waits for that.
-    pub fn settle(&self) -> Result<()> {
-        self.disk.settle()
+    pub fn flush(&self) -> Result<()> {
+        self.disk.flush()
     }
 
     /// Makes everything durable in the background at once.
-    pub fn settle_soon(&self) {
-        self.settler.order(SOON);
+    pub fn flush_soon(&self) {
+        self.flusher.schedule(FLUSH_IMMEDIATELY);
     }
 }
 
@@ -322,7 +322,7 @@ fn prepare(db: &Database) -> Result<()> {
         let found = table.get(FORMAT_KEY).map_err(database("read"))?.map(|v| v.value().to_vec());
         match found {
             Some(text) => {
-                Head { format: parse(FORMAT_KEY, &text)? }.check(FORMAT).map_err(CatalogError::Newer)
+                FormatHeader { format: parse(FORMAT_KEY, &text)? }.check(FORMAT).map_err(CatalogError::Newer)
             }
             None => {
                 let text = FORMAT.to_string();
@@ -398,7 +398,7 @@ mod tests {
 
     /// One record of each kind.
     fn records() -> Vec<Change> {
-        let digest = |text: &str| Digest::of(text.as_bytes());
+        let digest = |text: &str| Digest::from_content(text.as_bytes());
         let image = ImageId::new(digest("config"));
         let blob = Descriptor::new("application/vnd.oci.image.layer.v1.tar+gzip", digest("blob"), 4);
         let record = ImageRecord {
@@ -426,8 +426,8 @@ mod tests {
 
     #[test]
     fn the_catalog_of_0_1_is_read_and_one_of_a_newer_program_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("catalog.redb");
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("catalog.redb");
         let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release/catalog.redb.zst");
         let packed = std::fs::read(fixture).expect("the fixture");
         std::fs::write(&file, zstd::decode_all(packed.as_slice()).expect("unpacked")).expect("written");
@@ -441,6 +441,6 @@ mod tests {
         };
         catalog.disk.database.write(newer).expect("written");
         drop(catalog);
-        assert!(matches!(Catalog::open(&file), Err(CatalogError::Newer(Newer { found: 2, .. }))));
+        assert!(matches!(Catalog::open(&file), Err(CatalogError::Newer(NewerFormatError { found: 2, .. }))));
     }
 }

@@ -95,13 +95,13 @@ impl Store {
 }
 
 /// What a folder of the image contains.
-fn children(lowers: &[Root], folder: &Path) -> Result<BTreeSet<PathBuf>> {
+fn children(lowers: &[Root], dir: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut all = BTreeSet::new();
     for lower in lowers {
         // Not every layer has it.
-        let Ok(fd) = lower.open_dir(folder) else { continue };
-        let names = list_dir(fd.as_fd()).map_err(Error::io("list", folder))?;
-        all.extend(names.into_iter().map(|name| folder.join(name)));
+        let Ok(fd) = lower.open_dir(dir) else { continue };
+        let names = list_dir(fd.as_fd()).map_err(Error::io("list", dir))?;
+        all.extend(names.into_iter().map(|name| dir.join(name)));
     }
     all.retain(|path| look_up(lowers, path).is_some());
     Ok(all)
@@ -109,8 +109,8 @@ fn children(lowers: &[Root], folder: &Path) -> Result<BTreeSet<PathBuf>> {
 
 fn is_same(below: &Stat, above: &Stat) -> bool {
     let face = |s: &Stat| (s.st_mode, s.st_uid, s.st_gid, s.st_mtime, s.st_mtime_nsec);
-    let is_folder = FileType::from_raw_mode(above.st_mode) == FileType::Directory;
-    face(below) == face(above) && (is_folder || below.st_size == above.st_size)
+    let is_dir = FileType::from_raw_mode(above.st_mode) == FileType::Directory;
+    face(below) == face(above) && (is_dir || below.st_size == above.st_size)
 }
 
 /// The topmost object at `path` in the image's layers, without the container's own, and the layer that has
@@ -118,15 +118,15 @@ fn is_same(below: &Stat, above: &Stat) -> bool {
 pub fn look_up<'a>(lowers: &'a [Root], path: &Path) -> Option<(&'a Root, Stat)> {
     for lower in lowers {
         match look_up_in(lower, path) {
-            Seen::Object(stat) => return Some((lower, *stat)),
-            Seen::Hidden => return None,
-            Seen::Nothing => {}
+            LayerLookup::Object(stat) => return Some((lower, *stat)),
+            LayerLookup::Hidden => return None,
+            LayerLookup::Nothing => {}
         }
     }
     None
 }
 
-enum Seen {
+enum LayerLookup {
     Object(Box<Stat>),
     /// This layer says that the path does not exist, whatever is below.
     Hidden,
@@ -134,25 +134,25 @@ enum Seen {
     Nothing,
 }
 
-fn look_up_in(lower: &Root, path: &Path) -> Seen {
+fn look_up_in(lower: &Root, path: &Path) -> LayerLookup {
     let prefixes: Vec<&Path> = path.ancestors().filter(|prefix| !prefix.as_os_str().is_empty()).collect();
     let mut opaque = false;
     for (depth, prefix) in prefixes.iter().rev().enumerate() {
         let Ok(stat) = lower.stat(prefix, Links::Keep) else {
-            return if opaque { Seen::Hidden } else { Seen::Nothing };
+            return if opaque { LayerLookup::Hidden } else { LayerLookup::Nothing };
         };
         if is_overlay_whiteout(&stat) {
-            return Seen::Hidden;
+            return LayerLookup::Hidden;
         }
         if depth + 1 == prefixes.len() {
-            return Seen::Object(Box::new(stat));
+            return LayerLookup::Object(Box::new(stat));
         }
         if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
-            return Seen::Hidden;
+            return LayerLookup::Hidden;
         }
         opaque |= is_opaque(lower, prefix);
     }
-    Seen::Nothing
+    LayerLookup::Nothing
 }
 
 /// Whether a folder of a layer hides the content that the layers below have in it.

@@ -42,37 +42,37 @@ mod trust;
 pub use auth::RegistryAuth;
 pub use connect::ConnectError;
 pub use error::ClientError;
-pub use fetch::{Download, Version, exchange, fetch, fetch_newer, split_login, tell};
+pub use fetch::{Download, Version, exchange, fetch, fetch_newer, post_json, split_login};
 pub use insecure::InsecureRegistries;
 pub use login::login;
-pub use peer::{Peer, Pieces, REPLICATED};
+pub use peer::{ChunkStream, Peer, REPLICATED_HEADER};
 pub use proxy::{Proxies, ProxyError};
 pub(crate) use registries::Endpoint;
-pub use registries::{Mirror, MirrorError, Patience, Registries};
+pub use registries::{Mirror, MirrorError, Registries, Timeouts};
 pub use search::{SearchResult, search};
 pub use trust::{Trust, TrustError};
 
 use challenge::Challenge;
 use registries::Security;
-use token::{Answered, Authorizer};
+use token::{Authorizer, ChallengeOutcome};
 use transport::Transport;
 pub(crate) use transport::Upload;
 
 /// The most tags of one repository that are listed.
 const MAX_TAGS: usize = 100_000;
 /// How often a request is repeated after the first time.
-pub(crate) const RETRIES: u32 = 5;
+pub(crate) const MAX_RETRIES: u32 = 5;
 /// Reads may be redirected to storage. More redirects than this are a loop.
-const MAX_HOPS: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 
 type Result<T> = std::result::Result<T, ClientError>;
 
 /// An answer with its body still to be read.
-pub(crate) type Answer = http::Response<Incoming>;
+pub(crate) type HttpResponse = http::Response<Incoming>;
 
 /// A manifest as the registry has it.
 #[derive(Clone, Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct FetchedManifest {
     pub media_type: String,
     pub digest: Digest,
     pub content: Vec<u8>,
@@ -179,7 +179,7 @@ impl Client {
 
     /// Sends a request, and answers one challenge. Does not follow redirects. Servers other than the registry
     /// see no credentials and can't ask for any.
-    async fn once(&self, request: &Request<'_>) -> Result<Answer> {
+    async fn once(&self, request: &Request<'_>) -> Result<HttpResponse> {
         if !self.is_own(&request.url) {
             return self.send(request, None).await;
         }
@@ -190,19 +190,19 @@ impl Client {
         }
         let challenges = Challenge::all(answer.headers());
         match self.authorizer.answer(&self.transport, &challenges, sent.as_ref()).await? {
-            Answered::Anew => {}
-            Answered::Nothing(None) => return Err(self.refusal(request, answer).await),
-            Answered::Nothing(Some(reason)) => return Err(self.denied(reason.to_owned())),
+            ChallengeOutcome::Anew => {}
+            ChallengeOutcome::Nothing(None) => return Err(self.response_error(request, answer).await),
+            ChallengeOutcome::Nothing(Some(reason)) => return Err(self.denied(reason.to_owned())),
         }
         let header = self.authorizer.header(&self.transport).await?;
         let answer = self.send(request, header).await?;
         match answer.status() {
-            StatusCode::UNAUTHORIZED => Err(self.refusal(request, answer).await),
+            StatusCode::UNAUTHORIZED => Err(self.response_error(request, answer).await),
             _ => Ok(answer),
         }
     }
 
-    async fn send(&self, request: &Request<'_>, authorization: Option<HeaderValue>) -> Result<Answer> {
+    async fn send(&self, request: &Request<'_>, authorization: Option<HeaderValue>) -> Result<HttpResponse> {
         let mut headers = request.headers.clone();
         if let Some(value) = authorization {
             headers.insert(AUTHORIZATION, value);
@@ -215,19 +215,19 @@ impl Client {
     }
 
     /// Sends a request, and turns answers other than success into errors. Repeats transient failures.
-    fn call<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<Answer>> {
+    fn call<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<HttpResponse>> {
         Box::pin(async move {
             let mut attempt = 0;
             loop {
                 let result = match self.once(&request).await {
                     Ok(answer) if is_fine(answer.status()) => return Ok(answer),
-                    Ok(answer) => Err(self.refusal(&request, answer).await),
+                    Ok(answer) => Err(self.response_error(&request, answer).await),
                     Err(error) => Err(error),
                 };
                 match result {
                     Err(error) if attempt < error.retries() => {
                         tracing::debug!(%error, attempt, "registry request is repeated");
-                        pause_after(&error, attempt).await;
+                        backoff(&error, attempt).await;
                         attempt += 1;
                     }
                     other => return other,
@@ -236,7 +236,7 @@ impl Client {
         })
     }
 
-    async fn refusal(&self, request: &Request<'_>, answer: Answer) -> ClientError {
+    async fn response_error(&self, request: &Request<'_>, answer: HttpResponse) -> ClientError {
         let (status, retry_after) = (answer.status(), retry_after(answer.headers()));
         let message = error_message(answer, &self.transport).await;
         // Answers to HEAD have no body with an explanation.
@@ -264,7 +264,7 @@ impl Client {
     }
 
     /// Fetches the manifest or index of a tag or digest. With a digest, the document is verified.
-    pub async fn manifest(&self, selector: &str) -> Result<Fetched> {
+    pub async fn manifest(&self, selector: &str) -> Result<FetchedManifest> {
         let mut headers = HeaderMap::new();
         let accept = format!("{OCI_INDEX}, {DOCKER_INDEX}, {OCI_MANIFEST}, {DOCKER_MANIFEST}");
         headers.insert(ACCEPT, header(&accept));
@@ -273,14 +273,14 @@ impl Client {
         let media_type = answer.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
         let content = read_limited(answer, MAX_MANIFEST, &url, &self.transport).await?;
-        let digest = Digest::of(&content);
+        let digest = Digest::from_content(&content);
         if let Ok(wanted) = Digest::parse(selector)
             && wanted != digest
         {
             let what = format!("the manifest does not match its digest: expected {wanted}, got {digest}");
             return Err(ClientError::Protocol { url: shown(&url), what });
         }
-        Ok(Fetched { media_type, digest, content })
+        Ok(FetchedManifest { media_type, digest, content })
     }
 
     /// All tags of the repository, in the registry's order.
@@ -341,9 +341,9 @@ impl Client {
     }
 
     /// A read that follows redirects and repeats transient failures.
-    async fn follow(&self, url: &str, headers: HeaderMap) -> Result<Answer> {
+    async fn follow(&self, url: &str, headers: HeaderMap) -> Result<HttpResponse> {
         let mut url = url.to_owned();
-        for _ in 0..MAX_HOPS {
+        for _ in 0..MAX_REDIRECTS {
             let headers = headers.clone();
             let request = Request { method: Method::GET, url: url.clone(), headers, body: &Upload::Empty };
             let answer = self.call(request).await?;
@@ -356,9 +356,9 @@ impl Client {
     }
 
     /// Asks for a blob from `offset` on. The answer's body starts there, or at 0 if the second value says so.
-    pub async fn blob(&self, digest: &Digest, offset: u64) -> Result<(Answer, u64)> {
+    pub async fn blob(&self, digest: &Digest, offset: u64) -> Result<(HttpResponse, u64)> {
         let mut url = self.url(&format!("blobs/{digest}"));
-        for _ in 0..MAX_HOPS {
+        for _ in 0..MAX_REDIRECTS {
             let mut headers = HeaderMap::new();
             if offset > 0 {
                 headers.insert(RANGE, header(&format!("bytes={offset}-")));
@@ -378,7 +378,7 @@ impl Client {
                     return Err(ClientError::NoBlob { digest: *digest, repository: self.repository() });
                 }
                 status if status.is_redirection() => url = self.location(&answer, &url)?,
-                _ => return Err(self.refusal(&request, answer).await),
+                _ => return Err(self.response_error(&request, answer).await),
             }
         }
         Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
@@ -386,7 +386,7 @@ impl Client {
 
     /// As [`Client::blob`], for a layer whose manifest also names other addresses. The registry is asked
     /// first. The other servers see no credentials, and the content is verified as always.
-    pub async fn layer(&self, layer: &Descriptor, offset: u64) -> Result<(Answer, u64)> {
+    pub async fn layer(&self, layer: &Descriptor, offset: u64) -> Result<(HttpResponse, u64)> {
         let mut refused = match self.blob(&layer.digest, offset).await {
             Err(error) if !layer.urls.is_empty() && !error.is_transient() => error,
             other => return other,
@@ -412,15 +412,15 @@ impl Client {
                 Err(error) => Err(error),
             };
             match result {
-                Ok(content) if Digest::of(&content) == *digest => return Ok(content),
+                Ok(content) if Digest::from_content(&content) == *digest => return Ok(content),
                 Ok(content) => {
                     let what = format!(
                         "the blob does not match its digest: expected {digest}, got {}",
-                        Digest::of(&content)
+                        Digest::from_content(&content)
                     );
                     return Err(ClientError::Protocol { url: shown(&url), what });
                 }
-                Err(error) if attempt < error.retries() => pause_after(&error, attempt).await,
+                Err(error) if attempt < error.retries() => backoff(&error, attempt).await,
                 Err(error) => return Err(error),
             }
             attempt += 1;
@@ -480,7 +480,7 @@ impl Client {
         let answer = self.once(&request).await?;
         match answer.status().is_success() {
             true => Ok(()),
-            false => Err(self.refusal(&request, answer).await),
+            false => Err(self.response_error(&request, answer).await),
         }
     }
 
@@ -501,7 +501,7 @@ impl Client {
     }
 
     /// The address in a `Location` header, which may be relative.
-    fn location(&self, answer: &Answer, base: &str) -> Result<String> {
+    fn location(&self, answer: &HttpResponse, base: &str) -> Result<String> {
         let wrong = |what: &str| ClientError::Protocol { url: shown(base), what: what.to_owned() };
         let value = answer.headers().get(LOCATION).ok_or_else(|| wrong("no Location header"))?;
         let text = value.to_str().map_err(|_| wrong("Location is not ASCII"))?;
@@ -574,14 +574,14 @@ fn header(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-fn range_starts_at(answer: &Answer, offset: u64) -> bool {
+fn range_starts_at(answer: &HttpResponse, offset: u64) -> bool {
     let range = answer.headers().get(http::header::CONTENT_RANGE).and_then(|value| value.to_str().ok());
     range.is_some_and(|range| range.starts_with(&format!("bytes {offset}-")))
 }
 
 /// How long to wait before repetition number `attempt`: 0.1 s, 0.2 s, … at most 5 s, with jitter. The
 /// registry may ask for more.
-pub(crate) async fn pause_after(error: &ClientError, attempt: u32) {
+pub(crate) async fn backoff(error: &ClientError, attempt: u32) {
     let mut byte = [0u8; 1];
     // Without entropy there is no jitter. That matters only when many clients fail at the same time.
     let _ = getrandom::fill(&mut byte);
@@ -596,21 +596,21 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Some(Duration::from_secs(seconds))
 }
 
-async fn read_limited(answer: Answer, limit: u64, url: &str, transport: &Transport) -> Result<Vec<u8>> {
+async fn read_limited(answer: HttpResponse, limit: u64, url: &str, transport: &Transport) -> Result<Vec<u8>> {
     let broken = |source: Box<dyn std::error::Error + Send + Sync>| ClientError::Broken {
         method: Method::GET,
         url: shown(url),
         source,
     };
-    let patience = transport.patience();
+    let timeout = transport.response_timeout();
     let silent = |_| ClientError::Silent {
         method: Method::GET,
         url: shown(url),
-        seconds: connect::whole_seconds(patience),
+        seconds: connect::whole_seconds(timeout),
     };
     let mut body = answer.into_body();
     let mut content = Vec::new();
-    while let Some(frame) = tokio::time::timeout(patience, body.frame()).await.map_err(silent)? {
+    while let Some(frame) = tokio::time::timeout(timeout, body.frame()).await.map_err(silent)? {
         let frame = frame.map_err(|error| broken(error.into()))?;
         if let Ok(data) = frame.into_data() {
             content.extend_from_slice(&data);
@@ -625,7 +625,7 @@ async fn read_limited(answer: Answer, limit: u64, url: &str, transport: &Transpo
 
 /// The registry's own explanation: the first error of the specification's JSON, as `code: message`, or the
 /// equivalent of a token server.
-async fn error_message(answer: Answer, transport: &Transport) -> Option<String> {
+async fn error_message(answer: HttpResponse, transport: &Transport) -> Option<String> {
     let body = read_limited(answer, 64 * 1024, "", transport).await.ok()?;
     let document: serde_json::Value = serde_json::from_slice(&body).ok()?;
     let word = |value: &serde_json::Value, name: &str| value.get(name)?.as_str().map(str::to_owned);

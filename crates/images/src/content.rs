@@ -47,10 +47,10 @@ pub enum ContentError {
         limit: u64,
     },
     /// The file system refused.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// On which file.
         path: PathBuf,
         /// The kernel's answer.
@@ -62,19 +62,19 @@ pub enum ContentError {
 /// Result of a content operation.
 pub type Result<T> = std::result::Result<T, ContentError>;
 
-pub(crate) fn io_error(act: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ContentError {
+pub(crate) fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ContentError {
     let path = path.to_path_buf();
-    move |source| ContentError::Io { act, path, source }
+    move |source| ContentError::Io { operation, path, source }
 }
 
 /// A folder of blobs, and a folder for incomplete ones, both on one file system.
 #[derive(Clone, Debug)]
 pub struct ContentStore {
-    folders: Arc<Folders>,
+    dirs: Arc<Dirs>,
 }
 
 #[derive(Debug)]
-struct Folders {
+struct Dirs {
     blobs: PathBuf,
     tmp: PathBuf,
     partial: PathBuf,
@@ -85,28 +85,28 @@ impl ContentStore {
     /// process in `tmp` are removed. `partial` is kept; its owner resumes these files or removes old ones.
     /// Only one process may have the store open.
     pub fn open(dir: &Path) -> Result<ContentStore> {
-        let folders =
-            Folders { blobs: dir.join("blobs/sha256"), tmp: dir.join("tmp"), partial: dir.join("partial") };
-        for path in [&folders.blobs, &folders.tmp, &folders.partial] {
+        let dirs =
+            Dirs { blobs: dir.join("blobs/sha256"), tmp: dir.join("tmp"), partial: dir.join("partial") };
+        for path in [&dirs.blobs, &dirs.tmp, &dirs.partial] {
             fs::create_dir_all(path).map_err(io_error("create folder", path))?;
         }
-        for entry in fs::read_dir(&folders.tmp).map_err(io_error("list", &folders.tmp))? {
-            let path = entry.map_err(io_error("list", &folders.tmp))?.path();
+        for entry in fs::read_dir(&dirs.tmp).map_err(io_error("list", &dirs.tmp))? {
+            let path = entry.map_err(io_error("list", &dirs.tmp))?.path();
             if path.is_file() {
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
             }
         }
-        Ok(ContentStore { folders: Arc::new(folders) })
+        Ok(ContentStore { dirs: Arc::new(dirs) })
     }
 
     /// The path of a blob, whether the blob exists or not.
     pub fn path(&self, digest: &Digest) -> PathBuf {
-        self.folders.blobs.join(digest.hex())
+        self.dirs.blobs.join(digest.hex())
     }
 
     /// The folder of temporary files.
     pub fn tmp(&self) -> &Path {
-        &self.folders.tmp
+        &self.dirs.tmp
     }
 
     /// Whether the blob is there.
@@ -124,7 +124,7 @@ impl ContentStore {
         let path = self.path(digest);
         let missing_or = |source: io::Error| match source.kind() {
             io::ErrorKind::NotFound => ContentError::Missing(*digest),
-            _ => ContentError::Io { act: "stat", path: path.clone(), source },
+            _ => ContentError::Io { operation: "stat", path: path.clone(), source },
         };
         let meta = fs::metadata(&path).map_err(missing_or)?;
         Ok((meta.len(), meta.modified().unwrap_or(SystemTime::UNIX_EPOCH)))
@@ -135,7 +135,7 @@ impl ContentStore {
         let path = self.path(digest);
         File::open(&path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => ContentError::Missing(*digest),
-            _ => ContentError::Io { act: "open", path, source },
+            _ => ContentError::Io { operation: "open", path, source },
         })
     }
 
@@ -148,7 +148,7 @@ impl ContentStore {
         let path = self.path(digest);
         let mut content = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
         self.open_blob(digest)?.take(limit).read_to_end(&mut content).map_err(io_error("read", &path))?;
-        let actual = Digest::of(&content);
+        let actual = Digest::from_content(&content);
         if actual != *digest {
             return Err(ContentError::WrongDigest { expected: *digest, actual });
         }
@@ -157,7 +157,7 @@ impl ContentStore {
 
     /// Stores a small blob that is in memory.
     pub fn put(&self, content: &[u8]) -> Result<Digest> {
-        let digest = Digest::of(content);
+        let digest = Digest::from_content(content);
         if self.size(&digest).is_ok_and(|size| size == content.len() as u64) {
             self.touch(&digest)?;
             return Ok(digest);
@@ -168,9 +168,9 @@ impl ContentStore {
     }
 
     /// The same for a blob that nobody misses if the machine loses it: nothing waits for the disk.
-    pub fn put_loosely(&self, content: &[u8]) -> Result<Digest> {
-        let digest = Digest::of(content);
-        let (path, target) = (self.folders.tmp.join(random_name()), self.path(&digest));
+    pub fn put_unsynced(&self, content: &[u8]) -> Result<Digest> {
+        let digest = Digest::from_content(content);
+        let (path, target) = (self.dirs.tmp.join(random_name()), self.path(&digest));
         fs::write(&path, content).map_err(io_error("write", &path))?;
         fs::rename(&path, &target).map_err(io_error("rename to", &target))?;
         Ok(digest)
@@ -178,10 +178,10 @@ impl ContentStore {
 
     /// Starts a new blob in a temporary file, which is removed when the ingest is dropped.
     pub fn ingest(&self) -> Result<Ingest> {
-        let path = self.folders.tmp.join(random_name());
+        let path = self.dirs.tmp.join(random_name());
         let open = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
         let file = open.map_err(io_error("create", &path))?;
-        Ok(Ingest::new(self.clone(), file, path, Leftover::Remove))
+        Ok(Ingest::new(self.clone(), file, path, PartialPolicy::Remove))
     }
 
     /// Starts or resumes a blob in a named file that stays when the ingest is dropped. Present bytes are
@@ -194,7 +194,7 @@ impl ContentStore {
             self.clone(),
             file.try_clone().map_err(io_error("open", &path))?,
             path.clone(),
-            Leftover::Keep,
+            PartialPolicy::Keep,
         );
         let mut buffer = vec![0u8; 256 * 1024];
         loop {
@@ -210,7 +210,7 @@ impl ContentStore {
 
     /// The file of a named partial blob.
     pub fn partial_path(&self, name: &str) -> PathBuf {
-        self.folders.partial.join(name)
+        self.dirs.partial.join(name)
     }
 
     /// Removes a named partial blob, if there is one.
@@ -221,8 +221,8 @@ impl ContentStore {
     /// Bytes of all partial blobs.
     pub fn partials_size(&self) -> Result<u64> {
         let mut size = 0;
-        for entry in fs::read_dir(&self.folders.partial).map_err(io_error("list", &self.folders.partial))? {
-            let entry = entry.map_err(io_error("list", &self.folders.partial))?;
+        for entry in fs::read_dir(&self.dirs.partial).map_err(io_error("list", &self.dirs.partial))? {
+            let entry = entry.map_err(io_error("list", &self.dirs.partial))?;
             size += entry.metadata().map_or(0, |meta| meta.len());
         }
         Ok(size)
@@ -231,8 +231,8 @@ impl ContentStore {
     /// Removes the partial blobs that nobody has written to since `time`, and returns their names.
     pub fn expire_partials(&self, time: SystemTime) -> Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.folders.partial).map_err(io_error("list", &self.folders.partial))? {
-            let entry = entry.map_err(io_error("list", &self.folders.partial))?;
+        for entry in fs::read_dir(&self.dirs.partial).map_err(io_error("list", &self.dirs.partial))? {
+            let entry = entry.map_err(io_error("list", &self.dirs.partial))?;
             let old = entry.metadata().and_then(|meta| meta.modified()).is_ok_and(|modified| modified < time);
             if old {
                 remove_if_there(&entry.path())?;
@@ -256,7 +256,7 @@ impl ContentStore {
 
     /// All blobs. Files with other names are ignored.
     pub fn list(&self) -> Result<Vec<Digest>> {
-        let blobs = &self.folders.blobs;
+        let blobs = &self.dirs.blobs;
         let mut digests = Vec::new();
         for entry in fs::read_dir(blobs).map_err(io_error("list", blobs))? {
             let name = entry.map_err(io_error("list", blobs))?.file_name();
@@ -287,14 +287,14 @@ pub(crate) fn random_name() -> String {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Leftover {
+enum PartialPolicy {
     Remove,
     Keep,
 }
 
 /// A blob that was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredBlob {
     /// Its digest.
     pub digest: Digest,
     /// Its size in bytes.
@@ -309,11 +309,11 @@ pub struct Ingest {
     path: PathBuf,
     hasher: Hasher,
     length: u64,
-    leftover: Leftover,
+    leftover: PartialPolicy,
 }
 
 impl Ingest {
-    fn new(store: ContentStore, file: File, path: PathBuf, leftover: Leftover) -> Ingest {
+    fn new(store: ContentStore, file: File, path: PathBuf, leftover: PartialPolicy) -> Ingest {
         Ingest { store, file, path, hasher: Hasher::default(), length: 0, leftover }
     }
 
@@ -346,23 +346,23 @@ impl Ingest {
 
     /// Verifies digest and length if they were promised, makes the blob durable, and gives it its name. On a
     /// mismatch the bytes are removed, also from a named partial, because nobody can use them.
-    pub fn commit(mut self, digest: Option<&Digest>, length: Option<u64>) -> Result<Stored> {
+    pub fn commit(mut self, digest: Option<&Digest>, length: Option<u64>) -> Result<StoredBlob> {
         let actual = self.digest();
-        let stored = Stored { digest: actual, size: self.length };
+        let stored = StoredBlob { digest: actual, size: self.length };
         if let Some(expected) = length.filter(|expected| *expected != self.length) {
-            self.leftover = Leftover::Remove;
+            self.leftover = PartialPolicy::Remove;
             return Err(ContentError::WrongLength { expected, actual: self.length });
         }
         if let Some(expected) = digest.filter(|expected| **expected != actual) {
-            self.leftover = Leftover::Remove;
+            self.leftover = PartialPolicy::Remove;
             return Err(ContentError::WrongDigest { expected: *expected, actual });
         }
         self.file.sync_data().map_err(io_error("sync", &self.path))?;
         let target = self.store.path(&actual);
         fs::rename(&self.path, &target).map_err(io_error("rename to", &target))?;
         // From here on there is nothing to clean up.
-        self.leftover = Leftover::Keep;
-        sync_folder(&self.store.folders.blobs)?;
+        self.leftover = PartialPolicy::Keep;
+        sync_dir(&self.store.dirs.blobs)?;
         Ok(stored)
     }
 }
@@ -380,7 +380,7 @@ impl Write for Ingest {
 
 impl Drop for Ingest {
     fn drop(&mut self) {
-        if self.leftover == Leftover::Remove
+        if self.leftover == PartialPolicy::Remove
             && let Err(error) = remove_if_there(&self.path)
         {
             tracing::warn!(%error, "a temporary blob stays until the next start");
@@ -389,7 +389,7 @@ impl Drop for Ingest {
 }
 
 /// Makes renames in a folder durable.
-pub(crate) fn sync_folder(path: &Path) -> Result<()> {
+pub(crate) fn sync_dir(path: &Path) -> Result<()> {
     File::open(path).and_then(|dir| dir.sync_all()).map_err(io_error("sync folder", path))
 }
 
@@ -437,7 +437,7 @@ mod tests {
             .expect("resume");
         assert_eq!((ingest.length(), &seen[..]), (3, &b"hel"[..]));
         ingest.append(b"lo").expect("append");
-        assert_eq!(ingest.commit(None, Some(5)).expect("commit").digest, Digest::of(b"hello"));
+        assert_eq!(ingest.commit(None, Some(5)).expect("commit").digest, Digest::from_content(b"hello"));
         assert!(!dir.join("partial/part").exists());
         fs::remove_dir_all(dir).expect("clean up");
     }

@@ -13,21 +13,23 @@ use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 
-use crate::catalog::{Change, ImageRecord, LayerRef, SOON};
+use crate::attestation::Statements;
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, LayerRef};
 use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::images::tag_changes;
 use crate::inherit::inherit;
-use crate::layer::{Expanded, Expected, LayerError, UnpackedLayer, take_layer, take_plain, take_written};
+use crate::layer::{
+    DecompressedReader, Expected, LayerError, UnpackedLayer, take_layer, take_plain, take_written,
+};
 use crate::oci::{
     Compression, Descriptor, History, ImageConfig, Manifest, OCI_CONFIG, OCI_LAYER, OCI_LAYER_GZIP,
     OCI_MANIFEST, RunConfig, chain_ids,
 };
 use crate::pack::pack;
-use crate::plain;
-use crate::skeleton;
-use crate::statement::Statements;
+use crate::plain_layers;
 use crate::store::Store;
+use crate::tar_split;
 use crate::unpack::{Unpacked, Whiteouts};
 
 mod instruction;
@@ -40,14 +42,14 @@ pub enum LayerSource {
     /// A tarball, packed or plain, whose whiteouts hide files of the layers below.
     Tar(Box<dyn Read + Send>),
     /// A folder of this host.
-    Folder(PathBuf),
+    Dir(PathBuf),
     /// What a container changed.
     Container(String),
 }
 
 /// Whether a new layer may have other bytes than the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bytes {
+pub(crate) enum DigestPolicy {
     /// A configuration names them.
     Named,
     /// A layer that other engines can't read is repacked.
@@ -86,7 +88,7 @@ pub struct NewImage {
 
 impl NewImage {
     /// An image with a single layer and no other settings.
-    pub fn of(source: LayerSource, config: RunConfig, created: Timestamp) -> NewImage {
+    pub fn single_layer(source: LayerSource, config: RunConfig, created: Timestamp) -> NewImage {
         let layer = NewLayer { source, created_by: String::new(), comment: String::new() };
         let (author, comment) = Default::default();
         NewImage {
@@ -115,7 +117,7 @@ impl Store {
         let history = config.history.get_or_insert_default();
         for layer in image.layers {
             let below: Vec<Digest> = layers.iter().map(|layer| layer.diff_id).collect();
-            layers.push(self.create_layer(layer.source, &below, Bytes::Free)?);
+            layers.push(self.create_layer(layer.source, &below, DigestPolicy::Free)?);
             history.push(History {
                 created: Some(image.created.to_string()),
                 created_by: Some(layer.created_by).filter(|text| !text.is_empty()),
@@ -148,7 +150,7 @@ impl Store {
     ) -> Result<ImageId> {
         let mut config = RunConfig::default();
         apply_changes(&mut config, changes)?;
-        let mut image = NewImage::of(LayerSource::Tar(archive), config, Timestamp::now());
+        let mut image = NewImage::single_layer(LayerSource::Tar(archive), config, Timestamp::now());
         image.layers[0].comment = message.to_owned();
         (image.comment, image.platform, image.name) = (message.to_owned(), platform, name);
         self.create(image)
@@ -159,35 +161,35 @@ impl Store {
         &self,
         source: LayerSource,
         below: &[Digest],
-        bytes: Bytes,
+        bytes: DigestPolicy,
     ) -> Result<LayerRef> {
-        let folder = self.tmp_folder()?;
-        let result = self.create_layer_in(&folder, source, below, bytes);
+        let dir = self.tmp_dir()?;
+        let result = self.create_layer_in(&dir, source, below, bytes);
         if result.is_err() {
-            let _ = self.trash.discard(&folder);
+            let _ = self.trash.discard(&dir);
         }
         result
     }
 
     fn create_layer_in(
         &self,
-        folder: &Path,
+        dir: &Path,
         source: LayerSource,
         below: &[Digest],
-        bytes: Bytes,
+        bytes: DigestPolicy,
     ) -> Result<LayerRef> {
-        let diff = folder.join("diff");
+        let diff = dir.join("diff");
         std::fs::create_dir(&diff).map_err(Error::io("create folder", &diff))?;
         crate::store::set_plain_mode(&diff)?;
         let (mut layer, mut blob) = match source {
             LayerSource::Tar(reader) => self.take_any(reader, &diff, bytes)?,
-            LayerSource::Folder(path) => self.take_packed(&diff, |out| {
+            LayerSource::Dir(path) => self.take_packed(&diff, |out| {
                 let root = Root::open(&path).map_err(reading(&path))?;
                 pack(&root, out, Whiteouts::Literal).map_err(reading(&path))
             })?,
             LayerSource::Container(id) => self.take_packed(&diff, |out| self.diff_tar(&id, out))?,
         };
-        if bytes == Bytes::Free && layer.content.peculiar {
+        if bytes == DigestPolicy::Free && layer.content.peculiar {
             if !below.is_empty() {
                 inherit(&diff, &layer.content.implied, &self.lowers(&chain_ids(below)))?;
             }
@@ -198,10 +200,10 @@ impl Store {
         let chain_lock = self.chain_lock(&chain);
         let _guard = crate::store::lock(&chain_lock);
         if self.catalog.read().layers.contains_key(&chain) {
-            self.take_skeleton(&diff, &chain)?;
-            self.trash.discard(folder)?;
+            self.take_tar_split(&diff, &chain)?;
+            self.trash.discard(dir)?;
         } else {
-            self.commit_layer(folder, &chain, &layer)?;
+            self.commit_layer(dir, &chain, &layer)?;
         }
         Ok(LayerRef { blob, diff_id: layer.diff_id })
     }
@@ -224,11 +226,11 @@ impl Store {
         &self,
         mut reader: Box<dyn Read + Send>,
         diff: &Path,
-        bytes: Bytes,
+        bytes: DigestPolicy,
     ) -> Result<(UnpackedLayer, Descriptor)> {
         let failed = |source| Error::Layer { layer: "of the archive".to_owned(), source };
         let mut start = Vec::new();
-        let told = reader.by_ref().take(Compression::TELLING).read_to_end(&mut start);
+        let told = reader.by_ref().take(Compression::MAGIC_LEN).read_to_end(&mut start);
         told.map_err(Error::io("read", "archive"))?;
         let compression = Compression::detect(&start);
         let reader = io::Cursor::new(start).chain(reader);
@@ -241,8 +243,8 @@ impl Store {
             let stored = stored.ok_or(Error::Interrupted("storing a layer"))?;
             return Ok((layer, Descriptor::new(media_type, stored.digest, stored.size)));
         }
-        let plain = Expanded::new(reader, self.limits).map_err(Error::io("read", "archive"))?;
-        if bytes == Bytes::Free {
+        let plain = DecompressedReader::new(reader, self.limits).map_err(Error::io("read", "archive"))?;
+        if bytes == DigestPolicy::Free {
             let layer = take_plain(plain, diff, &self.limits).map_err(failed)?;
             let blob = Descriptor::new(OCI_LAYER, layer.diff_id, layer.tar_size);
             return Ok((layer, blob));
@@ -256,8 +258,8 @@ impl Store {
     }
 
     /// Gives a layer that came otherwise the skeleton of the same tar, unless it has one.
-    fn take_skeleton(&self, from: &Path, chain: &Digest) -> Result<()> {
-        let (from, to) = (skeleton::path_of(from), skeleton::path_of(&self.layer_diff(chain)));
+    fn take_tar_split(&self, from: &Path, chain: &Digest) -> Result<()> {
+        let (from, to) = (tar_split::path_of(from), tar_split::path_of(&self.layer_diff(chain)));
         if to.exists() {
             return Ok(());
         }
@@ -276,8 +278,8 @@ impl Store {
             let source = LayerError::Bomb(self.limits.ratio);
             return Err(Error::Layer { layer: "of the archive".to_owned(), source });
         }
-        skeleton::discard(diff)?;
-        let plain::Described { diff_id, size: tar_size, .. } = plain::describe(diff)?;
+        tar_split::discard(diff)?;
+        let plain_layers::PlainLayerInfo { diff_id, size: tar_size, .. } = plain_layers::describe(diff)?;
         // Every folder has an entry now.
         let content = Unpacked { implied: Default::default(), ..layer.content };
         let layer = UnpackedLayer { diff_id, tar_size, compression: Compression::None, content };
@@ -334,7 +336,7 @@ impl Store {
     /// soon.
     pub(crate) fn put_image(&self, id: ImageId, record: ImageRecord, name: Option<Reference>) -> Result<()> {
         self.complete_layers(&record.chain())?;
-        self.catalog.change_loosely(SOON, |state| {
+        self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
             if let Some(gone) = record.chain().iter().find(|chain| !state.layers.contains_key(chain)) {
                 return Err(Error::NoLayer(*gone));
             }

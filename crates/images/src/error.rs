@@ -46,14 +46,14 @@ pub enum Error {
         image: String,
     },
     /// An image can't be deleted.
-    #[error("conflict: unable to delete {image} ({}) - {why}", if *.forcible { "must be forced" } else { "cannot be forced" })]
+    #[error("conflict: unable to delete {image} ({}) - {reason}", if *.forcible { "must be forced" } else { "cannot be forced" })]
     ImageInUse {
         /// The image, short.
         image: String,
         /// Whether `force` would do it.
         forcible: bool,
         /// What uses it.
-        why: String,
+        reason: String,
     },
     /// A registry refused or failed.
     #[error(transparent)]
@@ -105,10 +105,10 @@ pub enum Error {
         source: LayerError,
     },
     /// An archive to load or import is bad.
-    #[error("{act}: {what}")]
+    #[error("{operation}: {what}")]
     Archive {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// What is wrong.
         what: String,
         /// The cause, if another part failed.
@@ -116,12 +116,12 @@ pub enum Error {
         source: Option<Box<dyn StdError + Send + Sync>>,
     },
     /// A change (`--change`) that can't be applied.
-    #[error("invalid change {change:?}: {why}")]
+    #[error("invalid change {change:?}: {reason}")]
     Change {
         /// The instruction.
         change: String,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
     /// The content store failed.
     #[error(transparent)]
@@ -151,10 +151,10 @@ pub enum Error {
     #[error("image store {} is in use by another process", .0.display())]
     Locked(PathBuf),
     /// The file system refused.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// On what.
         path: PathBuf,
         /// The cause.
@@ -207,20 +207,23 @@ impl Error {
         }
     }
 
-    pub(crate) fn io(act: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
+    pub(crate) fn io(
+        operation: &'static str,
+        path: impl Into<PathBuf>,
+    ) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.into();
-        move |source| Error::Io { act, path, source }
+        move |source| Error::Io { operation, path, source }
     }
 
-    pub(crate) fn archive(act: &'static str, what: impl Into<String>) -> Error {
-        Error::Archive { act, what: what.into(), source: None }
+    pub(crate) fn archive(operation: &'static str, what: impl Into<String>) -> Error {
+        Error::Archive { operation, what: what.into(), source: None }
     }
 
     pub(crate) fn archive_because(
-        act: &'static str,
+        operation: &'static str,
         what: impl Into<String>,
         source: impl Into<Box<dyn StdError + Send + Sync>>,
     ) -> Error {
-        Error::Archive { act, what: what.into(), source: Some(source.into()) }
+        Error::Archive { operation, what: what.into(), source: Some(source.into()) }
     }
 }

@@ -1,6 +1,6 @@
 //! Eviction removes images and steps that nobody has used for long, while other work goes on.
 //!
-//! The store only tells what it has ([`Store::stock`]), and the caller chooses. Whatever was used or claimed since then
+//! The store only tells what it has ([`Store::inventory`]), and the caller chooses. Whatever was used or claimed since then
 //! stays ([`crate::lease`]). Records go first and files after them, so a process that dies leaves only garbage.
 //!
 //! The last use of an image is the time of its configuration's file. A record would cost a write for each container.
@@ -18,19 +18,19 @@ use crate::error::{Error, Result};
 use crate::images::Image;
 use crate::lease::{Lease, Leases, parts_of};
 use crate::oci::OCI_LAYER;
-use crate::store::{Live, Store, forget_image, lock};
+use crate::store::{LiveSet, Store, forget_image, lock};
 
 /// How long an eviction waits for work that protects everything.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it looks meanwhile.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A compressed layer is guessed to grow so many times. Manifests do not tell, and usual images have 2.3 to 3.
-const GROWTH: u64 = 3;
+const EXPANSION_FACTOR: u64 = 3;
 
 /// Whoever makes room on the disk.
-pub trait Room: std::fmt::Debug + Send + Sync {
-    /// A pull waits for this before it writes. [`Store::coming`] includes its bytes.
-    fn make(&self) -> BoxFuture<'static, ()>;
+pub trait SpaceReclaimer: std::fmt::Debug + Send + Sync {
+    /// A pull waits for this before it writes. [`Store::pending_bytes`] includes its bytes.
+    fn reclaim(&self) -> BoxFuture<'static, ()>;
 }
 
 /// Files that several images and steps may have in common: a digest, and a size in bytes.
@@ -38,7 +38,7 @@ pub type Part = (Digest, u64);
 
 /// An image, with what decides about its eviction.
 #[derive(Debug, Clone)]
-pub struct StockedImage {
+pub struct ImageUsage {
     /// The image.
     pub image: Image,
     /// When it, or one of its siblings for other platforms, was last used.
@@ -55,7 +55,7 @@ pub struct StockedImage {
 
 /// The result of a build's step, with what decides about its eviction.
 #[derive(Debug, Clone)]
-pub struct StockedStep {
+pub struct StepUsage {
     /// The step's key.
     pub key: Digest,
     /// Its layers and blobs, including those below it.
@@ -66,11 +66,11 @@ pub struct StockedStep {
 
 /// What a store has.
 #[derive(Debug, Clone, Default)]
-pub struct Stock {
+pub struct StoreInventory {
     /// The images.
-    pub images: Vec<StockedImage>,
+    pub images: Vec<ImageUsage>,
     /// The results of steps.
-    pub steps: Vec<StockedStep>,
+    pub steps: Vec<StepUsage>,
 }
 
 /// What to evict.
@@ -84,43 +84,43 @@ pub struct Victim {
 
 /// Keeps everything from being evicted, until it is dropped.
 #[derive(Debug)]
-pub struct Shelter {
+pub struct EvictionGuard {
     _lease: Lease,
 }
 
 impl Store {
     /// Names who makes room for pulls. Only the first call counts.
-    pub fn set_room(&self, room: Arc<dyn Room>) {
-        self.room.get_or_init(|| room);
+    pub fn set_reclaimer(&self, room: Arc<dyn SpaceReclaimer>) {
+        self.reclaimer.get_or_init(|| room);
     }
 
     /// Bytes that the pulls in progress are expected to write.
-    pub fn coming(&self) -> u64 {
-        lock(&self.leases).coming()
+    pub fn pending_bytes(&self) -> u64 {
+        lock(&self.leases).pending_bytes()
     }
 
     /// Protects everything, for work that has told somebody else what the store has.
-    pub fn shelter(self: &Arc<Self>) -> Shelter {
-        Shelter { _lease: self.lease() }
+    pub fn block_eviction(self: &Arc<Self>) -> EvictionGuard {
+        EvictionGuard { _lease: self.lease() }
     }
 
     /// Claims the layers of a pull, and waits for room for those that are missing.
-    pub(crate) async fn make_room(&self, lease: &Lease, layers: &[LayerRef]) {
+    pub(crate) async fn reserve_space(&self, lease: &Lease, layers: &[LayerRef]) {
         lease.claim(parts_of(layers));
         let needed = |(chain, layer): (Digest, &LayerRef)| {
-            let growth = if layer.blob.media_type == OCI_LAYER { 1 } else { GROWTH };
+            let growth = if layer.blob.media_type == OCI_LAYER { 1 } else { EXPANSION_FACTOR };
             let unpacked = if self.catalog.read().layers.contains_key(&chain) { 0 } else { growth };
             layer.blob.size.saturating_mul(unpacked + u64::from(!self.content.has(&layer.blob.digest)))
         };
         let bytes = chain_of(layers).into_iter().zip(layers).map(needed).fold(0, u64::saturating_add);
         lease.expect(bytes);
-        if let Some(room) = self.room.get().filter(|_| bytes > 0) {
-            room.make().await;
+        if let Some(room) = self.reclaimer.get().filter(|_| bytes > 0) {
+            room.reclaim().await;
         }
     }
 
     /// Notes that an image was in use at a time. A failure only lets it look older.
-    pub fn note_image_use(&self, image: &ImageId, time: Timestamp) {
+    pub fn record_image_use(&self, image: &ImageId, time: Timestamp) {
         // An eviction either sees the new time, or is over.
         let _leases = lock(&self.leases);
         let Ok(time) = SystemTime::try_from(time) else { return };
@@ -132,10 +132,10 @@ impl Store {
     }
 
     /// The same for all images of a container.
-    pub fn note_container_use(&self, container: &str, time: Timestamp) {
+    pub fn record_container_use(&self, container: &str, time: Timestamp) {
         let Ok(record) = self.container_record(container) else { return };
         for image in record.mounted.iter().map(|mounted| &mounted.image).chain([&record.image]) {
-            self.note_image_use(image, time);
+            self.record_image_use(image, time);
         }
     }
 
@@ -149,7 +149,7 @@ impl Store {
     }
 
     /// All images and steps. Blocks.
-    pub fn stock(&self) -> Stock {
+    pub fn inventory(&self) -> StoreInventory {
         // A copy, so that no change waits for the files that are read here.
         let state = self.catalog.read().clone();
         let is_busy = |key: &Digest| lock(&self.leases).claim(key);
@@ -158,7 +158,7 @@ impl Store {
             // It may have been removed meanwhile.
             let image = self.image(&id).ok()?;
             let documents = [(*key, image.record.config_size)];
-            Some(StockedImage {
+            Some(ImageUsage {
                 used: self.last_use(&state, &id),
                 parts: [&self.parts(&state, &image.record.layers), documents.as_slice()].concat(),
                 containers: containers_of(&state, &id),
@@ -167,12 +167,12 @@ impl Store {
                 image,
             })
         };
-        let steps = state.steps.iter().map(|(key, step)| StockedStep {
+        let steps = state.steps.iter().map(|(key, step)| StepUsage {
             key: *key,
             parts: self.parts(&state, &step.layers),
             is_busy: is_busy(key),
         });
-        Stock { images: state.images.keys().filter_map(image).collect(), steps: steps.collect() }
+        StoreInventory { images: state.images.keys().filter_map(image).collect(), steps: steps.collect() }
     }
 
     fn parts(&self, state: &State, layers: &[LayerRef]) -> Vec<Part> {
@@ -214,7 +214,7 @@ impl Store {
         leases.orphans.extend(orphans);
         drop(leases);
         // Files go only when the disk has what was decided before.
-        self.settle()?;
+        self.flush()?;
         self.remove_orphans()?;
         Ok(evicted)
     }
@@ -222,11 +222,11 @@ impl Store {
     /// The leases, at a moment when none of them protects everything.
     fn when_only_claims_count(&self) -> Option<MutexGuard<'_, Leases>> {
         let start = Instant::now();
-        while start.elapsed() < PATIENCE {
+        while start.elapsed() < LEASE_WAIT_TIMEOUT {
             if let Some(leases) = Some(lock(&self.leases)).filter(|leases| !leases.protect_all()) {
                 return Some(leases);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         None
     }
@@ -236,7 +236,7 @@ impl Store {
         let Some(mut leases) = self.when_only_claims_count() else { return Ok(()) };
         let free: Vec<Digest> = leases.orphans.iter().filter(|part| !leases.claim(part)).copied().collect();
         let (chains, blobs) = self.catalog.change(|state| {
-            let live = Live::of(state);
+            let live = LiveSet::from_state(state);
             let is_dead = |chain: &&Digest| state.layers.contains_key(chain) && !live.chains.contains(chain);
             let chains: Vec<Digest> = free.iter().filter(is_dead).copied().collect();
             let blobs: Vec<Digest> = free.iter().filter(|blob| !live.blobs.contains(blob)).copied().collect();
@@ -248,7 +248,7 @@ impl Store {
             ))
         })?;
         for chain in &chains {
-            self.trash.discard(&self.layer_folder(chain))?;
+            self.trash.discard(&self.layer_dir(chain))?;
         }
         for blob in &blobs {
             self.trash.discard(&self.content.path(blob))?;
@@ -268,7 +268,7 @@ impl Store {
             }
             self.content.expire_partials(before)?;
         }
-        self.collect_older(Some(before)).map(drop)
+        self.gc_older_than(Some(before)).map(drop)
     }
 
     /// Waits until the disk has the room of all that was removed. Blocks.

@@ -44,6 +44,6 @@ mod tests {
         let whole: Vec<u8> = (0..=255).cycle().take(1000).collect();
         let mut hasher = Hasher::default();
         whole.chunks(37).for_each(|piece| hasher.update(piece));
-        assert_eq!(hasher.finish(), Digest::of(&whole));
+        assert_eq!(hasher.finish(), Digest::from_content(&whole));
     }
 }

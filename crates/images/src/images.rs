@@ -9,7 +9,7 @@ use gantry_model::id::ContainerId;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 
-use crate::catalog::{Change, ImageRecord, SOON, State};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, State};
 use crate::error::{Error, Result};
 use crate::oci::{ImageConfig, MAX_CONFIG};
 use crate::platforms::lead;
@@ -33,7 +33,7 @@ pub struct Image {
     /// Bytes of the files in all layers.
     pub size: u64,
     /// The folders of the unpacked layers, topmost first.
-    pub layer_folders: Vec<PathBuf>,
+    pub layer_dirs: Vec<PathBuf>,
 }
 
 impl Image {
@@ -148,8 +148,8 @@ impl Store {
         let size = size_of(&state, &record);
         drop(state);
         let (config, config_raw) = self.config_of(id)?;
-        let layer_folders = self.lowers(&record.chain());
-        Ok(Image { id: *id, repo_tags, repo_digests, config, config_raw, record, size, layer_folders })
+        let layer_dirs = self.lowers(&record.chain());
+        Ok(Image { id: *id, repo_tags, repo_digests, config, config_raw, record, size, layer_dirs })
     }
 
     pub(crate) fn config_of(&self, id: &ImageId) -> Result<(ImageConfig, Vec<u8>)> {
@@ -241,7 +241,7 @@ impl Store {
             return Err(Error::TagWithDigest(target.familiar()));
         }
         let target = target.clone().with_default_tag();
-        self.catalog.change_loosely(SOON, |state| {
+        self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
             let image = resolve_in(state, name_or_id)?;
             let others = state.name(name_or_id).map(|name| state.images_of(&name)).unwrap_or_default();
             let mut changes = tag_changes(state, target.clone(), image);
@@ -258,12 +258,12 @@ impl Store {
                 self.tag(&image.to_string(), name)?;
                 continue;
             };
-            self.catalog.change_loosely(SOON, |state| {
+            self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
                 let image = resolve_in(state, &image.to_string())?;
                 Ok::<_, Error>((lead(state, &name.with_digest(digest), &[image]), ()))
             })?;
         }
-        self.settle()
+        self.flush()
     }
 
     /// Removes a name, and also the image if that was its last one (`docker rmi`). If containers use the
@@ -287,7 +287,7 @@ impl Store {
             Ok::<_, Error>((plan.changes, (plan.removed, plan.deletes)))
         })?;
         if deleted {
-            self.collect()?;
+            self.gc()?;
             let after = self.catalog.read();
             let gone = before.keys().filter(|chain| !after.layers.contains_key(chain));
             removed.extend(gone.map(|chain| Removed::Deleted(chain.to_string())));
@@ -326,7 +326,7 @@ impl Store {
                 Ok((forget_image(state, id), ()))
             })?;
         }
-        self.collect()?;
+        self.gc()?;
         pruned.reclaimed += self.discard_partials()?;
         let after = self.catalog.read();
         for (chain, layer) in before.iter().filter(|(chain, _)| !after.layers.contains_key(chain)) {
@@ -536,7 +536,8 @@ fn is_single(names: &BTreeSet<Reference>) -> bool {
 }
 
 pub(crate) fn conflict(image: ImageId, several: bool, force: bool, users: &[ContainerUse]) -> Option<Error> {
-    let refuse = |forcible, why: String| Some(Error::ImageInUse { image: image.short(), forcible, why });
+    let refuse =
+        |forcible, reason: String| Some(Error::ImageInUse { image: image.short(), forcible, reason });
     if let Some(user) = users.iter().find(|user| user.running) {
         return refuse(false, format!("image is being used by running container {}", user.id.short()));
     }

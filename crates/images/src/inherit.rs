@@ -16,12 +16,12 @@ use gantry_model::digest::Digest;
 use rustix::fs::FileType;
 
 use crate::changes::{is_opaque, look_up};
-use crate::content::sync_folder;
+use crate::content::sync_dir;
 use crate::error::{Error, Result};
 use crate::store::Store;
 
 /// The list beside the layer's files; NULs separate the names.
-const LIST: &str = "implied";
+const IMPLIED_DIRS_FILE: &str = "implied";
 
 /// Stores the list of implied folders in the folder of a new layer.
 pub(crate) fn keep_list(layer: &Path, implied: &BTreeSet<PathBuf>) -> Result<()> {
@@ -29,7 +29,7 @@ pub(crate) fn keep_list(layer: &Path, implied: &BTreeSet<PathBuf>) -> Result<()>
         return Ok(());
     }
     let names: Vec<&[u8]> = implied.iter().map(|path| path.as_os_str().as_bytes()).collect();
-    let path = layer.join(LIST);
+    let path = layer.join(IMPLIED_DIRS_FILE);
     std::fs::write(&path, names.join(&0)).map_err(Error::io("write", path))
 }
 
@@ -76,8 +76,8 @@ impl Store {
     /// must exist.
     pub(crate) fn complete_layers(&self, chain: &[Digest]) -> Result<()> {
         for (index, id) in chain.iter().enumerate() {
-            let folder = self.layer_folder(id);
-            let list = folder.join(LIST);
+            let dir = self.layer_dir(id);
+            let list = dir.join(IMPLIED_DIRS_FILE);
             let names = match std::fs::read(&list) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 other => other.map_err(Error::io("read", &list))?,
@@ -93,7 +93,7 @@ impl Store {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => other.map_err(Error::io("remove", &list))?,
             }
-            sync_folder(&folder)?;
+            sync_dir(&dir)?;
         }
         Ok(())
     }

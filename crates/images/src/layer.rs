@@ -13,15 +13,15 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use gantry_linux::root::Root;
 use gantry_model::digest::Digest;
 
-use crate::content::{ContentError, Ingest, Stored};
+use crate::content::{ContentError, Ingest, StoredBlob};
 use crate::hasher::Hasher;
 use crate::oci::Compression;
-use crate::skeleton::Recorder;
+use crate::tar_split::Recorder;
 use crate::tarball::{TarError, TarReader};
 use crate::unpack::{Limits, UnpackError, Unpacked, Whiteouts, unpack};
 
-const PIECE: usize = 256 * 1024;
-const PIECES: usize = 8;
+const CHUNK_SIZE: usize = 256 * 1024;
+const QUEUE_DEPTH: usize = 8;
 
 /// A layer that can't be unpacked.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub enum LayerError {
     Bomb(u64),
     /// The folder to unpack into can't be used.
     #[error("open {}", path.display())]
-    Folder {
+    Dir {
         /// The folder.
         path: std::path::PathBuf,
         /// The cause.
@@ -90,7 +90,7 @@ pub fn take_layer(
     target: &Path,
     expected: &Expected,
     limits: &Limits,
-) -> Result<(UnpackedLayer, Option<Stored>), LayerError> {
+) -> Result<(UnpackedLayer, Option<StoredBlob>), LayerError> {
     let (layer, mut tee) = run(source, ingest, target, limits, None)?;
     // Bytes after the compressed stream count for the digest too.
     io::copy(&mut tee, &mut io::sink()).map_err(LayerError::Read)?;
@@ -112,7 +112,7 @@ pub(crate) fn take_plain(
     target: &Path,
     limits: &Limits,
 ) -> Result<UnpackedLayer, LayerError> {
-    run(source, None, target, limits, Some(skeleton_for(target)?)).map(|(layer, _)| layer)
+    run(source, None, target, limits, Some(tar_split_for(target)?)).map(|(layer, _)| layer)
 }
 
 /// The same for the tar that `write` makes meanwhile. The outer error is that of `write`.
@@ -121,11 +121,11 @@ pub(crate) fn take_written<E>(
     limits: &Limits,
     write: impl FnOnce(&mut dyn Write) -> Result<(), E>,
 ) -> Result<Result<UnpackedLayer, LayerError>, E> {
-    let (root, skeleton) = match open(target).and_then(|root| Ok((root, skeleton_for(target)?))) {
+    let (root, tar_split) = match open(target).and_then(|root| Ok((root, tar_split_for(target)?))) {
         Ok(opened) => opened,
         Err(error) => return Ok(Err(error)),
     };
-    let (written, layer) = unpack_beside(root, limits, Some(skeleton), Compression::None, |out| {
+    let (written, layer) = unpack_beside(root, limits, Some(tar_split), Compression::None, |out| {
         let written = write(out);
         // If the other thread ended first, its error is the cause.
         if out.is_cut || out.flush().is_err() { Ok(()) } else { written }
@@ -133,13 +133,12 @@ pub(crate) fn take_written<E>(
     written.map(|()| layer.map_err(LayerError::Unpack))
 }
 
-fn skeleton_for(target: &Path) -> Result<Recorder, LayerError> {
-    Recorder::create(target).map_err(|source| LayerError::Unpack(TarError::Skeleton(source).into()))
+fn tar_split_for(target: &Path) -> Result<Recorder, LayerError> {
+    Recorder::create(target).map_err(|source| LayerError::Unpack(TarError::TarSplit(source).into()))
 }
 
 fn open(target: &Path) -> Result<Root, LayerError> {
-    Root::open(target)
-        .map_err(|error| LayerError::Folder { path: target.to_path_buf(), source: error.into() })
+    Root::open(target).map_err(|error| LayerError::Dir { path: target.to_path_buf(), source: error.into() })
 }
 
 /// As [`take_layer`], for a layer that is already unpacked: the packed bytes are stored if they really are
@@ -158,9 +157,9 @@ pub fn store_layer(
         Ok(piece)
     });
     let mut tee = expanded.map_err(|error| match error {
-        ExpandError::Read(source) => LayerError::Read(source),
-        ExpandError::Bomb(ratio) => LayerError::Bomb(ratio),
-        ExpandError::ReceiverGone => LayerError::Read(io::ErrorKind::BrokenPipe.into()),
+        DecompressError::Read(source) => LayerError::Read(source),
+        DecompressError::Bomb(ratio) => LayerError::Bomb(ratio),
+        DecompressError::ReceiverGone => LayerError::Read(io::ErrorKind::BrokenPipe.into()),
     })?;
     io::copy(&mut tee, &mut io::sink()).map_err(LayerError::Read)?;
     let actual = hasher.finish();
@@ -179,22 +178,24 @@ fn run<S: Read + Send>(
     ingest: Option<Ingest>,
     target: &Path,
     limits: &Limits,
-    skeleton: Option<Recorder>,
+    tar_split: Option<Recorder>,
 ) -> Result<(UnpackedLayer, Tee<S>), LayerError> {
     let root = open(target)?;
     let already = ingest.as_ref().map_or(0, Ingest::length);
     let tee = Tee { source, ingest, replayed: already, count: 0 };
     let decoder = Decoder::new(tee).map_err(LayerError::Read)?;
-    let both = unpack_beside(root, limits, skeleton, decoder.compression(), |out| {
-        expand(decoder, limits, |piece| out.pass(piece).map_err(|_| ExpandError::ReceiverGone))
+    let both = unpack_beside(root, limits, tar_split, decoder.compression(), |out| {
+        expand(decoder, limits, |piece| out.pass(piece).map_err(|_| DecompressError::ReceiverGone))
     });
     // When unpacking fails, the sending side stops for that reason. When reading fails, the archive only
     // looks truncated. Either way, the user needs the first cause.
     match both {
-        (Err(ExpandError::Bomb(ratio)), _) => Err(LayerError::Bomb(ratio)),
-        (Err(ExpandError::Read(source)), _) => Err(LayerError::Read(source)),
+        (Err(DecompressError::Bomb(ratio)), _) => Err(LayerError::Bomb(ratio)),
+        (Err(DecompressError::Read(source)), _) => Err(LayerError::Read(source)),
         (_, Err(error)) => Err(LayerError::Unpack(error)),
-        (Err(ExpandError::ReceiverGone), Ok(_)) => Err(LayerError::Read(io::ErrorKind::BrokenPipe.into())),
+        (Err(DecompressError::ReceiverGone), Ok(_)) => {
+            Err(LayerError::Read(io::ErrorKind::BrokenPipe.into()))
+        }
         (Ok(tee), Ok(layer)) => Ok((layer, tee)),
     }
 }
@@ -203,23 +204,23 @@ fn run<S: Read + Send>(
 fn unpack_beside<T>(
     root: Root,
     limits: &Limits,
-    skeleton: Option<Recorder>,
+    tar_split: Option<Recorder>,
     compression: Compression,
-    feed: impl FnOnce(&mut PieceWriter) -> T,
+    feed: impl FnOnce(&mut ChunkWriter) -> T,
 ) -> (T, Result<UnpackedLayer, UnpackError>) {
     let is_plain = compression == Compression::None;
     let (early, late) = (is_plain.then(Hasher::default), (!is_plain).then(Hasher::default));
-    let (outgoing, incoming) = sync_channel(PIECES);
+    let (outgoing, incoming) = sync_channel(QUEUE_DEPTH);
     let (spent, recycled) = channel();
     std::thread::scope(|scope| {
         let untar = scope.spawn(move || {
-            let reader = PieceReader { incoming, spent, piece: Vec::new(), used: 0, hasher: late, length: 0 };
+            let reader = ChunkReader { incoming, spent, piece: Vec::new(), used: 0, hasher: late, length: 0 };
             let mut archive = TarReader::new(reader);
-            archive.record(skeleton);
+            archive.record(tar_split);
             let content = unpack(&mut archive, root, limits, Whiteouts::Overlay)?;
             Ok::<_, UnpackError>((content, archive.drain()?))
         });
-        let mut writer = PieceWriter { outgoing, recycled, piece: Vec::new(), hasher: early, is_cut: false };
+        let mut writer = ChunkWriter { outgoing, recycled, piece: Vec::new(), hasher: early, is_cut: false };
         let fed = feed(&mut writer);
         let early = writer.hasher.take();
         drop(writer);
@@ -232,7 +233,7 @@ fn unpack_beside<T>(
     })
 }
 
-enum ExpandError {
+enum DecompressError {
     Read(io::Error),
     Bomb(u64),
     ReceiverGone,
@@ -242,24 +243,24 @@ enum ExpandError {
 fn expand<S: Read>(
     mut decoder: Decoder<Tee<S>>,
     limits: &Limits,
-    mut take: impl FnMut(Vec<u8>) -> Result<Vec<u8>, ExpandError>,
-) -> Result<Tee<S>, ExpandError> {
+    mut take: impl FnMut(Vec<u8>) -> Result<Vec<u8>, DecompressError>,
+) -> Result<Tee<S>, DecompressError> {
     let mut total = 0u64;
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; CHUNK_SIZE];
     loop {
-        piece.resize(PIECE, 0);
+        piece.resize(CHUNK_SIZE, 0);
         let mut filled = 0;
-        while filled < PIECE {
+        while filled < CHUNK_SIZE {
             match decoder.read(&mut piece[filled..]) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(ExpandError::Read(error)),
+                Err(error) => return Err(DecompressError::Read(error)),
             }
         }
         total += filled as u64;
         if limits.is_bomb(total, decoder.packed_bytes()) {
-            return Err(ExpandError::Bomb(limits.ratio));
+            return Err(DecompressError::Bomb(limits.ratio));
         }
         if filled == 0 {
             return Ok(decoder.into_inner());
@@ -291,23 +292,23 @@ impl<S: Read> Read for Tee<S> {
 }
 
 /// The bytes that were inspected, followed by the rest.
-type Start<S> = BufReader<io::Chain<io::Cursor<Vec<u8>>, S>>;
+type PeekedReader<S> = BufReader<io::Chain<io::Cursor<Vec<u8>>, S>>;
 
 /// The most memory for one xz stream, in KiB. `xz -9` needs 65 MiB, but a hostile header may ask for 4 GiB.
-const XZ_MEMORY: u32 = 256 * 1024;
+const MAX_XZ_MEMORY_KIB: u32 = 256 * 1024;
 
 /// Decompresses by what the first bytes are.
 pub enum Decoder<S: Read> {
     /// Plain.
-    Plain(Start<S>),
+    Plain(PeekedReader<S>),
     /// Gzip, of any number of members.
-    Gzip(Box<flate2::bufread::MultiGzDecoder<Start<S>>>),
+    Gzip(Box<flate2::bufread::MultiGzDecoder<PeekedReader<S>>>),
     /// Zstandard.
-    Zstd(Box<zstd::stream::read::Decoder<'static, Start<S>>>),
+    Zstd(Box<zstd::stream::read::Decoder<'static, PeekedReader<S>>>),
     /// Xz, of any number of streams.
-    Xz(Box<lzma_rust2::XzReader<Start<S>>>),
+    Xz(Box<lzma_rust2::XzReader<PeekedReader<S>>>),
     /// Bzip2, of any number of streams.
-    Bzip2(Box<bzip2::bufread::MultiBzDecoder<Start<S>>>),
+    Bzip2(Box<bzip2::bufread::MultiBzDecoder<PeekedReader<S>>>),
 }
 
 impl<S: Read> Decoder<S> {
@@ -316,17 +317,17 @@ impl<S: Read> Decoder<S> {
         let mut source = source;
         let mut start = Vec::new();
         // One read may give less than the magic number.
-        source.by_ref().take(Compression::TELLING).read_to_end(&mut start)?;
+        source.by_ref().take(Compression::MAGIC_LEN).read_to_end(&mut start)?;
         let compression = Compression::detect(&start);
         // Only decompressors need a buffer. Plain bytes would just be copied once more.
-        let buffer = if compression == Compression::None { 0 } else { PIECE };
+        let buffer = if compression == Compression::None { 0 } else { CHUNK_SIZE };
         let source = BufReader::with_capacity(buffer, io::Cursor::new(start).chain(source));
         Ok(match compression {
             Compression::None => Decoder::Plain(source),
             Compression::Gzip => Decoder::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(source))),
             Compression::Zstd => Decoder::Zstd(Box::new(zstd::stream::read::Decoder::with_buffer(source)?)),
             Compression::Xz => {
-                Decoder::Xz(Box::new(lzma_rust2::XzReader::new_mem_limit(source, true, XZ_MEMORY)))
+                Decoder::Xz(Box::new(lzma_rust2::XzReader::new_mem_limit(source, true, MAX_XZ_MEMORY_KIB)))
             }
             Compression::Bzip2 => Decoder::Bzip2(Box::new(bzip2::bufread::MultiBzDecoder::new(source))),
         })
@@ -385,21 +386,21 @@ impl<S: Read> Read for Decoder<S> {
 }
 
 /// The plain bytes of a stream in any compression. A decompression bomb is refused.
-pub struct Expanded<S: Read> {
+pub struct DecompressedReader<S: Read> {
     decoder: Decoder<Tee<S>>,
     limits: Limits,
     total: u64,
 }
 
-impl<S: Read> Expanded<S> {
+impl<S: Read> DecompressedReader<S> {
     /// Looks at the first bytes of the source.
-    pub fn new(source: S, limits: Limits) -> io::Result<Expanded<S>> {
+    pub fn new(source: S, limits: Limits) -> io::Result<DecompressedReader<S>> {
         let tee = Tee { source, ingest: None, replayed: 0, count: 0 };
-        Ok(Expanded { decoder: Decoder::new(tee)?, limits, total: 0 })
+        Ok(DecompressedReader { decoder: Decoder::new(tee)?, limits, total: 0 })
     }
 }
 
-impl<S: Read> Read for Expanded<S> {
+impl<S: Read> Read for DecompressedReader<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.decoder.read(buffer)?;
         self.total += count as u64;
@@ -412,7 +413,7 @@ impl<S: Read> Read for Expanded<S> {
 }
 
 /// The feeding end of the channel. With a hasher, it hashes each piece as it leaves.
-struct PieceWriter {
+struct ChunkWriter {
     outgoing: SyncSender<Vec<u8>>,
     recycled: Receiver<Vec<u8>>,
     /// What was written and has not left yet.
@@ -422,7 +423,7 @@ struct PieceWriter {
     is_cut: bool,
 }
 
-impl PieceWriter {
+impl ChunkWriter {
     /// Hands a piece over, and gives a buffer for the next one.
     fn pass(&mut self, piece: Vec<u8>) -> io::Result<Vec<u8>> {
         if let Some(hasher) = &mut self.hasher {
@@ -432,16 +433,16 @@ impl PieceWriter {
         if self.is_cut {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        Ok(self.recycled.try_recv().unwrap_or_else(|_| Vec::with_capacity(PIECE)))
+        Ok(self.recycled.try_recv().unwrap_or_else(|_| Vec::with_capacity(CHUNK_SIZE)))
     }
 }
 
-impl Write for PieceWriter {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.piece.len() == PIECE {
+        if self.piece.len() == CHUNK_SIZE {
             self.flush()?;
         }
-        let count = bytes.len().min(PIECE - self.piece.len());
+        let count = bytes.len().min(CHUNK_SIZE - self.piece.len());
         self.piece.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
@@ -458,7 +459,7 @@ impl Write for PieceWriter {
 }
 
 /// The tar thread's end of the channel. With a hasher, it hashes each piece as it arrives.
-struct PieceReader {
+struct ChunkReader {
     incoming: Receiver<Vec<u8>>,
     spent: Sender<Vec<u8>>,
     piece: Vec<u8>,
@@ -467,7 +468,7 @@ struct PieceReader {
     length: u64,
 }
 
-impl Read for PieceReader {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let available = self.fill_buf()?;
         let count = available.len().min(buffer.len());
@@ -477,7 +478,7 @@ impl Read for PieceReader {
     }
 }
 
-impl BufRead for PieceReader {
+impl BufRead for ChunkReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.used == self.piece.len() {
             // The other side closes the channel at the end of the stream, and also after a failure. Only that
@@ -503,6 +504,6 @@ impl BufRead for PieceReader {
 
 /// Makes an unpacked folder durable, with one system call that syncs its whole file system.
 pub(crate) fn sync_tree(path: &Path) -> Result<(), ContentError> {
-    let folder = File::open(path).map_err(crate::content::io_error("open", path))?;
-    rustix::fs::syncfs(&folder).map_err(|errno| crate::content::io_error("sync", path)(errno.into()))
+    let dir = File::open(path).map_err(crate::content::io_error("open", path))?;
+    rustix::fs::syncfs(&dir).map_err(|errno| crate::content::io_error("sync", path)(errno.into()))
 }

@@ -13,7 +13,7 @@ use crate::store::{Store, lock};
 
 /// What a lease protects from eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum LeaseScope {
     /// Everything, because the work does not know in advance what it needs.
     All,
     /// What the work claims.
@@ -23,18 +23,18 @@ pub(crate) enum Reach {
 }
 
 #[derive(Debug)]
-struct Terms {
-    reach: Reach,
+struct LeaseState {
+    scope: LeaseScope,
     /// Ids of images, keys of steps, chain ids and digests of blobs.
     claims: HashSet<Digest>,
     /// Bytes that the work is going to write.
-    coming: u64,
+    pending_bytes: u64,
 }
 
 /// The leases of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
-    open: HashMap<u64, Terms>,
+    open: HashMap<u64, LeaseState>,
     next: u64,
     /// Whether garbage is to be searched for when the last lease is gone.
     pub wanted: bool,
@@ -48,20 +48,20 @@ impl Leases {
     }
 
     pub fn protect_all(&self) -> bool {
-        self.open.values().any(|terms| terms.reach == Reach::All)
+        self.open.values().any(|terms| terms.scope == LeaseScope::All)
     }
 
     pub fn claim(&self, digest: &Digest) -> bool {
         self.open.values().any(|terms| terms.claims.contains(digest))
     }
 
-    pub fn coming(&self) -> u64 {
-        self.open.values().fold(0, |sum, terms| sum.saturating_add(terms.coming))
+    pub fn pending_bytes(&self) -> u64 {
+        self.open.values().fold(0, |sum, terms| sum.saturating_add(terms.pending_bytes))
     }
 
     /// Claims an image or a step for the builds that run now.
     pub fn claim_for_builds(&mut self, key: Digest, layers: &[LayerRef]) {
-        for terms in self.open.values_mut().filter(|terms| terms.reach == Reach::Builds) {
+        for terms in self.open.values_mut().filter(|terms| terms.scope == LeaseScope::Builds) {
             terms.claims.extend(parts_of(layers).chain([key]));
         }
     }
@@ -80,15 +80,15 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    pub fn new(store: &Arc<Store>, reach: Reach) -> Lease {
+    pub fn new(store: &Arc<Store>, scope: LeaseScope) -> Lease {
         let mut leases = lock(&store.leases);
         let number = leases.next;
         leases.next += 1;
-        leases.open.insert(number, Terms { reach, claims: HashSet::new(), coming: 0 });
+        leases.open.insert(number, LeaseState { scope, claims: HashSet::new(), pending_bytes: 0 });
         Lease { store: Arc::clone(store), number }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Terms)) {
+    fn change(&self, change: impl FnOnce(&mut LeaseState)) {
         lock(&self.store.leases).open.get_mut(&self.number).map(change);
     }
 
@@ -99,7 +99,7 @@ impl Lease {
 
     /// Says how many bytes the work is going to write.
     pub fn expect(&self, bytes: u64) {
-        self.change(|terms| terms.coming = bytes);
+        self.change(|terms| terms.pending_bytes = bytes);
     }
 
     /// Asks for a collection when the last lease is gone, because the work leaves something that nobody
@@ -120,7 +120,7 @@ impl Drop for Lease {
             let store = Arc::clone(&self.store);
             // The holder may be an async task, whose thread must not wait for the disk.
             std::thread::spawn(move || {
-                if let Err(error) = store.collect() {
+                if let Err(error) = store.gc() {
                     tracing::warn!(
                         error = gantry_model::error::chain(&error),
                         "collection of unused layers and blobs"

@@ -4,10 +4,11 @@
 //! them into trees, and [`pack`] does the reverse. [`layer`] joins download, hashes and unpacking in one
 //! pass. [`catalog`] records what exists. [`store`] ties them together and collects garbage. [`rootfs`] and
 //! [`changes`] serve containers, and [`steps`] serves builds. [`images`] finds, tags and removes images, and [`client`] speaks to
-//! registries. [`statement`] keeps what is stated about images, and sends it along. [`signature`] says whether an image
+//! registries. [`attestation`] keeps what is stated about images, and sends it along. [`signature`] says whether an image
 //! may be pulled. [`eviction`] makes room on the disk.
 
 pub mod artifact;
+pub mod attestation;
 pub mod cache;
 pub mod catalog;
 pub mod changes;
@@ -24,7 +25,7 @@ mod lease;
 pub mod load;
 pub mod oci;
 pub mod pack;
-mod plain;
+mod plain_layers;
 mod platforms;
 pub mod progress;
 pub mod pull;
@@ -33,25 +34,26 @@ mod referrer;
 pub mod rootfs;
 pub mod save;
 pub mod signature;
-mod skeleton;
-pub mod statement;
 pub mod steps;
 pub mod store;
+mod tar_split;
 pub mod tarball;
 pub mod trash;
 pub mod unpack;
 
-pub use cache::{Folder, PackedCache};
+pub use attestation::{Statement, Statements, package_url};
+pub use cache::{BlobDir, PackedCache};
 pub use changes::{ChangeKind, PathChange};
 pub use client::{InsecureRegistries, Mirror, Proxies, Registries, RegistryAuth, login};
 pub use create::{LayerSource, NewImage, NewLayer};
 pub use error::{Error, ErrorKind};
 pub use images::{ContainerUse, HistoryEntry, Image, PruneOptions, Pruned, Removed, Summary};
-pub use load::Loaded;
+pub use load::LoadedImage;
 pub use progress::{LayerStatus, Progress, ProgressSink};
-pub use pull::{ForeignCache, LayoutImage, PluginOffer, PluginPackage, PullOptions, Pulled, Remote};
-pub use push::Pushed;
+pub use pull::{
+    LayoutImage, PluginPackage, PullOptions, PullOutcome, RemoteCache, RemoteImage, RemotePlugin,
+};
+pub use push::PushOutcome;
 pub use rootfs::{ContainerSize, Rootfs};
-pub use statement::{Statement, Statements, package_url};
-pub use steps::{Draft, Hold};
+pub use steps::{BuildLease, Draft};
 pub use store::{Locks, Store};

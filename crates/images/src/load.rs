@@ -16,11 +16,11 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{ImageRecord, LayerRef};
-use crate::content::Stored;
-use crate::create::{Bytes, LayerSource};
+use crate::content::StoredBlob;
+use crate::create::{DigestPolicy, LayerSource};
 use crate::error::{Error, Result};
 use crate::hasher::Hasher;
-use crate::layer::{Decoder, Expanded};
+use crate::layer::{Decoder, DecompressedReader};
 use crate::oci::{
     Compression, Descriptor, ImageConfig, Index, MAX_CONFIG, MAX_LAYERS, MAX_MANIFEST, Manifest, chain_ids,
     is_index,
@@ -28,9 +28,9 @@ use crate::oci::{
 use crate::store::Store;
 use crate::tarball::{Kind, TarReader};
 
-mod old;
+mod legacy;
 
-const ACT: &str = "load images from the archive";
+const OPERATION: &str = "load images from the archive";
 /// The most files in one archive. In the oldest format, an image has three for each layer.
 const MAX_FILES: usize = 200_000;
 
@@ -40,7 +40,7 @@ const OCI_NAME: &str = "org.opencontainers.image.ref.name";
 
 /// An image that was loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loaded {
+pub struct LoadedImage {
     /// The image.
     pub image: ImageId,
     /// The names that it got, in the form that users write.
@@ -61,7 +61,11 @@ pub(crate) struct ArchivedImage {
 impl Store {
     /// Loads all images of an archive, plain or packed with gzip or zstd. With a platform, only the images
     /// for it. Blocks.
-    pub fn load(self: &Arc<Self>, archive: impl Read, platform: Option<&Platform>) -> Result<Vec<Loaded>> {
+    pub fn load(
+        self: &Arc<Self>,
+        archive: impl Read,
+        platform: Option<&Platform>,
+    ) -> Result<Vec<LoadedImage>> {
         let lease = self.lease();
         lease.collect_after();
         let files = self.take_files(archive)?;
@@ -72,7 +76,7 @@ impl Store {
                 self.load_list(&files, &list, &manifests, platform)
             }
             None if manifests.is_empty() => self.load_old(&files)?.ok_or_else(|| {
-                Error::archive(ACT, "it has neither manifest.json nor index.json with images")
+                Error::archive(OPERATION, "it has neither manifest.json nor index.json with images")
             }),
             None => self.load_layout(&manifests, platform),
         }?;
@@ -80,7 +84,7 @@ impl Store {
     }
 
     /// Images of one archive that have the same name are one image for several platforms.
-    fn unite_loaded(&self, mut loaded: Vec<Loaded>) -> Result<Vec<Loaded>> {
+    fn unite_loaded(&self, mut loaded: Vec<LoadedImage>) -> Result<Vec<LoadedImage>> {
         let mut groups: BTreeMap<&str, Vec<ImageId>> = BTreeMap::new();
         for (name, image) in loaded.iter().flat_map(|one| one.names.iter().map(|name| (name, one.image))) {
             groups.entry(name).or_default().push(image);
@@ -101,7 +105,7 @@ impl Store {
         list: &[ArchivedImage],
         manifests: &[IndexEntry],
         platform: Option<&Platform>,
-    ) -> Result<Vec<Loaded>> {
+    ) -> Result<Vec<LoadedImage>> {
         let (mut loaded, mut others) = (Vec::new(), BTreeSet::new());
         for image in list {
             let config = files.find(&image.config).ok_or_else(|| missing(&image.config))?;
@@ -121,13 +125,13 @@ impl Store {
     }
 
     /// The images of an OCI layout without Docker's list: those for the platform, or all.
-    fn load_layout(&self, manifests: &[IndexEntry], platform: Option<&Platform>) -> Result<Vec<Loaded>> {
+    fn load_layout(&self, manifests: &[IndexEntry], platform: Option<&Platform>) -> Result<Vec<LoadedImage>> {
         let mut complete = Vec::new();
         for entry in manifests {
             complete.extend(self.complete(entry)?);
         }
         if complete.is_empty() {
-            return Err(Error::archive(ACT, "none of its images has all its layers in the archive"));
+            return Err(Error::archive(OPERATION, "none of its images has all its layers in the archive"));
         }
         let others = complete.iter().map(|image| image.platform.to_string()).collect();
         if let Some(wanted) = platform {
@@ -142,21 +146,21 @@ impl Store {
     /// Makes a blob of every file.
     fn take_files(&self, archive: impl Read) -> Result<Files> {
         let failed = |error: Box<dyn std::error::Error + Send + Sync>| {
-            Error::archive_because(ACT, "it can't be read", error)
+            Error::archive_because(OPERATION, "it can't be read", error)
         };
-        let plain = Expanded::new(archive, self.limits).map_err(|error| failed(error.into()))?;
+        let plain = DecompressedReader::new(archive, self.limits).map_err(|error| failed(error.into()))?;
         let mut reader = TarReader::new(BufReader::with_capacity(256 * 1024, plain));
         let mut files = Files::default();
         let mut left = self.limits.bytes;
         while let Some(entry) = reader.next_entry().map_err(|error| failed(error.into()))? {
             let path = clean(&entry.path);
             if files.blobs.len() + files.links.len() >= MAX_FILES {
-                return Err(Error::archive(ACT, format!("it has more than {MAX_FILES} files")));
+                return Err(Error::archive(OPERATION, format!("it has more than {MAX_FILES} files")));
             }
             match entry.kind {
                 Kind::File if entry.sparse.is_none() => {
                     left = left.checked_sub(entry.size).ok_or_else(|| {
-                        Error::archive(ACT, format!("it has more than {} bytes", self.limits.bytes))
+                        Error::archive(OPERATION, format!("it has more than {} bytes", self.limits.bytes))
                     })?;
                     let stored = self.take_file(&mut reader, entry.size).map_err(&failed)?;
                     files.blobs.insert(path, stored);
@@ -165,8 +169,8 @@ impl Store {
                 Kind::Symlink => {
                     // The oldest format has links between equal layers: `<id>/layer.tar ->
                     // ../<other>/layer.tar`.
-                    let folder = Path::new(&path).parent().unwrap_or(Path::new(""));
-                    let target = folder.join(String::from_utf8_lossy(&entry.link).as_ref());
+                    let dir = Path::new(&path).parent().unwrap_or(Path::new(""));
+                    let target = dir.join(String::from_utf8_lossy(&entry.link).as_ref());
                     drop(files.links.insert(path, clean(target.as_os_str().as_encoded_bytes())));
                 }
                 _ => {}
@@ -179,7 +183,7 @@ impl Store {
         &self,
         reader: &mut TarReader<R>,
         size: u64,
-    ) -> std::result::Result<Stored, Box<dyn std::error::Error + Send + Sync>> {
+    ) -> std::result::Result<StoredBlob, Box<dyn std::error::Error + Send + Sync>> {
         let mut ingest = self.content.ingest()?;
         while ingest.length() < size {
             let data = reader.data()?;
@@ -204,7 +208,7 @@ impl Store {
             let name = name_of(&entry).or(name);
             let Ok(text) = self.content.read(&entry.digest, MAX_MANIFEST) else { continue };
             check_size("a manifest", &entry, text.len() as u64)?;
-            let head: Head = parse(&text, "a manifest")?;
+            let head: ManifestProbe = parse(&text, "a manifest")?;
             let nested = head.manifests.is_some() || is_index(&entry.media_type) && head.config.is_none();
             if nested && depth < 4 {
                 let index: Index = parse(&text, "an index")?;
@@ -223,9 +227,9 @@ impl Store {
         &self,
         files: &Files,
         image: &ArchivedImage,
-        config: Stored,
+        config: StoredBlob,
         known: &[IndexEntry],
-    ) -> Result<Loaded> {
+    ) -> Result<LoadedImage> {
         let names = image.repo_tags.iter().map(|tag| {
             let name = Reference::parse(tag)?;
             // The archive may lie about the image's digest, so it is computed.
@@ -233,7 +237,7 @@ impl Store {
         });
         let names: Vec<Reference> = names.collect::<Result<_>>()?;
         // What is missing may be here already; see `Store::save_as`.
-        let blobs: Vec<Option<Stored>> = image.layers.iter().map(|path| files.find(path)).collect();
+        let blobs: Vec<Option<StoredBlob>> = image.layers.iter().map(|path| files.find(path)).collect();
         let chains = chain_ids(&self.config_document(&config.digest)?.rootfs.diff_ids);
         for ((path, blob), chain) in image.layers.iter().zip(&blobs).zip(chains) {
             if blob.is_none() && self.known_layer(&chain).is_none() {
@@ -253,7 +257,7 @@ impl Store {
             }
             None => {
                 let blob =
-                    |blob: &Option<Stored>| blob.map(|blob| Descriptor::new("", blob.digest, blob.size));
+                    |blob: &Option<StoredBlob>| blob.map(|blob| Descriptor::new("", blob.digest, blob.size));
                 let layers: Vec<Option<Descriptor>> = blobs.iter().map(blob).collect();
                 self.load_layers(config, &layers, None, names)
             }
@@ -262,7 +266,7 @@ impl Store {
 
     /// An image of an OCI layout, if all its parts are there. Images for other platforms, whose layers were
     /// left out, and attestations are skipped.
-    fn complete<'a>(&self, entry: &'a IndexEntry) -> Result<Option<Complete<'a>>> {
+    fn complete<'a>(&self, entry: &'a IndexEntry) -> Result<Option<CompleteImage<'a>>> {
         let manifest = &entry.manifest;
         if manifest.check_is_image().is_err() {
             return Ok(None);
@@ -273,13 +277,13 @@ impl Store {
             check_size("a blob", blob, size)?;
         }
         let config = manifest.config.digest;
-        let config = Stored { digest: config, size: self.content.size(&config)? };
+        let config = StoredBlob { digest: config, size: self.content.size(&config)? };
         let document = self.config_document(&config.digest)?;
-        let image = Complete { entry, config, platform: document.platform() };
+        let image = CompleteImage { entry, config, platform: document.platform() };
         Ok(Some(image).filter(|_| document.os != "unknown"))
     }
 
-    fn load_complete(&self, image: &Complete<'_>) -> Result<Loaded> {
+    fn load_complete(&self, image: &CompleteImage<'_>) -> Result<LoadedImage> {
         let entry = image.entry;
         let name = entry.name.as_deref().and_then(|name| Reference::parse(name).ok());
         let names = name.filter(|name| name.digest().is_none()).into_iter().collect();
@@ -293,21 +297,23 @@ impl Store {
 
     fn load_layers(
         &self,
-        config: Stored,
+        config: StoredBlob,
         blobs: &[Option<Descriptor>],
         manifest: Option<&Descriptor>,
         names: Vec<Reference>,
-    ) -> Result<Loaded> {
+    ) -> Result<LoadedImage> {
         let document = self.config_document(&config.digest)?;
         let diff_ids = &document.rootfs.diff_ids;
         if diff_ids.len() != blobs.len() || blobs.len() > MAX_LAYERS {
             let what = format!("an image has {} layers, its configuration {}", blobs.len(), diff_ids.len());
-            return Err(Error::archive(ACT, what));
+            return Err(Error::archive(OPERATION, what));
         }
         let mut layers = Vec::new();
         for ((blob, diff_id), chain) in blobs.iter().zip(diff_ids).zip(chain_ids(diff_ids)) {
             let Some(blob) = blob else {
-                layers.push(self.known_layer(&chain).ok_or_else(|| Error::archive(ACT, "it lacks a layer"))?);
+                layers.push(
+                    self.known_layer(&chain).ok_or_else(|| Error::archive(OPERATION, "it lacks a layer"))?,
+                );
                 continue;
             };
             layers.push(self.load_layer(
@@ -340,7 +346,7 @@ impl Store {
             shown.push(name.familiar());
             self.put_image(image, record.clone(), Some(name))?;
         }
-        Ok(Loaded { image, names: shown })
+        Ok(LoadedImage { image, names: shown })
     }
 
     /// The chain ids of all layers of images here.
@@ -372,7 +378,7 @@ impl Store {
         let compression = decoder.compression();
         if !matches!(compression, Compression::Gzip | Compression::Zstd) && !keep {
             let file = self.content.open_blob(&blob.digest)?;
-            let layer = self.create_layer(LayerSource::Tar(Box::new(file)), below, Bytes::Named)?;
+            let layer = self.create_layer(LayerSource::Tar(Box::new(file)), below, DigestPolicy::Named)?;
             if layer.diff_id != *diff_id {
                 let source =
                     crate::layer::LayerError::WrongDiffId { expected: *diff_id, actual: layer.diff_id };
@@ -399,8 +405,8 @@ impl Store {
     /// Blocks.
     pub(crate) fn check_diff_id(&self, blob: &Digest, expected: &Digest) -> Result<()> {
         let path = self.content.path(blob);
-        let mut reader =
-            Expanded::new(self.content.open_blob(blob)?, self.limits).map_err(Error::io("read", &path))?;
+        let mut reader = DecompressedReader::new(self.content.open_blob(blob)?, self.limits)
+            .map_err(Error::io("read", &path))?;
         let mut hasher = Hasher::default();
         let mut buffer = vec![0u8; 256 * 1024];
         loop {
@@ -420,19 +426,19 @@ impl Store {
 }
 
 /// An image of an OCI layout that has all its parts.
-struct Complete<'a> {
+struct CompleteImage<'a> {
     entry: &'a IndexEntry,
-    config: Stored,
+    config: StoredBlob,
     platform: Platform,
 }
 
 fn missing(path: &str) -> Error {
-    Error::archive(ACT, format!("file {path:?} is missing"))
+    Error::archive(OPERATION, format!("file {path:?} is missing"))
 }
 
 fn no_such_platform(wanted: &Platform, others: &BTreeSet<String>) -> Error {
     let list: Vec<&str> = others.iter().map(String::as_str).take(50).collect();
-    Error::archive(ACT, format!("none of its images is for {wanted}: it has {}", list.join(", ")))
+    Error::archive(OPERATION, format!("none of its images is for {wanted}: it has {}", list.join(", ")))
 }
 
 fn check_size(what: &str, named: &Descriptor, found: u64) -> Result<()> {
@@ -441,13 +447,13 @@ fn check_size(what: &str, named: &Descriptor, found: u64) -> Result<()> {
         return Ok(());
     }
     let Descriptor { digest, size, .. } = named;
-    Err(Error::archive(ACT, format!("{what}, {digest}, has {found} bytes instead of {size}")))
+    Err(Error::archive(OPERATION, format!("{what}, {digest}, has {found} bytes instead of {size}")))
 }
 
 /// What tells an index from a manifest.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Head {
+struct ManifestProbe {
     manifests: Option<json::Value>,
     config: Option<json::Value>,
 }
@@ -470,7 +476,7 @@ fn name_of(entry: &Descriptor) -> Option<String> {
 /// The files of an archive by their paths in it.
 #[derive(Default)]
 struct Files {
-    blobs: HashMap<String, Stored>,
+    blobs: HashMap<String, StoredBlob>,
     links: HashMap<String, String>,
 }
 
@@ -479,7 +485,7 @@ impl Files {
         self.blobs.keys().chain(self.links.keys()).map(String::as_str)
     }
 
-    fn find(&self, path: &str) -> Option<Stored> {
+    fn find(&self, path: &str) -> Option<StoredBlob> {
         let mut path = clean(path.as_bytes());
         // Links of links; more than this is a loop.
         for _ in 0..16 {
@@ -512,5 +518,6 @@ fn clean(path: &[u8]) -> String {
 }
 
 fn parse<T: serde::de::DeserializeOwned>(text: &[u8], what: &str) -> Result<T> {
-    crate::oci::read(text).map_err(|error| Error::archive_because(ACT, format!("{what} is not valid"), error))
+    crate::oci::read(text)
+        .map_err(|error| Error::archive_because(OPERATION, format!("{what} is not valid"), error))
 }

@@ -88,7 +88,7 @@ impl Descriptor {
     }
 
     /// Whether it is a layer that registries need not have.
-    pub fn is_foreign(&self) -> bool {
+    pub fn is_non_distributable(&self) -> bool {
         self.media_type.contains(".foreign.") || self.media_type.contains(".nondistributable.")
     }
 }
@@ -405,7 +405,7 @@ pub enum Compression {
 
 impl Compression {
     /// How many bytes at the start tell.
-    pub const TELLING: u64 = 10;
+    pub const MAGIC_LEN: u64 = 10;
 
     /// The format according to the first bytes. Media types are wrong too often to be trusted.
     pub fn detect(start: &[u8]) -> Compression {
@@ -441,7 +441,7 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     for diff_id in diff_ids {
         let id = match chain.last() {
             None => *diff_id,
-            Some(parent) => Digest::of(format!("{parent} {diff_id}").as_bytes()),
+            Some(parent) => Digest::from_content(format!("{parent} {diff_id}").as_bytes()),
         };
         chain.push(id);
     }
@@ -478,7 +478,7 @@ mod tests {
     fn a_bad_document_is_refused_by_the_member_that_is_wrong() {
         let refused = |text: &str| read::<Manifest>(text.as_bytes()).expect_err(text).to_string();
         assert!(refused(r#"{"layers":[]}"#).contains("config"));
-        let digest = Digest::of(b"");
+        let digest = Digest::from_content(b"");
         let text = format!(r#"{{"config":{{"digest":"{digest}"}},"layers":[{{"digest":"sha256:abc"}}]}}"#);
         assert!(refused(&text).starts_with("layers.0.digest: "), "{}", refused(&text));
         let text = format!(r#"{{"config":{{"digest":"{digest}","size":"7"}},"layers":null}}"#);
@@ -487,9 +487,9 @@ mod tests {
 
     #[test]
     fn the_chain_starts_with_the_lowest_layer() {
-        let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
+        let (a, b) = (Digest::from_content(b"a"), Digest::from_content(b"b"));
         let chain = chain_ids(&[a, b]);
         assert_eq!(chain[0], a);
-        assert_eq!(chain[1], Digest::of(format!("{a} {b}").as_bytes()));
+        assert_eq!(chain[1], Digest::from_content(format!("{a} {b}").as_bytes()));
     }
 }

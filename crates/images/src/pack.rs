@@ -42,20 +42,20 @@ pub enum PackError {
 type Result<T> = std::result::Result<T, PackError>;
 
 /// How much of a file is read at once.
-const PIECE: usize = 128 * 1024;
+const CHUNK_SIZE: usize = 128 * 1024;
 /// So many folders are listed by one thread at a time.
-const FOLDERS: usize = 16;
+const DIR_BATCH_SIZE: usize = 16;
 
 /// An object in a tree.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct TreeEntry {
     /// Its path beneath the root.
     pub path: PathBuf,
     /// Its attributes.
     pub stat: Stat,
 }
 
-impl Found {
+impl TreeEntry {
     /// What kind of object it is.
     pub fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.stat.st_mode)
@@ -63,19 +63,18 @@ impl Found {
 }
 
 /// Everything beneath a root, sorted by path, without the root itself. Links are not followed.
-pub fn walk(root: &Root) -> Result<Vec<Found>> {
+pub fn walk(root: &Root) -> Result<Vec<TreeEntry>> {
     let mut listed = HashMap::new();
     let mut level = vec![PathBuf::new()];
     while !level.is_empty() {
-        let groups: Vec<_> = level.chunks(FOLDERS).collect();
+        let groups: Vec<_> = level.chunks(DIR_BATCH_SIZE).collect();
         let mut next = Vec::new();
-        let work =
-            |group: &&[PathBuf]| group.iter().map(|folder| list(root, folder)).collect::<Result<Vec<_>>>();
+        let work = |group: &&[PathBuf]| group.iter().map(|dir| list(root, dir)).collect::<Result<Vec<_>>>();
         in_order(&groups, work, |group, lists| {
-            for (folder, list) in group.iter().zip(lists?) {
-                let folders = list.iter().filter(|found| found.kind() == FileType::Directory);
-                next.extend(folders.map(|found| found.path.clone()));
-                listed.insert(folder.clone(), list);
+            for (dir, list) in group.iter().zip(lists?) {
+                let dirs = list.iter().filter(|found| found.kind() == FileType::Directory);
+                next.extend(dirs.map(|found| found.path.clone()));
+                listed.insert(dir.clone(), list);
             }
             Ok::<_, PackError>(())
         })?;
@@ -94,16 +93,16 @@ pub fn walk(root: &Root) -> Result<Vec<Found>> {
 }
 
 /// What is in a folder, the last name first.
-fn list(root: &Root, folder: &Path) -> Result<Vec<Found>> {
-    let fd = match root.open_dir(folder) {
+fn list(root: &Root, dir: &Path) -> Result<Vec<TreeEntry>> {
+    let fd = match root.open_dir(dir) {
         // It was removed or replaced since its parent was listed.
         Err(error) if vanished(error.kind()) => return Ok(Vec::new()),
         other => other?,
     };
-    let names = list_dir(fd.as_fd()).map_err(|source| PackError::Read { path: folder.to_owned(), source })?;
+    let names = list_dir(fd.as_fd()).map_err(|source| PackError::Read { path: dir.to_owned(), source })?;
     let look = |name: OsString| {
         let stat = rustix::fs::statat(&fd, &name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
-        Some(Found { path: folder.join(name), stat })
+        Some(TreeEntry { path: dir.join(name), stat })
     };
     Ok(names.into_iter().rev().filter_map(look).collect())
 }
@@ -118,12 +117,12 @@ pub fn pack(root: &Root, out: &mut dyn Write, whiteouts: Whiteouts) -> Result<()
     let all = walk(root)?;
     let links = first_names(&all);
     Packer::new(root, out, whiteouts, &links).add_all(&all)?;
-    out.write_all(&END).map_err(PackError::Write)
+    out.write_all(&END_OF_ARCHIVE).map_err(PackError::Write)
 }
 
 /// The same without whiteouts, and with an entry `./` for the owner, the mode and the attributes of the root itself.
 pub fn pack_with_root(root: &Root, out: &mut dyn Write) -> Result<()> {
-    let own = Found { path: PathBuf::from("."), stat: root.stat("", Links::Follow)? };
+    let own = TreeEntry { path: PathBuf::from("."), stat: root.stat("", Links::Follow)? };
     Packer::new(root, out, Whiteouts::Literal, &Names::new()).add(&own)?;
     pack(root, out, Whiteouts::Literal)
 }
@@ -134,30 +133,30 @@ pub struct Branch<'a> {
     /// The tree.
     pub root: &'a Root,
     /// The folder for it in the archive; empty: the top.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The time of all its files, in place of their own.
     pub time: Option<i64>,
 }
 
 /// Writes several trees as one tarball.
 pub fn pack_branches(branches: &[Branch<'_>], out: &mut dyn Write) -> Result<()> {
-    for Branch { root, folder, time } in branches {
+    for Branch { root, dir, time } in branches {
         let all = walk(root)?;
         let links = first_names(&all);
-        if !folder.as_os_str().is_empty() {
-            write_folder(out, &folder.display().to_string(), time.unwrap_or(0))?;
+        if !dir.as_os_str().is_empty() {
+            write_dir(out, &dir.display().to_string(), time.unwrap_or(0))?;
         }
         let packer = Packer::new(root, out, Whiteouts::Literal, &links);
-        Packer { folder, time: *time, ..packer }.add_all(&all)?;
+        Packer { dir, time: *time, ..packer }.add_all(&all)?;
     }
-    out.write_all(&END).map_err(PackError::Write)
+    out.write_all(&END_OF_ARCHIVE).map_err(PackError::Write)
 }
 
 /// Two empty blocks end an archive.
-const END: [u8; 1024] = [0; 1024];
+const END_OF_ARCHIVE: [u8; 1024] = [0; 1024];
 /// So many files are packed by one thread, if they are small together.
-const MANY: usize = 256;
-const SMALL: i64 = 4 << 20;
+const MAX_BATCH_FILES: usize = 256;
+const MAX_BATCH_BYTES: i64 = 4 << 20;
 
 /// The same for a layer, which nobody changes any more. Small files are read on all processors, because opening them
 /// takes most of the time. Gives the number of bytes in the files.
@@ -173,14 +172,14 @@ pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
         let time = FileTime { seconds, nanoseconds: 0 };
         root.set_times(path, Links::Keep, (time, time))
     };
-    for Found { path, stat } in &mut all {
+    for TreeEntry { path, stat } in &mut all {
         let is_like_a_mark = || path.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT));
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Socket => {
-                let folder = path.parent().unwrap_or(Path::new(""));
-                let before = root.stat(folder, Links::Keep)?;
+                let dir = path.parent().unwrap_or(Path::new(""));
+                let before = root.stat(dir, Links::Keep)?;
                 root.unlink(&*path)?;
-                set_time(folder, before.st_mtime)?;
+                set_time(dir, before.st_mtime)?;
             }
             FileType::RegularFile if stat.st_mtime <= 0 && is_like_a_mark() => {
                 stat.st_mtime = 1;
@@ -192,12 +191,12 @@ pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
     pack_found(root, &all, out)
 }
 
-fn pack_found(root: &Root, all: &[Found], out: &mut dyn Write) -> Result<u64> {
+fn pack_found(root: &Root, all: &[TreeEntry], out: &mut dyn Write) -> Result<u64> {
     let links = first_names(all);
-    let parts: Vec<_> = all.chunks(MANY).collect();
-    let work = |part: &&[Found]| {
+    let parts: Vec<_> = all.chunks(MAX_BATCH_FILES).collect();
+    let work = |part: &&[TreeEntry]| {
         let size = part.iter().fold(0, |sum: i64, found| sum.saturating_add(found.stat.st_size));
-        (size <= SMALL).then(|| {
+        (size <= MAX_BATCH_BYTES).then(|| {
             let mut packed = Vec::with_capacity(usize::try_from(size).unwrap_or(0) + part.len() * 1024);
             Packer::of_layer(root, &mut packed, &links).add_all(part).map(|bytes| (bytes, packed))
         })
@@ -210,14 +209,14 @@ fn pack_found(root: &Root, all: &[Found], out: &mut dyn Write) -> Result<u64> {
         };
         Ok::<_, PackError>(())
     })?;
-    out.write_all(&END).map_err(PackError::Write)?;
+    out.write_all(&END_OF_ARCHIVE).map_err(PackError::Write)?;
     Ok(bytes)
 }
 
 /// The first name of each object that has several.
-fn first_names(all: &[Found]) -> Names<'_> {
+fn first_names(all: &[TreeEntry]) -> Names<'_> {
     let mut names = Names::new();
-    let other = |found: &&Found| {
+    let other = |found: &&TreeEntry| {
         found.stat.st_nlink > 1
             && !matches!(found.kind(), FileType::Directory | FileType::Socket)
             && !is_overlay_whiteout(&found.stat)
@@ -254,7 +253,7 @@ pub(crate) fn write_head(out: &mut dyn Write, path: &str, size: u64) -> Result<(
 }
 
 /// Writes one folder of an archive.
-pub(crate) fn write_folder(out: &mut dyn Write, path: &str, modified: i64) -> Result<()> {
+pub(crate) fn write_dir(out: &mut dyn Write, path: &str, modified: i64) -> Result<()> {
     let path = format!("{path}/").into();
     let header = Header { path, flag: b'5', mode: 0o755, modified, ..Header::default() };
     out.write_all(&header.block()).map_err(PackError::Write)
@@ -265,7 +264,7 @@ struct Packer<'a, 'o> {
     out: &'o mut dyn Write,
     whiteouts: Whiteouts,
     /// The folder of the tree in the archive.
-    folder: &'a Path,
+    dir: &'a Path,
     /// The time of all files, in place of their own.
     time: Option<i64>,
     links: &'a Names<'a>,
@@ -286,8 +285,8 @@ impl<'a, 'o> Packer<'a, 'o> {
         links: &'a Names<'a>,
     ) -> Packer<'a, 'o> {
         let (bytes, buffer, parent, time) = Default::default();
-        let folder = Path::new("");
-        Packer { root, out, whiteouts, folder, time, links, bytes, buffer, is_still: false, parent }
+        let dir = Path::new("");
+        Packer { root, out, whiteouts, dir, time, links, bytes, buffer, is_still: false, parent }
     }
 
     fn of_layer(root: &'a Root, out: &'o mut dyn Write, links: &'a Names<'a>) -> Packer<'a, 'o> {
@@ -295,24 +294,24 @@ impl<'a, 'o> Packer<'a, 'o> {
     }
 
     /// Gives the bytes in the files.
-    fn add_all(mut self, all: &[Found]) -> Result<u64> {
+    fn add_all(mut self, all: &[TreeEntry]) -> Result<u64> {
         for found in all {
             self.add(found)?;
         }
         Ok(self.bytes)
     }
 
-    fn add(&mut self, found: &Found) -> Result<()> {
+    fn add(&mut self, found: &TreeEntry) -> Result<()> {
         if is_overlay_whiteout(&found.stat) {
             return match self.whiteouts {
                 Whiteouts::Overlay => self.mark(&found.path, WHITEOUT, found.path.file_name()),
                 Whiteouts::Literal => Ok(()),
             };
         }
-        let mut header = Header::of(&self.folder.join(&found.path), &found.stat);
+        let mut header = Header::from_stat(&self.dir.join(&found.path), &found.stat);
         header.modified = self.time.unwrap_or(header.modified);
         match found.kind() {
-            FileType::Directory => return self.folder(found, header),
+            FileType::Directory => return self.dir(found, header),
             FileType::Socket => return Ok(()),
             _ => {}
         }
@@ -320,7 +319,7 @@ impl<'a, 'o> Packer<'a, 'o> {
             let first = self.links.get(&(found.stat.st_dev, found.stat.st_ino));
             if let Some(first) = first.filter(|first| first.as_os_str() != found.path.as_os_str()) {
                 header.flag = b'1';
-                header.link = self.folder.join(first).into_os_string().into_vec();
+                header.link = self.dir.join(first).into_os_string().into_vec();
                 return self.emit(&header);
             }
         }
@@ -351,7 +350,7 @@ impl<'a, 'o> Packer<'a, 'o> {
         }
     }
 
-    fn folder(&mut self, found: &Found, mut header: Header) -> Result<()> {
+    fn dir(&mut self, found: &TreeEntry, mut header: Header) -> Result<()> {
         header.flag = b'5';
         header.path.push(b'/');
         header.xattrs = self.xattrs(&found.path);
@@ -363,7 +362,7 @@ impl<'a, 'o> Packer<'a, 'o> {
         Ok(())
     }
 
-    fn file(&mut self, found: &Found, mut header: Header) -> Result<()> {
+    fn file(&mut self, found: &TreeEntry, mut header: Header) -> Result<()> {
         let mut file = match self.open(&found.path) {
             Ok(file) => file,
             Err(error) if vanished(error.kind()) => return Ok(()),
@@ -378,7 +377,7 @@ impl<'a, 'o> Packer<'a, 'o> {
         self.emit(&header)?;
         let mut left = header.size;
         let buffer = &mut self.buffer;
-        let piece = usize::try_from(left).unwrap_or(PIECE).min(PIECE);
+        let piece = usize::try_from(left).unwrap_or(CHUNK_SIZE).min(CHUNK_SIZE);
         buffer.resize(buffer.len().max(piece), 0);
         while left > 0 {
             let want = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
@@ -403,10 +402,10 @@ impl<'a, 'o> Packer<'a, 'o> {
             // meanwhile.
             return self.root.open_regular(path, Links::Keep);
         };
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let dir = path.parent().unwrap_or(Path::new(""));
         let parent = match self.parent.take() {
-            Some((last, fd)) if last.as_os_str() == folder.as_os_str() => (last, fd),
-            _ => (folder.to_owned(), self.root.open_dir(folder)?),
+            Some((last, fd)) if last.as_os_str() == dir.as_os_str() => (last, fd),
+            _ => (dir.to_owned(), self.root.open_dir(dir)?),
         };
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         // A new time of access would have to be written for each file.
@@ -504,7 +503,7 @@ fn octal<const DIGITS: usize>(value: u64) -> [u8; DIGITS] {
 }
 
 impl Header {
-    fn of(path: &Path, stat: &Stat) -> Header {
+    fn from_stat(path: &Path, stat: &Stat) -> Header {
         Header {
             path: path.as_os_str().as_bytes().to_vec(),
             flag: b'0',

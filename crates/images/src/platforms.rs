@@ -11,7 +11,7 @@ use gantry_model::digest::ImageId;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 
-use crate::catalog::{Change, ImageRecord, PinRecord, SOON, State};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, PinRecord, State};
 use crate::error::{Error, Result};
 use crate::images::{InUse, Removed, conflict, tag_changes};
 use crate::oci::{Descriptor, Index, IndexPlatform, OCI_INDEX};
@@ -109,7 +109,7 @@ impl Store {
         ordered.sort_by_key(|image| !runs(image));
         ordered.dedup();
         let main = *ordered.first().ok_or_else(|| Error::NoSuchImage(String::new()))?;
-        self.catalog.change_loosely(SOON, |state| {
+        self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
             if let Some(gone) = ordered.iter().find(|image| !state.images.contains_key(&image.digest())) {
                 return Err(Error::NoSuchImage(gone.to_string()));
             }

@@ -103,13 +103,13 @@ impl ProgressSink for tokio::sync::mpsc::UnboundedSender<Progress> {
 
 /// Lets through what a human eye can follow.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     last: Option<Instant>,
 }
 
-impl Pace {
-    pub fn new() -> Pace {
-        Pace { last: None }
+impl Throttle {
+    pub fn new() -> Throttle {
+        Throttle { last: None }
     }
 
     pub fn due(&mut self) -> bool {

@@ -14,8 +14,8 @@ use jiff::Timestamp;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::catalog::{Change, ImageRecord, LayerRef, SOON, chain_of};
-use crate::client::{Access, Client, Fetched, Registries, RegistryAuth};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, LayerRef, chain_of};
+use crate::client::{Access, Client, FetchedManifest, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::oci::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageConfig, Index, MAX_CONFIG, MAX_LAYERS, Manifest,
@@ -31,15 +31,15 @@ mod layout;
 mod plugin;
 mod verify;
 
-pub use cache::ForeignCache;
+pub use cache::RemoteCache;
 use download::LayerTask;
 pub use layout::LayoutImage;
-pub use plugin::{PluginOffer, PluginPackage};
-pub use verify::Verified;
+pub use plugin::{PluginPackage, RemotePlugin};
+pub use verify::VerifiedImage;
 pub(crate) use verify::admit;
 
 /// Layers in flight. The second one keeps the other core busy; a third one only slows both down.
-const IN_FLIGHT: usize = 2;
+const LAYER_CONCURRENCY: usize = 2;
 
 /// How to pull.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +54,7 @@ pub struct PullOptions {
 
 /// What a pull did.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pulled {
+pub struct PullOutcome {
     /// The image.
     pub image: ImageId,
     /// Digest of the manifest or index that the name leads to.
@@ -65,7 +65,7 @@ pub struct Pulled {
 
 /// What a name leads to at its registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remote {
+pub struct RemoteImage {
     /// Media type of the manifest or index.
     pub media_type: String,
     /// Its digest.
@@ -83,7 +83,7 @@ impl Store {
         reference: &'a Reference,
         options: &'a PullOptions,
         progress: Arc<dyn ProgressSink>,
-    ) -> BoxFuture<'a, Result<Pulled>> {
+    ) -> BoxFuture<'a, Result<PullOutcome>> {
         Box::pin(async move {
             let reference = reference.clone().with_default_tag();
             // What one mirror has given stays for the next one.
@@ -102,7 +102,7 @@ impl Store {
         repository: &Reference,
         options: &PullOptions,
         progress: Arc<dyn ProgressSink>,
-    ) -> Result<Vec<Pulled>> {
+    ) -> Result<Vec<PullOutcome>> {
         let tags = self.tags_from_any(repository, options).await?;
         let mut pulled = Vec::with_capacity(tags.len());
         for tag in tags.into_iter().filter(|tag| !is_of_signatures(tag)) {
@@ -123,7 +123,7 @@ impl Store {
             let host = mirror.host.clone();
             let tags = async { Client::at_mirror(mirror, repository, registries).await?.tags().await };
             match tags.await.map_err(Error::from).and_then(some) {
-                Err(error) => told(&host, repository, &error),
+                Err(error) => log_mirror_failure(&host, repository, &error),
                 found => return found,
             }
         }
@@ -137,7 +137,7 @@ impl Store {
         reference: &Reference,
         options: &PullOptions,
         progress: &Arc<dyn ProgressSink>,
-    ) -> Result<(Pulled, String)> {
+    ) -> Result<(PullOutcome, String)> {
         let registries = &options.registries;
         for mirror in registries.before(reference.domain()) {
             let host = mirror.host.clone();
@@ -146,7 +146,7 @@ impl Store {
                 Err(error) => Err(error.into()),
             };
             match result {
-                Err(error) if next_may_do_better(&error) => told(&host, reference, &error),
+                Err(error) if next_may_do_better(&error) => log_mirror_failure(&host, reference, &error),
                 other => return other,
             }
         }
@@ -160,7 +160,7 @@ impl Store {
         reference: &Reference,
         options: &PullOptions,
         progress: &Arc<dyn ProgressSink>,
-    ) -> Result<(Pulled, String)> {
+    ) -> Result<(PullOutcome, String)> {
         let lease = self.narrow_lease();
         let selector = reference.selector();
         let top = client.manifest(&selector).await?;
@@ -184,11 +184,11 @@ impl Store {
         let manifest = with_sizes(&client, manifest).await?;
         let pairs = manifest.layers.iter().cloned().zip(config.rootfs.diff_ids.iter().copied());
         let wanted: Vec<LayerRef> = pairs.map(|(blob, diff_id)| LayerRef { blob, diff_id }).collect();
-        self.make_room(&lease, &wanted).await;
+        self.reserve_space(&lease, &wanted).await;
         let layers = self.pull_layers(client, reference, &manifest, &config, progress).await?;
         let runs_here = runs(&Platform::host(), &config);
         let pulled =
-            Finished { reference: reference.clone(), top, fetched, manifest, raw, layers, runs_here };
+            FinishedPull { reference: reference.clone(), top, fetched, manifest, raw, layers, runs_here };
         let store = Arc::clone(self);
         blocking("recording the image", move || {
             // The pull may be given up meanwhile.
@@ -205,7 +205,7 @@ impl Store {
         reference: &Reference,
         auth: Option<RegistryAuth>,
         registries: &Arc<Registries>,
-    ) -> Result<Remote> {
+    ) -> Result<RemoteImage> {
         let reference = reference.clone().with_default_tag();
         for mirror in registries.before(reference.domain()) {
             let host = mirror.host.clone();
@@ -214,7 +214,7 @@ impl Store {
                 Err(error) => Err(error.into()),
             };
             match result {
-                Err(error) if next_may_do_better(&error) => told(&host, &reference, &error),
+                Err(error) if next_may_do_better(&error) => log_mirror_failure(&host, &reference, &error),
                 other => return other,
             }
         }
@@ -222,7 +222,7 @@ impl Store {
         self.remote_at(&client, &reference).await
     }
 
-    async fn remote_at(&self, client: &Client, reference: &Reference) -> Result<Remote> {
+    async fn remote_at(&self, client: &Client, reference: &Reference) -> Result<RemoteImage> {
         let fetched = client.manifest(&reference.selector()).await?;
         let media_type = media_type_of(&fetched, reference)?;
         let platforms = if is_index(&media_type) {
@@ -234,10 +234,10 @@ impl Store {
             let (config, _) = self.fetch_config(client, reference, &manifest).await?;
             vec![config.platform()]
         };
-        Ok(Remote { media_type, digest: fetched.digest, size: fetched.content.len() as u64, platforms })
+        Ok(RemoteImage { media_type, digest: fetched.digest, size: fetched.content.len() as u64, platforms })
     }
 
-    fn report_end(&self, (pulled, name): &(Pulled, String), progress: &Arc<dyn ProgressSink>) {
+    fn report_end(&self, (pulled, name): &(PullOutcome, String), progress: &Arc<dyn ProgressSink>) {
         let message = |text| progress.report(Progress::Message { id: None, text });
         message(format!("Digest: {}", pulled.digest));
         message(match pulled.up_to_date {
@@ -286,7 +286,7 @@ impl Store {
         progress: &Arc<dyn ProgressSink>,
     ) -> Result<Vec<LayerRef>> {
         let chain = chain_ids(&config.rootfs.diff_ids);
-        let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
+        let in_flight = Arc::new(Semaphore::new(LAYER_CONCURRENCY));
         let mut tasks = JoinSet::new();
         let pairs = manifest.layers.iter().zip(&config.rootfs.diff_ids);
         for (index, ((descriptor, diff_id), chain)) in pairs.zip(chain).enumerate() {
@@ -316,7 +316,7 @@ impl Store {
     }
 
     /// Stores the documents, and records the image and its names. Blocks.
-    fn finish(&self, done: Finished) -> Result<(Pulled, String)> {
+    fn finish(&self, done: FinishedPull) -> Result<(PullOutcome, String)> {
         self.complete_layers(&chain_of(&done.layers))?;
         let id = self.content.put(&done.raw)?;
         self.content.put(&done.fetched.content)?;
@@ -336,7 +336,7 @@ impl Store {
         let reference = &done.reference;
         let blobs: Vec<Digest> = done.manifest.layers.iter().map(|layer| layer.digest).collect();
         let is_index = !manifest_is_direct(&done.top, &done.fetched);
-        let up_to_date = self.catalog.change_loosely(SOON, |state| {
+        let up_to_date = self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
             let pin = reference.with_digest(done.top.digest);
             let name = if reference.digest().is_some() { &pin } else { reference };
             let known = state.images.get(&id);
@@ -359,17 +359,17 @@ impl Store {
             changes.extend(source_changes(state, &blobs, &reference.name()));
             Ok::<_, Error>((changes, up_to_date))
         })?;
-        Ok((Pulled { image, digest: done.top.digest, up_to_date }, reference.familiar()))
+        Ok((PullOutcome { image, digest: done.top.digest, up_to_date }, reference.familiar()))
     }
 }
 
 /// The manifest for the platform: the document itself, or the best match in an index.
-async fn choose<F: Future<Output = Result<Fetched>>>(
+async fn choose<F: Future<Output = Result<FetchedManifest>>>(
     read: impl Fn(Digest) -> F,
     reference: &Reference,
-    top: &Fetched,
+    top: &FetchedManifest,
     platform: &Platform,
-) -> Result<(Fetched, Manifest)> {
+) -> Result<(FetchedManifest, Manifest)> {
     let mut document = top.clone();
     // An index may contain indexes, but no honest one nests them deeper than this.
     for _ in 0..4 {
@@ -398,9 +398,9 @@ async fn choose<F: Future<Output = Result<Fetched>>>(
 async fn choose_at(
     client: &Client,
     reference: &Reference,
-    top: &Fetched,
+    top: &FetchedManifest,
     platform: &Platform,
-) -> Result<(Fetched, Manifest)> {
+) -> Result<(FetchedManifest, Manifest)> {
     let read = |digest: Digest| async move { Ok(client.manifest(&digest.to_string()).await?) };
     choose(read, reference, top, platform).await
 }
@@ -425,10 +425,10 @@ pub(crate) fn source_changes(
 }
 
 /// All that a pull brought, to be recorded.
-struct Finished {
+struct FinishedPull {
     reference: Reference,
-    top: Fetched,
-    fetched: Fetched,
+    top: FetchedManifest,
+    fetched: FetchedManifest,
     manifest: Manifest,
     raw: Vec<u8>,
     layers: Vec<LayerRef>,
@@ -437,7 +437,7 @@ struct Finished {
 
 /// Asks the registry for the sizes of layers that the manifest leaves out.
 async fn with_sizes(client: &Client, mut manifest: Manifest) -> Result<Manifest> {
-    let nothing = Digest::of(b"");
+    let nothing = Digest::from_content(b"");
     for layer in manifest.layers.iter_mut().filter(|layer| layer.size == 0 && layer.digest != nothing) {
         layer.size = client.blob_size(layer).await?;
     }
@@ -457,11 +457,11 @@ fn next_may_do_better(error: &Error) -> bool {
     !matches!(error, Error::NoMatchingPlatform { .. } | Error::OtherPlatform { .. })
 }
 
-fn told(mirror: &str, reference: &Reference, error: &Error) {
+fn log_mirror_failure(mirror: &str, reference: &Reference, error: &Error) {
     tracing::warn!(mirror, image = %reference, reason = gantry_model::error::chain(&error), "the mirror gave nothing; the next registry is asked");
 }
 
-fn manifest_is_direct(top: &Fetched, fetched: &Fetched) -> bool {
+fn manifest_is_direct(top: &FetchedManifest, fetched: &FetchedManifest) -> bool {
     top.digest == fetched.digest
 }
 
@@ -484,7 +484,7 @@ fn parse<T: serde::de::DeserializeOwned>(
 /// What tells an index from a manifest.
 #[derive(Default, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Head {
+struct ManifestProbe {
     schema_version: u64,
     media_type: String,
     manifests: Option<json::Value>,
@@ -493,8 +493,8 @@ struct Head {
 }
 
 /// The type of a document: its own statement, or the registry's, or a guess from its members.
-fn media_type_of(document: &Fetched, reference: &Reference) -> Result<String> {
-    let head: Head = parse(&document.content, "manifest", reference)?;
+fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<String> {
+    let head: ManifestProbe = parse(&document.content, "manifest", reference)?;
     let wrong = |what: &str| Error::Document {
         document: "manifest",
         image: reference.familiar(),

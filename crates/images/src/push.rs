@@ -13,8 +13,8 @@ use gantry_model::reference::Reference;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::catalog::{Change, ImageRecord, SOON};
-use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, Upload, pause_after};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord};
+use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, Upload, backoff};
 use crate::content::ContentStore;
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};
@@ -24,11 +24,11 @@ use crate::pull::source_changes;
 use crate::store::Store;
 
 /// Layers in flight.
-const IN_FLIGHT: usize = 3;
+const LAYER_CONCURRENCY: usize = 3;
 
 /// What a push did.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pushed {
+pub struct PushOutcome {
     /// Digest of the manifest, under which the registry stores the image.
     pub digest: Digest,
     /// Size of the manifest in bytes.
@@ -49,7 +49,7 @@ impl Store {
         auth: Option<RegistryAuth>,
         registries: &'a Arc<Registries>,
         progress: Arc<dyn ProgressSink>,
-    ) -> BoxFuture<'a, Result<Pushed>> {
+    ) -> BoxFuture<'a, Result<PushOutcome>> {
         Box::pin(async move {
             let reference = reference.clone().with_default_tag();
             let lease = self.narrow_lease();
@@ -91,7 +91,7 @@ impl Store {
             let selector = reference.selector();
             client.put_manifest(&selector, media_type, &document).await?;
             let (digest, size) = (self.content.put(&document)?, document.len() as u64);
-            self.catalog.change_loosely(SOON, |state| {
+            self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
                 let mut changes = source_changes(state, &blobs, &reference.name());
                 if images.iter().all(|image| state.images.contains_key(&image.digest())) {
                     changes.extend(lead(state, &reference.with_digest(digest), &images));
@@ -110,11 +110,13 @@ impl Store {
             for (image, (record, _)) in &packed {
                 let sent = self.push_statements(&client, &reference, image, record).await;
                 unstated = unstated.or(sent.err().map(|error| {
-                    let why = gantry_model::error::chain(&error);
-                    format!("The image is pushed, but not what is stated about it (provenance, SBOM): {why}")
+                    let reason = gantry_model::error::chain(&error);
+                    format!(
+                        "The image is pushed, but not what is stated about it (provenance, SBOM): {reason}"
+                    )
                 }));
             }
-            Ok(Pushed { digest, size, tag: reference.tag().map(str::to_owned), unstated })
+            Ok(PushOutcome { digest, size, tag: reference.tag().map(str::to_owned), unstated })
         })
     }
 
@@ -135,7 +137,7 @@ impl Store {
         config: Digest,
         progress: &Arc<dyn ProgressSink>,
     ) -> Result<()> {
-        let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
+        let in_flight = Arc::new(Semaphore::new(LAYER_CONCURRENCY));
         let mut tasks = JoinSet::new();
         let mut blobs: Vec<Descriptor> = Vec::new();
         for layer in &record.layers {
@@ -145,7 +147,7 @@ impl Store {
             }
         }
         for blob in blobs {
-            let foreign = blob.is_foreign() && !blob.urls.is_empty();
+            let foreign = blob.is_non_distributable() && !blob.urls.is_empty();
             let task = self.push_task(client, reference, blob, Arc::clone(progress));
             if foreign {
                 // Its licence forbids passing it on. The manifest says where to find it.
@@ -218,7 +220,7 @@ impl PushTask {
                 Err(Error::Client(error)) if attempt < error.retries() => {
                     tracing::debug!(%error, blob = %digest, "upload is repeated");
                     self.report(LayerStatus::Retrying, 0);
-                    pause_after(&error, attempt).await;
+                    backoff(&error, attempt).await;
                     attempt += 1;
                 }
                 Err(error) => return Err(error),

@@ -35,7 +35,7 @@ pub(crate) async fn attach(client: &Client, subject: &Descriptor, attachment: &A
         annotations: annotations.clone(),
     };
     let text = written(&manifest)?;
-    let digest = Digest::of(&text);
+    let digest = Digest::from_content(&text);
     if !client.put_referrer(&digest.to_string(), OCI_MANIFEST, &text).await? {
         let entry = Descriptor {
             artifact_type: Some(attachment.media_type.clone()),
@@ -48,7 +48,7 @@ pub(crate) async fn attach(client: &Client, subject: &Descriptor, attachment: &A
 }
 
 /// What refers to a manifest: the registry's own list, or the one that clients keep under a tag.
-pub(crate) async fn of(client: &Client, subject: &Digest) -> Result<Vec<Descriptor>> {
+pub(crate) async fn for_subject(client: &Client, subject: &Digest) -> Result<Vec<Descriptor>> {
     let Some(pages) = client.referrers(subject).await? else { return tagged(client, subject).await };
     Ok(pages.iter().map(|page| entries(page, subject)).collect::<Result<Vec<_>>>()?.concat())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gantry_model::digest::{Digest, ImageId};
 
-use crate::catalog::{Change, ContainerRecord, LATER, MountedImage};
+use crate::catalog::{Change, ContainerRecord, FLUSH_DELAY, MountedImage};
 use crate::error::{Error, Result};
 use crate::store::{Store, set_plain_mode};
 
@@ -43,7 +43,7 @@ impl Store {
         if self.catalog.read().containers.contains_key(container) {
             return Err(Error::RootfsExists(container.to_owned()));
         }
-        let rootfs = self.make_folders(container, &chain)?;
+        let rootfs = self.make_dirs(container, &chain)?;
         let put = Change::PutContainer(
             container.to_owned(),
             ContainerRecord { image: *image, chain, mounted: Vec::new() },
@@ -60,7 +60,7 @@ impl Store {
             Ok((vec![put], ()))
         });
         if let Err(Error::NoSuchImage(_)) = &kept {
-            self.trash.discard(&self.container_folder(container))?;
+            self.trash.discard(&self.container_dir(container))?;
         }
         kept.map(|()| rootfs)
     }
@@ -68,8 +68,8 @@ impl Store {
     /// As [`Store::whole_chain`], for a record that must not survive a crash of the machine without the layers.
     fn durable_chain(&self, image: &ImageId) -> Result<Vec<Digest>> {
         let chain = self.whole_chain(image)?;
-        if self.catalog.is_loose(image, &chain) {
-            self.settle()?;
+        if self.catalog.is_unsynced(image, &chain) {
+            self.flush()?;
         }
         Ok(chain)
     }
@@ -119,12 +119,12 @@ impl Store {
         Ok(std::iter::once(self.dir().join("empty")).chain(layers).collect())
     }
 
-    fn make_folders(&self, container: &str, chain: &[Digest]) -> Result<Rootfs> {
-        let folder = self.container_folder(container);
+    fn make_dirs(&self, container: &str, chain: &[Digest]) -> Result<Rootfs> {
+        let dir = self.container_dir(container);
         // Without a record it is a leftover.
-        self.trash.discard(&folder)?;
+        self.trash.discard(&dir)?;
         let rootfs = self.rootfs_of(container, chain);
-        for path in [&folder, &rootfs.upper, &rootfs.work] {
+        for path in [&dir, &rootfs.upper, &rootfs.work] {
             fs::create_dir(path).map_err(Error::io("create folder", path))?;
         }
         // The mount shows the attributes of the topmost folder as those of `/`. Layers from an older version
@@ -134,8 +134,8 @@ impl Store {
     }
 
     fn rootfs_of(&self, container: &str, chain: &[Digest]) -> Rootfs {
-        let folder = self.container_folder(container);
-        Rootfs { lower: self.lowers(chain), upper: folder.join("upper"), work: folder.join("work") }
+        let dir = self.container_dir(container);
+        Rootfs { lower: self.lowers(chain), upper: dir.join("upper"), work: dir.join("work") }
     }
 
     /// The folders of a chain, topmost first. An image without layers gets an empty folder, because overlayfs
@@ -178,23 +178,23 @@ impl Store {
     pub fn remove_rootfs(&self, container: &str) -> Result<()> {
         check_id(container)?;
         // An image that was just made of the container must not be lost together with it.
-        if self.catalog.has_loose_child(container) {
-            self.settle()?;
+        if self.catalog.has_unsynced_child(container) {
+            self.flush()?;
         }
         // If the machine crashes, the record is there again, and the engine removes it, because it has none.
-        let removed = self.catalog.change_loosely(LATER, |state| {
+        let removed = self.catalog.change_unsynced(FLUSH_DELAY, |state| {
             let found = state.containers.get(container).cloned();
             let changes = found.iter().map(|_| Change::RemoveContainer(container.to_owned())).collect();
             Ok::<_, Error>((changes, found))
         })?;
         // If the process ends now, the folder has no record, and the next open removes it.
-        self.trash.discard(&self.container_folder(container))?;
+        self.trash.discard(&self.container_dir(container))?;
         // Only the last user of layers without an image leaves something to collect.
         let gone = |image: &ImageId| !self.catalog.read().images.contains_key(&image.digest());
         let orphaned = removed
             .is_some_and(|record| gone(&record.image) || record.mounted.iter().any(|m| gone(&m.image)));
         if orphaned {
-            self.collect()?;
+            self.gc()?;
         }
         Ok(())
     }
@@ -202,7 +202,7 @@ impl Store {
     /// A container's size on disk. Walks its upper folder. Blocks.
     pub fn container_size(&self, container: &str) -> Result<ContainerSize> {
         let record = self.container_record(container)?;
-        let upper = self.container_folder(container).join("upper");
+        let upper = self.container_dir(container).join("upper");
         let writable = crate::changes::tree_size(&upper)?;
         let state = self.catalog.read();
         let image: u64 =

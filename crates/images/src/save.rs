@@ -15,20 +15,20 @@ use crate::error::{Error, Result};
 use crate::lease::Lease;
 use crate::load::ArchivedImage;
 use crate::oci::{Descriptor, Index, OCI_INDEX};
-use crate::pack::{PackError, write_file, write_folder, write_head, write_padding};
+use crate::pack::{PackError, write_dir, write_file, write_head, write_padding};
 use crate::store::Store;
 
 const LAYOUT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
 
 /// An image to save, and the names to save with it.
-struct Chosen {
+struct SelectedImage {
     id: ImageId,
     record: ImageRecord,
     names: BTreeSet<Reference>,
 }
 
 /// Images for different platforms that have the same names.
-type Group = Vec<Chosen>;
+type Group = Vec<SelectedImage>;
 
 impl Store {
     /// Writes images as an archive. A name with a tag saves that name; a repository saves all its tags; an id saves the
@@ -62,7 +62,7 @@ impl Store {
         let lease = self.lease();
         let choose = |id: &ImageId| {
             let names = names.iter().cloned().collect();
-            Ok(Chosen { id: *id, record: self.image(id)?.record, names })
+            Ok(SelectedImage { id: *id, record: self.image(id)?.record, names })
         };
         let chosen = images.iter().map(choose).collect::<Result<Group>>()?;
         Ok(self.stream(vec![chosen], known, lease))
@@ -79,7 +79,7 @@ impl Store {
         narrow.claim(chosen.iter().flatten().map(|chosen| chosen.id.digest()));
         drop(lease);
         let store = Arc::clone(self);
-        in_pieces(move |out| {
+        in_chunks(move |out| {
             let _lease = narrow;
             let written = store.write_archive(&chosen, &known, out);
             written.map_err(|error| io::Error::other(gantry_model::error::chain(&error)))
@@ -103,7 +103,7 @@ impl Store {
             let choose = |id: ImageId| {
                 let record = self.catalog.read().images.get(&id.digest()).cloned();
                 let record = record.ok_or_else(|| Error::NoSuchImage(id.to_string()))?;
-                Ok(Chosen { id, record, names: names.clone() })
+                Ok(SelectedImage { id, record, names: names.clone() })
             };
             images.into_iter().map(choose).collect()
         };
@@ -129,8 +129,8 @@ impl Store {
 
     /// Layers whose chain id is known stay out of the archive.
     fn write_archive(&self, groups: &[Group], known: &BTreeSet<Digest>, out: &mut dyn Write) -> Result<()> {
-        write_folder(out, "blobs", 0).map_err(failed)?;
-        write_folder(out, "blobs/sha256", 0).map_err(failed)?;
+        write_dir(out, "blobs", 0).map_err(failed)?;
+        write_dir(out, "blobs/sha256", 0).map_err(failed)?;
         let mut written = BTreeSet::new();
         let (mut index, mut list) = (Vec::new(), Vec::new());
         // Docker gives a name to the last image that has it, so that for this host comes last.
@@ -202,11 +202,11 @@ impl Store {
         if group.len() > 1 || !attested.is_empty() {
             // Readers that want one image expect one entry, so statements are never beside it at the top.
             let index = self.index_of(group.iter().map(|image| (&image.id, &image.record)), attested)?;
-            entry = Descriptor::new(OCI_INDEX, Digest::of(&index), index.len() as u64);
+            entry = Descriptor::new(OCI_INDEX, Digest::from_content(&index), index.len() as u64);
             documents.push(index);
         }
         for document in documents {
-            let (digest, size) = (Digest::of(&document), document.len() as u64);
+            let (digest, size) = (Digest::from_content(&document), document.len() as u64);
             if written.insert(digest) {
                 write_file(out, &blob_path(&digest), size, &mut document.as_slice()).map_err(failed)?;
             }
@@ -240,12 +240,12 @@ fn blob_path(digest: &Digest) -> String {
 }
 
 /// Runs `write` on a thread of its own, and gives what it writes in pieces. The work ends when the receiver is gone.
-pub fn in_pieces(
+pub fn in_chunks(
     write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Bytes>> {
     let (pieces, receiver) = mpsc::channel(16);
     gantry_task::spawn_blocking(move || {
-        let mut out = io::BufWriter::with_capacity(128 * 1024, PieceWriter(pieces.clone()));
+        let mut out = io::BufWriter::with_capacity(128 * 1024, ChunkWriter(pieces.clone()));
         if let Err(error) = write(&mut out).and_then(|()| out.flush()) {
             // The beginning is already sent, so only a broken stream can report the failure.
             let _ = pieces.blocking_send(Err(error));
@@ -255,9 +255,9 @@ pub fn in_pieces(
 }
 
 /// Sends what is written as pieces.
-struct PieceWriter(mpsc::Sender<io::Result<Bytes>>);
+struct ChunkWriter(mpsc::Sender<io::Result<Bytes>>);
 
-impl Write for PieceWriter {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
         sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())

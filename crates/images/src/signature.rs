@@ -22,8 +22,8 @@ pub use policy::{Policy, PolicyError};
 use tally::Tally;
 
 /// The most reasons in an error, and the most characters of each.
-const REASONS: usize = 5;
-const LONGEST_REASON: usize = 300;
+const MAX_REASONS: usize = 5;
+const MAX_REASON_LEN: usize = 300;
 
 /// Why an image is not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ pub struct Refusal {
 
 /// A signature that a rule accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Accepted {
+pub struct AcceptedSignature {
     /// The rule's name for who has made it.
     pub signer: String,
     /// Its format.
@@ -94,7 +94,7 @@ enum Family {
 }
 
 /// A signature, or why it does not count.
-type Reading = Result<Signature, String>;
+type ParsedSignature = Result<Signature, String>;
 
 impl Rule {
     /// Returns the signatures by which an image meets the rule. Each of the digests determines all of its content.
@@ -103,18 +103,18 @@ impl Rule {
         client: &Client,
         reference: &Reference,
         digests: &[Digest],
-    ) -> Result<Vec<Accepted>, SignatureError> {
+    ) -> Result<Vec<AcceptedSignature>, SignatureError> {
         let (mut tally, now) = (Tally::new(self.signers.len()), Timestamp::now());
         for digest in digests.iter().filter(|_| !self.signers.is_empty()) {
             for reading in find::all(client, digest, now).await {
                 match reading {
-                    Ok(signature) => self.judge(&signature, digest, now, &mut tally),
-                    Err(why) => tally.reasons.push((None, why)),
+                    Ok(signature) => self.evaluate(&signature, digest, now, &mut tally),
+                    Err(reason) => tally.reasons.push((None, reason)),
                 }
                 // Some hundred signatures of RSA take a while.
                 tokio::task::yield_now().await;
             }
-            let accepted: Vec<Accepted> = tally.accepted().into_iter().flatten().cloned().collect();
+            let accepted: Vec<AcceptedSignature> = tally.accepted().into_iter().flatten().cloned().collect();
             if self.is_met(accepted.len()) {
                 return Ok(accepted);
             }
@@ -122,19 +122,19 @@ impl Rule {
         Err(self.refusal(reference, &tally))
     }
 
-    fn judge(&self, signature: &Signature, digest: &Digest, now: Timestamp, tally: &mut Tally) {
+    fn evaluate(&self, signature: &Signature, digest: &Digest, now: Timestamp, tally: &mut Tally) {
         for (number, signer) in self.signers.iter().enumerate() {
             let (name, format) = (&signer.name, signature.format);
-            let why = match signer.has_made(signature, now) {
+            let reason = match signer.has_made(signature, now) {
                 Ok(key) => {
                     tally.fitting[number]
-                        .push((key, Accepted { signer: name.clone(), format, digest: *digest }));
+                        .push((key, AcceptedSignature { signer: name.clone(), format, digest: *digest }));
                     // This is told only if the signer is missing all the same.
                     format!("a signature ({format}) fits {name}, but its key counts for another signer")
                 }
-                Err(why) => format!("a signature ({format}) is not by {name}: {why}"),
+                Err(reason) => format!("a signature ({format}) is not by {name}: {reason}"),
             };
-            tally.reasons.push((Some(number), why));
+            tally.reasons.push((Some(number), reason));
         }
     }
 
@@ -148,25 +148,26 @@ impl Rule {
             image: reference.familiar(),
             rule: self.images.clone(),
             wanted: self.wanted(&missing),
-            found: told(reasons.map(|(_, why)| why.clone()).collect(), &missing),
+            found: format_reasons(reasons.map(|(_, reason)| reason.clone()).collect(), &missing),
         }
     }
 }
 
 /// The reasons as one line for a terminal.
-fn told(mut reasons: Vec<String>, missing: &[&str]) -> String {
+fn format_reasons(mut reasons: Vec<String>, missing: &[&str]) -> String {
     reasons.sort();
     reasons.dedup();
-    let plain =
-        |why: &String| why.chars().filter(|one| !one.is_control()).take(LONGEST_REASON).collect::<String>();
+    let plain = |reason: &String| {
+        reason.chars().filter(|one| !one.is_control()).take(MAX_REASON_LEN).collect::<String>()
+    };
     match reasons.as_slice() {
         _ if missing.is_empty() => "no signature can change that".to_owned(),
         [] => "there is none".to_owned(),
-        all => all.iter().take(REASONS).map(plain).collect::<Vec<_>>().join("; "),
+        all => all.iter().take(MAX_REASONS).map(plain).collect::<Vec<_>>().join("; "),
     }
 }
 
-/// Reads JSON for a [`Reading`].
+/// Reads JSON for a [`ParsedSignature`].
 fn parse<'a, T: serde::Deserialize<'a>>(what: &str, text: &'a [u8]) -> Result<T, String> {
     serde_json::from_slice(text).map_err(|error| format!("{what} is not valid: {error}"))
 }

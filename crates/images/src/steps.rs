@@ -15,25 +15,25 @@ use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 
-use crate::catalog::{Change, ImageRecord, LATER, LayerRecord, LayerRef, StepRecord, chain_of};
+use crate::attestation::Statements;
+use crate::catalog::{Change, FLUSH_DELAY, ImageRecord, LayerRecord, LayerRef, StepRecord, chain_of};
 use crate::error::{Error, Result};
-use crate::lease::{Lease, Reach};
+use crate::lease::{Lease, LeaseScope};
 use crate::oci::{Descriptor, ImageConfig, OCI_LAYER};
-use crate::plain;
-use crate::statement::Statements;
+use crate::plain_layers;
 use crate::store::{Store, lock, set_plain_mode};
 
 /// Keeps everything in the store from being collected, as long as a build needs layers that no record names. When it is
 /// dropped, the build's steps become durable in the background.
 #[derive(Debug)]
-pub struct Hold {
+pub struct BuildLease {
     store: Arc<Store>,
     _lease: Lease,
 }
 
-impl Drop for Hold {
+impl Drop for BuildLease {
     fn drop(&mut self) {
-        self.store.catalog.settle_soon();
+        self.store.catalog.flush_soon();
     }
 }
 
@@ -41,46 +41,46 @@ impl Drop for Hold {
 #[derive(Debug)]
 pub struct Draft {
     store: Arc<Store>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Draft {
     /// What is written: an upper folder of overlayfs.
     pub fn upper(&self) -> PathBuf {
-        self.folder.join("diff")
+        self.dir.join("diff")
     }
 
     /// The folder beside it that overlayfs needs.
     pub fn work(&self) -> PathBuf {
-        self.folder.join("work")
+        self.dir.join("work")
     }
 }
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        if self.folder.exists()
-            && let Err(error) = self.store.trash.discard(&self.folder)
+        if self.dir.exists()
+            && let Err(error) = self.store.trash.discard(&self.dir)
         {
             let error = gantry_model::error::chain(&error);
-            tracing::warn!(error, folder = %self.folder.display(), "remove the files of a step that has no result");
+            tracing::warn!(error, dir = %self.dir.display(), "remove the files of a step that has no result");
         }
     }
 }
 
 /// How often and when steps were used is recorded with this precision, because each record costs a write.
-const PRECISION: i64 = 60;
+const USAGE_PRECISION_SECS: i64 = 60;
 
 impl Store {
     /// Keeps the collector away until the hold is dropped.
-    pub fn hold(self: &Arc<Self>) -> Hold {
-        Hold { store: Arc::clone(self), _lease: Lease::new(self, Reach::Builds) }
+    pub fn hold(self: &Arc<Self>) -> BuildLease {
+        BuildLease { store: Arc::clone(self), _lease: Lease::new(self, LeaseScope::Builds) }
     }
 
     /// The layers of an image, lowest first, all of them unpacked. Blocks.
     pub fn layers_of(self: &Arc<Self>, image: &ImageId) -> Result<Vec<LayerRef>> {
         lock(&self.leases).claim_for_builds(image.digest(), &[]);
         self.whole_chain(image)?;
-        self.note_image_use(image, Timestamp::now());
+        self.record_image_use(image, Timestamp::now());
         let layers = self.image(image)?.record.layers;
         // The user may remove the image, and then the layers are still needed.
         lock(&self.leases).claim_for_builds(image.digest(), &layers);
@@ -88,13 +88,13 @@ impl Store {
     }
 
     /// The folders of these layers, topmost first; never empty.
-    pub fn folders_of(&self, layers: &[LayerRef]) -> Vec<PathBuf> {
+    pub fn dirs_of(&self, layers: &[LayerRef]) -> Vec<PathBuf> {
         self.lowers(&chain_of(layers))
     }
 
     /// New folders for a step to write into.
     pub fn draft(self: &Arc<Self>) -> Result<Draft> {
-        let draft = Draft { store: Arc::clone(self), folder: self.tmp_folder()? };
+        let draft = Draft { store: Arc::clone(self), dir: self.tmp_dir()? };
         for path in [draft.upper(), draft.work()] {
             fs::create_dir(&path).map_err(Error::io("create folder", &path))?;
             set_plain_mode(&path)?;
@@ -111,9 +111,9 @@ impl Store {
         key: Digest,
         description: String,
     ) -> Result<StepRecord> {
-        let _lease = Lease::new(self, Reach::Builds);
+        let _lease = Lease::new(self, LeaseScope::Builds);
         self.trash.discard(&draft.work())?;
-        let plain::Described { diff_id, size, bytes } = plain::describe(&draft.upper())?;
+        let plain_layers::PlainLayerInfo { diff_id, size, bytes } = plain_layers::describe(&draft.upper())?;
         let layer = LayerRef { blob: Descriptor::new(OCI_LAYER, diff_id, size), diff_id };
         let layers: Vec<LayerRef> = below.iter().chain([&layer]).cloned().collect();
         let chain = chain_of(&layers).pop().unwrap_or(diff_id);
@@ -123,16 +123,16 @@ impl Store {
         let chain_lock = self.chain_lock(&chain);
         let _guard = lock(&chain_lock);
         if !self.catalog.read().layers.contains_key(&chain) {
-            self.place_layer(&draft.folder, &chain)?;
+            self.place_layer(&draft.dir, &chain)?;
             changes.push(Change::PutLayer(chain, LayerRecord { diff_id, size: bytes }));
         }
-        self.catalog.change_loosely(LATER, |_| Ok::<_, Error>((changes, ())))?;
+        self.catalog.change_unsynced(FLUSH_DELAY, |_| Ok::<_, Error>((changes, ())))?;
         Ok(record)
     }
 
     /// Makes everything durable. Blocks.
-    pub fn settle(&self) -> Result<()> {
-        Ok(self.catalog.settle()?)
+    pub fn flush(&self) -> Result<()> {
+        Ok(self.catalog.flush()?)
     }
 
     /// The result of a step with this key, if all of its layers still exist.
@@ -145,11 +145,12 @@ impl Store {
     }
 
     /// Notes that a build used these steps.
-    pub fn note_use(&self, keys: &[Digest]) -> Result<()> {
+    pub fn record_use(&self, keys: &[Digest]) -> Result<()> {
         let now = Timestamp::now();
         self.catalog.change(|state| {
             let used = keys.iter().filter_map(|key| Some((*key, state.steps.get(key)?)));
-            let stale = used.filter(|(_, record)| now.as_second() - record.used.as_second() >= PRECISION);
+            let stale =
+                used.filter(|(_, record)| now.as_second() - record.used.as_second() >= USAGE_PRECISION_SECS);
             let note = |(key, record): (Digest, &StepRecord)| {
                 Change::PutStep(key, StepRecord { used: now, uses: record.uses + 1, ..record.clone() })
             };
@@ -173,7 +174,7 @@ impl Store {
             let known = keys.iter().filter(|key| state.steps.contains_key(key));
             Ok::<_, Error>((known.map(|key| Change::RemoveStep(*key)).collect(), ()))
         })?;
-        self.collect().map(drop)
+        self.gc().map(drop)
     }
 
     /// Records an image that a build made, and gives it these names. The configuration must name the layers. Blocks.

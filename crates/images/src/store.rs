@@ -12,7 +12,7 @@
 //! ```
 //!
 //! An object becomes visible only when it is complete: files come first, then the record. It survives the death of
-//! the process at once, and a crash of the machine soon ([`Store::settle`]).
+//! the process at once, and a crash of the machine soon ([`Store::flush`]).
 //! Leftovers of a process that died are either resumed (partial), or have no record and are removed.
 
 use std::collections::{BTreeMap, HashMap};
@@ -25,18 +25,18 @@ use std::time::{Duration, SystemTime};
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
 
-use crate::catalog::{Catalog, Change, ImageRecord, LATER, LayerRecord, LayerRef, State};
+use crate::catalog::{Catalog, Change, FLUSH_DELAY, ImageRecord, LayerRecord, LayerRef, State};
 use crate::content::{ContentStore, random_name};
 use crate::error::{Error, Result};
-use crate::eviction::Room;
+use crate::eviction::SpaceReclaimer;
 use crate::inherit::keep_list;
 use crate::layer::{Expected, UnpackedLayer, take_layer};
-use crate::lease::{Lease, Leases, Reach};
+use crate::lease::{Lease, LeaseScope, Leases};
 use crate::trash::Trash;
 use crate::unpack::Limits;
 
 /// How long an interrupted download is kept for resumption.
-const PARTIAL_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
+const PARTIAL_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The images of a node; see the module text.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub struct Store {
     pub(crate) trash: Trash,
     pub(crate) limits: Limits,
     pub(crate) leases: Mutex<Leases>,
-    pub(crate) room: OnceLock<Arc<dyn Room>>,
+    pub(crate) reclaimer: OnceLock<Arc<dyn SpaceReclaimer>>,
     /// Held by a task over a whole download.
     downloads: Locks<tokio::sync::Mutex<()>>,
     /// Held by a thread while it unpacks. This is not tokio's lock, which panics when a thread of the runtime
@@ -63,7 +63,7 @@ pub struct Locks<L>(Mutex<HashMap<Digest, Weak<L>>>);
 
 impl<L: Default> Locks<L> {
     /// The lock for a digest.
-    pub fn of(&self, digest: &Digest) -> Arc<L> {
+    pub fn get(&self, digest: &Digest) -> Arc<L> {
         let mut locks = lock(&self.0);
         if let Some(found) = locks.get(digest).and_then(Weak::upgrade) {
             return found;
@@ -104,14 +104,24 @@ impl Store {
         let trash = Trash::open(dir.join("trash"))?;
         discard_all(&trash, &dir.join("tmp"))?;
         let content = ContentStore::open(&dir)?;
-        content.expire_partials(SystemTime::now() - PARTIAL_LIFE)?;
+        content.expire_partials(SystemTime::now() - PARTIAL_TTL)?;
         let catalog = Catalog::open(&dir.join("catalog.redb"))?;
-        let (leases, room, downloads, chains) = Default::default();
-        let store =
-            Store { dir, content, catalog, trash, limits, leases, room, downloads, chains, _lock: guard };
+        let (leases, reclaimer, downloads, chains) = Default::default();
+        let store = Store {
+            dir,
+            content,
+            catalog,
+            trash,
+            limits,
+            leases,
+            reclaimer,
+            downloads,
+            chains,
+            _lock: guard,
+        };
         store.check()?;
         // Layers and blobs of an interrupted pull are kept as long as its last part.
-        store.collect_older(Some(SystemTime::now() - PARTIAL_LIFE))?;
+        store.gc_older_than(Some(SystemTime::now() - PARTIAL_TTL))?;
         Ok(Arc::new(store))
     }
 
@@ -127,19 +137,19 @@ impl Store {
 
     /// The folder of an unpacked layer's files.
     pub(crate) fn layer_diff(&self, chain: &Digest) -> PathBuf {
-        self.layer_folder(chain).join("diff")
+        self.layer_dir(chain).join("diff")
     }
 
-    pub(crate) fn layer_folder(&self, chain: &Digest) -> PathBuf {
+    pub(crate) fn layer_dir(&self, chain: &Digest) -> PathBuf {
         self.dir.join("layers").join(chain.hex())
     }
 
-    pub(crate) fn container_folder(&self, id: &str) -> PathBuf {
+    pub(crate) fn container_dir(&self, id: &str) -> PathBuf {
         self.dir.join("containers").join(id)
     }
 
     /// A new temporary folder. The caller renames or discards it.
-    pub(crate) fn tmp_folder(&self) -> Result<PathBuf> {
+    pub(crate) fn tmp_dir(&self) -> Result<PathBuf> {
         let path = self.dir.join("tmp").join(random_name());
         fs::create_dir(&path).map_err(Error::io("create folder", &path))?;
         Ok(path)
@@ -147,22 +157,22 @@ impl Store {
 
     /// Keeps the collector away until the lease is dropped.
     pub(crate) fn lease(self: &Arc<Self>) -> Lease {
-        Lease::new(self, Reach::All)
+        Lease::new(self, LeaseScope::All)
     }
 
     /// The same for work that claims what it relies on. Everything else may be evicted meanwhile.
     pub(crate) fn narrow_lease(self: &Arc<Self>) -> Lease {
-        Lease::new(self, Reach::Claimed)
+        Lease::new(self, LeaseScope::Claimed)
     }
 
     /// The lock of one blob that is being fetched. The second caller finds what the first has fetched.
     pub(crate) fn download_lock(&self, blob: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        self.downloads.of(blob)
+        self.downloads.get(blob)
     }
 
     /// The lock of one chain id. The second caller finds what the first has unpacked.
     pub(crate) fn chain_lock(&self, chain: &Digest) -> Arc<Mutex<()>> {
-        self.chains.of(chain)
+        self.chains.get(chain)
     }
 
     /// Compares the catalog with the disk, once at open.
@@ -192,7 +202,7 @@ impl Store {
     fn restore_containers(&self) -> Result<()> {
         for id in self.catalog.read().containers.keys() {
             for name in ["upper", "work"] {
-                let path = self.container_folder(id).join(name);
+                let path = self.container_dir(id).join(name);
                 if !path.is_dir() {
                     tracing::warn!(container = %id, name, "a container's folder was lost and is made anew");
                     fs::create_dir_all(&path).map_err(Error::io("create folder", &path))?;
@@ -248,17 +258,16 @@ impl Store {
 
     /// Removes layers and blobs that no image and no container needs. If work is in progress, this waits
     /// until it is done. Returns how many bytes of blobs were removed.
-    pub fn collect(&self) -> Result<u64> {
-        self.collect_older(None)
+    pub fn gc(&self) -> Result<u64> {
+        self.gc_older_than(None)
     }
 
     /// The same for what is older than a time.
-    pub(crate) fn collect_older(&self, than: Option<SystemTime>) -> Result<u64> {
+    pub(crate) fn gc_older_than(&self, than: Option<SystemTime>) -> Result<u64> {
         let is_old =
             |stored: Option<SystemTime>| than.is_none_or(|than| stored.is_none_or(|time| time < than));
-        let is_old_layer = |chain: &Digest| {
-            is_old(fs::metadata(self.layer_folder(chain)).and_then(|folder| folder.modified()).ok())
-        };
+        let is_old_layer =
+            |chain: &Digest| is_old(fs::metadata(self.layer_dir(chain)).and_then(|dir| dir.modified()).ok());
         let is_old_blob = |digest: &Digest| is_old(self.content.stat(digest).ok().map(|(_, stored)| stored));
         // Files go only when the disk has what was decided before. Otherwise a crash of the machine could take an image together
         // with the one that was made of it.
@@ -268,15 +277,15 @@ impl Store {
                 leases.wanted = true;
                 return Ok(0);
             }
-            if self.catalog.has_settled_images() {
+            if self.catalog.has_synced_images() {
                 break leases;
             }
             drop(leases);
-            self.settle()?;
+            self.flush()?;
         };
         // The lease lock is held to the end, so that no new work begins to rely on removed content.
         let dead = self.catalog.change(|state| {
-            let live = Live::of(state);
+            let live = LiveSet::from_state(state);
             let dead: Vec<Digest> = state
                 .layers
                 .keys()
@@ -289,9 +298,9 @@ impl Store {
             Ok::<_, Error>((changes, dead))
         })?;
         for chain in &dead {
-            self.trash.discard(&self.layer_folder(chain))?;
+            self.trash.discard(&self.layer_dir(chain))?;
         }
-        let live = Live::of(&self.catalog.read());
+        let live = LiveSet::from_state(&self.catalog.read());
         let mut freed = 0;
         for digest in self.content.list()? {
             if !live.blobs.contains(&digest) && is_old_blob(&digest) {
@@ -299,7 +308,7 @@ impl Store {
                 self.content.remove(&digest)?;
             }
         }
-        self.content.expire_partials(SystemTime::now() - PARTIAL_LIFE)?;
+        self.content.expire_partials(SystemTime::now() - PARTIAL_TTL)?;
         drop(leases);
         Ok(freed)
     }
@@ -312,7 +321,7 @@ impl Store {
             return Ok(0);
         }
         let freed = self.content.partials_size()?;
-        self.content.expire_partials(SystemTime::now() + PARTIAL_LIFE)?;
+        self.content.expire_partials(SystemTime::now() + PARTIAL_TTL)?;
         Ok(freed)
     }
 
@@ -334,53 +343,53 @@ impl Store {
         if let Some(found) = self.catalog.read().layers.get(chain) {
             return Ok(found.clone());
         }
-        let folder = self.tmp_folder()?;
-        let result = self.make_layer_in(&folder, chain, make);
+        let dir = self.tmp_dir()?;
+        let result = self.make_layer_in(&dir, chain, make);
         if result.is_err() {
             // If only the last steps failed, the folder was already moved, and the next open removes it.
-            let _ = self.trash.discard(&folder);
+            let _ = self.trash.discard(&dir);
         }
         result
     }
 
     fn make_layer_in(
         &self,
-        folder: &Path,
+        dir: &Path,
         chain: &Digest,
         make: impl FnOnce(&Path) -> Result<UnpackedLayer>,
     ) -> Result<LayerRecord> {
-        let diff = folder.join("diff");
+        let diff = dir.join("diff");
         fs::create_dir(&diff).map_err(Error::io("create folder", &diff))?;
         set_plain_mode(&diff)?;
         let layer = make(&diff)?;
-        self.commit_layer(folder, chain, &layer)
+        self.commit_layer(dir, chain, &layer)
     }
 
     /// Gives an unpacked folder its place in the chain, and records it loosely. The caller must hold the lock of
     /// the chain id.
     pub(crate) fn commit_layer(
         &self,
-        folder: &Path,
+        dir: &Path,
         chain: &Digest,
         layer: &UnpackedLayer,
     ) -> Result<LayerRecord> {
         // The lowest layer (its chain id is its diff id) inherits nothing.
         if *chain != layer.diff_id {
-            keep_list(folder, &layer.content.implied)?;
+            keep_list(dir, &layer.content.implied)?;
         }
-        self.place_layer(folder, chain)?;
+        self.place_layer(dir, chain)?;
         let record = LayerRecord { diff_id: layer.diff_id, size: layer.content.bytes };
         let change = Change::PutLayer(*chain, record.clone());
-        self.catalog.change_loosely(LATER, |_| Ok::<_, Error>((vec![change], ())))?;
+        self.catalog.change_unsynced(FLUSH_DELAY, |_| Ok::<_, Error>((vec![change], ())))?;
         Ok(record)
     }
 
     /// Moves an unpacked folder to its place.
-    pub(crate) fn place_layer(&self, folder: &Path, chain: &Digest) -> Result<()> {
-        let target = self.layer_folder(chain);
+    pub(crate) fn place_layer(&self, dir: &Path, chain: &Digest) -> Result<()> {
+        let target = self.layer_dir(chain);
         // A folder without a record is left over from a failed attempt.
         self.trash.discard(&target)?;
-        fs::rename(folder, &target).map_err(Error::io("rename to", &target))
+        fs::rename(dir, &target).map_err(Error::io("rename to", &target))
     }
 
     /// Unpacks a layer from a blob that is said to be its packed form. Blocks.
@@ -421,17 +430,17 @@ fn take_lock(dir: &Path) -> Result<File> {
     }
 }
 
-fn discard_all(trash: &Trash, folder: &Path) -> Result<()> {
-    for name in names(folder)? {
-        trash.discard(&folder.join(name))?;
+fn discard_all(trash: &Trash, dir: &Path) -> Result<()> {
+    for name in names(dir)? {
+        trash.discard(&dir.join(name))?;
     }
     Ok(())
 }
 
-fn names(folder: &Path) -> Result<Vec<String>> {
+fn names(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(Error::io("list", folder))? {
-        let entry = entry.map_err(Error::io("list", folder))?;
+    for entry in fs::read_dir(dir).map_err(Error::io("list", dir))? {
+        let entry = entry.map_err(Error::io("list", dir))?;
         names.push(entry.file_name().to_string_lossy().into_owned());
     }
     Ok(names)
@@ -454,14 +463,14 @@ pub(crate) fn forget_image(state: &State, image: ImageId) -> Vec<Change> {
 }
 
 /// What images and containers need.
-pub(crate) struct Live {
+pub(crate) struct LiveSet {
     pub chains: std::collections::HashSet<Digest>,
     pub blobs: std::collections::HashSet<Digest>,
 }
 
-impl Live {
-    pub fn of(state: &State) -> Live {
-        let mut live = Live { chains: Default::default(), blobs: Default::default() };
+impl LiveSet {
+    pub fn from_state(state: &State) -> LiveSet {
+        let mut live = LiveSet { chains: Default::default(), blobs: Default::default() };
         for (id, record) in &state.images {
             live.chains.extend(record.chain());
             live.blobs.extend([*id, record.manifest.digest]);

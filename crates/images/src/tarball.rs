@@ -8,16 +8,16 @@ use std::path::Path;
 
 use gantry_linux::root::FileTime;
 
-use crate::skeleton::Recorder;
+use crate::tar_split::Recorder;
 
 mod pax;
 mod sparse;
 
 pub use sparse::Segment;
 
-const BLOCK: usize = 512;
+const BLOCK_SIZE: usize = 512;
 /// The largest long name or PAX record. The largest honest ones carry a few attributes of 64 KiB.
-const MAX_SIDE_RECORD: u64 = 1024 * 1024;
+const MAX_EXTENDED_HEADER_SIZE: u64 = 1024 * 1024;
 
 /// An archive that can't be read.
 #[derive(Debug, thiserror::Error)]
@@ -38,10 +38,10 @@ pub enum TarError {
     },
     /// The archive's skeleton can't be written.
     #[error("write the archive's skeleton")]
-    Skeleton(#[source] io::Error),
+    TarSplit(#[source] io::Error),
     /// A long name or PAX record is larger than any honest one.
     #[error(
-        "archive entry {entry}: a side record of {size} bytes, more than the {MAX_SIDE_RECORD} that are accepted"
+        "archive entry {entry}: a side record of {size} bytes, more than the {MAX_EXTENDED_HEADER_SIZE} that are accepted"
     )]
     SideRecord {
         /// Which entry, counted from 0.
@@ -109,7 +109,7 @@ pub struct TarReader<R> {
     padding: u64,
     count: u64,
     old_kinds: bool,
-    skeleton: Option<Recorder>,
+    tar_split: Option<Recorder>,
     /// Whether the skeleton names the file that has the current data.
     is_in_file: bool,
 }
@@ -123,27 +123,27 @@ impl<R: BufRead> TarReader<R> {
             padding: 0,
             count: 0,
             old_kinds: false,
-            skeleton: None,
+            tar_split: None,
             is_in_file: false,
         }
     }
 
     /// Records the archive's skeleton on the way.
-    pub(crate) fn record(&mut self, skeleton: Option<Recorder>) {
-        self.skeleton = skeleton;
+    pub(crate) fn record(&mut self, tar_split: Option<Recorder>) {
+        self.tar_split = tar_split;
     }
 
     /// The current entry's data become the whole content of this file.
     pub(crate) fn goes_to(&mut self, file: &Path) {
-        if let Some(skeleton) = self.skeleton.as_mut().filter(|_| self.remaining > 0) {
-            skeleton.file(file, self.remaining);
+        if let Some(tar_split) = self.tar_split.as_mut().filter(|_| self.remaining > 0) {
+            tar_split.file(file, self.remaining);
             self.is_in_file = true;
         }
     }
 
     /// The next entry. Unread data of the previous one is skipped. `None` means the end of the archive.
     pub fn next_entry(&mut self) -> Result<Option<Entry>> {
-        let mut side = pax::Side::default();
+        let mut side = pax::ExtendedHeader::default();
         loop {
             self.skip(self.remaining)?;
             // Some writers omit the padding after the last file, and every reader accepts that.
@@ -159,11 +159,11 @@ impl<R: BufRead> TarReader<R> {
             let header = Header { block: &block, entry: self.count };
             let size = header.number(124, 12)?;
             match header.block[156] {
-                b'x' => side.read_pax(&self.side_record(size)?, self.count)?,
-                b'L' => side.path = Some(trim_nul(self.side_record(size)?)),
-                b'K' => side.link = Some(trim_nul(self.side_record(size)?)),
+                b'x' => side.read_pax(&self.extended_header(size)?, self.count)?,
+                b'L' => side.path = Some(trim_nul(self.extended_header(size)?)),
+                b'K' => side.link = Some(trim_nul(self.extended_header(size)?)),
                 // A global record changes nothing that we keep, and a volume label only names a tape.
-                b'g' => drop(self.side_record(size)?),
+                b'g' => drop(self.extended_header(size)?),
                 b'V' => {
                     self.old_kinds = true;
                     self.set_data(size);
@@ -177,7 +177,13 @@ impl<R: BufRead> TarReader<R> {
         }
     }
 
-    fn entry(&mut self, header: &Header<'_>, flag: u8, size: u64, side: pax::Side) -> Result<Entry> {
+    fn entry(
+        &mut self,
+        header: &Header<'_>,
+        flag: u8,
+        size: u64,
+        side: pax::ExtendedHeader,
+    ) -> Result<Entry> {
         let stored = side.size.unwrap_or(size);
         let mut path = side.path.clone().unwrap_or_else(|| header.path());
         let kind = match flag {
@@ -261,11 +267,11 @@ impl<R: BufRead> TarReader<R> {
 
     /// Goes on behind bytes that were read.
     fn pass(&mut self, count: usize) {
-        if let Some(skeleton) = &mut self.skeleton
+        if let Some(tar_split) = &mut self.tar_split
             && !self.is_in_file
             && let Ok(buffer) = self.source.fill_buf()
         {
-            skeleton.bytes(&buffer[..count]);
+            tar_split.bytes(&buffer[..count]);
         }
         self.source.consume(count);
     }
@@ -279,7 +285,7 @@ impl<R: BufRead> TarReader<R> {
             }
             self.pass(count);
         }
-        self.skeleton.map_or(Ok(()), Recorder::finish).map_err(TarError::Skeleton)?;
+        self.tar_split.map_or(Ok(()), Recorder::finish).map_err(TarError::TarSplit)?;
         Ok(self.source)
     }
 
@@ -295,7 +301,7 @@ impl<R: BufRead> TarReader<R> {
 
     fn set_data(&mut self, size: u64) {
         self.remaining = size;
-        self.padding = size.wrapping_neg() % BLOCK as u64;
+        self.padding = size.wrapping_neg() % BLOCK_SIZE as u64;
     }
 
     fn skip(&mut self, mut count: u64) -> Result<()> {
@@ -311,15 +317,15 @@ impl<R: BufRead> TarReader<R> {
         Ok(())
     }
 
-    fn block(&mut self) -> Result<Option<[u8; BLOCK]>> {
-        let mut block = [0u8; BLOCK];
+    fn block(&mut self) -> Result<Option<[u8; BLOCK_SIZE]>> {
+        let mut block = [0u8; BLOCK_SIZE];
         let mut filled = 0;
-        while filled < BLOCK {
+        while filled < BLOCK_SIZE {
             let buffer = self.source.fill_buf().map_err(TarError::Read)?;
             if buffer.is_empty() {
                 return if filled == 0 { Ok(None) } else { Err(TarError::Truncated) };
             }
-            let count = buffer.len().min(BLOCK - filled);
+            let count = buffer.len().min(BLOCK_SIZE - filled);
             block[filled..filled + count].copy_from_slice(&buffer[..count]);
             self.pass(count);
             filled += count;
@@ -329,7 +335,7 @@ impl<R: BufRead> TarReader<R> {
 
     /// The next block that is a header. A block of zeros ends the archive, and so does the end of the stream
     /// between entries.
-    fn header_block(&mut self) -> Result<Option<[u8; BLOCK]>> {
+    fn header_block(&mut self) -> Result<Option<[u8; BLOCK_SIZE]>> {
         let Some(block) = self.block()? else { return Ok(None) };
         if block.iter().all(|byte| *byte == 0) {
             return Ok(None);
@@ -341,8 +347,8 @@ impl<R: BufRead> TarReader<R> {
         Ok(Some(block))
     }
 
-    fn side_record(&mut self, size: u64) -> Result<Vec<u8>> {
-        if size > MAX_SIDE_RECORD {
+    fn extended_header(&mut self, size: u64) -> Result<Vec<u8>> {
+        if size > MAX_EXTENDED_HEADER_SIZE {
             return Err(TarError::SideRecord { entry: self.count, size });
         }
         self.set_data(size);
@@ -385,11 +391,11 @@ impl<R: BufRead> TarReader<R> {
         let mut text = Vec::new();
         let mut map = sparse::MapText::default();
         loop {
-            if self.remaining < BLOCK as u64 {
+            if self.remaining < BLOCK_SIZE as u64 {
                 return Err(wrong("sparse map is longer than the entry"));
             }
             let block = self.block()?.ok_or(TarError::Truncated)?;
-            self.remaining -= BLOCK as u64;
+            self.remaining -= BLOCK_SIZE as u64;
             text.extend_from_slice(&block);
             if let Some(map) = map.feed(&mut text).map_err(wrong)? {
                 return Ok((map, real));
@@ -399,7 +405,7 @@ impl<R: BufRead> TarReader<R> {
 }
 
 struct Header<'a> {
-    block: &'a [u8; BLOCK],
+    block: &'a [u8; BLOCK_SIZE],
     entry: u64,
 }
 

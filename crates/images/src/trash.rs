@@ -18,53 +18,53 @@ use crate::content::{ContentError, io_error, random_name};
 /// A folder of things to delete, and the thread that does it.
 #[derive(Debug)]
 pub struct Trash {
-    folder: PathBuf,
-    wake: Mutex<Sender<Order>>,
+    dir: PathBuf,
+    wake: Mutex<Sender<TrashRequest>>,
 }
 
 /// What the thread is told.
 #[derive(Debug)]
-enum Order {
+enum TrashRequest {
     Delete(PathBuf),
     /// Answer when the earlier orders are done.
-    Tell(Sender<()>),
+    Notify(Sender<()>),
 }
 
 impl Trash {
-    /// Opens the trash in `folder`, and begins to delete its content.
-    pub fn open(folder: PathBuf) -> Result<Trash, ContentError> {
-        fs::create_dir_all(&folder).map_err(io_error("create folder", &folder))?;
+    /// Opens the trash in `dir`, and begins to delete its content.
+    pub fn open(dir: PathBuf) -> Result<Trash, ContentError> {
+        fs::create_dir_all(&dir).map_err(io_error("create folder", &dir))?;
         let (wake, orders) = channel();
-        for entry in fs::read_dir(&folder).map_err(io_error("list", &folder))? {
-            let path = entry.map_err(io_error("list", &folder))?.path();
+        for entry in fs::read_dir(&dir).map_err(io_error("list", &dir))? {
+            let path = entry.map_err(io_error("list", &dir))?.path();
             // The receiver is still here, so sending cannot fail.
-            let _ = wake.send(Order::Delete(path));
+            let _ = wake.send(TrashRequest::Delete(path));
         }
         let spawned =
             std::thread::Builder::new().name("image-trash".to_owned()).spawn(move || empty(&orders));
-        spawned.map_err(io_error("start the thread that empties", &folder))?;
-        Ok(Trash { folder, wake: Mutex::new(wake) })
+        spawned.map_err(io_error("start the thread that empties", &dir))?;
+        Ok(Trash { dir, wake: Mutex::new(wake) })
     }
 
     /// Moves a file or folder into the trash, if it exists.
     pub fn discard(&self, path: &Path) -> Result<(), ContentError> {
-        let target = self.folder.join(random_name());
+        let target = self.dir.join(random_name());
         match fs::rename(path, &target) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other.map_err(io_error("move to the trash", path))?,
         }
-        self.order(Order::Delete(target));
+        self.submit(TrashRequest::Delete(target));
         Ok(())
     }
 
     /// Waits until all that was discarded so far is deleted.
     pub fn await_empty(&self) {
         let (tell, told) = channel();
-        self.order(Order::Tell(tell));
+        self.submit(TrashRequest::Notify(tell));
         let _ = told.recv();
     }
 
-    fn order(&self, order: Order) {
+    fn submit(&self, order: TrashRequest) {
         let wake = self.wake.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         // Without the thread, the trash stays for the next start.
         let _ = wake.send(order);
@@ -74,13 +74,13 @@ impl Trash {
 /// Everybody else comes first. With this nice value the thread still gets a tenth of a busy processor.
 const NICE: i32 = 10;
 
-fn empty(orders: &Receiver<Order>) {
+fn empty(orders: &Receiver<TrashRequest>) {
     // Without the right to change it, the thread works as before.
     let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
     for order in orders {
         match order {
-            Order::Tell(waiting) => drop(waiting.send(())),
-            Order::Delete(path) => {
+            TrashRequest::Notify(waiting) => drop(waiting.send(())),
+            TrashRequest::Delete(path) => {
                 if let Err(error) = delete(&path) {
                     tracing::warn!(%error, path = %path.display(), "stays in the trash until the next start");
                 }

@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 pub use gantry_linux::mount::opaque_mark;
 use gantry_linux::root::{self, FileTime, Owner, Root, RootError};
-use gantry_linux::userns::{self, Shift};
+use gantry_linux::userns::{self, IdMap};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, Timespec, Timestamps};
 use rustix::io::Errno;
 
@@ -86,7 +86,7 @@ pub struct Options<'a> {
     /// Owner and group of everything, instead of those in the archive.
     pub owner: Option<(u32, u32)>,
     /// The user namespace whose ids the owners are.
-    pub shift: Option<&'a Shift>,
+    pub shift: Option<&'a IdMap>,
 }
 
 /// What was unpacked.
@@ -137,10 +137,10 @@ pub enum UnpackError {
         target: PathBuf,
     },
     /// The kernel refused.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Refused {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// On which entry.
         path: PathBuf,
         /// The kernel's answer.
@@ -154,8 +154,8 @@ pub enum UnpackError {
 
 type Result<T> = std::result::Result<T, UnpackError>;
 
-fn refused<E: Into<io::Error>>(act: &'static str, path: &Path) -> impl FnOnce(E) -> UnpackError {
-    move |source| UnpackError::Refused { act, path: path.to_path_buf(), source: source.into() }
+fn refused<E: Into<io::Error>>(operation: &'static str, path: &Path) -> impl FnOnce(E) -> UnpackError {
+    move |source| UnpackError::Refused { operation, path: path.to_path_buf(), source: source.into() }
 }
 
 /// Unpacks a whole archive beneath `root`. Owners, devices, overlay whiteouts and trusted attributes need root.
@@ -185,7 +185,7 @@ pub fn unpack_with<R: BufRead>(
         limits,
         whiteouts: options.whiteouts,
         replace: options.replace,
-        folders: HashMap::new(),
+        dirs: HashMap::new(),
         times: BTreeMap::new(),
         early_links: HashMap::new(),
         done: Unpacked::default(),
@@ -206,22 +206,22 @@ pub fn unpack_with<R: BufRead>(
         unpacker.place(&entry, archive)?;
     }
     unpacker.make_early_links()?;
-    unpacker.set_folder_times()?;
+    unpacker.set_dir_times()?;
     unpacker.done.peculiar |= archive.has_old_kinds();
     Ok(unpacker.done)
 }
 
 /// Folders whose descriptors stay open, because archives list a folder's files one after the other.
-const OPEN_FOLDERS: usize = 128;
+const MAX_OPEN_DIRS: usize = 128;
 /// Links to links that come later. A longer chain of them is a loop.
-const LINKS_IN_A_ROW: usize = 16;
+const MAX_LINK_CHAIN: usize = 16;
 
 struct Unpacker<'a> {
     root: Root,
     limits: &'a Limits,
     whiteouts: Whiteouts,
     replace: Replace,
-    folders: HashMap<PathBuf, Rc<OwnedFd>>,
+    dirs: HashMap<PathBuf, Rc<OwnedFd>>,
     /// Times of folders. They are set at the end, because making files in a folder changes its time.
     times: BTreeMap<PathBuf, FileTime>,
     /// Hard links whose target had not come yet, with the target.
@@ -231,7 +231,7 @@ struct Unpacker<'a> {
 
 /// What stood in the way of a new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Former {
+enum ExistingEntry {
     Removed,
     Whiteout,
     Directory,
@@ -245,18 +245,18 @@ impl Unpacker<'_> {
             return if entry.kind == Kind::Directory { self.describe_root(entry) } else { Ok(()) };
         };
         self.early_links.remove(&path);
-        let parent = self.folder(path.parent().unwrap_or(Path::new("")))?;
+        let parent = self.dir(path.parent().unwrap_or(Path::new("")))?;
         if self.whiteouts == Whiteouts::Overlay && name.as_bytes().starts_with(WHITEOUT) {
             return self.whiteout(parent.as_fd(), name, &path);
         }
-        let at = Place { parent: parent.as_fd(), name, path: &path };
+        let at = Destination { parent: parent.as_fd(), name, path: &path };
         match entry.kind {
             Kind::Directory => self.directory(at, entry),
             Kind::File => self.file(at, entry, archive),
             Kind::HardLink => self.hard_link(at, entry),
             Kind::Symlink => self.symlink(at, entry),
             // Only root of the host can make them. A container gets its devices from the runtime.
-            Kind::CharDevice | Kind::BlockDevice if !userns::is_hosts() => Ok(()),
+            Kind::CharDevice | Kind::BlockDevice if !userns::is_initial() => Ok(()),
             Kind::CharDevice => self.node(at, entry, FileType::CharacterDevice),
             Kind::BlockDevice => self.node(at, entry, FileType::BlockDevice),
             Kind::Fifo => self.node(at, entry, FileType::Fifo),
@@ -264,15 +264,15 @@ impl Unpacker<'_> {
     }
 
     /// The open folder at `path`. It gets mode 755 if the archive did not mention it.
-    fn folder(&mut self, path: &Path) -> Result<Rc<OwnedFd>> {
-        if let Some(fd) = self.folders.get(path) {
+    fn dir(&mut self, path: &Path) -> Result<Rc<OwnedFd>> {
+        if let Some(fd) = self.dirs.get(path) {
             return Ok(Rc::clone(fd));
         }
         let fd = match self.root.open_dir(path) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 let Some(name) = path.file_name() else { return Err(error.into()) };
-                let parent = self.folder(path.parent().unwrap_or(Path::new("")))?;
-                self.missing_folder(Place { parent: parent.as_fd(), name, path })?;
+                let parent = self.dir(path.parent().unwrap_or(Path::new("")))?;
+                self.missing_dir(Destination { parent: parent.as_fd(), name, path })?;
                 self.root.open_dir(path)?
             }
             other => other?,
@@ -281,15 +281,15 @@ impl Unpacker<'_> {
     }
 
     fn keep_open(&mut self, path: &Path, fd: OwnedFd) -> Rc<OwnedFd> {
-        if self.folders.len() >= OPEN_FOLDERS {
-            self.folders.clear();
+        if self.dirs.len() >= MAX_OPEN_DIRS {
+            self.dirs.clear();
         }
         let fd = Rc::new(fd);
-        self.folders.insert(path.to_path_buf(), Rc::clone(&fd));
+        self.dirs.insert(path.to_path_buf(), Rc::clone(&fd));
         fd
     }
 
-    fn missing_folder(&mut self, at: Place<'_>) -> Result<()> {
+    fn missing_dir(&mut self, at: Destination<'_>) -> Result<()> {
         let hidden = match at.mkdir() {
             Err(Errno::EXIST) if self.is_whiteout(at) => {
                 self.make_way(at, Kind::Directory)?;
@@ -313,17 +313,17 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    fn is_whiteout(&self, at: Place<'_>) -> bool {
+    fn is_whiteout(&self, at: Destination<'_>) -> bool {
         self.whiteouts == Whiteouts::Overlay && at.stat().is_ok_and(|stat| is_overlay_whiteout(&stat))
     }
 
     /// Removes the present owner of the name, because the later entry wins. A directory stays if the new
     /// entry is one too.
-    fn make_way(&mut self, at: Place<'_>, new: Kind) -> Result<Former> {
+    fn make_way(&mut self, at: Destination<'_>, new: Kind) -> Result<ExistingEntry> {
         let stat = at.stat().map_err(refused("stat", at.path))?;
         let directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         if directory && new == Kind::Directory {
-            return Ok(Former::Directory);
+            return Ok(ExistingEntry::Directory);
         }
         let whiteout = self.whiteouts == Whiteouts::Overlay && is_overlay_whiteout(&stat);
         self.done.peculiar |= !whiteout;
@@ -338,38 +338,38 @@ impl Unpacker<'_> {
         }
         root::remove_tree_at(at.parent, at.name).map_err(refused("replace", at.path))?;
         // A cached folder may have been reached through an object that is gone now.
-        self.folders.clear();
-        Ok(if whiteout { Former::Whiteout } else { Former::Removed })
+        self.dirs.clear();
+        Ok(if whiteout { ExistingEntry::Whiteout } else { ExistingEntry::Removed })
     }
 
     /// Runs `create`. If the name is taken, removes its owner and runs it again.
     fn create<T>(
         &mut self,
-        at: Place<'_>,
+        at: Destination<'_>,
         kind: Kind,
-        act: &'static str,
+        operation: &'static str,
         create: impl Fn() -> rustix::io::Result<T>,
     ) -> Result<T> {
         match create() {
             Err(Errno::EXIST) => {
                 self.make_way(at, kind)?;
-                create().map_err(refused(act, at.path))
+                create().map_err(refused(operation, at.path))
             }
-            other => other.map_err(refused(act, at.path)),
+            other => other.map_err(refused(operation, at.path)),
         }
     }
 
-    fn directory(&mut self, at: Place<'_>, entry: &Entry) -> Result<()> {
+    fn directory(&mut self, at: Destination<'_>, entry: &Entry) -> Result<()> {
         let mut opaque = false;
         match at.mkdir() {
             Err(Errno::EXIST) => {
                 let former = self.make_way(at, Kind::Directory)?;
-                if former != Former::Directory {
+                if former != ExistingEntry::Directory {
                     at.mkdir().map_err(refused("create directory", at.path))?;
                 } else if !self.done.implied.remove(at.path) {
                     self.done.peculiar = true;
                 }
-                opaque = former == Former::Whiteout;
+                opaque = former == ExistingEntry::Whiteout;
             }
             other => other.map_err(refused("create directory", at.path))?,
         }
@@ -394,7 +394,12 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    fn file<R: BufRead>(&mut self, at: Place<'_>, entry: &Entry, archive: &mut TarReader<R>) -> Result<()> {
+    fn file<R: BufRead>(
+        &mut self,
+        at: Destination<'_>,
+        entry: &Entry,
+        archive: &mut TarReader<R>,
+    ) -> Result<()> {
         let stored = entry.sparse.as_ref().map_or(entry.size, |map| map.iter().map(|s| s.length).sum());
         self.done.bytes = self.done.bytes.saturating_add(stored);
         if self.done.bytes > self.limits.bytes {
@@ -421,7 +426,7 @@ impl Unpacker<'_> {
         rustix::fs::futimens(&file, &timestamps(entry.modified)).map_err(refused("set times of", at.path))
     }
 
-    fn hard_link(&mut self, at: Place<'_>, entry: &Entry) -> Result<()> {
+    fn hard_link(&mut self, at: Destination<'_>, entry: &Entry) -> Result<()> {
         let target = clean(&entry.link)?;
         if target == at.path {
             self.done.peculiar = true;
@@ -439,8 +444,8 @@ impl Unpacker<'_> {
     }
 
     /// Makes a second name for `target`; `false` if that does not exist.
-    fn link(&mut self, at: Place<'_>, target: &Path) -> Result<bool> {
-        let from = match self.folder_of_link(target) {
+    fn link(&mut self, at: Destination<'_>, target: &Path) -> Result<bool> {
+        let from = match self.dir_of_link(target) {
             Err(UnpackError::Root(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             other => other?,
         };
@@ -462,9 +467,9 @@ impl Unpacker<'_> {
         let links = std::mem::take(&mut self.early_links);
         for (path, first) in &links {
             let hops = std::iter::successors(Some(first), |target| links.get(*target));
-            let target = hops.take(LINKS_IN_A_ROW).last().unwrap_or(first);
-            let parent = self.folder(path.parent().unwrap_or(Path::new("")))?;
-            let at = Place { parent: parent.as_fd(), name: path.file_name().unwrap_or_default(), path };
+            let target = hops.take(MAX_LINK_CHAIN).last().unwrap_or(first);
+            let parent = self.dir(path.parent().unwrap_or(Path::new("")))?;
+            let at = Destination { parent: parent.as_fd(), name: path.file_name().unwrap_or_default(), path };
             if !self.link(at, target)? {
                 return Err(UnpackError::NoLinkTarget { path: path.clone(), target: first.clone() });
             }
@@ -473,15 +478,15 @@ impl Unpacker<'_> {
     }
 
     /// The folder of a link's target. It must exist, because a link makes no folders.
-    fn folder_of_link(&mut self, target: &Path) -> Result<Rc<OwnedFd>> {
+    fn dir_of_link(&mut self, target: &Path) -> Result<Rc<OwnedFd>> {
         let parent = target.parent().unwrap_or(Path::new(""));
-        match self.folders.get(parent) {
+        match self.dirs.get(parent) {
             Some(fd) => Ok(Rc::clone(fd)),
             None => Ok(Rc::new(self.root.open_dir(parent)?)),
         }
     }
 
-    fn symlink(&mut self, at: Place<'_>, entry: &Entry) -> Result<()> {
+    fn symlink(&mut self, at: Destination<'_>, entry: &Entry) -> Result<()> {
         let target = OsStr::from_bytes(&entry.link);
         self.create(at, Kind::Symlink, "create symbolic link", || {
             rustix::fs::symlinkat(target, at.parent, at.name)
@@ -489,7 +494,7 @@ impl Unpacker<'_> {
         self.describe_by_name(at, entry)
     }
 
-    fn node(&mut self, at: Place<'_>, entry: &Entry, kind: FileType) -> Result<()> {
+    fn node(&mut self, at: Destination<'_>, entry: &Entry, kind: FileType) -> Result<()> {
         let device = rustix::fs::makedev(entry.device.0, entry.device.1);
         let mode = Mode::from_raw_mode(entry.mode);
         self.create(at, entry.kind, "create node", || {
@@ -500,7 +505,7 @@ impl Unpacker<'_> {
 
     /// Attributes of an object that must not be opened. We have just made the name, in a tree that nobody
     /// else writes to.
-    fn describe_by_name(&self, at: Place<'_>, entry: &Entry) -> Result<()> {
+    fn describe_by_name(&self, at: Destination<'_>, entry: &Entry) -> Result<()> {
         let fd = at.open(OFlags::PATH).map_err(refused("open", at.path))?;
         let owner = Owner { uid: Some(entry.uid), gid: Some(entry.gid) };
         root::set_owner(fd.as_fd(), owner).map_err(refused("change owner of", at.path))?;
@@ -528,7 +533,7 @@ impl Unpacker<'_> {
         if matches!(hidden.as_bytes(), b"" | b"." | b"..") {
             return Err(UnpackError::Whiteout(path.to_path_buf()));
         }
-        let at = Place { parent, name: hidden, path };
+        let at = Destination { parent, name: hidden, path };
         match rustix::fs::mknodat(parent, hidden, FileType::CharacterDevice, Mode::empty(), 0) {
             // A whiteout hides what is *below*. The layer's own objects stay, and a folder loses only its
             // lower content.
@@ -540,7 +545,7 @@ impl Unpacker<'_> {
         }
     }
 
-    fn set_folder_times(&self) -> Result<()> {
+    fn set_dir_times(&self) -> Result<()> {
         for (path, time) in &self.times {
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::DIRECTORY;
             // A later entry may have replaced the folder.
@@ -553,13 +558,13 @@ impl Unpacker<'_> {
 
 /// Where an entry goes: a plain name in an open folder.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct Destination<'a> {
     parent: BorrowedFd<'a>,
     name: &'a OsStr,
     path: &'a Path,
 }
 
-impl Place<'_> {
+impl Destination<'_> {
     fn mkdir(&self) -> rustix::io::Result<()> {
         rustix::fs::mkdirat(self.parent, self.name, Mode::from_raw_mode(0o755))
     }

@@ -1,6 +1,6 @@
 //! The injector: a process that holds one fault on one container or node (docs/game-day.md).
 //!
-//! It reads an [`Order`] from its standard input, and answers with [`Word`]s, a line each. Further orders renew its lease and change its
+//! It reads an [`InjectRequest`] from its standard input, and answers with [`Reply`]s, a line each. Further orders renew its lease and change its
 //! peers. It lets go when its time or its lease is over, when the container ends, when it gets a signal, and when its input
 //! ends, which is how it learns that the daemon has died.
 //!
@@ -20,7 +20,7 @@ mod protocol;
 mod throttle;
 mod watch;
 
-pub use protocol::{Container, Order, Process, Word};
+pub use protocol::{Container, InjectRequest, Process, Reply};
 
 use gantry_linux::cgroup::{Cgroup, Hierarchies};
 use gantry_linux::netns::NetNs;
@@ -37,9 +37,9 @@ use watch::Watch;
 #[derive(Debug, thiserror::Error)]
 enum Error {
     /// A step has failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Step {
-        act: String,
+        operation: String,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -50,17 +50,19 @@ enum Error {
 
 type Result<T> = std::result::Result<T, Error>;
 
-fn failed<E: std::error::Error + Send + Sync + 'static>(act: impl Into<String>) -> impl FnOnce(E) -> Error {
-    move |source| Error::Step { act: act.into(), source: Box::new(source) }
+fn failed<E: std::error::Error + Send + Sync + 'static>(
+    operation: impl Into<String>,
+) -> impl FnOnce(E) -> Error {
+    move |source| Error::Step { operation: operation.into(), source: Box::new(source) }
 }
 
 /// An effect that lasts.
-trait Hold {
+trait ActiveFault {
     /// By what means, for the record.
-    fn means(&self) -> &'static str;
+    fn mechanism(&self) -> &'static str;
 
     /// A descriptor that is readable when there is work.
-    fn work_comes(&self) -> Option<BorrowedFd<'_>> {
+    fn poll_fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 
@@ -70,7 +72,7 @@ trait Hold {
     }
 
     /// Takes other peers.
-    fn aim(&mut self, _peers: Option<&[Subnet]>) -> Result<()> {
+    fn set_peers(&mut self, _peers: Option<&[Subnet]>) -> Result<()> {
         Ok(())
     }
 
@@ -82,46 +84,48 @@ trait Hold {
 
 /// `gantry injector`.
 pub fn main() -> ExitCode {
-    let word = run().unwrap_or_else(|error| Word::Failed(gantry_model::error::chain(&error)));
-    say(&word);
-    if matches!(word, Word::Failed(_)) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    let word = run().unwrap_or_else(|error| Reply::Failed(gantry_model::error::chain(&error)));
+    send_reply(&word);
+    if matches!(word, Reply::Failed(_)) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn say(word: &Word) {
+fn send_reply(word: &Reply) {
     // If the daemon is gone, the input ends, too.
     let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(word).unwrap_or_default());
 }
 
-fn run() -> Result<Word> {
+fn run() -> Result<Reply> {
     let (mut watch, order) = Watch::begin()?;
-    let policy = Policy::of(&order.settings).map_err(failed("read the fault"))?;
+    let policy = Policy::from_settings(&order.settings).map_err(failed("read the fault"))?;
     if let Some(container) = &order.container {
-        let Some(pidfd) = container.process.open() else { return Ok(Word::Ended(watch::GONE.to_owned())) };
+        let Some(pidfd) = container.process.open() else {
+            return Ok(Reply::Ended(watch::CONTAINER_GONE.to_owned()));
+        };
         watch.follow(pidfd);
     }
     if order.undo {
         undo(&policy.effect, &order)?;
-        return Ok(Word::Ended("undone".to_owned()));
+        return Ok(Reply::Ended("undone".to_owned()));
     }
     if let (Effect::Kill(name), Some(container)) = (&policy.effect, &order.container) {
         container.process.signal(name)?;
-        say(&Word::Began(String::new()));
-        return Ok(Word::Sent);
+        send_reply(&Reply::Began(String::new()));
+        return Ok(Reply::Sent);
     }
     let mut hold = begin(&policy, &order)?;
     let ended = order.tasks.iter().try_for_each(|task| task.signal("KILL")).and_then(|()| {
-        say(&Word::Began(hold.means().to_owned()));
+        send_reply(&Reply::Began(hold.mechanism().to_owned()));
         watch.until_end(&mut *hold)
     });
     let released = hold.release();
     // What was changed in a container has gone with it.
     if watch.has_gone() {
-        return Ok(Word::Ended(watch::GONE.to_owned()));
+        return Ok(Reply::Ended(watch::CONTAINER_GONE.to_owned()));
     }
-    ended.and_then(|why| released.map(|()| Word::Ended(why.to_owned())))
+    ended.and_then(|reason| released.map(|()| Reply::Ended(reason.to_owned())))
 }
 
-fn begin(policy: &Policy, order: &Order) -> Result<Box<dyn Hold>> {
+fn begin(policy: &Policy, order: &InjectRequest) -> Result<Box<dyn ActiveFault>> {
     Ok(match &policy.effect {
         Effect::Pause => Box::new(processes::Tracer::begin(order.cgroup()?, processes::Pause)?),
         Effect::Clock(seconds) => Box::new(processes::Tracer::begin(
@@ -135,23 +139,23 @@ fn begin(policy: &Policy, order: &Order) -> Result<Box<dyn Hold>> {
         Effect::DiskSlow { bytes, operations } => {
             Box::new(throttle::Throttle::begin(order.cgroup()?, *bytes, *operations)?)
         }
-        Effect::Cpu(threads) => Box::new(pressure::Load::of_processors(order, *threads)?),
-        Effect::Memory(amount) => Box::new(pressure::Load::of_memory(order, *amount)?),
+        Effect::Cpu(threads) => Box::new(pressure::Load::cpu(order, *threads)?),
+        Effect::Memory(amount) => Box::new(pressure::Load::memory(order, *amount)?),
         _ => {
             let network = order.network()?;
             if let Some(netem) =
-                network.as_ref().and_then(|network| netem::Delay::begin(network, policy, order.handle))
+                network.as_ref().and_then(|network| netem::Netem::begin(network, policy, order.handle))
             {
                 return Ok(Box::new(netem));
             }
             network.iter().try_for_each(NetNs::enter).map_err(failed("enter the container's network"))?;
-            Box::new(packets::Line::begin(policy, order.peers.as_deref())?)
+            Box::new(packets::DelayLine::begin(policy, order.peers.as_deref())?)
         }
     })
 }
 
 /// Removes what an injector may have left that was killed.
-fn undo(effect: &Effect, order: &Order) -> Result<()> {
+fn undo(effect: &Effect, order: &InjectRequest) -> Result<()> {
     match effect {
         Effect::Latency { .. } => {
             order.network()?.map_or(Ok(()), |network| netem::undo(&network, order.handle))
@@ -179,7 +183,7 @@ impl Process {
     }
 }
 
-impl Order {
+impl InjectRequest {
     fn pid(&self) -> Result<i32> {
         self.container
             .as_ref()
@@ -199,10 +203,10 @@ impl Order {
     /// The container's network namespace; `None` for a node.
     fn network(&self) -> Result<Option<NetNs>> {
         let Some(container) = &self.container else { return Ok(None) };
-        let act = "open the container's network";
-        let network = NetNs::of_process(container.process.pid.cast_unsigned()).map_err(failed(act))?;
-        let own = NetNs::current().and_then(|own| own.identity()).map_err(failed(act))?;
-        if network.identity().map_err(failed(act))? == own {
+        let operation = "open the container's network";
+        let network = NetNs::of_process(container.process.pid.cast_unsigned()).map_err(failed(operation))?;
+        let own = NetNs::current().and_then(|own| own.identity()).map_err(failed(operation))?;
+        if network.identity().map_err(failed(operation))? == own {
             return Err(Error::Unsuitable(
                 "the container has the node's network, so the whole node would be hit",
             ));

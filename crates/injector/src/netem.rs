@@ -1,20 +1,20 @@
 //! Latency by the kernel's netem. It sits on the node's end of each veth pair, where the container's packets arrive from.
 
-use crate::packets::ROOM;
-use crate::{Hold, Result, failed};
-use gantry_linux::netlink::qdisc::{self, Discipline, Handle};
+use crate::packets::MAX_QUEUED_PACKETS;
+use crate::{ActiveFault, Result, failed};
+use gantry_linux::netlink::qdisc::{self, Handle, Qdisc};
 use gantry_linux::netlink::{self, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_model::fault::{Effect, Policy};
 
 /// Links with netem.
-pub struct Delay {
+pub struct Netem {
     socket: Socket,
     links: Vec<u32>,
     handle: Handle,
 }
 
-impl Delay {
+impl Netem {
     /// `None` if netem can't do it: the kernel has none, only some packets are meant, a link is no veth or has a discipline already.
     pub fn begin(network: &NetNs, policy: &Policy, handle: u16) -> Option<Self> {
         let Effect::Latency { delay, jitter } = policy.effect else { return None };
@@ -22,7 +22,7 @@ impl Delay {
             return None;
         }
         let mut this = Self::find(network, handle).ok()?;
-        let netem = Discipline::Netem { delay, jitter, room: ROOM };
+        let netem = Qdisc::Netem { delay, jitter, limit: MAX_QUEUED_PACKETS };
         let add = |link: &u32| this.socket.request(netem.add(*link, Handle::ROOT, this.handle)).is_ok();
         if this.links.is_empty() || !this.links.iter().all(add) {
             // Those that were added go again.
@@ -34,9 +34,12 @@ impl Delay {
 
     /// Finds the node's ends of all links of a container. It has none unless each link has one.
     fn find(network: &NetNs, handle: u16) -> Result<Self> {
-        let act = "list the container's links";
-        let inner = network.run(|| Socket::route()?.links()).map_err(failed(act))?.map_err(failed(act))?;
-        let mut socket = Socket::route().map_err(failed(act))?;
+        let operation = "list the container's links";
+        let inner = network
+            .run(|| Socket::route()?.links())
+            .map_err(failed(operation))?
+            .map_err(failed(operation))?;
+        let mut socket = Socket::route().map_err(failed(operation))?;
         let outer = socket.links().map_err(failed("list the node's links"))?;
         let other_end = |link: &netlink::link::Link| {
             let is_it = |end: &&netlink::link::Link| {
@@ -50,8 +53,8 @@ impl Delay {
     }
 }
 
-impl Hold for Delay {
-    fn means(&self) -> &'static str {
+impl ActiveFault for Netem {
+    fn mechanism(&self) -> &'static str {
         "netem"
     }
 
@@ -64,5 +67,5 @@ impl Hold for Delay {
 
 /// Removes the disciplines with this handle.
 pub fn undo(network: &NetNs, handle: u16) -> Result<()> {
-    Delay::find(network, handle)?.release()
+    Netem::find(network, handle)?.release()
 }

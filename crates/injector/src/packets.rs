@@ -5,12 +5,12 @@
 //! Latency acts on packets that arrive. One that leaves still counts against its socket's buffer while it waits, so a long delay would slow
 //! its sender down. For a limit of bandwidth that is just right.
 
+mod decision;
 mod dns;
-mod fate;
 mod rules;
 
-use crate::{Hold, Result, failed};
-use fate::{Fate, Fates};
+use crate::{ActiveFault, Result, failed};
+use decision::{Decider, Decision};
 use gantry_linux::nfqueue::{Queue, Verdict};
 use gantry_linux::nft::Hook;
 use gantry_model::fault::{Direction, Effect, Policy};
@@ -24,27 +24,27 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 /// So many packets may wait in one direction. More are dropped.
-pub const ROOM: u32 = 100_000;
+pub const MAX_QUEUED_PACKETS: u32 = 100_000;
 /// After so many new packets, those that are due have their turn.
 const BATCH: usize = 64;
 
 /// The packets of one container or node.
-pub struct Line {
+pub struct DelayLine {
     rules: Rules,
-    ways: Vec<Way>,
+    ways: Vec<PacketQueue>,
     /// Readable when one of the queues is.
     any: OwnedFd,
 }
 
 /// The packets of one direction.
-struct Way {
+struct PacketQueue {
     queue: Queue,
-    fates: Fates,
+    decider: Decider,
     /// By the time at which they go on, and by their numbers.
     waiting: BTreeMap<(Instant, u32), Verdict>,
 }
 
-impl Line {
+impl DelayLine {
     /// Begins in the calling thread's network namespace.
     pub fn begin(policy: &Policy, peers: Option<&[Subnet]>) -> Result<Self> {
         let hooks: &[Hook] = match (&policy.effect, policy.effect.direction()) {
@@ -54,14 +54,18 @@ impl Line {
         };
         let copied =
             if matches!(policy.effect, Effect::Duplicate(_) | Effect::Dns { .. }) { u16::MAX } else { 1 };
-        let act = "open a queue of netfilter (the kernel needs nfnetlink_queue)";
-        let any = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(failed(act))?;
+        let operation = "open a queue of netfilter (the kernel needs nfnetlink_queue)";
+        let any = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(failed(operation))?;
         let mut ways = Vec::new();
         for _ in hooks {
-            let queue = Queue::open(copied, ROOM).map_err(failed(act))?;
+            let queue = Queue::open(copied, MAX_QUEUED_PACKETS).map_err(failed(operation))?;
             epoll::add(&any, &queue, epoll::EventData::new_u64(0), epoll::EventFlags::IN)
-                .map_err(failed(act))?;
-            ways.push(Way { queue, fates: Fates::new(policy.effect.clone())?, waiting: BTreeMap::new() });
+                .map_err(failed(operation))?;
+            ways.push(PacketQueue {
+                queue,
+                decider: Decider::new(policy.effect.clone())?,
+                waiting: BTreeMap::new(),
+            });
         }
         // A busy node must not add to the delay. Without the right to do this, it is only less exact.
         let _ = rustix::process::setpriority_process(None, -15);
@@ -70,12 +74,12 @@ impl Line {
     }
 }
 
-impl Hold for Line {
-    fn means(&self) -> &'static str {
+impl ActiveFault for DelayLine {
+    fn mechanism(&self) -> &'static str {
         "a queue of netfilter"
     }
 
-    fn work_comes(&self) -> Option<BorrowedFd<'_>> {
+    fn poll_fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.any.as_fd())
     }
 
@@ -87,8 +91,8 @@ impl Hold for Line {
         Ok(self.ways.iter().filter_map(|way| way.waiting.keys().next()).map(|(time, _)| *time).min())
     }
 
-    fn aim(&mut self, peers: Option<&[Subnet]>) -> Result<()> {
-        self.rules.aim(peers)
+    fn set_peers(&mut self, peers: Option<&[Subnet]>) -> Result<()> {
+        self.rules.set_peers(peers)
     }
 
     /// Packets that wait go on at once. The end of the process would drop them.
@@ -96,7 +100,7 @@ impl Hold for Line {
         self.rules.clear()?;
         for way in &mut self.ways {
             way.pass(None)?;
-            while let Some(packet) = way.queue.receive().map_err(failed(READ))? {
+            while let Some(packet) = way.queue.receive().map_err(failed(READ_OPERATION))? {
                 way.decide(packet.id, &Verdict::Accept)?;
             }
         }
@@ -104,16 +108,16 @@ impl Hold for Line {
     }
 }
 
-const READ: &str = "read a packet from the queue";
+const READ_OPERATION: &str = "read a packet from the queue";
 
-impl Way {
+impl PacketQueue {
     fn take(&mut self) -> Result<()> {
         for _ in 0..BATCH {
-            let Some(packet) = self.queue.receive().map_err(failed(READ))? else { break };
-            match self.fates.of(&packet, Instant::now()) {
-                Fate::Now(verdict) => self.decide(packet.id, &verdict)?,
-                Fate::At(time, verdict) => drop(self.waiting.insert((time, packet.id), verdict)),
-                Fate::Twice => {
+            let Some(packet) = self.queue.receive().map_err(failed(READ_OPERATION))? else { break };
+            match self.decider.decide(&packet, Instant::now()) {
+                Decision::Now(verdict) => self.decide(packet.id, &verdict)?,
+                Decision::At(time, verdict) => drop(self.waiting.insert((time, packet.id), verdict)),
+                Decision::Twice => {
                     self.decide(packet.id, &Verdict::Accept)?;
                     // A copy that can't be sent is one that the network has lost.
                     let _ = repeat(&packet.bytes);

@@ -1,20 +1,20 @@
 //! Pressure on processors and memory. The injector joins the container's cgroup, so what it takes is missing there.
 
-use crate::{Error, Hold, Order, Result, failed};
+use crate::{ActiveFault, Error, InjectRequest, Result, failed};
 use gantry_linux::cgroup::V1_UNLIMITED;
 use gantry_model::fault::Pressure;
 use std::hint::black_box;
 use std::thread;
 
 /// Memory is taken in pieces of this size.
-const PIECE: u64 = 1 << 20;
+const CHUNK_SIZE: u64 = 1 << 20;
 
 /// Threads that run until the process ends.
 pub struct Load;
 
 impl Load {
     /// Keeps threads busy.
-    pub fn of_processors(order: &Order, threads: u64) -> Result<Self> {
+    pub fn cpu(order: &InjectRequest, threads: u64) -> Result<Self> {
         join(order)?;
         let spin = || {
             loop {
@@ -25,7 +25,7 @@ impl Load {
     }
 
     /// Takes memory and keeps it.
-    pub fn of_memory(order: &Order, amount: Pressure) -> Result<Self> {
+    pub fn memory(order: &InjectRequest, amount: Pressure) -> Result<Self> {
         let bytes = match amount {
             Pressure::Bytes(bytes) => bytes,
             Pressure::UpTo(share) => {
@@ -47,7 +47,8 @@ impl Load {
             .map_err(failed("offer this process to the OOM killer"))?;
         join(order)?;
         spawn(move || {
-            let taken: Vec<Vec<u8>> = (0..bytes.div_ceil(PIECE)).map(|_| vec![1; PIECE as usize]).collect();
+            let taken: Vec<Vec<u8>> =
+                (0..bytes.div_ceil(CHUNK_SIZE)).map(|_| vec![1; CHUNK_SIZE as usize]).collect();
             loop {
                 black_box(&taken);
                 thread::park();
@@ -57,17 +58,20 @@ impl Load {
     }
 }
 
-impl Hold for Load {
-    fn means(&self) -> &'static str {
+impl ActiveFault for Load {
+    fn mechanism(&self) -> &'static str {
         "a process beside the others"
     }
 }
 
-fn join(order: &Order) -> Result<()> {
+fn join(order: &InjectRequest) -> Result<()> {
     if order.container.is_none() {
         return Ok(());
     }
-    order.cgroup()?.add_guest(std::process::id().cast_signed()).map_err(failed("join the container's cgroup"))
+    order
+        .cgroup()?
+        .add_without_freezer(std::process::id().cast_signed())
+        .map_err(failed("join the container's cgroup"))
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> Result<()> {

@@ -7,9 +7,9 @@ mod full_disk;
 pub use clock::Clock;
 pub use full_disk::FullDisk;
 
-use crate::{Hold, Result, failed};
+use crate::{ActiveFault, Result, failed};
 use gantry_linux::cgroup::Cgroup;
-use gantry_linux::trace::{self, Stop, Until};
+use gantry_linux::trace::{self, ResumeUntil, Stop};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::sync::mpsc;
@@ -17,16 +17,16 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 /// How often the cgroup is searched for new processes.
-const SEARCH: Duration = Duration::from_millis(20);
+const SCAN_INTERVAL: Duration = Duration::from_millis(20);
 /// After so many stops, the injector looks whether it has to end.
 const BATCH: usize = 256;
 /// How long the end of an effect may take.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a tracer does to its processes.
-pub trait Touch {
+pub trait TraceEffect {
     /// By what means, for the record.
-    const MEANS: &'static str;
+    const MECHANISM: &'static str;
 
     /// Takes a process whose threads were interrupted. Returns `false` if that has to be tried again.
     fn adopt(&mut self, _pid: i32) -> Result<bool> {
@@ -34,7 +34,7 @@ pub trait Touch {
     }
 
     /// Takes a thread that has stopped. Returns how far it runs on, if it does.
-    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until>;
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil>;
 
     /// From now on, `adopt` takes the effect back. Returns whether a thread has yet to be seen to.
     fn wind_down(&mut self) -> bool {
@@ -45,27 +45,27 @@ pub trait Touch {
 /// Holds all threads.
 pub struct Pause;
 
-impl Touch for Pause {
-    const MEANS: &'static str = "ptrace";
+impl TraceEffect for Pause {
+    const MECHANISM: &'static str = "ptrace";
 
-    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until> {
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil> {
         // A signal that was on its way would be lost. The thread stops again before its handler runs.
-        (matches!(stop, Stop::Signal(_)) && trace::interrupt(thread).is_ok()).then_some(Until::Event)
+        (matches!(stop, Stop::Signal(_)) && trace::interrupt(thread).is_ok()).then_some(ResumeUntil::Event)
     }
 }
 
 /// The processes of a cgroup, traced.
 pub struct Tracer<T> {
     cgroup: Cgroup,
-    touch: T,
+    effect: T,
     adopted: BTreeSet<i32>,
     next_search: Instant,
 }
 
-impl<T: Touch> Tracer<T> {
+impl<T: TraceEffect> Tracer<T> {
     /// Traces nothing yet.
-    pub fn new(cgroup: Cgroup, touch: T) -> Self {
-        Self { cgroup, touch, adopted: BTreeSet::new(), next_search: Instant::now() }
+    pub fn new(cgroup: Cgroup, effect: T) -> Self {
+        Self { cgroup, effect, adopted: BTreeSet::new(), next_search: Instant::now() }
     }
 
     /// Traces all processes.
@@ -86,14 +86,14 @@ impl<T: Touch> Tracer<T> {
         let new: Vec<i32> = listed.difference(&self.adopted).copied().collect();
         let mut outcome = Ok(new.is_empty());
         for pid in new {
-            match seize(pid).and_then(|()| self.touch.adopt(pid)) {
+            match seize(pid).and_then(|()| self.effect.adopt(pid)) {
                 Ok(false) => continue,
                 Ok(true) => {}
                 Err(error) => outcome = outcome.and(Err(error)),
             }
             self.adopted.insert(pid);
         }
-        self.next_search = Instant::now() + SEARCH;
+        self.next_search = Instant::now() + SCAN_INTERVAL;
         outcome
     }
 
@@ -107,7 +107,7 @@ impl<T: Touch> Tracer<T> {
             {
                 // While it is traced, the first process of a container would not die of that, but try again for ever.
                 let _ = trace::detach(thread, signal);
-            } else if let Some(until) = self.touch.stopped(thread, stop) {
+            } else if let Some(until) = self.effect.stopped(thread, stop) {
                 // It may have been killed meanwhile.
                 let _ = trace::resume(thread, stop, until);
             }
@@ -116,9 +116,9 @@ impl<T: Touch> Tracer<T> {
     }
 }
 
-impl<T: Touch> Hold for Tracer<T> {
-    fn means(&self) -> &'static str {
-        T::MEANS
+impl<T: TraceEffect> ActiveFault for Tracer<T> {
+    fn mechanism(&self) -> &'static str {
+        T::MECHANISM
     }
 
     fn work(&mut self) -> Result<Option<Instant>> {
@@ -130,8 +130,8 @@ impl<T: Touch> Hold for Tracer<T> {
     }
 
     fn release(&mut self) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        while self.touch.wind_down() && Instant::now() < deadline {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        while self.effect.wind_down() && Instant::now() < deadline {
             self.serve();
         }
         // No thread runs on any more, so the search comes to an end. The end of this process frees them all.
@@ -174,7 +174,7 @@ fn seize(pid: i32) -> Result<()> {
     // An exec waits until the other threads are reaped, and no thread can be seized until the exec is done.
     let (seizing, is_done) = mpsc::channel::<()>();
     let reap = move || {
-        while is_done.recv_timeout(SEARCH) == Err(mpsc::RecvTimeoutError::Timeout) {
+        while is_done.recv_timeout(SCAN_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
             let others = threads(pid).into_iter().filter(|thread| *thread != pid);
             others.filter(|thread| state(*thread) == Some('Z')).for_each(trace::reap);
         }

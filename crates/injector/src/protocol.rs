@@ -33,7 +33,7 @@ pub struct Container {
 /// What an injector is to do. Of later orders, only the peers and the lease count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Order {
+pub struct InjectRequest {
     /// The fault.
     pub settings: Settings,
     /// The victim; `None`: the node.
@@ -54,7 +54,7 @@ pub struct Order {
 
 /// What an injector says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Word {
+pub enum Reply {
     /// The effect holds, by these means.
     Began(String),
     /// The last word: a signal was sent, and nothing lasts.

@@ -1,6 +1,6 @@
 //! A slow disk: the container's cgroup gets limits for all disks of the node. The daemon makes sure that it has none of its own.
 
-use crate::{Hold, Result, failed};
+use crate::{ActiveFault, Result, failed};
 use gantry_linux::cgroup::{BlockLimits, Cgroup, Limits, Rate};
 
 /// A cgroup with limits.
@@ -18,8 +18,8 @@ impl Throttle {
     }
 }
 
-impl Hold for Throttle {
-    fn means(&self) -> &'static str {
+impl ActiveFault for Throttle {
+    fn mechanism(&self) -> &'static str {
         "the container's cgroup"
     }
 

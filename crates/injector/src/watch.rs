@@ -1,6 +1,6 @@
 //! The loop of an injector: it does the work of its effect, and looks out for every reason to end.
 
-use crate::{Error, Hold, Order, Result, failed};
+use crate::{ActiveFault, Error, InjectRequest, Result, failed};
 use gantry_linux::process::SignalFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -9,7 +9,7 @@ use rustix::stdio::stdin;
 use std::time::{Duration, Instant};
 
 /// The reason when the victim is no more.
-pub const GONE: &str = "the container has ended";
+pub const CONTAINER_GONE: &str = "the container has ended";
 
 /// All that can end an injection.
 pub struct Watch {
@@ -24,7 +24,7 @@ pub struct Watch {
 
 impl Watch {
     /// Waits for the first order.
-    pub fn begin() -> Result<(Self, Order)> {
+    pub fn begin() -> Result<(Self, InjectRequest)> {
         // SIGCHLD only wakes a tracer.
         let signals = [Signal::TERM, Signal::INT, Signal::HUP, Signal::CHILD].map(Signal::as_raw);
         let signals = SignalFd::new(&signals).map_err(failed("listen for signals"))?;
@@ -34,7 +34,7 @@ impl Watch {
             if !watch.read()? {
                 return Err(Error::Unsuitable("no order has come: the daemon starts this program"));
             }
-            if let Some(order) = watch.order()? {
+            if let Some(order) = watch.next_request()? {
                 watch.end = Instant::now() + order.lasts;
                 return Ok((watch, order));
             }
@@ -52,7 +52,7 @@ impl Watch {
     }
 
     /// Works until the end, and returns its reason.
-    pub fn until_end(&mut self, hold: &mut dyn Hold) -> Result<&'static str> {
+    pub fn until_end(&mut self, hold: &mut dyn ActiveFault) -> Result<&'static str> {
         loop {
             let again = hold.work()?;
             let now = Instant::now();
@@ -65,10 +65,10 @@ impl Watch {
             let next = again.into_iter().chain(self.lease_end).fold(self.end, Instant::min);
             let pidfd = self.container.as_ref().map(AsFd::as_fd);
             let fds: Vec<_> =
-                [stdin(), self.signals.as_fd()].into_iter().chain(pidfd).chain(hold.work_comes()).collect();
+                [stdin(), self.signals.as_fd()].into_iter().chain(pidfd).chain(hold.poll_fd()).collect();
             let ready = wait(&fds, next.saturating_duration_since(now));
             if pidfd.is_some() && ready[2] {
-                return Ok(GONE);
+                return Ok(CONTAINER_GONE);
             }
             if ready[1]
                 && self
@@ -82,8 +82,8 @@ impl Watch {
             if ready[0] && !self.read()? {
                 return Ok("the daemon has let go");
             }
-            while let Some(order) = self.order()? {
-                hold.aim(order.peers.as_deref())?;
+            while let Some(order) = self.next_request()? {
+                hold.set_peers(order.peers.as_deref())?;
             }
         }
     }
@@ -98,9 +98,10 @@ impl Watch {
     }
 
     /// The next whole order, which renews the lease.
-    fn order(&mut self) -> Result<Option<Order>> {
+    fn next_request(&mut self) -> Result<Option<InjectRequest>> {
         let Some(end) = self.input.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
-        let order: Order = serde_json::from_slice(&self.input[..end]).map_err(failed("read an order"))?;
+        let order: InjectRequest =
+            serde_json::from_slice(&self.input[..end]).map_err(failed("read an order"))?;
         self.input.drain(..=end);
         self.lease_end = order.lease.map(|lease| Instant::now() + lease);
         Ok(Some(order))

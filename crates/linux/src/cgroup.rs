@@ -6,9 +6,9 @@
 
 mod details;
 mod devices;
+mod dir;
 mod disks;
 mod error;
-mod folder;
 mod freezer;
 mod hierarchy;
 mod limits;
@@ -25,24 +25,24 @@ use std::{
 use crate::pseudo_file;
 pub use details::{Counter, CpusetDetails, Details, Pressure, Stalls};
 pub use devices::{DeviceAccess, DeviceKind, DeviceRule};
+pub use dir::{CgroupDir, open_dir};
+use dir::{collect_processes, create_dir, remove_tree};
 pub use disks::disks;
 pub use error::CgroupError;
-pub use folder::{Folder, open_folder};
-use folder::{collect_processes, create_folder, remove_tree};
 pub use hierarchy::{Hierarchies, Hierarchy, Layout, Version};
 pub use limits::{
-    Absence, BlockLimits, CpuLimits, InForce, Limits, MemoryLimits, Rate, Setting, weight_of_shares,
+    BlockLimits, CpuLimits, CurrentLimits, IfMissing, Limits, MemoryLimits, Rate, Setting, weight_of_shares,
 };
 pub use stats::{BlockStats, CpuStats, HugePageStats, MemoryStats, PidsStats, Stats, V1_UNLIMITED};
 
 /// One group in all hierarchies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cgroup {
-    folders: Vec<Folder>,
+    dirs: Vec<CgroupDir>,
 }
 
 /// How long freezing, killing and removing may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cgroup {
     /// The group at `path` beneath the root of each hierarchy. Creates nothing.
@@ -51,13 +51,13 @@ impl Cgroup {
             return Err(CgroupError::Path(path.to_owned()));
         }
         let relative = path.trim_matches('/');
-        let folder = |hierarchy: &Hierarchy| Folder {
+        let dir = |hierarchy: &Hierarchy| CgroupDir {
             version: hierarchy.version,
             controllers: hierarchy.controllers.clone(),
             path: if relative.is_empty() { hierarchy.mount.clone() } else { hierarchy.mount.join(relative) },
             mount: hierarchy.mount.clone(),
         };
-        Ok(Cgroup { folders: hierarchies.list.iter().map(folder).collect() })
+        Ok(Cgroup { dirs: hierarchies.list.iter().map(dir).collect() })
     }
 
     /// The group that a process is in.
@@ -65,7 +65,7 @@ impl Cgroup {
         let file = PathBuf::from(format!("/proc/{pid}/cgroup"));
         let text =
             pseudo_file::read_to_string(&file).map_err(|source| CgroupError::Read { path: file, source })?;
-        let mut folders = Vec::new();
+        let mut dirs = Vec::new();
         for line in text.lines() {
             // cgroups(7): id:controllers:path
             let mut parts = line.splitn(3, ':');
@@ -77,7 +77,7 @@ impl Cgroup {
                 Version::V1 => controllers.split(',').eq(hierarchy.controllers.iter().map(String::as_str)),
             };
             if let Some(hierarchy) = hierarchies.list.iter().find(matches) {
-                folders.push(Folder {
+                dirs.push(CgroupDir {
                     version: hierarchy.version,
                     controllers: hierarchy.controllers.clone(),
                     path: hierarchy.mount.join(path.trim_start_matches('/')),
@@ -85,7 +85,7 @@ impl Cgroup {
                 });
             }
         }
-        Ok(Cgroup { folders })
+        Ok(Cgroup { dirs })
     }
 
     /// The group at a path below this one, for one controller or for all. For the other controllers the group
@@ -96,21 +96,17 @@ impl Cgroup {
         }
         let relative = path.trim_matches('/');
         let mut found = false;
-        for folder in &mut self.folders {
+        for dir in &mut self.dirs {
             let wanted = controller.is_none_or(|name| {
-                folder
-                    .controllers
-                    .iter()
-                    .any(|known| known == name || known.strip_prefix("name=") == Some(name))
-                    || name.is_empty() && folder.version == Version::V2
+                dir.controllers.iter().any(|known| known == name || known.strip_prefix("name=") == Some(name))
+                    || name.is_empty() && dir.version == Version::V2
             });
-            let below = folder.path.join(relative);
+            let below = dir.path.join(relative);
             // A hierarchy without controllers may lack the group that the others have.
             if wanted && !relative.is_empty() && (controller.is_some() || below.is_dir()) {
-                folder.path = below;
+                dir.path = below;
             }
-            found |=
-                wanted && folder.path.is_dir() && (relative.is_empty() || folder.path.ends_with(relative));
+            found |= wanted && dir.path.is_dir() && (relative.is_empty() || dir.path.ends_with(relative));
         }
         if found {
             return Ok(self);
@@ -122,56 +118,58 @@ impl Cgroup {
     }
 
     /// Its folders.
-    pub fn folders(&self) -> &[Folder] {
-        &self.folders
+    pub fn dirs(&self) -> &[CgroupDir] {
+        &self.dirs
     }
 
-    fn unified(&self) -> Option<&Folder> {
-        self.folders.iter().find(|folder| folder.version == Version::V2)
+    fn unified(&self) -> Option<&CgroupDir> {
+        self.dirs.iter().find(|dir| dir.version == Version::V2)
     }
 
-    fn v1(&self, controller: &str) -> Option<&Folder> {
-        self.folders.iter().find(|folder| {
-            folder.version == Version::V1 && folder.controllers.iter().any(|name| name == controller)
-        })
+    fn v1(&self, controller: &str) -> Option<&CgroupDir> {
+        self.dirs
+            .iter()
+            .find(|dir| dir.version == Version::V1 && dir.controllers.iter().any(|name| name == controller))
     }
 
     /// Creates the folder in the unified hierarchy and opens it, so that a process can be cloned into it.
     pub fn create_unified(&self) -> Result<Option<OwnedFd>, CgroupError> {
         use rustix::fs::{Mode, OFlags};
-        let Some(folder) = self.unified() else { return Ok(None) };
-        create_folder(folder)?;
+        let Some(dir) = self.unified() else { return Ok(None) };
+        create_dir(dir)?;
         let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
-        let fd = rustix::fs::open(&folder.path, flags, Mode::empty()).map_err(|error| {
-            CgroupError::Folder { act: "open", path: folder.path.clone(), source: error.into() }
+        let fd = rustix::fs::open(&dir.path, flags, Mode::empty()).map_err(|error| CgroupError::Dir {
+            operation: "open",
+            path: dir.path.clone(),
+            source: error.into(),
         })?;
         Ok(Some(fd))
     }
 
     /// Creates the folders in all hierarchies.
     pub fn create(&self) -> Result<(), CgroupError> {
-        self.folders.iter().try_for_each(create_folder)
+        self.dirs.iter().try_for_each(create_dir)
     }
 
     /// Whether any of its folders exists.
     pub fn exists(&self) -> bool {
-        self.folders.iter().any(|folder| folder.path.exists())
+        self.dirs.iter().any(|dir| dir.path.exists())
     }
 
     /// Whether there is a process in any of its folders or below.
     pub fn is_occupied(&self) -> bool {
         let mut pids = Vec::new();
-        self.folders.iter().any(|folder| {
-            collect_processes(&folder.path, &mut pids);
+        self.dirs.iter().any(|dir| {
+            collect_processes(&dir.path, &mut pids);
             !pids.is_empty()
         })
     }
 
     /// Moves the calling process (which must have one thread) into the v1 folders.
     pub fn join_v1(&self) -> Result<(), CgroupError> {
-        let v1 = self.folders.iter().filter(|folder| folder.version == Version::V1);
-        for folder in v1 {
-            write(&folder.path.join("tasks"), "0")?;
+        let v1 = self.dirs.iter().filter(|dir| dir.version == Version::V1);
+        for dir in v1 {
+            write(&dir.path.join("tasks"), "0")?;
         }
         Ok(())
     }
@@ -179,30 +177,30 @@ impl Cgroup {
     /// Moves the calling process into the unified folder.
     pub fn join_unified(&self) -> Result<(), CgroupError> {
         match self.unified() {
-            Some(folder) => write(&folder.path.join("cgroup.procs"), "0"),
+            Some(dir) => write(&dir.path.join("cgroup.procs"), "0"),
             None => Ok(()),
         }
     }
 
     /// Moves another process into the v1 folders.
     pub fn add_v1(&self, pid: i32) -> Result<(), CgroupError> {
-        let v1 = self.folders.iter().filter(|folder| folder.version == Version::V1);
-        for folder in v1 {
-            write(&folder.path.join("cgroup.procs"), &pid.to_string())?;
+        let v1 = self.dirs.iter().filter(|dir| dir.version == Version::V1);
+        for dir in v1 {
+            write(&dir.path.join("cgroup.procs"), &pid.to_string())?;
         }
         Ok(())
     }
 
     /// Moves another process into all folders.
     pub fn add(&self, pid: i32) -> Result<(), CgroupError> {
-        self.folders.iter().try_for_each(|folder| write(&folder.path.join("cgroup.procs"), &pid.to_string()))
+        self.dirs.iter().try_for_each(|dir| write(&dir.path.join("cgroup.procs"), &pid.to_string()))
     }
 
     /// The same without the freezer of v1, in which a process could not even be killed while the cgroup is paused.
-    pub fn add_guest(&self, pid: i32) -> Result<(), CgroupError> {
-        let freezer = self.v1("freezer").map(|folder| &folder.path);
-        let mut others = self.folders.iter().filter(|folder| Some(&folder.path) != freezer);
-        others.try_for_each(|folder| write(&folder.path.join("cgroup.procs"), &pid.to_string()))
+    pub fn add_without_freezer(&self, pid: i32) -> Result<(), CgroupError> {
+        let freezer = self.v1("freezer").map(|dir| &dir.path);
+        let mut others = self.dirs.iter().filter(|dir| Some(&dir.path) != freezer);
+        others.try_for_each(|dir| write(&dir.path.join("cgroup.procs"), &pid.to_string()))
     }
 
     /// Opens the unified folder, so that a process can be cloned into it.
@@ -215,8 +213,8 @@ impl Cgroup {
     /// Applies limits and device rules. Returns the settings for which this kernel has no file.
     pub fn apply(&self, limits: &Limits) -> Result<Vec<String>, CgroupError> {
         self.check_usage(limits)?;
-        let legacy = self.folders.iter().any(|folder| folder.version == Version::V1);
-        let in_force = self.in_force(limits);
+        let legacy = self.dirs.iter().any(|dir| dir.version == Version::V1);
+        let in_force = self.current_limits(limits);
         let mut settings = limits.v2(&in_force);
         let mut passed_over: Vec<String> = Vec::new();
         if legacy {
@@ -243,7 +241,7 @@ impl Cgroup {
         for setting in settings {
             match self.put(setting) {
                 Ok(Outcome::Done) => {}
-                Ok(Outcome::NoFile) if setting.absence == Absence::Fine => {}
+                Ok(Outcome::NoFile) if setting.absence == IfMissing::Fine => {}
                 Ok(Outcome::NoFile) => {
                     passed_over.extend(setting.choices.first().map(|(file, _)| file.clone()))
                 }
@@ -269,15 +267,15 @@ impl Cgroup {
         }
     }
 
-    fn in_force(&self, limits: &Limits) -> InForce {
-        let mut in_force = InForce::default();
-        let Some(folder) = self.unified() else { return in_force };
+    fn current_limits(&self, limits: &Limits) -> CurrentLimits {
+        let mut in_force = CurrentLimits::default();
+        let Some(dir) = self.unified() else { return in_force };
         if limits.memory.swap.is_some_and(|swap| swap > 0) && limits.memory.limit.is_none() {
             in_force.memory_max =
-                read(&folder.path.join("memory.max")).ok().and_then(|text| text.trim().parse().ok());
+                read(&dir.path.join("memory.max")).ok().and_then(|text| text.trim().parse().ok());
         }
         if limits.cpu.period.is_some() && limits.cpu.quota.is_none() {
-            let text = read(&folder.path.join("cpu.max")).unwrap_or_default();
+            let text = read(&dir.path.join("cpu.max")).unwrap_or_default();
             in_force.cpu_max = text.split_whitespace().next().map(str::to_owned);
         }
         in_force
@@ -285,24 +283,24 @@ impl Cgroup {
 
     fn unified_has(&self, controller: &str) -> bool {
         self.v1(controller).is_none()
-            && self.unified().is_some_and(|folder| folder.controllers.iter().any(|name| name == controller))
+            && self.unified().is_some_and(|dir| dir.controllers.iter().any(|name| name == controller))
     }
 
     fn apply_devices(&self, limits: &Limits, legacy: bool) -> Result<(), CgroupError> {
         if limits.devices.is_empty() {
             return Ok(());
         }
-        if legacy && let Some(folder) = self.v1("devices") {
+        if legacy && let Some(dir) = self.v1("devices") {
             for rule in &limits.devices {
                 let file = if rule.allow { "devices.allow" } else { "devices.deny" };
                 for text in rule.v1_texts() {
-                    write(&folder.path.join(file), &text)?;
+                    write(&dir.path.join(file), &text)?;
                 }
             }
             return Ok(());
         }
         match self.unified() {
-            Some(folder) => devices::attach(&folder.path, &limits.devices),
+            Some(dir) => devices::attach(&dir.path, &limits.devices),
             None => Err(CgroupError::NoController {
                 setting: "device rules".into(),
                 controller: "devices".into(),
@@ -311,14 +309,14 @@ impl Cgroup {
     }
 
     fn put(&self, setting: &Setting) -> Result<Outcome, CgroupError> {
-        let folder = match self.v1(&setting.controller) {
-            Some(folder) => folder,
+        let dir = match self.v1(&setting.controller) {
+            Some(dir) => dir,
             None => match self
                 .unified()
-                .filter(|_| self.folders.len() == 1 || self.unified_has(&setting.controller))
+                .filter(|_| self.dirs.len() == 1 || self.unified_has(&setting.controller))
             {
-                Some(folder) => folder,
-                _ if setting.absence != Absence::Error => return Ok(Outcome::NoFile),
+                Some(dir) => dir,
+                _ if setting.absence != IfMissing::Error => return Ok(Outcome::NoFile),
                 _ => {
                     return Err(CgroupError::NoController {
                         setting: setting.choices.first().map(|(file, _)| file.clone()).unwrap_or_default(),
@@ -327,7 +325,7 @@ impl Cgroup {
                 }
             },
         };
-        put_in(folder, setting)
+        put_in(dir, setting)
     }
 
     fn put_unified(&self, setting: &Setting) -> Result<(), CgroupError> {
@@ -336,30 +334,30 @@ impl Cgroup {
         if file.is_empty() || file.contains('/') || file == ".." || file == "." {
             return Err(CgroupError::NotAFile(file));
         }
-        let offered = |folder: &&Folder| {
+        let offered = |dir: &&CgroupDir| {
             let known = |name: &String| *name == setting.controller;
-            setting.controller == "cgroup" || self.folders.len() == 1 || folder.controllers.iter().any(known)
+            setting.controller == "cgroup" || self.dirs.len() == 1 || dir.controllers.iter().any(known)
         };
         match self.unified().filter(offered) {
-            Some(folder) => put_in(folder, setting).map(drop),
+            Some(dir) => put_in(dir, setting).map(drop),
             None => Err(CgroupError::NotUnified { file, controller: setting.controller.clone() }),
         }
     }
 
     /// Processes in it and in the groups below it.
     pub fn processes(&self) -> Vec<i32> {
-        let folder = ["pids", "memory", "freezer", "devices"].iter().find_map(|name| self.v1(name));
-        let Some(folder) = folder.or_else(|| self.unified()).or_else(|| self.folders.first()) else {
+        let dir = ["pids", "memory", "freezer", "devices"].iter().find_map(|name| self.v1(name));
+        let Some(dir) = dir.or_else(|| self.unified()).or_else(|| self.dirs.first()) else {
             return Vec::new();
         };
         let mut pids = Vec::new();
-        collect_processes(&folder.path, &mut pids);
+        collect_processes(&dir.path, &mut pids);
         pids
     }
 
     /// Removes the folders and everything below them. It is not an error if they do not exist.
     pub fn remove(&self) -> Result<(), CgroupError> {
-        self.remove_until(Instant::now() + PATIENCE)
+        self.remove_until(Instant::now() + OPERATION_TIMEOUT)
     }
 
     /// As [`Cgroup::remove`], but kills the processes in the group first.
@@ -370,12 +368,12 @@ impl Cgroup {
 
     fn remove_until(&self, deadline: Instant) -> Result<(), CgroupError> {
         let mut first_error = None;
-        for folder in &self.folders {
-            if folder.path == folder.mount {
+        for dir in &self.dirs {
+            if dir.path == dir.mount {
                 continue;
             }
-            if let Err(source) = remove_tree(&folder.path, deadline) {
-                let error = CgroupError::Folder { act: "remove", path: folder.path.clone(), source };
+            if let Err(source) = remove_tree(&dir.path, deadline) {
+                let error = CgroupError::Dir { operation: "remove", path: dir.path.clone(), source };
                 first_error.get_or_insert(error);
             }
         }
@@ -399,20 +397,20 @@ impl Cgroup {
     }
 
     /// The folder in which a controller acts on this group.
-    fn folder_of(&self, controller: &str) -> Option<(&Path, Version)> {
-        let v1 = self.v1(controller).map(|folder| (folder.path.as_path(), Version::V1));
-        let has = |folder: &&Folder| folder.controllers.iter().any(|name| name == controller);
-        v1.or_else(|| self.unified().filter(has).map(|folder| (folder.path.as_path(), Version::V2)))
+    fn dir_of(&self, controller: &str) -> Option<(&Path, Version)> {
+        let v1 = self.v1(controller).map(|dir| (dir.path.as_path(), Version::V1));
+        let has = |dir: &&CgroupDir| dir.controllers.iter().any(|name| name == controller);
+        v1.or_else(|| self.unified().filter(has).map(|dir| (dir.path.as_path(), Version::V2)))
     }
 
     /// Lets each group above this one protect at least as much memory as its children do together. A group's `memory.low` counts only as
     /// far as that of its parent goes (cgroup-v2.rst). Does nothing with v1.
     pub fn pass_protection_up(&self) -> Result<(), CgroupError> {
-        let Some(folder) = self.unified().filter(|_| self.unified_has("memory")) else { return Ok(()) };
+        let Some(dir) = self.unified().filter(|_| self.unified_has("memory")) else { return Ok(()) };
         let low = |group: &Path| {
             read(&group.join("memory.low")).map(|text| text.trim().parse().unwrap_or(u64::MAX))
         };
-        for group in folder.path.ancestors().skip(1).take_while(|group| *group != folder.mount) {
+        for group in dir.path.ancestors().skip(1).take_while(|group| *group != dir.mount) {
             let children = fs::read_dir(group).into_iter().flatten().flatten();
             let sum = children.filter_map(|child| low(&child.path()).ok()).fold(0, u64::saturating_add);
             if sum > low(group)? {
@@ -439,7 +437,7 @@ impl Cgroup {
     /// controller.
     fn file(&self, controller: &str, v1_name: &str, v2_name: &str) -> Option<String> {
         match self.v1(controller) {
-            Some(folder) => pseudo_file::read_to_string(folder.path.join(v1_name)).ok(),
+            Some(dir) => pseudo_file::read_to_string(dir.path.join(v1_name)).ok(),
             None => pseudo_file::read_to_string(self.unified()?.path.join(v2_name)).ok(),
         }
     }
@@ -447,8 +445,8 @@ impl Cgroup {
 
 impl fmt::Display for Cgroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.folders.first() {
-            Some(folder) => write!(f, "{}", folder.path.display()),
+        match self.dirs.first() {
+            Some(dir) => write!(f, "{}", dir.path.display()),
             None => f.write_str("no cgroup"),
         }
     }
@@ -460,10 +458,10 @@ enum Outcome {
     NoFile,
 }
 
-fn put_in(folder: &Folder, setting: &Setting) -> Result<Outcome, CgroupError> {
+fn put_in(dir: &CgroupDir, setting: &Setting) -> Result<Outcome, CgroupError> {
     let mut last = None;
     for (file, value) in &setting.choices {
-        match write(&folder.path.join(file), value) {
+        match write(&dir.path.join(file), value) {
             Ok(()) => return Ok(Outcome::Done),
             Err(CgroupError::Write { path, value, source }) if source.kind() == io::ErrorKind::NotFound => {
                 last = Some(CgroupError::Write { path, value, source });
@@ -472,7 +470,7 @@ fn put_in(folder: &Folder, setting: &Setting) -> Result<Outcome, CgroupError> {
         }
     }
     match last {
-        Some(error) if setting.absence == Absence::Error => Err(error),
+        Some(error) if setting.absence == IfMissing::Error => Err(error),
         _ => Ok(Outcome::NoFile),
     }
 }

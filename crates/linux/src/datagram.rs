@@ -41,7 +41,7 @@ fn count(result: isize) -> io::Result<usize> {
 
 /// Datagrams that pass the kernel as one packet, which is cut up as late as possible (`UDP_SEGMENT`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Train<'a> {
+pub struct GsoBatch<'a> {
     /// All of them, one after the other.
     pub bytes: &'a [u8],
     /// The length of each, but the last may be shorter. 0 means that there is only one.
@@ -49,8 +49,8 @@ pub struct Train<'a> {
 }
 
 /// Sends trains on a connected socket with one call, and returns how many. An error after the first train is not told.
-pub fn send_trains(socket: BorrowedFd<'_>, trains: &[Train<'_>]) -> io::Result<usize> {
-    let part = |train: &Train<'_>| Control::new(libc::SOL_UDP, libc::UDP_SEGMENT, train.each);
+pub fn send_batches(socket: BorrowedFd<'_>, trains: &[GsoBatch<'_>]) -> io::Result<usize> {
+    let part = |train: &GsoBatch<'_>| Control::new(libc::SOL_UDP, libc::UDP_SEGMENT, train.each);
     let mut parts: Vec<_> = trains.iter().map(|train| (part(train), IoSlice::new(train.bytes))).collect();
     let heads = parts
         .iter_mut()
@@ -63,7 +63,7 @@ pub fn send_trains(socket: BorrowedFd<'_>, trains: &[Train<'_>]) -> io::Result<u
 }
 
 /// Makes the kernel note for each datagram where it was sent, for [`destination`].
-pub fn note_destinations(socket: BorrowedFd<'_>) -> io::Result<()> {
+pub fn enable_pktinfo(socket: BorrowedFd<'_>) -> io::Result<()> {
     let (level, name) = match rustix::net::sockopt::socket_domain(socket)? {
         AddressFamily::INET => (libc::IPPROTO_IP, libc::IP_PKTINFO),
         _ => (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO),

@@ -66,10 +66,10 @@ pub enum DbusError {
 
 /// The longest message that is accepted. The specification allows 128 MiB, but the answers here need only a
 /// few KiB.
-const LONGEST: usize = 4 << 20;
+const MAX_MESSAGE_LEN: usize = 4 << 20;
 
 /// How long an answer may take. systemd itself waits this long for a job.
-const PATIENCE: Duration = Duration::from_secs(90);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A connection to a bus, or directly to a service.
 #[derive(Debug)]
@@ -95,11 +95,11 @@ impl Connection {
     }
 
     fn open_one(address: &str) -> Result<Connection, DbusError> {
-        let place = place(address).ok_or_else(|| DbusError::Address(address.to_owned()))?;
+        let place = parse_address(address).ok_or_else(|| DbusError::Address(address.to_owned()))?;
         let fail = |source| DbusError::Io { address: address.to_owned(), source };
         let stream = place.and_then(|place| UnixStream::connect_addr(&place)).map_err(fail)?;
-        stream.set_read_timeout(Some(PATIENCE)).map_err(fail)?;
-        stream.set_write_timeout(Some(PATIENCE)).map_err(fail)?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(fail)?;
+        stream.set_write_timeout(Some(REPLY_TIMEOUT)).map_err(fail)?;
         let mut connection =
             Connection { address: address.to_owned(), stream, serial: 0, waiting: VecDeque::new() };
         connection.authenticate()?;
@@ -173,7 +173,7 @@ impl Connection {
         self.read(&mut head)?;
         let garbled = |problem| DbusError::Garbled { address: self.address.clone(), problem };
         let length = message::length(&head).ok_or_else(|| garbled("its head"))?;
-        if length > LONGEST {
+        if length > MAX_MESSAGE_LEN {
             return Err(garbled("it is too long"));
         }
         let mut bytes = head.to_vec();
@@ -195,7 +195,7 @@ impl Connection {
 }
 
 /// Parses `unix:path=/x` or `unix:abstract=x`. Other keys do not matter. Bytes are escaped as %XX.
-fn place(address: &str) -> Option<io::Result<SocketAddr>> {
+fn parse_address(address: &str) -> Option<io::Result<SocketAddr>> {
     let keys = address.strip_prefix("unix:")?;
     keys.split(',').find_map(|pair| match pair.split_once('=')? {
         ("path", path) => Some(SocketAddr::from_pathname(unescape(path)?)),
@@ -220,10 +220,10 @@ mod tests {
 
     #[test]
     fn addresses_are_unix_sockets_with_escapes() {
-        let path = |text: &str| place(text).unwrap().unwrap().as_pathname().unwrap().to_owned();
+        let path = |text: &str| parse_address(text).unwrap().unwrap().as_pathname().unwrap().to_owned();
         assert_eq!(path("unix:path=/run/a%20b,guid=1"), std::path::Path::new("/run/a b"));
-        assert!(place("unix:abstract=x").unwrap().unwrap().as_abstract_name().is_some());
-        assert!(place("tcp:host=x").is_none() && place("unix:guid=1").is_none());
+        assert!(parse_address("unix:abstract=x").unwrap().unwrap().as_abstract_name().is_some());
+        assert!(parse_address("tcp:host=x").is_none() && parse_address("unix:guid=1").is_none());
         assert_eq!(unescape("%zz"), None);
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// If a process was killed while it started another one, its locks remain until the new process calls
 /// exec(3). A lock that is held for longer than this belongs to a live process.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes the lock, which ends with the last descriptor of this open file. Returns false if another process
 /// keeps it.
@@ -17,7 +17,7 @@ pub fn take(file: impl AsFd) -> io::Result<bool> {
     loop {
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(true),
-            Err(Errno::WOULDBLOCK) if start.elapsed() > PATIENCE => return Ok(false),
+            Err(Errno::WOULDBLOCK) if start.elapsed() > LOCK_TIMEOUT => return Ok(false),
             Err(Errno::WOULDBLOCK | Errno::INTR) => std::thread::sleep(Duration::from_millis(10)),
             Err(errno) => return Err(errno.into()),
         }

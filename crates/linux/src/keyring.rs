@@ -9,11 +9,11 @@ const SETPERM: libc::c_int = 5;
 
 /// Permissions of a new session keyring (linux/key.h): everything for its possessor; view, read and link for
 /// its user.
-const ORDINARY: u32 = 0x3f13_0000;
+const DEFAULT_PERMISSIONS: u32 = 0x3f13_0000;
 
 /// Who else may find a keyring, so that a later process of the container can join it by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Finder {
+pub enum SearchableBy {
     /// Only the same user.
     User,
     /// Everybody. In a user namespace, the later process starts as another user.
@@ -22,7 +22,7 @@ pub enum Finder {
 
 /// Joins the session keyring with this name, or creates it. It is not an error if the kernel does not support
 /// keys.
-pub fn join_session(name: &CStr, finder: Finder) -> io::Result<()> {
+pub fn join_session(name: &CStr, finder: SearchableBy) -> io::Result<()> {
     // SAFETY: the name is terminated and lives through the call; the other arguments are numbers.
     let key = unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, name.as_ptr()) };
     if key < 0 {
@@ -30,9 +30,9 @@ pub fn join_session(name: &CStr, finder: Finder) -> io::Result<()> {
         return if error.raw_os_error() == Some(libc::ENOSYS) { Ok(()) } else { Err(error) };
     }
     // KEY_USR_SEARCH and KEY_OTH_SEARCH.
-    let search = if finder == Finder::User { 0x0008_0000 } else { 0x0000_0008 };
+    let search = if finder == SearchableBy::User { 0x0008_0000 } else { 0x0000_0008 };
     // SAFETY: KEYCTL_SETPERM takes only numbers.
-    let result = unsafe { libc::syscall(libc::SYS_keyctl, SETPERM, key, ORDINARY | search) };
+    let result = unsafe { libc::syscall(libc::SYS_keyctl, SETPERM, key, DEFAULT_PERMISSIONS | search) };
     match (result, io::Error::last_os_error()) {
         (0, _) => Ok(()),
         // Another process of the container has already created it with the same permissions.

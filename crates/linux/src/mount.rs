@@ -69,10 +69,10 @@ pub enum MountError {
     #[error("attach mount")]
     Attach(#[source] io::Error),
     /// The root could not be changed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Root {
         /// The failed step.
-        act: &'static str,
+        operation: &'static str,
         /// The kernel's answer.
         #[source]
         source: io::Error,
@@ -235,19 +235,19 @@ pub fn reconfigure(
 
 /// A mount that is not attached anywhere. It disappears when the descriptor is closed.
 #[derive(Debug)]
-pub struct Detached {
+pub struct DetachedMount {
     fd: OwnedFd,
 }
 
-impl AsFd for Detached {
+impl AsFd for DetachedMount {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 }
 
-impl From<OwnedFd> for Detached {
-    fn from(fd: OwnedFd) -> Detached {
-        Detached { fd }
+impl From<OwnedFd> for DetachedMount {
+    fn from(fd: OwnedFd) -> DetachedMount {
+        DetachedMount { fd }
     }
 }
 
@@ -260,14 +260,14 @@ pub enum Parameter<'a> {
     Value(&'a str, &'a str),
 }
 
-impl Detached {
+impl DetachedMount {
     /// Creates a new file system instance of this kind.
     pub fn new(
         kind: &str,
         source: Option<&str>,
         parameters: &[Parameter<'_>],
         attributes: u64,
-    ) -> Result<Detached, MountError> {
+    ) -> Result<DetachedMount, MountError> {
         let create = |context: Option<&OwnedFd>, error: rustix::io::Errno| MountError::Create {
             kind: kind.to_owned(),
             detail: context.map(kernel_messages).unwrap_or_default(),
@@ -282,7 +282,7 @@ impl Detached {
         let low = MountAttrFlags::from_bits_retain(u32::try_from(attributes & 0xff).unwrap_or(0));
         let fd = fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, low)
             .map_err(|error| create(Some(&context), error))?;
-        let mount = Detached { fd };
+        let mount = DetachedMount { fd };
         let rest = attributes & !0xff;
         if rest != 0 {
             mount.set(Depth::This, Attributes { set: rest, ..Attributes::default() })?;
@@ -291,23 +291,23 @@ impl Detached {
     }
 
     /// A bind mount of the tree at a trusted path.
-    pub fn bind(path: &Path, depth: Depth) -> Result<Detached, MountError> {
+    pub fn bind(path: &Path, depth: Depth) -> Result<DetachedMount, MountError> {
         let fd = open_tree(rustix::fs::CWD, path, clone_flags(depth))
             .map_err(|error| MountError::Bind { path: path.to_owned(), source: error.into() })?;
-        Ok(Detached { fd })
+        Ok(DetachedMount { fd })
     }
 
     /// A bind mount of the tree behind a descriptor. `name` is for messages.
-    pub fn bind_fd(place: BorrowedFd<'_>, depth: Depth, name: &Path) -> Result<Detached, MountError> {
+    pub fn bind_fd(place: BorrowedFd<'_>, depth: Depth, name: &Path) -> Result<DetachedMount, MountError> {
         let fd = open_tree(place, "", clone_flags(depth) | OpenTreeFlags::AT_EMPTY_PATH)
             .map_err(|error| MountError::Bind { path: name.to_owned(), source: error.into() })?;
-        Ok(Detached { fd })
+        Ok(DetachedMount { fd })
     }
 
     /// A bind mount of the root of another mount namespace, without the mounts below it. The kernel copies a mount only for
     /// those who are in its namespace, so a thread goes there.
-    pub fn bind_root_of(namespace: BorrowedFd<'_>) -> Result<Detached, MountError> {
-        in_namespace(namespace, || Detached::bind(Path::new("/"), Depth::This))
+    pub fn bind_root_of(namespace: BorrowedFd<'_>) -> Result<DetachedMount, MountError> {
+        in_namespace(namespace, || DetachedMount::bind(Path::new("/"), Depth::This))
     }
 
     /// Changes attributes.
@@ -339,16 +339,17 @@ impl Detached {
 ///
 /// No system call sets these locks, and attaching a detached tree does not add them. The kernel adds them when
 /// it copies a mount namespace that another user namespace owns, so the trees pass through such a copy.
-pub fn lock(trees: &mut [&mut Detached]) -> Result<(), MountError> {
+pub fn lock(trees: &mut [&mut DetachedMount]) -> Result<(), MountError> {
     use rustix::fs::{CWD, FileType, Mode, fstat, mkdirat, mknodat};
     if trees.is_empty() {
         return Ok(());
     }
-    let failed = |act| move |source| MountError::Root { act, source };
+    let failed = |operation| move |source| MountError::Root { operation, source };
     // Its mounts are slaves or private, so nothing that is attached there propagates to the host.
-    let foreign = userns::new_foreign_mounts().map_err(failed("create a temporary mount namespace"))?;
+    let foreign =
+        userns::new_unprivileged_mount_ns().map_err(failed("create a temporary mount namespace"))?;
     in_namespace(foreign.as_fd(), || {
-        let staging = Detached::new("tmpfs", None, &[], 0)?;
+        let staging = DetachedMount::new("tmpfs", None, &[], 0)?;
         let stage = || {
             let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
             move_mount(&staging, "", CWD, "/", flags)?;
@@ -367,7 +368,7 @@ pub fn lock(trees: &mut [&mut Detached]) -> Result<(), MountError> {
         stage().map_err(|error| MountError::Attach(error.into()))?;
         namespace::unshare(Namespaces::MOUNT).map_err(failed("copy the temporary mount namespace"))?;
         for (index, tree) in trees.iter_mut().enumerate() {
-            **tree = Detached::bind(Path::new(&index.to_string()), Depth::Recursive)?;
+            **tree = DetachedMount::bind(Path::new(&index.to_string()), Depth::Recursive)?;
         }
         Ok(())
     })
@@ -378,7 +379,7 @@ fn in_namespace<T: Send>(
     namespace: BorrowedFd<'_>,
     work: impl FnOnce() -> Result<T, MountError> + Send,
 ) -> Result<T, MountError> {
-    let failed = |source| MountError::Root { act: "enter a mount namespace", source };
+    let failed = |source| MountError::Root { operation: "enter a mount namespace", source };
     let inside = || {
         unshare_file_system().and_then(|()| namespace::join(namespace, Namespaces::MOUNT)).map_err(failed)?;
         work()
@@ -444,8 +445,9 @@ fn kernel_messages(context: &OwnedFd) -> String {
 /// Makes the tree behind `root` the caller's root, and unmounts the old one. The tree must be attached
 /// somewhere in the caller's mount namespace.
 pub fn pivot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
-    let fail =
-        |act: &'static str| move |error: rustix::io::Errno| MountError::Root { act, source: error.into() };
+    let fail = |operation: &'static str| {
+        move |error: rustix::io::Errno| MountError::Root { operation, source: error.into() }
+    };
     rustix::process::fchdir(root).map_err(fail("enter the new root"))?;
     // The old root is mounted on top of the new one at the same place, so it needs no folder inside it
     // (pivot_root(2)).
@@ -457,8 +459,9 @@ pub fn pivot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
 /// Makes the tree behind `root` the caller's root without pivot_root, for a host whose own root is a ramfs.
 /// The tree is moved over the old root, which stays below it.
 pub fn move_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
-    let fail =
-        |act: &'static str| move |error: rustix::io::Errno| MountError::Root { act, source: error.into() };
+    let fail = |operation: &'static str| {
+        move |error: rustix::io::Errno| MountError::Root { operation, source: error.into() }
+    };
     rustix::process::fchdir(root).map_err(fail("enter the new root"))?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     move_mount(root, "", rustix::fs::CWD, "/", flags).map_err(fail("move the new root over the old one"))?;
@@ -468,8 +471,9 @@ pub fn move_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
 
 /// Makes a folder the caller's root, in a mount namespace that belongs to others.
 pub fn chroot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
-    let fail =
-        |act: &'static str| move |error: rustix::io::Errno| MountError::Root { act, source: error.into() };
+    let fail = |operation: &'static str| {
+        move |error: rustix::io::Errno| MountError::Root { operation, source: error.into() }
+    };
     rustix::process::fchdir(root).map_err(fail("enter the new root"))?;
     rustix::process::chroot(".").map_err(fail("chroot"))?;
     rustix::process::chdir("/").map_err(fail("enter the new root"))

@@ -44,33 +44,33 @@ const HEADER: usize = 16;
 /// 992).
 const CHUNK: usize = 64 * 1024;
 /// Size of the buffer for answers.
-const ANSWERS: usize = 64 * 1024;
+const RECV_BUFFER_SIZE: usize = 64 * 1024;
 
 /// Why a request to the kernel failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The kernel refused one request.
-    #[error("{act}: {}", errno_text(*errno))]
+    #[error("{operation}: {}", errno_text(*errno))]
     Refused {
         /// The requested action.
-        act: String,
+        operation: String,
         /// The kernel's error number.
         errno: Errno,
     },
     /// The socket itself failed.
-    #[error("netlink socket: {act}")]
+    #[error("netlink socket: {operation}")]
     Socket {
         /// System call.
-        act: &'static str,
+        operation: &'static str,
         /// Cause.
         #[source]
         source: std::io::Error,
     },
     /// The kernel's answer could not be understood.
-    #[error("netlink answer to {act} is malformed")]
+    #[error("netlink answer to {operation} is malformed")]
     Malformed {
         /// The requested action.
-        act: String,
+        operation: String,
     },
 }
 
@@ -143,7 +143,7 @@ impl Socket {
     }
 
     /// Frees the buffer for answers. This is for a socket that is kept open but rarely used.
-    pub fn rest(&mut self) {
+    pub fn release_buffer(&mut self) {
         self.buffer = Vec::new();
     }
 
@@ -154,7 +154,7 @@ impl Socket {
         self.send(&message.bytes)?;
         let mut verdict = None;
         while verdict.is_none() {
-            self.receive(&message.act, |kind, got, payload| {
+            self.receive(&message.operation, |kind, got, payload| {
                 if got == seq && kind == NLMSG_ERROR {
                     verdict = Some(error_of(payload));
                 }
@@ -162,7 +162,7 @@ impl Socket {
         }
         match verdict.flatten() {
             None => Ok(()),
-            Some(errno) => Err(Error::Refused { act: message.act, errno }),
+            Some(errno) => Err(Error::Refused { operation: message.operation, errno }),
         }
     }
 
@@ -204,7 +204,7 @@ impl Socket {
                     return;
                 }
                 if let Some(errno) = error_of(payload) {
-                    refused.push(Error::Refused { act: chunk[index].act.clone(), errno });
+                    refused.push(Error::Refused { operation: chunk[index].operation.clone(), errno });
                 }
                 done = done || index == last_index;
             })?;
@@ -236,7 +236,7 @@ impl Socket {
                 if let Some(errno) = error_of(payload)
                     && refused.is_none()
                 {
-                    refused = Some(Error::Refused { act: messages[index].act.clone(), errno });
+                    refused = Some(Error::Refused { operation: messages[index].operation.clone(), errno });
                 }
                 // If the kernel refuses the commit, it answers on the begin marker (EINTR, EAGAIN), and
                 // nothing follows.
@@ -273,7 +273,7 @@ impl Socket {
         self.send(&message.bytes)?;
         let mut end = None;
         while end.is_none() {
-            self.receive(&message.act, |kind, got, payload| {
+            self.receive(&message.operation, |kind, got, payload| {
                 if got != seq || end.is_some() {
                     return;
                 }
@@ -285,21 +285,21 @@ impl Socket {
         }
         match end.flatten() {
             None => Ok(()),
-            Some(errno) => Err(Error::Refused { act: message.act, errno }),
+            Some(errno) => Err(Error::Refused { operation: message.operation, errno }),
         }
     }
 
     /// Sends a message, and waits for no answer.
-    pub(crate) fn tell(&mut self, mut message: Message) -> Result<(), Error> {
+    pub(crate) fn send_no_ack(&mut self, mut message: Message) -> Result<(), Error> {
         message.seal(self.next_seq(), 0);
         self.send(&message.bytes)
     }
 
     /// Reads one message that the kernel has sent by itself, without waiting. `read` gets its type and payload. Returns
     /// whether there was one.
-    pub(crate) fn take_notice(&mut self, read: impl FnOnce(u16, &[u8])) -> Result<bool, Error> {
+    pub(crate) fn read_notification(&mut self, read: impl FnOnce(u16, &[u8])) -> Result<bool, Error> {
         // A notice may hold a whole packet beside its other attributes.
-        self.buffer.resize(2 * ANSWERS, 0);
+        self.buffer.resize(2 * RECV_BUFFER_SIZE, 0);
         match rustix::net::recv(&self.fd, self.buffer.as_mut_slice(), RecvFlags::DONTWAIT) {
             Ok((length, _)) if length >= HEADER => {
                 read(u16::from_ne_bytes([self.buffer[4], self.buffer[5]]), &self.buffer[HEADER..length]);
@@ -325,7 +325,7 @@ impl Socket {
 
     /// Removes the remaining answers of a failed transaction from the socket.
     fn drain(&mut self) {
-        self.buffer.resize(ANSWERS, 0);
+        self.buffer.resize(RECV_BUFFER_SIZE, 0);
         while let Ok((read, _)) = rustix::net::recv(&self.fd, self.buffer.as_mut_slice(), RecvFlags::DONTWAIT)
         {
             if read == 0 {
@@ -334,10 +334,10 @@ impl Socket {
         }
     }
 
-    fn receive(&mut self, act: &str, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(), Error> {
+    fn receive(&mut self, operation: &str, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(), Error> {
         // The buffer is not filled first, because most answers need a small part of it.
         self.buffer.clear();
-        self.buffer.reserve(ANSWERS);
+        self.buffer.reserve(RECV_BUFFER_SIZE);
         let (read, whole) = loop {
             match rustix::net::recv(
                 &self.fd,
@@ -349,13 +349,13 @@ impl Socket {
             }
         };
         if whole > read {
-            return Err(Error::Malformed { act: act.to_owned() });
+            return Err(Error::Malformed { operation: operation.to_owned() });
         }
         let mut rest = &self.buffer[..read];
         while rest.len() >= HEADER {
             let len = u32::from_ne_bytes([rest[0], rest[1], rest[2], rest[3]]) as usize;
             if len < HEADER || len > rest.len() {
-                return Err(Error::Malformed { act: act.to_owned() });
+                return Err(Error::Malformed { operation: operation.to_owned() });
             }
             let kind = u16::from_ne_bytes([rest[4], rest[5]]);
             let seq = u32::from_ne_bytes([rest[8], rest[9], rest[10], rest[11]]);
@@ -366,8 +366,8 @@ impl Socket {
     }
 }
 
-fn socket_error(act: &'static str) -> impl FnOnce(Errno) -> Error {
-    move |errno| Error::Socket { act, source: errno.into() }
+fn socket_error(operation: &'static str) -> impl FnOnce(Errno) -> Error {
+    move |errno| Error::Socket { operation, source: errno.into() }
 }
 
 /// The error number in an error or done message; `None` is success.

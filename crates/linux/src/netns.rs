@@ -16,10 +16,10 @@ const SIOCGSKNS: libc::Ioctl = 0x894c;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A step on a path failed.
-    #[error("{act} network namespace {path}")]
+    #[error("{operation} network namespace {path}")]
     Path {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The path.
         path: PathBuf,
         /// Cause.
@@ -27,10 +27,10 @@ pub enum Error {
         source: io::Error,
     },
     /// A step without a path failed.
-    #[error("{act} network namespace")]
+    #[error("{operation} network namespace")]
     Step {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// Cause.
         #[source]
         source: io::Error,
@@ -84,7 +84,7 @@ impl NetNs {
 
     fn open_file(path: &Path) -> Result<Self, Error> {
         let fail = |source: rustix::io::Errno| Error::Path {
-            act: "open",
+            operation: "open",
             path: path.to_owned(),
             source: source.into(),
         };
@@ -122,8 +122,12 @@ impl NetNs {
         path: &Path,
         inside: impl FnOnce() -> T + Send,
     ) -> Result<(Self, T), Error> {
-        let fail = |act| {
-            move |source: rustix::io::Errno| Error::Path { act, path: path.to_owned(), source: source.into() }
+        let fail = |operation| {
+            move |source: rustix::io::Errno| Error::Path {
+                operation,
+                path: path.to_owned(),
+                source: source.into(),
+            }
         };
         let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         drop(rustix::fs::open(path, flags, Mode::RUSR).map_err(fail("make the mount point of"))?);
@@ -182,8 +186,12 @@ impl NetNs {
 /// Removes the mount and the file. The namespace ends when nothing else uses it. It is not an error if they
 /// no longer exist.
 pub fn delete(path: &Path) -> Result<(), Error> {
-    let fail = |act| {
-        move |source: rustix::io::Errno| Error::Path { act, path: path.to_owned(), source: source.into() }
+    let fail = |operation| {
+        move |source: rustix::io::Errno| Error::Path {
+            operation,
+            path: path.to_owned(),
+            source: source.into(),
+        }
     };
     loop {
         match rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
@@ -206,6 +214,6 @@ pub fn unshare_network() -> Result<(), Error> {
     if result == 0 { Ok(()) } else { Err(step("unshare")(io::Error::last_os_error())) }
 }
 
-fn step(act: &'static str) -> impl FnOnce(io::Error) -> Error {
-    move |source| Error::Step { act, source }
+fn step(operation: &'static str) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::Step { operation, source }
 }

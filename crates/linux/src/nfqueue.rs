@@ -14,7 +14,7 @@ const NFQA_VERDICT_HDR: u16 = 2;
 const NFQA_PAYLOAD: u16 = 10;
 const NFQA_CAP_LEN: u16 = 13;
 /// These numbers are tried. Other programs begin at zero.
-const NUMBERS: std::ops::Range<u16> = 0x6a00..0x6b00;
+const QUEUE_NUMBERS: std::ops::Range<u16> = 0x6a00..0x6b00;
 
 /// A packet that waits for its verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Queue {
     /// packets while it holds `room` of them. Large packets are segmented first, as for a wire.
     pub fn open(copied: u16, room: u32) -> Result<Self, Error> {
         let mut socket = Socket::netfilter()?;
-        let mut number = NUMBERS.start;
+        let mut number = QUEUE_NUMBERS.start;
         loop {
             let mut m = message(CONFIG, number, "take a queue of netfilter");
             // NFQNL_CFG_CMD_BIND, NFQNL_COPY_PACKET and NFQA_CFG_QUEUE_MAXLEN.
@@ -67,7 +67,7 @@ impl Queue {
                 // Another socket has it.
                 Err(error)
                     if matches!(error.errno(), Some(Errno::PERM | Errno::BUSY))
-                        && number + 1 < NUMBERS.end =>
+                        && number + 1 < QUEUE_NUMBERS.end =>
                 {
                     number += 1;
                 }
@@ -85,7 +85,7 @@ impl Queue {
     pub fn receive(&mut self) -> Result<Option<Packet>, Error> {
         let mut packet = None;
         while packet.is_none() {
-            let has_read = self.socket.take_notice(|kind, payload| {
+            let has_read = self.socket.read_notification(|kind, payload| {
                 packet = payload.get(4..).filter(|_| kind == PACKET).and_then(parse);
             })?;
             if !has_read {
@@ -103,12 +103,12 @@ impl Queue {
         if let Verdict::Replace(bytes) = verdict {
             m.attr(NFQA_PAYLOAD, bytes);
         }
-        self.socket.tell(m)
+        self.socket.send_no_ack(m)
     }
 }
 
-fn message(kind: u16, number: u16, act: &str) -> Message {
-    let mut m = Message::new(kind, 0, act);
+fn message(kind: u16, number: u16, operation: &str) -> Message {
+    let mut m = Message::new(kind, 0, operation);
     let [high, low] = number.to_be_bytes();
     m.put(&[0, 0, high, low]);
     m

@@ -30,7 +30,7 @@ const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 /// This many elements stay below 64 KiB, the limit for one attribute.
-const ELEMENTS_AT_ONCE: usize = 500;
+const MAX_ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// Address family of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum Family {
 
 impl Family {
     /// The family of an address.
-    pub fn of(ip: IpAddr) -> Self {
+    pub fn for_ip(ip: IpAddr) -> Self {
         if ip.is_ipv4() { Self::Ip } else { Self::Ip6 }
     }
 
@@ -386,10 +386,10 @@ impl Transaction {
     }
 
     fn write_elements(&mut self, kind: u16, name: &str, elements: &[Element], id: Option<u32>) {
-        for chunk in elements.chunks(ELEMENTS_AT_ONCE) {
+        for chunk in elements.chunks(MAX_ELEMENTS_PER_MESSAGE) {
             let flags = if kind == NEW_ELEMENTS { CREATE } else { 0 };
-            let act = if kind == NEW_ELEMENTS { "add elements to" } else { "delete elements of" };
-            let mut m = self.message(kind, flags, format!("{act} set {name}"));
+            let operation = if kind == NEW_ELEMENTS { "add elements to" } else { "delete elements of" };
+            let mut m = self.message(kind, flags, format!("{operation} set {name}"));
             m.attr_str(1, &self.table).attr_str(2, name);
             if let Some(id) = id {
                 m.attr_be32(4, id);
@@ -412,8 +412,8 @@ impl Transaction {
         }
     }
 
-    fn message(&self, kind: u16, flags: u16, act: String) -> Message {
-        let mut m = Message::new(kind, flags, format!("nf_tables, table {}: {act}", self.table));
+    fn message(&self, kind: u16, flags: u16, operation: String) -> Message {
+        let mut m = Message::new(kind, flags, format!("nf_tables, table {}: {operation}", self.table));
         m.put(&[self.family.number(), 0, 0, 0]);
         m
     }

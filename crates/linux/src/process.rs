@@ -1,6 +1,6 @@
 //! Processes: clone3 with a pidfd, exec, signals through a descriptor, and a process's own data.
 
-mod limited;
+mod timeout;
 
 use std::{
     ffi::{CStr, CString},
@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{namespace::Namespaces, pseudo_file};
-pub use limited::{finish_within, output_within, wait_within};
+pub use timeout::{finish_within, output_within, wait_within};
 
 /// A child made by [`clone`].
 #[derive(Debug)]
@@ -233,7 +233,7 @@ pub fn end_on_signals() -> io::Result<()> {
     }
     // Signals whose default action is to ignore, stop or continue (signal(7)), and those that cannot be
     // caught.
-    const OTHERS: [i32; 9] = [
+    const EXCLUDED_SIGNALS: [i32; 9] = [
         libc::SIGKILL,
         libc::SIGSTOP,
         libc::SIGTSTP,
@@ -245,7 +245,7 @@ pub fn end_on_signals() -> io::Result<()> {
         libc::SIGWINCH,
     ];
     // The two signals in between belong to the C library.
-    for signal in (1..=31).chain(34..=64).filter(|signal| !OTHERS.contains(signal)) {
+    for signal in (1..=31).chain(34..=64).filter(|signal| !EXCLUDED_SIGNALS.contains(signal)) {
         // SAFETY: the handler only calls _exit(2), which is async-signal-safe.
         let previous =
             unsafe { libc::signal(signal, end as extern "C" fn(libc::c_int) as libc::sighandler_t) };
@@ -328,34 +328,34 @@ pub fn pidfd(pid: i32) -> io::Result<OwnedFd> {
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum Termination {
     /// It exited with this code.
     Exited(i32),
     /// This signal ended it.
     Signaled(i32),
 }
 
-impl Ended {
+impl Termination {
     /// The code that a shell returns: 128 + signal for a signal.
     pub fn exit_code(self) -> i32 {
         match self {
-            Ended::Exited(code) => code,
-            Ended::Signaled(signal) => 128 + signal,
+            Termination::Exited(code) => code,
+            Termination::Signaled(signal) => 128 + signal,
         }
     }
 
     /// The signal that ended it, if there was one.
     pub fn signal(self) -> Option<i32> {
         match self {
-            Ended::Exited(_) => None,
-            Ended::Signaled(signal) => Some(signal),
+            Termination::Exited(_) => None,
+            Termination::Signaled(signal) => Some(signal),
         }
     }
 }
 
 /// Whether a wait blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Waiting {
+pub enum WaitMode {
     /// Wait until the child has ended.
     Block,
     /// Return `None` if the child still runs.
@@ -363,19 +363,19 @@ pub enum Waiting {
 }
 
 /// Reaps a child by pid.
-pub fn wait(pid: i32, waiting: Waiting) -> io::Result<Option<Ended>> {
+pub fn wait(pid: i32, waiting: WaitMode) -> io::Result<Option<Termination>> {
     use rustix::process::{Pid, WaitOptions, waitpid};
-    let options = if waiting == Waiting::Poll { WaitOptions::NOHANG } else { WaitOptions::empty() };
+    let options = if waiting == WaitMode::Poll { WaitOptions::NOHANG } else { WaitOptions::empty() };
     let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
     loop {
         match waitpid(Some(pid), options) {
             Ok(None) => return Ok(None),
             Ok(Some((_, status))) => {
                 if let Some(code) = status.exit_status() {
-                    return Ok(Some(Ended::Exited(code)));
+                    return Ok(Some(Termination::Exited(code)));
                 }
                 if let Some(signal) = status.terminating_signal() {
-                    return Ok(Some(Ended::Signaled(signal)));
+                    return Ok(Some(Termination::Signaled(signal)));
                 }
             }
             Err(rustix::io::Errno::INTR) => {}
@@ -459,7 +459,7 @@ pub fn trim_heap() {
 
 /// Takes the program's code out of the process's memory. The kernel maps again what runs, from its cache of the file. A large program
 /// needs most of its code only for its start.
-pub fn forget_code() -> io::Result<()> {
+pub fn release_code_pages() -> io::Result<()> {
     let maps = std::fs::read_to_string("/proc/self/maps")?;
     for (start, end) in maps.lines().filter_map(code_of_file) {
         // SAFETY: these pages are mapped from a file and cannot be written to, so the file has their whole content.
@@ -558,7 +558,7 @@ mod tests {
             rollup.split(' ').nth(2).unwrap().parse().unwrap()
         };
         let before = pages();
-        forget_code().unwrap();
+        release_code_pages().unwrap();
         assert!(pages() < before);
     }
 

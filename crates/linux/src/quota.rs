@@ -77,10 +77,10 @@ pub fn limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
 }
 
 /// Gives a folder to a project, with all that will be made in it.
-pub fn assign(folder: BorrowedFd<'_>, project: u32) -> io::Result<()> {
+pub fn assign(dir: BorrowedFd<'_>, project: u32) -> io::Result<()> {
     let call = |request, attributes: &mut Attributes| {
         // SAFETY: both requests take a struct fsxattr, which lives through the call.
-        let result = unsafe { libc::ioctl(folder.as_raw_fd(), request, std::ptr::from_mut(attributes)) };
+        let result = unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(attributes)) };
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     };
     let mut attributes = Attributes::default();

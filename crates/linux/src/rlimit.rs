@@ -6,12 +6,12 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit, setrlimit};
 
 /// A resource that can be limited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limited(Resource);
+pub struct RlimitResource(Resource);
 
-impl Limited {
+impl RlimitResource {
     /// The resource with this name, such as `RLIMIT_NOFILE`.
-    pub fn from_name(name: &str) -> Option<Limited> {
-        Some(Limited(match name {
+    pub fn from_name(name: &str) -> Option<RlimitResource> {
+        Some(RlimitResource(match name {
             "RLIMIT_AS" => Resource::As,
             "RLIMIT_CORE" => Resource::Core,
             "RLIMIT_CPU" => Resource::Cpu,

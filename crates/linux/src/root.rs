@@ -7,7 +7,7 @@
 //! single component relative to the parent's descriptor, and never follow a link in the last component.
 
 mod attributes;
-mod place;
+mod create;
 mod removal;
 
 use std::ffi::{OsStr, OsString};
@@ -22,17 +22,17 @@ use rustix::io::Errno;
 
 use attributes::proc_path;
 pub use attributes::{FileTime, Owner, get_xattr, list_xattrs, set_mode, set_owner, set_times, set_xattr};
-pub use place::Missing;
+pub use create::CreateAs;
 pub use removal::remove_tree_at;
 
 /// An operation beneath a root that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RootError {
     /// The kernel refused the operation.
-    #[error("{act} {} beneath {}", path.display(), root.display())]
+    #[error("{operation} {} beneath {}", path.display(), root.display())]
     Refused {
         /// The failed action ("open", "create directory" …).
-        act: &'static str,
+        operation: &'static str,
         /// The path beneath the root.
         path: PathBuf,
         /// The path of the root on the host.
@@ -42,10 +42,10 @@ pub enum RootError {
         source: io::Error,
     },
     /// The path has no last component that could be created or removed (it is empty, or ends in `..`).
-    #[error("{act} {} beneath {}: the path names no entry", path.display(), root.display())]
+    #[error("{operation} {} beneath {}: the path names no entry", path.display(), root.display())]
     NoName {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// The path beneath the root.
         path: PathBuf,
         /// The path of the root on the host.
@@ -106,7 +106,7 @@ impl Root {
         let path = path.as_ref();
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(CWD, path, flags, Mode::empty()).map_err(|errno| RootError::Refused {
-            act: "open root",
+            operation: "open root",
             path: PathBuf::from("/"),
             root: path.to_path_buf(),
             source: errno.into(),
@@ -138,18 +138,23 @@ impl Root {
         &self.path
     }
 
-    fn refused(&self, act: &'static str, path: &Path, source: impl Into<io::Error>) -> RootError {
-        RootError::Refused { act, path: path.to_path_buf(), root: self.path.clone(), source: source.into() }
+    fn refused(&self, operation: &'static str, path: &Path, source: impl Into<io::Error>) -> RootError {
+        RootError::Refused {
+            operation,
+            path: path.to_path_buf(),
+            root: self.path.clone(),
+            source: source.into(),
+        }
     }
 
-    fn resolve(&self, act: &'static str, path: &Path, flags: OFlags, mode: Mode) -> Result<OwnedFd> {
-        self.resolve_by(ResolveFlags::IN_ROOT, act, path, flags, mode)
+    fn resolve(&self, operation: &'static str, path: &Path, flags: OFlags, mode: Mode) -> Result<OwnedFd> {
+        self.resolve_by(ResolveFlags::IN_ROOT, operation, path, flags, mode)
     }
 
     fn resolve_by(
         &self,
         rule: ResolveFlags,
-        act: &'static str,
+        operation: &'static str,
         path: &Path,
         flags: OFlags,
         mode: Mode,
@@ -161,7 +166,7 @@ impl Root {
                 // try again.
                 Err(Errno::AGAIN) if tries < RACE_RETRIES => tries += 1,
                 Err(Errno::INTR) => {}
-                Err(errno) => return Err(self.refused(act, path, errno)),
+                Err(errno) => return Err(self.refused(operation, path, errno)),
                 Ok(fd) => return Ok(fd),
             }
         }
@@ -262,11 +267,11 @@ impl Root {
         self.parent("open parent of", path.as_ref())
     }
 
-    fn parent(&self, act: &'static str, path: &Path) -> Result<(OwnedFd, OsString)> {
-        let no_name = || RootError::NoName { act, path: path.to_path_buf(), root: self.path.clone() };
+    fn parent(&self, operation: &'static str, path: &Path) -> Result<(OwnedFd, OsString)> {
+        let no_name = || RootError::NoName { operation, path: path.to_path_buf(), root: self.path.clone() };
         let Some(Component::Normal(name)) = path.components().next_back() else { return Err(no_name()) };
         let parent = path.parent().ok_or_else(no_name)?;
-        let dir = self.resolve(act, parent, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())?;
+        let dir = self.resolve(operation, parent, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())?;
         Ok((dir, name.to_os_string()))
     }
 

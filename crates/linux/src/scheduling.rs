@@ -48,7 +48,7 @@ pub struct BitList {
 }
 
 /// Largest number in a [`BitList`]: the maximum of the kernel's configuration (NR_CPUS, CONFIG_NODES_SHIFT).
-const LARGEST: usize = 8191;
+const MAX_BIT: usize = 8191;
 
 impl BitList {
     /// Parses the format of cpuset(7), without strides; `None` for anything else, and for numbers above 8191.
@@ -90,7 +90,7 @@ impl BitList {
 }
 
 fn range(text: &str) -> Option<RangeInclusive<usize>> {
-    let number = |text: &str| text.trim().parse::<usize>().ok().filter(|number| *number <= LARGEST);
+    let number = |text: &str| text.trim().parse::<usize>().ok().filter(|number| *number <= MAX_BIT);
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (number(first)?, number(last)?);
     (first <= last).then_some(first..=last)
@@ -108,7 +108,7 @@ pub fn set_affinity(cpus: &BitList) -> io::Result<()> {
 /// Lets the calling thread run on every CPU that its cpuset allows, whatever affinity it inherited. The
 /// kernel itself removes the other CPUs.
 pub fn reset_affinity() -> io::Result<()> {
-    set_affinity(&BitList { words: vec![u64::MAX; (LARGEST + 1) / 64] })
+    set_affinity(&BitList { words: vec![u64::MAX; (MAX_BIT + 1) / 64] })
 }
 
 /// Sets the memory policy of the calling thread (set_mempolicy(2)): MPOL_* of linux/mempolicy.h with MPOL_F_*

@@ -224,7 +224,7 @@ impl Decision {
 }
 
 /// A call that a rule names.
-struct Named<'p> {
+struct NamedSyscall<'p> {
     rule: &'p Rule,
     name: &'p str,
     /// `None` if no architecture has a call with this name.
@@ -253,10 +253,12 @@ impl Policy {
 
     /// The calls that the rules name, in order. Each is looked up only once for all architectures, because
     /// that is most of the work.
-    fn named(&self) -> Vec<Named<'_>> {
+    fn named(&self) -> Vec<NamedSyscall<'_>> {
         self.rules
             .iter()
-            .flat_map(|rule| rule.names.iter().map(move |name| Named { rule, name, row: table::find(name) }))
+            .flat_map(|rule| {
+                rule.names.iter().map(move |name| NamedSyscall { rule, name, row: table::find(name) })
+            })
             .collect()
     }
 
@@ -272,7 +274,7 @@ impl Policy {
     }
 
     /// Code for the calls of all architectures with the same audit code. It always ends with an answer.
-    fn section(&self, audit: u32, named: &[Named<'_>]) -> Fragment {
+    fn section(&self, audit: u32, named: &[NamedSyscall<'_>]) -> Fragment {
         let covered = |architecture: Architecture| {
             self.architectures.contains(&architecture)
                 || (self.architectures.is_empty() && architecture == Architecture::NATIVE)
@@ -299,7 +301,7 @@ impl Policy {
         section
     }
 
-    fn tree(&self, architecture: Architecture, named: &[Named<'_>]) -> Fragment {
+    fn tree(&self, architecture: Architecture, named: &[NamedSyscall<'_>]) -> Fragment {
         let mut decisions: BTreeMap<u32, Decision> = BTreeMap::new();
         let width = architecture.width();
         let mut add = |number: u32, mut conditions: Vec<Condition>, action: Action| {
@@ -308,11 +310,13 @@ impl Policy {
             decision.add(conditions, action);
         };
         // A rule with the same action as the default has no effect, except that it names its calls.
-        for Named { rule, name, row } in named.iter().filter(|named| named.rule.action != self.default) {
+        for NamedSyscall { rule, name, row } in named.iter().filter(|named| named.rule.action != self.default)
+        {
             if let Some(number) = row.and_then(|row| architecture.number_in(row)) {
                 add(number, rule.conditions.clone(), rule.action);
             }
-            if let Some((number, conditions)) = multiplexed::second_way(architecture, name, &rule.conditions)
+            if let Some((number, conditions)) =
+                multiplexed::via_multiplexer(architecture, name, &rule.conditions)
             {
                 add(number, conditions, rule.action);
             }

@@ -43,14 +43,14 @@ pub const KILL: i32 = 9;
 /// SIGTERM.
 pub const TERM: i32 = 15;
 /// Largest signal number of Linux.
-const LAST: i32 = 64;
+const MAX_SIGNAL: i32 = 64;
 /// The first signal for free use by programs. glibc reserves 32 and 33.
 const FIRST_REAL_TIME: i32 = 34;
 
 /// Parses `9`, `KILL`, `SIGKILL`, `sigrtmin+3` or `RTMAX-1`.
 pub fn parse(text: &str) -> Option<i32> {
     if let Ok(number) = text.parse::<i32>() {
-        return (1..=LAST).contains(&number).then_some(number);
+        return (1..=MAX_SIGNAL).contains(&number).then_some(number);
     }
     let upper = text.to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
@@ -60,11 +60,11 @@ pub fn parse(text: &str) -> Option<i32> {
     let (base, rest) = if let Some(rest) = name.strip_prefix("RTMIN") {
         (FIRST_REAL_TIME, rest)
     } else {
-        (LAST, name.strip_prefix("RTMAX")?)
+        (MAX_SIGNAL, name.strip_prefix("RTMAX")?)
     };
     let offset: i32 = if rest.is_empty() { 0 } else { rest.parse().ok()? };
     let number = base.checked_add(offset)?;
-    (FIRST_REAL_TIME..=LAST).contains(&number).then_some(number)
+    (FIRST_REAL_TIME..=MAX_SIGNAL).contains(&number).then_some(number)
 }
 
 #[cfg(test)]

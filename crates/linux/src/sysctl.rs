@@ -13,10 +13,10 @@ pub enum Error {
         name: String,
     },
     /// Reading or writing failed.
-    #[error("{act} sysctl {name}")]
+    #[error("{operation} sysctl {name}")]
     Access {
         /// `read` or `write`.
-        act: &'static str,
+        operation: &'static str,
         /// Name.
         name: String,
         /// Cause.
@@ -43,7 +43,7 @@ pub fn path(name: &str) -> Result<PathBuf, Error> {
 /// Reads a setting, without the newline at its end.
 pub fn read(name: &str) -> Result<String, Error> {
     let text = crate::pseudo_file::read_to_string(path(name)?).map_err(|source| Error::Access {
-        act: "read",
+        operation: "read",
         name: name.to_owned(),
         source,
     })?;
@@ -53,7 +53,7 @@ pub fn read(name: &str) -> Result<String, Error> {
 /// Writes a setting.
 pub fn write(name: &str, value: &str) -> Result<(), Error> {
     std::fs::write(path(name)?, value).map_err(|source| Error::Access {
-        act: "write",
+        operation: "write",
         name: name.to_owned(),
         source,
     })

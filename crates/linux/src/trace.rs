@@ -22,7 +22,7 @@ pub enum Stop {
 
 /// How far a thread runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Until {
+pub enum ResumeUntil {
     /// To its next signal, program or child.
     Event,
     /// Also to the next begin or end of a system call.
@@ -52,8 +52,8 @@ pub fn interrupt(thread: i32) -> io::Result<()> {
 }
 
 /// Lets a stopped thread do what it would have done without a tracer.
-pub fn resume(thread: i32, stop: Stop, until: Until) -> io::Result<()> {
-    let what = if until == Until::Call { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT };
+pub fn resume(thread: i32, stop: Stop, until: ResumeUntil) -> io::Result<()> {
+    let what = if until == ResumeUntil::Call { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT };
     match stop {
         Stop::Gone => Ok(()),
         Stop::Group => request(libc::PTRACE_LISTEN, thread, 0),
@@ -113,11 +113,11 @@ impl Registers {
     const REQUESTS: (libc::c_uint, libc::c_uint) = (12, 13);
 
     /// Whether registers can be read on this architecture.
-    pub const ARE_KNOWN: bool = cfg!(target_arch = "x86_64");
+    pub const SUPPORTED: bool = cfg!(target_arch = "x86_64");
 
     /// Reads them. Fails with ESRCH if the thread has not stopped.
-    pub fn of(thread: i32) -> io::Result<Self> {
-        if !Self::ARE_KNOWN {
+    pub fn read(thread: i32) -> io::Result<Self> {
+        if !Self::SUPPORTED {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let mut words = [0; 27];

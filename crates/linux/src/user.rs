@@ -32,14 +32,14 @@ pub enum UserError {
 }
 
 /// A longer file cannot really be a list of users or groups.
-const LONGEST: u64 = 8 << 20;
+const MAX_FILE_SIZE: u64 = 8 << 20;
 
 /// Reads a small text file beneath a root. Returns an empty text if it cannot be read.
 fn read(root: &Root, path: &str) -> String {
     let mut bytes = Vec::new();
     if let Ok(file) = root.open_file(path) {
         // If reading fails half way, the part before the failure is used.
-        let _ = file.take(LONGEST).read_to_end(&mut bytes);
+        let _ = file.take(MAX_FILE_SIZE).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }

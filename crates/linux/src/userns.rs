@@ -10,14 +10,15 @@ use std::sync::OnceLock;
 /// What the kernel shows for an id that a namespace lacks.
 const NOBODY: u32 = 65534;
 /// Inode number of the host's own user namespace (PROC_USER_INIT_INO of linux/proc_ns.h).
-const HOSTS: u64 = 0xEFFF_FFFD;
-const OWN: &str = "/proc/self/ns/user";
+const INIT_NS_INODE: u64 = 0xEFFF_FFFD;
+const SELF_NS_PATH: &str = "/proc/self/ns/user";
 
 /// Whether this process is in the host's user namespace. The first answer stays.
-pub fn is_hosts() -> bool {
-    static IS: OnceLock<bool> = OnceLock::new();
+pub fn is_initial() -> bool {
+    static IS_INITIAL: OnceLock<bool> = OnceLock::new();
     // A kernel without user namespaces has no other.
-    *IS.get_or_init(|| rustix::fs::stat(OWN).map_or(true, |stat| stat.st_ino == HOSTS))
+    *IS_INITIAL
+        .get_or_init(|| rustix::fs::stat(SELF_NS_PATH).map_or(true, |stat| stat.st_ino == INIT_NS_INODE))
 }
 
 /// The first ids and counts that a text in the form of subuid(5) gives to one of these names.
@@ -44,7 +45,7 @@ pub fn stacked(ranges: impl IntoIterator<Item = (u32, u32)>) -> Vec<IdRange> {
 
 /// The id maps of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shift {
+pub struct IdMap {
     /// Users.
     pub uids: Vec<IdRange>,
     /// Groups.
@@ -56,11 +57,11 @@ fn translate(ranges: impl IntoIterator<Item = IdRange>, id: u32) -> Option<u32> 
     ranges.into_iter().find_map(within)
 }
 
-impl Shift {
+impl IdMap {
     /// The maps of a process; `None` if it is in the caller's own namespace.
-    pub fn of_process(pid: i32) -> io::Result<Option<Shift>> {
+    pub fn of_process(pid: i32) -> io::Result<Option<IdMap>> {
         let theirs = namespace::of_process(pid, Namespaces::USER)?;
-        if namespace::are_same(theirs, namespace::open(Path::new(OWN))?)? {
+        if namespace::are_same(theirs, namespace::open(Path::new(SELF_NS_PATH))?)? {
             return Ok(None);
         }
         let range = |line: &str| {
@@ -70,7 +71,7 @@ impl Shift {
         let read = |name: &str| -> io::Result<Vec<IdRange>> {
             Ok(std::fs::read_to_string(format!("/proc/{pid}/{name}"))?.lines().filter_map(range).collect())
         };
-        Ok(Some(Shift { uids: read("uid_map")?, gids: read("gid_map")? }))
+        Ok(Some(IdMap { uids: read("uid_map")?, gids: read("gid_map")? }))
     }
 
     /// What a user and a group of the namespace are outside; `None` if it lacks one of them.
@@ -89,7 +90,7 @@ impl Shift {
 
     /// Makes a user namespace with these maps.
     pub fn namespace(&self) -> io::Result<OwnedFd> {
-        let errand = Errand::new(None, Namespaces::USER, c"/proc/self/ns/user");
+        let errand = UnshareTask::new(None, Namespaces::USER, c"/proc/self/ns/user");
         errand.run(|pid| namespace::write_id_maps(pid, &self.uids, &self.gids))
     }
 
@@ -117,16 +118,16 @@ impl Shift {
 
 /// Makes a network namespace that belongs to a user namespace, whose root may then configure it.
 pub fn new_network(owner: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    Errand::new(Some(owner.as_raw_fd()), Namespaces::NETWORK, c"/proc/self/ns/net").run(|_| Ok(()))
+    UnshareTask::new(Some(owner.as_raw_fd()), Namespaces::NETWORK, c"/proc/self/ns/net").run(|_| Ok(()))
 }
 
 /// Creates a copy of the caller's mount namespace that is owned by a new user namespace.
-pub(crate) fn new_foreign_mounts() -> io::Result<OwnedFd> {
-    Errand::new(None, Namespaces::USER | Namespaces::MOUNT, c"/proc/self/ns/mnt").run(|_| Ok(()))
+pub(crate) fn new_unprivileged_mount_ns() -> io::Result<OwnedFd> {
+    UnshareTask::new(None, Namespaces::USER | Namespaces::MOUNT, c"/proc/self/ns/mnt").run(|_| Ok(()))
 }
 
 /// A namespace that a child makes and opens, because no thread may change its user namespace.
-struct Errand {
+struct UnshareTask {
     join: Option<RawFd>,
     make: Namespaces,
     path: &'static CStr,
@@ -134,7 +135,7 @@ struct Errand {
     outcome: c_int,
 }
 
-impl Errand {
+impl UnshareTask {
     fn new(join: Option<RawFd>, make: Namespaces, path: &'static CStr) -> Self {
         Self { join, make, path, outcome: -libc::ECHILD }
     }
@@ -179,7 +180,7 @@ impl Errand {
         // SAFETY: `send` passes its errand, and does not touch it until this has returned. The calls take numbers and a
         // static path. open(2) of the C library would use the sleeping thread's state of cancellation.
         unsafe {
-            let errand = &mut *errand.cast::<Errand>();
+            let errand = &mut *errand.cast::<UnshareTask>();
             let is_made = errand.join.is_none_or(|fd| libc::setns(fd, libc::CLONE_NEWUSER) == 0)
                 && libc::unshare(errand.make.bits().cast_signed()) == 0;
             let flags = libc::O_RDONLY | libc::O_CLOEXEC;
@@ -202,7 +203,7 @@ mod tests {
         let text = "a:1000:10\nb:5000:10\n a:9000:5\na:0:9\na:4294967295:2\na:x:1\na:1:2:3\n";
         let ranges = stacked(subordinate(text, |owner| owner == "a"));
         assert_eq!(ranges, [(0, 1000, 10), (10, 9000, 5)]);
-        let shift = Shift { uids: ranges.clone(), gids: ranges };
+        let shift = IdMap { uids: ranges.clone(), gids: ranges };
         assert_eq!(shift.outside((9, 10)), Some((1009, 9000)));
         assert_eq!(shift.outside((0, 15)), None);
         assert_eq!(shift.inside((9004, 0)), (14, NOBODY));

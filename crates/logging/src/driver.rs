@@ -16,7 +16,7 @@ pub const NAMES: [&str; 5] = ["fluentd", "gelf", "journald", "splunk", "syslog"]
 const DEFAULT_BUFFER: u64 = 64 << 20;
 
 /// Options that are read elsewhere: by [`Origin`], and by the engine for the cache.
-const OTHERS: [&str; 9] = [
+const COMMON_OPTIONS: [&str; 9] = [
     "tag",
     "labels",
     "labels-regex",
@@ -29,7 +29,7 @@ const OTHERS: [&str; 9] = [
 ];
 
 /// What is sent with each line.
-pub(crate) struct About<'a> {
+pub(crate) struct Metadata<'a> {
     pub origin: &'a Origin,
     pub tag: String,
     pub attributes: BTreeMap<String, String>,
@@ -44,23 +44,23 @@ pub(crate) struct Driver {
 }
 
 /// All that the options of a log say.
-pub(crate) struct Plan {
+pub(crate) struct LogSettings {
     pub driver: Driver,
     pub limit: u64,
     pub when_full: WhenFull,
 }
 
-impl Plan {
-    pub fn of(origin: &Origin) -> Result<Plan> {
-        Plan::read(&About { origin, tag: origin.tag()?, attributes: origin.attributes()? })
+impl LogSettings {
+    pub fn parse(origin: &Origin) -> Result<LogSettings> {
+        LogSettings::read(&Metadata { origin, tag: origin.tag()?, attributes: origin.attributes()? })
     }
 
-    fn read(about: &About<'_>) -> Result<Plan> {
+    fn read(about: &Metadata<'_>) -> Result<LogSettings> {
         let mut options = Options::new(&about.origin.options);
         let modes = [("blocking", WhenFull::Wait), ("non-blocking", WhenFull::Drop)];
         let when_full = options.word("mode", &modes)?.unwrap_or(WhenFull::Drop);
         let limit = options.size("max-buffer-size")?.filter(|size| *size > 0).unwrap_or(DEFAULT_BUFFER);
-        for key in OTHERS {
+        for key in COMMON_OPTIONS {
             options.raw(key);
         }
         let read = match about.origin.driver.as_str() {
@@ -73,7 +73,7 @@ impl Plan {
         };
         let driver = read(&mut options, about)?;
         options.finish(&about.origin.driver)?;
-        Ok(Plan { driver, limit, when_full })
+        Ok(LogSettings { driver, limit, when_full })
     }
 
     pub fn needs_receiver(&self) -> bool {
@@ -85,7 +85,8 @@ impl Plan {
 pub fn check(driver: &str, options: &BTreeMap<String, String>) -> Result<()> {
     let origin = Origin { driver: driver.to_owned(), options: options.clone(), ..Origin::default() };
     origin.template()?;
-    Plan::read(&About { origin: &origin, tag: String::new(), attributes: origin.attributes()? }).map(drop)
+    LogSettings::read(&Metadata { origin: &origin, tag: String::new(), attributes: origin.attributes()? })
+        .map(drop)
 }
 
 #[cfg(test)]

@@ -21,18 +21,18 @@ pub enum Error {
     #[error("the log opt {0} is required")]
     Missing(&'static str),
     /// An option has a value that it can't have.
-    #[error("invalid log opt {key}: {why}")]
+    #[error("invalid log opt {key}: {reason}")]
     Invalid {
         /// The option.
         key: &'static str,
         /// What is wrong, or what would be right.
-        why: String,
+        reason: String,
     },
     /// The receiver can't be reached, or does not take the lines.
-    #[error("{act} log receiver {receiver}")]
+    #[error("{operation} log receiver {receiver}")]
     Receiver {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// Its address, or the name of a plug-in.
         receiver: String,
         /// The cause.
@@ -40,12 +40,12 @@ pub enum Error {
         source: io::Error,
     },
     /// The files of a queue can't be used.
-    #[error("{act} the log queue {}", folder.display())]
+    #[error("{operation} the log queue {}", dir.display())]
     Queue {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// Its folder.
-        folder: PathBuf,
+        dir: PathBuf,
         /// The cause.
         #[source]
         source: io::Error,
@@ -54,10 +54,10 @@ pub enum Error {
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-pub(crate) fn invalid(key: &'static str, why: impl Into<String>) -> Error {
-    Error::Invalid { key, why: why.into() }
+pub(crate) fn invalid(key: &'static str, reason: impl Into<String>) -> Error {
+    Error::Invalid { key, reason: reason.into() }
 }
 
-pub(crate) fn in_queue(act: &'static str, folder: &std::path::Path) -> impl FnOnce(io::Error) -> Error {
-    move |source| Error::Queue { act, folder: folder.to_owned(), source }
+pub(crate) fn in_queue(operation: &'static str, dir: &std::path::Path) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::Queue { operation, dir: dir.to_owned(), source }
 }

@@ -1,6 +1,6 @@
 //! The driver `fluentd`: the forward protocol in its "message mode", `[tag, time, record, options]` in MessagePack.
 
-use crate::driver::{About, Driver};
+use crate::driver::{Driver, Metadata};
 use crate::error::Result;
 use crate::line::{Batch, Format, Line, unique_id};
 use crate::link::{Address, Host, Stream, Tls};
@@ -14,10 +14,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PORT: u16 = 24224;
 /// The fields that differ from line to line.
-const CHANGING: [&str; 6] =
+const PER_LINE_FIELDS: [&str; 6] =
     ["source", "log", "partial_message", "partial_id", "partial_ordinal", "partial_last"];
 
-pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
+pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     let expected = "[tcp://]host[:port], tls://host[:port] or unix:///path";
     let address = options.read("fluentd-address", expected, address)?;
     let address = address.unwrap_or_else(|| Address::Tcp(Host("127.0.0.1".to_owned(), PORT)));
@@ -40,7 +40,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Dri
     let own = [("container_id", &about.origin.id), ("container_name", &about.origin.name)];
     let attributes = about.attributes.iter().map(|(key, value)| (key.as_str(), value));
     let fields: BTreeMap<&str, &String> =
-        own.into_iter().chain(attributes).filter(|(key, _)| !CHANGING.contains(key)).collect();
+        own.into_iter().chain(attributes).filter(|(key, _)| !PER_LINE_FIELDS.contains(key)).collect();
     let mut same = ByteBuf::new();
     fields.iter().for_each(|(key, value)| field(&mut same, key, value.as_bytes()));
     let format =

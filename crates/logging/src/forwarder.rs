@@ -6,16 +6,16 @@
 //!   └──(none)──► wait for the bell, or end if the container does not run
 //! ```
 
-use crate::driver::{Driver, Plan};
+use crate::driver::{Driver, LogSettings};
 use crate::error::{Error, Result, in_queue};
-use crate::line::{Batch, Format, Line, Piece, Stream, unique_id};
+use crate::line::{Batch, Format, Line, Partial, Stream, unique_id};
 use crate::origin::Origin;
 use crate::queue::{self, Reader};
 use crate::route::Connection;
 use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;
-use gantry_runtime::monitor::LONGEST_LINE;
+use gantry_runtime::monitor::MAX_LINE_LEN;
 use gantry_runtime::monitor::queue::{Header, Kind};
 use jiff::Timestamp;
 use std::path::PathBuf;
@@ -25,9 +25,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// A batch ends after so many bytes. Splunk takes a megabyte at most.
-const BATCH: usize = 256 << 10;
+const MAX_BATCH_BYTES: usize = 256 << 10;
 /// The pause between two tries is a quarter of the time since the first failure, within these limits.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
 
 /// What happened to the lines of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub type Listener = Arc<dyn Fn(&Origin, Report) + Send + Sync>;
 
 /// What all forwarders share.
 #[derive(Clone)]
-pub(crate) struct Node {
+pub(crate) struct Shared {
     pub plugins: Plugins,
     pub listener: Listener,
     pub closing: CancellationToken,
@@ -53,15 +53,15 @@ pub(crate) struct Node {
 }
 
 /// What the engine has last said about a container.
-pub(crate) struct Subject {
+pub(crate) struct ContainerState {
     pub origin: Arc<Origin>,
     /// `None` while it runs.
-    pub ended: Option<Ended>,
+    pub ended: Option<EndedQueue>,
 }
 
 /// The queue of a container that has ended.
 #[derive(Clone, Copy)]
-pub(crate) struct Ended {
+pub(crate) struct EndedQueue {
     /// When its lines are given up.
     pub deadline: Instant,
     /// What it took on the disk at the end.
@@ -70,15 +70,15 @@ pub(crate) struct Ended {
 
 /// See the module's text.
 pub(crate) struct Forwarder {
-    folder: PathBuf,
-    subject: watch::Receiver<Subject>,
-    node: Node,
+    dir: PathBuf,
+    state: watch::Receiver<ContainerState>,
+    node: Shared,
     origin: Arc<Origin>,
     driver: Driver,
     reader: Reader,
     connection: Option<Connection>,
     /// The long line of each stream whose pieces are being read.
-    pieces: [Option<Piece>; 2],
+    pieces: [Option<Partial>; 2],
     /// Lines that are read and not delivered.
     held: u64,
     failing_since: Option<Instant>,
@@ -86,7 +86,7 @@ pub(crate) struct Forwarder {
 
 /// Why a forwarder has stopped.
 #[derive(PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum StopReason {
     /// The container did not run, and nothing was left.
     Drained,
     /// The daemon ends.
@@ -95,54 +95,54 @@ pub(crate) enum End {
 
 impl Forwarder {
     pub fn new(
-        node: Node,
-        folder: PathBuf,
+        node: Shared,
+        dir: PathBuf,
         driver: Driver,
         connection: Option<Connection>,
-        subject: watch::Receiver<Subject>,
+        state: watch::Receiver<ContainerState>,
     ) -> Forwarder {
-        let (origin, reader) = (Arc::clone(&subject.borrow().origin), Reader::open(&folder));
+        let (origin, reader) = (Arc::clone(&state.borrow().origin), Reader::open(&dir));
         let (pieces, held, failing_since) = Default::default();
-        Forwarder { folder, subject, node, origin, driver, reader, connection, pieces, held, failing_since }
+        Forwarder { dir, state, node, origin, driver, reader, connection, pieces, held, failing_since }
     }
 
     /// Whether the container was started or has ended since the queue was last read.
-    pub fn has_news(&self) -> bool {
-        self.subject.has_changed().unwrap_or(false)
+    pub fn has_state_changed(&self) -> bool {
+        self.state.has_changed().unwrap_or(false)
     }
 
     /// Sends lines until there will be no more.
-    pub async fn run(&mut self) -> End {
+    pub async fn run(&mut self) -> StopReason {
         loop {
             match self.step().await {
                 Ok(None) => {}
                 Ok(Some(end)) => return end,
                 Err(error) => {
-                    if !self.pause_after(&error).await {
-                        return End::Closing;
+                    if !self.backoff_after(&error).await {
+                        return StopReason::Closing;
                     }
                 }
             }
         }
     }
 
-    async fn step(&mut self) -> Result<Option<End>> {
+    async fn step(&mut self) -> Result<Option<StopReason>> {
         // This is asked before the read, so the last lines of a run are found.
-        let runs = self.look_at_subject()?;
+        let runs = self.refresh_state()?;
         let Some(batch) = self.next_batch()? else {
             if !runs || self.node.closing.is_cancelled() {
-                return Ok(Some(if runs { End::Closing } else { End::Drained }));
+                return Ok(Some(if runs { StopReason::Closing } else { StopReason::Drained }));
             }
             tokio::select! {
-                rung = queue::rung(&self.folder) => rung.map_err(in_queue("wait for", &self.folder))?,
-                _ = self.subject.changed() => {}
+                rung = queue::wait_for_wakeup(&self.dir) => rung.map_err(in_queue("wait for", &self.dir))?,
+                _ = self.state.changed() => {}
                 () = self.node.closing.cancelled() => {}
             }
             return Ok(None);
         };
         while let Err(error) = self.deliver(&batch).await {
-            if !self.pause_after(&error).await {
-                return Ok(Some(End::Closing));
+            if !self.backoff_after(&error).await {
+                return Ok(Some(StopReason::Closing));
             }
         }
         self.held = 0;
@@ -152,19 +152,19 @@ impl Forwarder {
             self.node.stalls.end(&self.origin);
             self.report(Report::Resumed);
         }
-        if runs && batch.bytes.len() < BATCH {
-            self.node.closing.run_until_cancelled(tokio::time::sleep(self.driver.route.gathering())).await;
+        if runs && batch.bytes.len() < MAX_BATCH_BYTES {
+            self.node.closing.run_until_cancelled(tokio::time::sleep(self.driver.route.batch_delay())).await;
         }
         tokio::task::coop::consume_budget().await;
         Ok(None)
     }
 
     /// Returns whether the container runs. It may have another name since its last start.
-    fn look_at_subject(&mut self) -> Result<bool> {
-        let subject = self.subject.borrow_and_update();
+    fn refresh_state(&mut self) -> Result<bool> {
+        let subject = self.state.borrow_and_update();
         if !Arc::ptr_eq(&subject.origin, &self.origin) {
             self.origin = Arc::clone(&subject.origin);
-            self.driver.format = Plan::of(&self.origin)?.driver.format;
+            self.driver.format = LogSettings::parse(&self.origin)?.driver.format;
         }
         Ok(subject.ended.is_none())
     }
@@ -174,19 +174,19 @@ impl Forwarder {
         let found = self.reader.read(|header, text| {
             let format = self.driver.format.as_mut();
             if header.kind == Kind::Dropped {
-                dropped += tell_dropped(header, text, format, &mut batch);
+                dropped += report_dropped(header, text, format, &mut batch);
                 self.pieces = [None, None];
             } else {
                 encode(header, text, &mut self.pieces, format, &mut batch);
                 self.held += 1;
             }
-            batch.bytes.len() < BATCH
+            batch.bytes.len() < MAX_BATCH_BYTES
         });
         if dropped > 0 {
             self.report(Report::Dropped(dropped));
         }
         // Lines before an error are read, and so must be sent.
-        let found = !batch.bytes.is_empty() || found.map_err(in_queue("read", &self.folder))?;
+        let found = !batch.bytes.is_empty() || found.map_err(in_queue("read", &self.dir))?;
         Ok(found.then_some(batch))
     }
 
@@ -218,13 +218,13 @@ impl Forwarder {
     }
 
     /// Reports the first of a row of failures, and waits. Returns false if the daemon ends.
-    async fn pause_after(&mut self, error: &Error) -> bool {
-        self.node.stalls.note(&self.origin, chain(error));
+    async fn backoff_after(&mut self, error: &Error) -> bool {
+        self.node.stalls.record(&self.origin, chain(error));
         if self.failing_since.is_none() {
             self.report(Report::Failed(chain(error)));
         }
-        let pause =
-            (self.failing_since.get_or_insert_with(Instant::now).elapsed() / 4).clamp(PAUSES.0, PAUSES.1);
+        let pause = (self.failing_since.get_or_insert_with(Instant::now).elapsed() / 4)
+            .clamp(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
         self.node.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
     }
 
@@ -264,7 +264,7 @@ fn number(text: &[u8]) -> u64 {
 }
 
 /// Tells the receiver where lines are missing. Returns how many.
-fn tell_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mut Batch) -> u64 {
+fn report_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mut Batch) -> u64 {
     let note =
         format!("gantry: {} lines were dropped, because the buffer for this receiver was full", number(text));
     format.encode(
@@ -277,16 +277,16 @@ fn tell_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mu
 fn encode(
     header: Header,
     text: &[u8],
-    pieces: &mut [Option<Piece>; 2],
+    pieces: &mut [Option<Partial>; 2],
     format: &mut dyn Format,
     batch: &mut Batch,
 ) {
     let stream = if header.kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
     let (whole, open) = (text.strip_suffix(b"\n"), &mut pieces[usize::from(stream == Stream::Stderr)]);
     // A short text without a newline is the end of the output. The next run must not go on with it.
-    let is_last = whole.is_some() || text.len() < LONGEST_LINE;
+    let is_last = whole.is_some() || text.len() < MAX_LINE_LEN;
     if !is_last || open.is_some() {
-        let first = || Piece { id: unique_id(), ordinal: 0, is_last: false, time: time(header) };
+        let first = || Partial { id: unique_id(), ordinal: 0, is_last: false, time: time(header) };
         let piece = open.get_or_insert_with(first);
         (piece.ordinal, piece.is_last) = (piece.ordinal.saturating_add(1), is_last);
     }

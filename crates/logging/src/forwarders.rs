@@ -3,16 +3,16 @@
 //! A queue begins with a start of its container. It ends when the container does not run and everything is delivered, which
 //! may be after the container's removal, or under a later daemon.
 
-use crate::driver::{Driver, Plan};
+use crate::driver::{Driver, LogSettings};
 use crate::error::{Result, in_queue};
-use crate::forwarder::{End, Ended, Forwarder, Listener, Node, Subject};
+use crate::forwarder::{ContainerState, EndedQueue, Forwarder, Listener, Shared, StopReason};
 use crate::origin::Origin;
 use crate::route::Connection;
 use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;
 use gantry_runtime::monitor::QueueConfig;
-use gantry_runtime::monitor::queue::BELL;
+use gantry_runtime::monitor::queue::WAKEUP_FIFO;
 use rustix::fs::{CWD, Mode};
 use std::collections::HashMap;
 use std::fs;
@@ -26,40 +26,40 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Name of the file with the [`Origin`]. It holds secrets, so only its owner can read it.
-const ORIGIN: &str = "origin.json";
+const ORIGIN_FILE: &str = "origin.json";
 /// How long the lines of a container that has ended wait for their receiver.
-const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
+const QUEUE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long they wait at least under a later daemon, which may be the first one to find the receiver.
-const LAST_TRY: Duration = Duration::from_secs(60);
+const MIN_RETENTION_AFTER_RESTART: Duration = Duration::from_secs(60);
 /// Name of the empty file whose time is that of the container's end.
-const ENDED: &str = "ended";
+const ENDED_MARKER: &str = "ended";
 /// Bytes that the queues of all ended containers may take together.
-const ROOM: u64 = 1 << 30;
+const MAX_ENDED_QUEUE_BYTES: u64 = 1 << 30;
 /// How long a daemon that ends goes on sending.
-const LAST_CALL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See the module's text. Cloning is cheap.
 #[derive(Clone)]
 pub struct Forwarders {
-    folder: PathBuf,
-    node: Node,
-    patience: Duration,
-    room: u64,
+    dir: PathBuf,
+    node: Shared,
+    retention: Duration,
+    capacity: u64,
     /// By container id. A folder is removed only under this lock.
-    subjects: Arc<Mutex<HashMap<String, watch::Sender<Subject>>>>,
+    states: Arc<Mutex<HashMap<String, watch::Sender<ContainerState>>>>,
     tasks: TaskTracker,
 }
 
 impl Forwarders {
     /// The queues in a folder. Those that exist wait for [`Forwarders::resume`].
-    pub fn new(folder: PathBuf, plugins: Plugins, listener: Listener) -> Forwarders {
-        let node = Node { plugins, listener, closing: CancellationToken::new(), stalls: Stalls::default() };
+    pub fn new(dir: PathBuf, plugins: Plugins, listener: Listener) -> Forwarders {
+        let node = Shared { plugins, listener, closing: CancellationToken::new(), stalls: Stalls::default() };
         Forwarders {
-            folder,
+            dir,
             node,
-            patience: PATIENCE,
-            room: ROOM,
-            subjects: Arc::default(),
+            retention: QUEUE_RETENTION,
+            capacity: MAX_ENDED_QUEUE_BYTES,
+            states: Arc::default(),
             tasks: TaskTracker::new(),
         }
     }
@@ -67,17 +67,17 @@ impl Forwarders {
     /// Goes on with the queues that an earlier daemon has left. A container that may run counts as running until
     /// [`Forwarders::end`].
     pub fn resume(&self, may_run: impl Fn(&str) -> bool) {
-        for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let origin =
-                fs::read(entry.path().join(ORIGIN)).and_then(|text| Ok(serde_json::from_slice(&text)?));
+                fs::read(entry.path().join(ORIGIN_FILE)).and_then(|text| Ok(serde_json::from_slice(&text)?));
             let origin: Result<Origin> = origin.map_err(in_queue("read", &entry.path()));
-            match origin.and_then(|origin| Ok((Plan::of(&origin)?, origin))) {
+            match origin.and_then(|origin| Ok((LogSettings::parse(&origin)?, origin))) {
                 Ok((plan, origin)) => {
-                    let ended = (!may_run(&origin.id)).then(|| self.note_end(&origin.id));
-                    self.spawn(plan.driver, None, Subject { origin: Arc::new(origin), ended });
+                    let ended = (!may_run(&origin.id)).then(|| self.record_end(&origin.id));
+                    self.spawn(plan.driver, None, ContainerState { origin: Arc::new(origin), ended });
                 }
                 // The rest of a removal, or of a start that never came.
-                Err(_) if !entry.path().join(ORIGIN).exists() => remove(&entry.path()),
+                Err(_) if !entry.path().join(ORIGIN_FILE).exists() => remove(&entry.path()),
                 Err(error) => {
                     tracing::warn!(error = chain(&error), "the lines of a container can't be delivered");
                     if !may_run(&entry.file_name().to_string_lossy()) {
@@ -90,19 +90,18 @@ impl Forwarders {
 
     /// A container starts. Returns the instructions for its monitor. One container is started by one caller at a time.
     pub async fn begin(&self, origin: Origin) -> Result<QueueConfig> {
-        let (plan, folder) = (Plan::of(&origin)?, self.folder.join(&origin.id));
-        let queue = QueueConfig { folder: folder.clone(), limit: plan.limit, when_full: plan.when_full };
-        let subject = Subject { origin: Arc::new(origin), ended: None };
+        let (plan, dir) = (LogSettings::parse(&origin)?, self.dir.join(&origin.id));
+        let queue = QueueConfig { dir: dir.clone(), limit: plan.limit, when_full: plan.when_full };
+        let subject = ContainerState { origin: Arc::new(origin), ended: None };
         // The lines of an earlier run may still be on their way. The new ones follow them.
-        if let Some(known) = self.subjects().get(&subject.origin.id) {
-            prepare(&folder, &subject.origin).map_err(in_queue("make", &folder))?;
+        if let Some(known) = self.states().get(&subject.origin.id) {
+            prepare(&dir, &subject.origin).map_err(in_queue("make", &dir))?;
             known.send_replace(subject);
             return Ok(queue);
         }
         let begun = plan.driver.route.begin(&self.node.plugins, plan.needs_receiver()).await;
-        let prepared = |connection| {
-            prepare(&folder, &subject.origin).map(|()| connection).map_err(in_queue("make", &folder))
-        };
+        let prepared =
+            |connection| prepare(&dir, &subject.origin).map(|()| connection).map_err(in_queue("make", &dir));
         match begun.and_then(prepared) {
             Ok(connection) => self.spawn(plan.driver, connection, subject),
             Err(error) => {
@@ -115,81 +114,81 @@ impl Forwarders {
 
     /// A container's monitor writes no more lines.
     pub fn end(&self, id: &str) {
-        let subjects = self.subjects();
+        let subjects = self.states();
         if let Some(subject) = subjects.get(id).filter(|subject| subject.borrow().ended.is_none()) {
-            let ended = self.note_end(id);
+            let ended = self.record_end(id);
             subject.send_modify(|subject| subject.ended = Some(ended));
-            make_room(&subjects, self.room);
+            evict_oldest(&subjects, self.capacity);
         }
     }
 
     /// Notes the time of a container's end in its queue, unless an earlier daemon has.
-    fn note_end(&self, id: &str) -> Ended {
-        let folder = self.folder.join(id);
+    fn record_end(&self, id: &str) -> EndedQueue {
+        let dir = self.dir.join(id);
         // Without the file, the time begins again with the next daemon.
-        let _ = fs::File::create_new(folder.join(ENDED));
-        let noted = folder.join(ENDED).metadata().and_then(|file| file.modified()).ok();
+        let _ = fs::File::create_new(dir.join(ENDED_MARKER));
+        let noted = dir.join(ENDED_MARKER).metadata().and_then(|file| file.modified()).ok();
         let waited = noted.and_then(|time| time.elapsed().ok()).unwrap_or_default();
-        let left = self.patience.saturating_sub(waited).max(LAST_TRY.min(self.patience));
-        let files = fs::read_dir(&folder).into_iter().flatten().flatten().flat_map(|entry| entry.metadata());
-        Ended { deadline: Instant::now() + left, bytes: files.map(|file| file.blocks() * 512).sum() }
+        let left = self.retention.saturating_sub(waited).max(MIN_RETENTION_AFTER_RESTART.min(self.retention));
+        let files = fs::read_dir(&dir).into_iter().flatten().flatten().flat_map(|entry| entry.metadata());
+        EndedQueue { deadline: Instant::now() + left, bytes: files.map(|file| file.blocks() * 512).sum() }
     }
 
     /// Whose lines can't be delivered now, since when, and why.
     pub fn warnings(&self) -> Vec<String> {
-        self.node.stalls.sentences()
+        self.node.stalls.warnings()
     }
 
     /// Sends what can be sent in a moment. The rest is left to the next daemon.
     pub async fn close(&self) {
         self.node.closing.cancel();
         self.tasks.close();
-        let _ = tokio::time::timeout(2 * LAST_CALL, self.tasks.wait()).await;
+        let _ = tokio::time::timeout(2 * SHUTDOWN_TIMEOUT, self.tasks.wait()).await;
     }
 
-    fn subjects(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<Subject>>> {
-        self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
+    fn states(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<ContainerState>>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn spawn(&self, driver: Driver, connection: Option<Connection>, subject: Subject) {
+    fn spawn(&self, driver: Driver, connection: Option<Connection>, subject: ContainerState) {
         let id = subject.origin.id.clone();
         let (sender, subject) = watch::channel(subject);
         let forwarder =
-            Forwarder::new(self.node.clone(), self.folder.join(&id), driver, connection, subject.clone());
-        self.subjects().insert(id.clone(), sender);
+            Forwarder::new(self.node.clone(), self.dir.join(&id), driver, connection, subject.clone());
+        self.states().insert(id.clone(), sender);
         self.tasks.spawn(self.clone().keep(id, forwarder, subject));
     }
 
     /// Runs a forwarder, and removes its queue at the end.
-    async fn keep(self, id: String, mut forwarder: Forwarder, mut subject: watch::Receiver<Subject>) {
+    async fn keep(self, id: String, mut forwarder: Forwarder, mut subject: watch::Receiver<ContainerState>) {
         loop {
             let end = tokio::select! {
                 biased;
                 end = forwarder.run() => Some(end),
                 () = ended_long_ago(&mut subject) => None,
-                () = async { self.node.closing.cancelled().await; tokio::time::sleep(LAST_CALL).await } => return,
+                () = async { self.node.closing.cancelled().await; tokio::time::sleep(SHUTDOWN_TIMEOUT).await } => return,
             };
             forwarder.close().await;
             match end {
-                Some(End::Closing) => return,
-                Some(End::Drained) => {}
+                Some(StopReason::Closing) => return,
+                Some(StopReason::Drained) => {}
                 None => forwarder.give_up(),
             }
-            let mut subjects = self.subjects();
+            let mut subjects = self.states();
             // The container may have been started again just now.
-            if !forwarder.has_news() {
+            if !forwarder.has_state_changed() {
                 subjects.remove(&id);
-                return remove(&self.folder.join(&id));
+                return remove(&self.dir.join(&id));
             }
         }
     }
 }
 
-async fn ended_long_ago(subject: &mut watch::Receiver<Subject>) {
+async fn ended_long_ago(subject: &mut watch::Receiver<ContainerState>) {
     loop {
         let ended =
             subject.wait_for(|subject| subject.ended.is_some()).await.ok().and_then(|subject| subject.ended);
-        let Some(Ended { deadline, .. }) = ended else { return };
+        let Some(EndedQueue { deadline, .. }) = ended else { return };
         if tokio::time::timeout_at(deadline.into(), subject.changed()).await.is_err() {
             return;
         }
@@ -197,7 +196,7 @@ async fn ended_long_ago(subject: &mut watch::Receiver<Subject>) {
 }
 
 /// Gives up the oldest queues of ended containers until the others fit. A receiver that is away must not fill the disk.
-fn make_room(subjects: &HashMap<String, watch::Sender<Subject>>, room: u64) {
+fn evict_oldest(subjects: &HashMap<String, watch::Sender<ContainerState>>, room: u64) {
     let mut all: Vec<_> =
         subjects.values().filter_map(|subject| Some((subject.borrow().ended?, subject))).collect();
     all.sort_unstable_by_key(|(ended, _)| std::cmp::Reverse(ended.deadline));
@@ -206,29 +205,31 @@ fn make_room(subjects: &HashMap<String, watch::Sender<Subject>>, room: u64) {
     for (ended, subject) in all.into_iter().skip(1) {
         taken += ended.bytes;
         if taken > room && ended.bytes > 0 {
-            subject.send_modify(|subject| subject.ended = Some(Ended { deadline: Instant::now(), bytes: 0 }));
+            subject.send_modify(|subject| {
+                subject.ended = Some(EndedQueue { deadline: Instant::now(), bytes: 0 })
+            });
         }
     }
 }
 
 /// Makes what a queue needs. The origin comes last and in one step, so a folder with it is whole.
-fn prepare(folder: &Path, origin: &Origin) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    if !folder.join(BELL).exists() {
-        rustix::fs::mkfifoat(CWD, folder.join(BELL), Mode::RUSR | Mode::WUSR)?;
+fn prepare(dir: &Path, origin: &Origin) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    if !dir.join(WAKEUP_FIFO).exists() {
+        rustix::fs::mkfifoat(CWD, dir.join(WAKEUP_FIFO), Mode::RUSR | Mode::WUSR)?;
     }
-    let _first_run = fs::remove_file(folder.join(ENDED));
-    let half = folder.join("origin.half");
+    let _first_run = fs::remove_file(dir.join(ENDED_MARKER));
+    let half = dir.join("origin.half");
     let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&half)?;
     file.write_all(&serde_json::to_vec(origin)?)?;
-    fs::rename(half, folder.join(ORIGIN))
+    fs::rename(half, dir.join(ORIGIN_FILE))
 }
 
 /// The origin goes first. Otherwise the next daemon could find segments without their cursor, and send them again.
-fn remove(folder: &Path) {
-    let _none = fs::remove_file(folder.join(ORIGIN));
-    if let Err(error) = fs::remove_dir_all(folder) {
-        tracing::warn!(%error, folder = %folder.display(), "remove a log queue");
+fn remove(dir: &Path) {
+    let _none = fs::remove_file(dir.join(ORIGIN_FILE));
+    if let Err(error) = fs::remove_dir_all(dir) {
+        tracing::warn!(%error, dir = %dir.display(), "remove a log queue");
     }
 }
 

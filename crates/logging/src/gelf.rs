@@ -1,6 +1,6 @@
 //! The driver `gelf`: Graylog's format 1.1. Over UDP a message is compressed and cut into chunks; over TCP a zero byte ends it.
 
-use crate::driver::{About, Driver};
+use crate::driver::{Driver, Metadata};
 use crate::error::{Error, Result, invalid};
 use crate::line::{Batch, Format, Line, unique};
 use crate::link::{Address, Host};
@@ -11,15 +11,15 @@ use flate2::{Compress, Compression, FlushCompress};
 use serde_json::json;
 
 /// Bytes of a datagram that fits into one packet nearly everywhere, and of a chunk's head in it.
-const DATAGRAM: usize = 1420;
-const CHUNK_HEAD: usize = 12;
+const MAX_DATAGRAM_BYTES: usize = 1420;
+const CHUNK_HEADER_LEN: usize = 12;
 const CHUNK_MAGIC: [u8; 2] = [0x1e, 0x0f];
-const MOST_CHUNKS: u8 = 128;
+const MAX_CHUNKS: u8 = 128;
 /// A longer command is cut, because it is sent with each line.
-const LONGEST_COMMAND: usize = 16 << 10;
+const MAX_COMMAND_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy)]
-enum Packing {
+enum CompressionType {
     Gzip,
     Zlib,
     None,
@@ -30,7 +30,7 @@ enum Framing {
     Datagrams(Option<Compress>),
 }
 
-pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
+pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     let address = options.read("gelf-address", "udp://host:port or tcp://host:port", |text| {
         match text.split_once("://")? {
             ("udp", rest) => Host::parse(rest, None).map(Address::Udp),
@@ -42,7 +42,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Dri
     let framing = framing(options, &address)?;
     let origin = about.origin;
     let mut command = origin.command();
-    command.truncate(command.floor_char_boundary(LONGEST_COMMAND));
+    command.truncate(command.floor_char_boundary(MAX_COMMAND_BYTES));
     let mut same = json!({
         "version": "1.1", "host": host_name(), "_container_id": origin.id, "_container_name": origin.plain_name(),
         "_image_id": origin.image_id, "_image_name": origin.image, "_command": command, "_tag": about.tag,
@@ -59,7 +59,8 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Dri
 }
 
 fn framing(options: &mut Options<'_>, address: &Address) -> Result<Framing> {
-    let packings = [("gzip", Packing::Gzip), ("zlib", Packing::Zlib), ("none", Packing::None)];
+    let packings =
+        [("gzip", CompressionType::Gzip), ("zlib", CompressionType::Zlib), ("none", CompressionType::None)];
     let (packing, level) =
         (options.word("gelf-compression-type", &packings)?, options.level("gelf-compression-level")?);
     let is_tcp = matches!(address, Address::Tcp(_));
@@ -73,11 +74,11 @@ fn framing(options: &mut Options<'_>, address: &Address) -> Result<Framing> {
         return Err(invalid("gelf-compression-type", "compression is only supported on UDP"));
     }
     let level = level.unwrap_or(Compression::fast());
-    Ok(match packing.unwrap_or(Packing::Gzip) {
+    Ok(match packing.unwrap_or(CompressionType::Gzip) {
         _ if is_tcp => Framing::Ended,
-        Packing::Gzip => Framing::Datagrams(Some(Compress::new_gzip(level, 15))),
-        Packing::Zlib => Framing::Datagrams(Some(Compress::new(level, true))),
-        Packing::None => Framing::Datagrams(None),
+        CompressionType::Gzip => Framing::Datagrams(Some(Compress::new_gzip(level, 15))),
+        CompressionType::Zlib => Framing::Datagrams(Some(Compress::new(level, true))),
+        CompressionType::None => Framing::Datagrams(None),
     })
 }
 
@@ -106,17 +107,17 @@ impl Format for Gelf {
             return batch.end();
         };
         let plain = batch.bytes.split_off(start);
-        let message = packer.as_mut().and_then(|packer| packed(packer, &plain)).unwrap_or(plain);
+        let message = packer.as_mut().and_then(|packer| compress(packer, &plain)).unwrap_or(plain);
         self.chunks(&message, batch);
     }
 }
 
 impl Gelf {
     fn chunks(&mut self, message: &[u8], batch: &mut Batch) {
-        let chunks = message.chunks(DATAGRAM - CHUNK_HEAD);
-        let count = u8::try_from(chunks.len()).ok().filter(|count| *count <= MOST_CHUNKS);
+        let chunks = message.chunks(MAX_DATAGRAM_BYTES - CHUNK_HEADER_LEN);
+        let count = u8::try_from(chunks.len()).ok().filter(|count| *count <= MAX_CHUNKS);
         // A message that needs too many chunks is too large for a datagram as well, and counts as dropped.
-        let Some(count) = count.filter(|_| message.len() > DATAGRAM) else {
+        let Some(count) = count.filter(|_| message.len() > MAX_DATAGRAM_BYTES) else {
             batch.put(&[message]);
             return batch.end();
         };
@@ -128,7 +129,7 @@ impl Gelf {
     }
 }
 
-fn packed(packer: &mut Compress, plain: &[u8]) -> Option<Vec<u8>> {
+fn compress(packer: &mut Compress, plain: &[u8]) -> Option<Vec<u8>> {
     // The fastest level may need nine bits for a byte.
     let mut out = Vec::with_capacity(plain.len() + plain.len() / 4 + 64);
     packer.reset();

@@ -1,6 +1,6 @@
 //! The driver `journald`: the journal's native protocol (systemd.io/JOURNAL_NATIVE_PROTOCOL), one datagram for each line.
 
-use crate::driver::{About, Driver};
+use crate::driver::{Driver, Metadata};
 use crate::error::Result;
 use crate::line::{Batch, Format, Line, unique_id};
 use crate::link::Address;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 const SOCKET: &str = "/run/systemd/journal/socket";
 
-pub(crate) fn driver(_: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
+pub(crate) fn driver(_: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     let (origin, epoch) = (about.origin, unique_id());
     let own = [
         ("CONTAINER_ID", short(&origin.id)),

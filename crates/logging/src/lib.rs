@@ -16,7 +16,7 @@
 //! | `queue` | the reading end of a queue, and its cursor |
 //! | `driver` | the drivers by name, and the options that all of them have |
 //! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
-//! | `plugin::reading` | the lines that a plug-in gives back, for a container without a cache |
+//! | `plugin::reader` | the lines that a plug-in gives back, for a container without a cache |
 //! | `route`, `link`, `udp` | how a batch gets to a receiver, and when it counts as delivered |
 //! | `line`, `origin`, `options`, `error` | the nouns |
 
@@ -44,4 +44,4 @@ pub use error::Error;
 pub use forwarder::{Listener, Report};
 pub use forwarders::Forwarders;
 pub use origin::Origin;
-pub use plugin::{Entries, Selection, Store, Stored};
+pub use plugin::{Entries, Selection, Store, StoredLine};

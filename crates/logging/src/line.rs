@@ -31,11 +31,11 @@ pub(crate) struct Line<'a> {
     pub stream: Stream,
     pub time: Timestamp,
     pub text: &'a [u8],
-    pub piece: Option<&'a Piece>,
+    pub piece: Option<&'a Partial>,
 }
 
 /// What a receiver needs to put a long line together again.
-pub(crate) struct Piece {
+pub(crate) struct Partial {
     /// The same for all pieces of the line.
     pub id: String,
     /// From 1.

@@ -19,9 +19,9 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The places of the machine's own syslog.
-const LOCAL: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+const LOCAL_SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 /// The most bytes of a file with certificates. All of Debian's authorities take a quarter of a megabyte.
-const LONGEST_FILE: u64 = 4 << 20;
+const MAX_CERT_FILE_BYTES: u64 = 4 << 20;
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,13 +84,13 @@ impl Tls {
     fn check_files(&self) -> io::Result<()> {
         let mut paths =
             self.authority.iter().chain(self.own.iter().flat_map(|(certificate, key)| [certificate, key]));
-        match paths
-            .find(|path| path.metadata().is_ok_and(|file| !file.is_file() || file.len() > LONGEST_FILE))
-        {
+        match paths.find(|path| {
+            path.metadata().is_ok_and(|file| !file.is_file() || file.len() > MAX_CERT_FILE_BYTES)
+        }) {
             Some(path) => Err(io::Error::other(format!(
                 "{} is no regular file of up to {} MiB",
                 path.display(),
-                LONGEST_FILE >> 20
+                MAX_CERT_FILE_BYTES >> 20
             ))),
             None => Ok(()),
         }
@@ -110,7 +110,7 @@ pub(crate) enum Address {
     Udp(Host),
     Unix(PathBuf),
     Unixgram(PathBuf),
-    /// The first of [`LOCAL`] that answers.
+    /// The first of [`LOCAL_SYSLOG_PATHS`] that answers.
     Local,
 }
 
@@ -121,7 +121,7 @@ impl fmt::Display for Address {
             Address::Tls(host, _) => write!(f, "tls://{host}"),
             Address::Udp(host) => write!(f, "udp://{host}"),
             Address::Unix(path) | Address::Unixgram(path) => write!(f, "{}", path.display()),
-            Address::Local => f.write_str(LOCAL[0]),
+            Address::Local => f.write_str(LOCAL_SYSLOG_PATHS[0]),
         }
     }
 }
@@ -168,7 +168,7 @@ fn unixgram(path: impl AsRef<std::path::Path>) -> io::Result<Link> {
 }
 
 async fn local() -> io::Result<Link> {
-    for path in LOCAL {
+    for path in LOCAL_SYSLOG_PATHS {
         if let Ok(link) = unixgram(path) {
             return Ok(link);
         }

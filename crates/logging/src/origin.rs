@@ -8,10 +8,10 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The most bytes of a tag, and of all attributes together. They are sent with each line.
-const LONGEST_TAG: usize = 4 << 10;
-const LONGEST_ATTRIBUTES: usize = 64 << 10;
+const MAX_TAG_BYTES: usize = 4 << 10;
+const MAX_ATTRIBUTES_BYTES: usize = 64 << 10;
 /// The most bytes of a compiled pattern.
-const LARGEST_PATTERN: usize = 1 << 20;
+const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// A container at its start. The names in JSON are those that templates and Docker's plug-ins know.
 ///
@@ -64,7 +64,7 @@ impl Origin {
         let chosen =
             labels.filter(|(key, _)| is_label(key)).chain(variables.filter(|(key, _)| is_variable(key)));
         let all: BTreeMap<_, _> = chosen.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        if all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > LONGEST_ATTRIBUTES {
+        if all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_ATTRIBUTES_BYTES {
             return Err(invalid("labels", "the chosen labels and variables have more than 64 KiB"));
         }
         Ok(all)
@@ -72,7 +72,7 @@ impl Origin {
 
     /// Whether a name is in the list of one option, or matches the pattern of another.
     fn choice(&self, list: &str, pattern: &'static str) -> Result<impl Fn(&str) -> bool> {
-        let compile = |text: &str| regex::RegexBuilder::new(text).size_limit(LARGEST_PATTERN).build();
+        let compile = |text: &str| regex::RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
         let regex = self.option(pattern).map(compile).transpose();
         let regex = regex.map_err(|error| invalid(pattern, error.to_string()))?;
         let names: Vec<&str> =
@@ -106,7 +106,7 @@ impl Origin {
         }
         fields["Config"].as_object_mut().map(|options| options.remove("splunk-token"));
         let tag = self.template()?.run(&fields).map_err(|error| invalid("tag", error.to_string()))?;
-        if tag.len() > LONGEST_TAG { Err(invalid("tag", "it gives more than 4 KiB")) } else { Ok(tag) }
+        if tag.len() > MAX_TAG_BYTES { Err(invalid("tag", "it gives more than 4 KiB")) } else { Ok(tag) }
     }
 
     /// The container's name without the slash.

@@ -1,19 +1,19 @@
 //! Log plug-ins: `LogDriver.StartLogging` names a FIFO, into which each line goes as a protobuf message after its length.
 //!
-//! `LogDriver.StopLogging` is a debt (`gantry_plugin::Debts`), so it is called even if the daemon dies in between.
+//! `LogDriver.StopLogging` is a debt (`gantry_plugin::PendingCleanups`), so it is called even if the daemon dies in between.
 
-mod reading;
+mod reader;
 
-pub use reading::{Entries, Selection, Store, Stored};
+pub use reader::{Entries, Selection, Store, StoredLine};
 
-use crate::driver::{About, Driver};
+use crate::driver::{Driver, Metadata};
 use crate::error::{Error, Result};
 use crate::line::{Batch, Format, Line, unique_id};
 use crate::options::Options;
 use crate::origin::Origin;
 use crate::route::Route;
 use gantry_linux::root::{Links, Owner, Root};
-use gantry_plugin::{Kind, Nothing, Place, Plugin, Plugins};
+use gantry_plugin::{EmptyResponse, HostPath, Kind, Plugin, Plugins};
 use prost::Message;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags};
@@ -26,9 +26,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 
 /// The folder of the FIFOs, as plug-ins see it.
-const FOLDER: &str = "/run/docker/logging";
+const DIR: &str = "/run/docker/logging";
 /// How long a plug-in may take to begin reading, and how long the answer to `StopLogging` is awaited.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Message)]
 struct Entry {
@@ -41,11 +41,11 @@ struct Entry {
     #[prost(bool, tag = "4")]
     partial: bool,
     #[prost(message, optional, tag = "5")]
-    piece: Option<Piece>,
+    piece: Option<PartialMetadata>,
 }
 
 #[derive(Message)]
-struct Piece {
+struct PartialMetadata {
     #[prost(bool, tag = "1")]
     last: bool,
     #[prost(string, tag = "2")]
@@ -55,7 +55,7 @@ struct Piece {
 }
 
 /// The plug-in judges its options itself, at the container's start.
-pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
+pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     options.take_all();
     let info = info(about.origin);
     let target =
@@ -80,7 +80,11 @@ impl Format for Protobuf {
             time_nano: i64::try_from(line.time.as_nanosecond()).unwrap_or(i64::MAX),
             line: line.text.to_owned(),
             partial: line.piece.is_some(),
-            piece: line.piece.map(|it| Piece { last: it.is_last, id: it.id.clone(), ordinal: it.ordinal }),
+            piece: line.piece.map(|it| PartialMetadata {
+                last: it.is_last,
+                id: it.id.clone(),
+                ordinal: it.ordinal,
+            }),
         };
         let bytes = entry.encode_to_vec();
         batch.put(&[&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(), &bytes]);
@@ -101,17 +105,20 @@ impl Target {
     pub async fn start(&self, plugins: &Plugins) -> Result<Fifo> {
         self.stop(plugins).await;
         let plugin = plugins.find(Kind::Log, &self.name).await?;
-        let path = Path::new(FOLDER).join(unique_id());
+        let path = Path::new(DIR).join(unique_id());
         let fifo = Fifo::make(&plugin, &path).map_err(|source| Error::Receiver {
-            act: "make a FIFO for",
+            operation: "make a FIFO for",
             receiver: self.name.clone(),
             source,
         })?;
         let start = ("LogDriver.StartLogging", json!({"File": path, "Info": self.info}));
         let stop = ("LogDriver.StopLogging", json!({"File": path}));
-        plugins.debts().borrow::<Nothing>(&self.holder, (&plugin, Kind::Log), start, stop).await?;
+        plugins
+            .pending_cleanups()
+            .call_with_cleanup::<EmptyResponse>(&self.holder, (&plugin, Kind::Log), start, stop)
+            .await?;
         // Without the note, a daemon that is killed leaves a FIFO in /run.
-        let _ = plugins.debts().remember(&self.holder, &fifo.place);
+        let _ = plugins.pending_cleanups().remember(&self.holder, &fifo.path);
         Ok(fifo)
     }
 
@@ -121,22 +128,22 @@ impl Target {
         let (done, is_done) = tokio::sync::oneshot::channel::<()>();
         // Not a thread of tokio's, for which the daemon's end would wait. Without a thread, the debt stays for the next try.
         let _ = std::thread::Builder::new().spawn(move || {
-            let (_done, place) = (done, plugins.debts().recall::<Place>(&holder));
-            plugins.debts().settle(&holder);
+            let (_done, place) = (done, plugins.pending_cleanups().recall::<HostPath>(&holder));
+            plugins.pending_cleanups().release(&holder);
             place.iter().for_each(remove);
         });
-        let _ = tokio::time::timeout(PATIENCE / 2, is_done).await;
+        let _ = tokio::time::timeout(PLUGIN_TIMEOUT / 2, is_done).await;
     }
 }
 
-fn remove(place: &Place) {
+fn remove(place: &HostPath) {
     // The plug-in may have removed it.
     let _ = Root::open(&place.root).and_then(|root| root.unlink(&place.inside));
 }
 
 /// The writing end of a FIFO, which is removed with it.
 pub(crate) struct Fifo {
-    place: Place,
+    path: HostPath,
     writer: pipe::Sender,
     /// A plug-in may open the FIFO after it has answered. This end stands in until it reads. After that, a FIFO without
     /// readers shows that the plug-in has ended.
@@ -146,7 +153,7 @@ pub(crate) struct Fifo {
 impl Fifo {
     /// A managed plug-in can change its folder meanwhile, so no path leaves that.
     fn make(plugin: &Plugin, path: &Path) -> io::Result<Fifo> {
-        let place = plugin.place(path);
+        let place = plugin.host_path(path);
         let open = || {
             let root = Root::open(&place.root)?;
             root.mkdir_all(place.inside.parent().unwrap_or(Path::new("")), 0o711)?;
@@ -159,7 +166,7 @@ impl Fifo {
             root.open_with(&place.inside, flags | OFlags::WRONLY, 0).map(|writer| (reader, writer))
         };
         let (reader, writer) = open().map_err(io::Error::other)?;
-        Ok(Fifo { writer: pipe::Sender::from_owned_fd(writer)?, reader: Some(reader), place })
+        Ok(Fifo { writer: pipe::Sender::from_owned_fd(writer)?, reader: Some(reader), path: place })
     }
 
     /// Writes a batch, and waits until the plug-in has read it.
@@ -169,7 +176,7 @@ impl Fifo {
             // A page fits into any FIFO, so this does not wait for ever.
             let first = &rest[..rest.len().min(4096)];
             self.writer.write_all(first).await?;
-            self.await_empty(Some(Instant::now() + PATIENCE)).await?;
+            self.await_empty(Some(Instant::now() + PLUGIN_TIMEOUT)).await?;
             (self.reader, rest) = (None, &rest[first.len()..]);
         }
         self.writer.write_all(rest).await?;
@@ -194,6 +201,6 @@ impl Fifo {
 
 impl Drop for Fifo {
     fn drop(&mut self) {
-        remove(&self.place);
+        remove(&self.path);
     }
 }

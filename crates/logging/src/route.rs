@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 /// How long a receiver may take to accept a connection.
-const CONNECTING: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take for a batch, if its protocol has answers.
-pub(crate) const ANSWERING: Duration = Duration::from_secs(60);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// See the module's text.
 pub(crate) enum Route {
@@ -36,7 +36,7 @@ pub(crate) enum Connection {
 
 impl Route {
     /// The socket's address, or the plug-in's name.
-    fn place(&self) -> std::result::Result<&Address, &str> {
+    fn destination(&self) -> std::result::Result<&Address, &str> {
         match self {
             Route::Plain(address) | Route::Acknowledged(address) => Ok(address),
             Route::Collector(collector) => Ok(&collector.address),
@@ -45,15 +45,15 @@ impl Route {
     }
 
     /// How long lines may gather before they are sent. A batch costs far less than its lines one by one.
-    pub fn gathering(&self) -> Duration {
+    pub fn batch_delay(&self) -> Duration {
         Duration::from_millis(if matches!(self, Route::Collector(_)) { 250 } else { 10 })
     }
 
     /// Refuses the start of a container whose lines could never be delivered, or, with `needs_receiver`, not now. Returns the
     /// connection if it has made one.
     pub async fn begin(&self, plugins: &Plugins, needs_receiver: bool) -> Result<Option<Connection>> {
-        if let Ok(Address::Tls(_, tls)) = self.place() {
-            within(CONNECTING, tls.config()).await.map_err(self.failed("set up TLS for"))?;
+        if let Ok(Address::Tls(_, tls)) = self.destination() {
+            within(CONNECT_TIMEOUT, tls.config()).await.map_err(self.failed("set up TLS for"))?;
         }
         match self {
             // A plug-in hears of each container, and may refuse its options.
@@ -63,9 +63,10 @@ impl Route {
                 other => Ok(other.ok()),
             },
             _ if !needs_receiver => Ok(None),
-            Route::Collector(collector) => {
-                within(CONNECTING, collector.verify()).await.map(|()| None).map_err(self.failed("connect to"))
-            }
+            Route::Collector(collector) => within(CONNECT_TIMEOUT, collector.verify())
+                .await
+                .map(|()| None)
+                .map_err(self.failed("connect to")),
             _ => self.connect(plugins).await.map(Some),
         }
     }
@@ -79,7 +80,7 @@ impl Route {
                 Route::Plugin(target) => return Ok(target.start(plugins).await.map(Connection::Plugin)),
             }))
         };
-        within(CONNECTING, connect).await.map_err(self.failed("connect to"))?
+        within(CONNECT_TIMEOUT, connect).await.map_err(self.failed("connect to"))?
     }
 
     /// Delivers a batch. Returns how many of its messages can never be delivered.
@@ -87,7 +88,7 @@ impl Route {
         let sent = match connection {
             Connection::Plain(link) => link.send(batch).await,
             Connection::Acknowledged(stream) => {
-                within(ANSWERING, fluentd::send(stream, batch)).await.map(|()| 0)
+                within(RESPONSE_TIMEOUT, fluentd::send(stream, batch)).await.map(|()| 0)
             }
             Connection::Collector(client) => client.send(batch).await,
             Connection::Plugin(fifo) => fifo.send(batch).await.map(|()| 0),
@@ -108,9 +109,9 @@ impl Route {
         }
     }
 
-    fn failed(&self, act: &'static str) -> impl FnOnce(io::Error) -> Error {
-        let receiver = || self.place().map_or_else(str::to_owned, Address::to_string);
-        move |source| Error::Receiver { act, receiver: receiver(), source }
+    fn failed(&self, operation: &'static str) -> impl FnOnce(io::Error) -> Error {
+        let receiver = || self.destination().map_or_else(str::to_owned, Address::to_string);
+        move |source| Error::Receiver { operation, receiver: receiver(), source }
     }
 }
 

@@ -1,12 +1,12 @@
 //! The driver `splunk`: events in JSON for Splunk's HTTP Event Collector, one request for each batch.
 
-use crate::driver::{About, Driver};
+use crate::driver::{Driver, Metadata};
 use crate::error::{Result, invalid};
 use crate::line::{Batch, Format, Line, unique_id};
 use crate::link::{Address, Host, Tls};
 use crate::options::Options;
 use crate::origin::host_name;
-use crate::route::{ANSWERING, Route, within};
+use crate::route::{RESPONSE_TIMEOUT, Route, within};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -22,8 +22,8 @@ use tokio_util::task::AbortOnDropHandle;
 const PATH: &str = "/services/collector/event/1.0";
 const SCHEME: &str = "Splunk ";
 /// The most bytes of an answer that are read, and the most characters of it in an error.
-const LONGEST_ANSWER: usize = 64 << 10;
-const SHOWN: usize = 200;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const MAX_ERROR_CHARS: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Style {
@@ -35,7 +35,7 @@ enum Style {
     Raw,
 }
 
-pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
+pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     let needs_receiver = options.switch("splunk-verify-connection")?;
     let collector = collector(options)?;
     let styles = [("inline", Style::Inline), ("json", Style::Json), ("raw", Style::Raw)];
@@ -157,12 +157,12 @@ impl Collector {
 }
 
 /// What a collector has said to a request.
-struct Answer {
+struct CollectorResponse {
     status: StatusCode,
     text: Bytes,
 }
 
-impl Answer {
+impl CollectorResponse {
     /// The place of an event among so many that is refused for its own content. A wrong token or index may be mended.
     fn bad_event(&self, count: usize) -> Option<usize> {
         if self.status == StatusCode::PAYLOAD_TOO_LARGE {
@@ -190,7 +190,7 @@ impl Client {
         let (mut rest, mut most, mut refused) = (events.as_slice(), events.len(), 0);
         while !rest.is_empty() {
             let part = &rest[..rest.len().min(most)];
-            let answer = within(ANSWERING, self.post(part.concat())).await?;
+            let answer = within(RESPONSE_TIMEOUT, self.post(part.concat())).await?;
             match answer.bad_event(part.len()) {
                 // It has kept the events before that one.
                 Some(bad) => (rest, refused) = (&rest[bad + 1..], refused + 1),
@@ -199,13 +199,13 @@ impl Client {
             }
             // A server may close the connection after a refusal.
             if answer.status != StatusCode::OK {
-                *self = within(ANSWERING, self.collector.connect()).await?;
+                *self = within(RESPONSE_TIMEOUT, self.collector.connect()).await?;
             }
         }
         Ok(refused)
     }
 
-    async fn post(&mut self, events: Vec<u8>) -> io::Result<Answer> {
+    async fn post(&mut self, events: Vec<u8>) -> io::Result<CollectorResponse> {
         let mut request = Request::builder().method(Method::POST);
         request = request.header(AUTHORIZATION, format!("{SCHEME}{}", self.collector.token));
         if self.collector.has_channel {
@@ -220,24 +220,24 @@ impl Client {
         self.ask(request.header(CONTENT_ENCODING, "gzip"), packer.finish()?).await
     }
 
-    async fn ask(&mut self, request: http::request::Builder, body: Vec<u8>) -> io::Result<Answer> {
+    async fn ask(&mut self, request: http::request::Builder, body: Vec<u8>) -> io::Result<CollectorResponse> {
         let request = request.uri(PATH).header(HOST, &self.collector.host).body(Full::from(body));
         self.requests.ready().await.map_err(io::Error::other)?;
         let answer =
             self.requests.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
         let status = answer.status();
         let text =
-            Limited::new(answer.into_body(), LONGEST_ANSWER).collect().await.map(|text| text.to_bytes());
-        Ok(Answer { status, text: text.unwrap_or_default() })
+            Limited::new(answer.into_body(), MAX_RESPONSE_BYTES).collect().await.map(|text| text.to_bytes());
+        Ok(CollectorResponse { status, text: text.unwrap_or_default() })
     }
 
-    fn accepted(&self, Answer { status, text }: &Answer) -> io::Result<()> {
+    fn accepted(&self, CollectorResponse { status, text }: &CollectorResponse) -> io::Result<()> {
         if *status == StatusCode::OK {
             return Ok(());
         }
         // An answer may repeat the request.
         let text = String::from_utf8_lossy(text).replace(&self.collector.token, "(token)");
-        let shown: String = text.chars().filter(|one| !one.is_control()).take(SHOWN).collect();
+        let shown: String = text.chars().filter(|one| !one.is_control()).take(MAX_ERROR_CHARS).collect();
         Err(io::Error::other(format!("it answered {status}: {shown}")))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The most reasons that are told. Each container may have a receiver of its own.
-const REASONS: usize = 10;
+const MAX_REASONS: usize = 10;
 
 struct Stall {
     name: String,
@@ -20,7 +20,7 @@ pub(crate) struct Stalls(Arc<Mutex<BTreeMap<String, Stall>>>);
 
 impl Stalls {
     /// A try has failed for this reason.
-    pub fn note(&self, origin: &Origin, reason: String) {
+    pub fn record(&self, origin: &Origin, reason: String) {
         let mut all = self.by_id();
         let since = all.get(&origin.id).map_or_else(Timestamp::now, |stall| stall.since);
         all.insert(origin.id.clone(), Stall { name: origin.plain_name().to_owned(), since, reason });
@@ -32,7 +32,7 @@ impl Stalls {
     }
 
     /// One sentence for each reason. It names the container that has waited longest.
-    pub fn sentences(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let (all, mut by_reason) = (self.by_id(), BTreeMap::<&str, Vec<&Stall>>::new());
         all.values().for_each(|stall| by_reason.entry(&stall.reason).or_default().push(stall));
         let sentence = |stalls: &Vec<&Stall>| {
@@ -43,7 +43,7 @@ impl Stalls {
                 "Log lines wait for their receiver since {since:.0} (container {name}{others}): {reason}"
             ))
         };
-        by_reason.values().filter_map(sentence).take(REASONS).collect()
+        by_reason.values().filter_map(sentence).take(MAX_REASONS).collect()
     }
 
     fn by_id(&self) -> MutexGuard<'_, BTreeMap<String, Stall>> {

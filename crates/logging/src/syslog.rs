@@ -1,6 +1,6 @@
 //! The driver `syslog`: RFC 3164 and RFC 5424, over any kind of socket.
 
-use crate::driver::{About, Driver};
+use crate::driver::{Driver, Metadata};
 use crate::error::{Result, invalid};
 use crate::line::{Batch, Format, Line, Stream};
 use crate::link::{Address, Host, Tls};
@@ -26,7 +26,7 @@ enum Style {
     Rfc5424Micro,
 }
 
-pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
+pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     let tls = tls(options)?;
     let expected = "udp://, tcp:// or tcp+tls:// with host[:port], or unix:// or unixgram:// with a path";
     let address =
@@ -104,25 +104,25 @@ struct Syslog {
     /// Whether each message follows its length (RFC 5425, 4.3).
     is_counted: bool,
     zone: TimeZone,
-    clock: Option<Clock>,
+    clock: Option<TimestampCache>,
 }
 
 /// A second in words. Many lines share one.
-struct Clock {
+struct TimestampCache {
     second: i64,
     time: String,
     offset: String,
 }
 
-impl Clock {
-    fn new(time: Timestamp, zone: &TimeZone, style: Style) -> Clock {
+impl TimestampCache {
+    fn new(time: Timestamp, zone: &TimeZone, style: Style) -> TimestampCache {
         let local = time.to_zoned_datetime(zone.clone());
         let (pattern, offset) = match style {
             Style::Local | Style::Rfc3164 => ("%b %e %H:%M:%S", String::new()),
             _ if local.offset().is_zero() => ("%Y-%m-%dT%H:%M:%S", "Z".to_owned()),
             _ => ("%Y-%m-%dT%H:%M:%S", local.strftime("%:z").to_string()),
         };
-        Clock { second: time.as_second(), time: local.strftime(pattern).to_string(), offset }
+        TimestampCache { second: time.as_second(), time: local.strftime(pattern).to_string(), offset }
     }
 }
 
@@ -132,7 +132,7 @@ impl Format for Syslog {
             return;
         }
         self.clock.take_if(|clock| clock.second != line.time.as_second());
-        let clock = self.clock.get_or_insert_with(|| Clock::new(line.time, &self.zone, self.style));
+        let clock = self.clock.get_or_insert_with(|| TimestampCache::new(line.time, &self.zone, self.style));
         let micros =
             (self.style == Style::Rfc5424Micro).then(|| format!(".{:06}", line.time.subsec_microsecond()));
         let priority = &self.priorities[usize::from(line.stream == Stream::Stderr)];

@@ -3,7 +3,7 @@
 
 use crate::line::Batch;
 use crate::link::{Host, lost};
-use gantry_linux::datagram::{Train, send_trains};
+use gantry_linux::datagram::{GsoBatch, send_batches};
 use rustix::io::Errno;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -11,13 +11,13 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 /// The most trains of one call. It keeps its thread for a millisecond or two.
-const TOGETHER: usize = 256;
+const MAX_GSO_BATCHES: usize = 256;
 /// The most datagrams of a train. Linux takes 64, and 64 KiB in all.
-const CARS: usize = 50;
+const MAX_GSO_SEGMENTS: usize = 50;
 /// The longest datagram of a train, which must fit the path whole. Every path of IPv6 has room for this one.
-const LONGEST_CAR: usize = 1232;
+const MAX_SEGMENT_BYTES: usize = 1232;
 /// How long a full socket is left alone.
-const PAUSE: Duration = Duration::from_millis(1);
+const FULL_SOCKET_BACKOFF: Duration = Duration::from_millis(1);
 
 /// A connected socket. tokio does not know it, because the kernel would wake a thread of tokio's for each datagram that leaves.
 pub(crate) struct Udp(UdpSocket);
@@ -39,11 +39,11 @@ impl Udp {
 
     /// Sends messages. Returns how many of them are too large for a datagram.
     pub async fn send(&self, batch: &Batch) -> io::Result<u64> {
-        let (trains, mut too_large) = (trains(batch), 0);
+        let (trains, mut too_large) = (gso_batches(batch), 0);
         let mut rest = trains.as_slice();
         while !rest.is_empty() {
-            let group = &rest[..rest.len().min(TOGETHER)];
-            let mut done = match send_trains(self.0.as_fd(), group) {
+            let group = &rest[..rest.len().min(MAX_GSO_BATCHES)];
+            let mut done = match send_batches(self.0.as_fd(), group) {
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::CONNREFUSED) => return Err(error),
                 other => other.unwrap_or(0),
             };
@@ -52,21 +52,21 @@ impl Udp {
             if let Some(train) = group.get(done) {
                 too_large += self.send_singly(train).await?;
                 done += 1;
-                self.hear_refusal()?;
+                self.check_refused()?;
             }
             rest = &rest[done..];
             tokio::task::yield_now().await;
         }
-        self.hear_refusal().map(|()| too_large)
+        self.check_refused().map(|()| too_large)
     }
 
-    async fn send_singly(&self, train: &Train<'_>) -> io::Result<u64> {
+    async fn send_singly(&self, train: &GsoBatch<'_>) -> io::Result<u64> {
         let (each, mut too_large) = (if train.each == 0 { usize::MAX } else { train.each.into() }, 0);
         for message in train.bytes.chunks(each) {
             too_large += loop {
                 match self.0.send(message) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        tokio::time::sleep(PAUSE).await
+                        tokio::time::sleep(FULL_SOCKET_BACKOFF).await
                     }
                     sent => break lost(sent)?,
                 }
@@ -76,23 +76,23 @@ impl Udp {
     }
 
     /// The kernel hears of a closed port only after a datagram has gone there.
-    fn hear_refusal(&self) -> io::Result<()> {
+    fn check_refused(&self) -> io::Result<()> {
         self.0.take_error()?.map_or(Ok(()), Err)
     }
 }
 
 /// Joins messages of one length that follow each other, and a shorter one after them.
-fn trains(batch: &Batch) -> Vec<Train<'_>> {
+fn gso_batches(batch: &Batch) -> Vec<GsoBatch<'_>> {
     let (mut lengths, mut rest) = (batch.messages().map(<[u8]>::len).peekable(), batch.bytes.as_slice());
     let mut all = Vec::new();
     while let Some(first) = lengths.next() {
         let (mut cars, mut last) = (1, first);
-        while last == first && first <= LONGEST_CAR && cars < CARS {
+        while last == first && first <= MAX_SEGMENT_BYTES && cars < MAX_GSO_SEGMENTS {
             let Some(next) = lengths.next_if(|next| *next <= first) else { break };
             (cars, last) = (cars + 1, next);
         }
         let (bytes, after) = rest.split_at((cars - 1) * first + last);
-        all.push(Train { bytes, each: if cars > 1 { first as u16 } else { 0 } });
+        all.push(GsoBatch { bytes, each: if cars > 1 { first as u16 } else { 0 } });
         rest = after;
     }
     all
@@ -120,11 +120,12 @@ mod tests {
     /// Needs root for the receiver's buffer.
     #[tokio::test]
     async fn each_datagram_arrives_once_and_in_order_around_one_that_is_too_large() {
-        for place in [0, 7, TOGETHER, TOGETHER + 7] {
+        for place in [0, 7, MAX_GSO_BATCHES, MAX_GSO_BATCHES + 7] {
             let (link, receiver) = pair().await;
             rustix::net::sockopt::set_socket_recv_buffer_size_force(&receiver, 4 << 20).unwrap();
-            let mut messages: Vec<_> =
-                (0..4 * TOGETHER).map(|number| (number * number % 1009).to_string().into_bytes()).collect();
+            let mut messages: Vec<_> = (0..4 * MAX_GSO_BATCHES)
+                .map(|number| (number * number % 1009).to_string().into_bytes())
+                .collect();
             messages[place] = vec![0; 70_000];
             assert_eq!(link.send(&batch(&messages)).await.unwrap(), 1);
             messages.remove(place);
@@ -138,15 +139,17 @@ mod tests {
 
     #[test]
     fn a_train_ends_with_a_shorter_message_or_before_a_longer_one() {
-        let lengths = [5, 5, 3, 3, 4, 2000, 2000].into_iter().chain([9; CARS + 1]);
+        let lengths = [5, 5, 3, 3, 4, 2000, 2000].into_iter().chain([9; MAX_GSO_SEGMENTS + 1]);
         let batch = batch(&lengths.map(|length| vec![0; length]).collect::<Vec<_>>());
-        let found: Vec<_> = trains(&batch).iter().map(|train| (train.bytes.len(), train.each)).collect();
-        assert_eq!(found, [(13, 5), (3, 0), (4, 0), (2000, 0), (2000, 0), (9 * CARS, 9), (9, 0)]);
+        let found: Vec<_> = gso_batches(&batch).iter().map(|train| (train.bytes.len(), train.each)).collect();
+        assert_eq!(found, [(13, 5), (3, 0), (4, 0), (2000, 0), (2000, 0), (9 * MAX_GSO_SEGMENTS, 9), (9, 0)]);
     }
 
     #[tokio::test]
     async fn a_closed_port_fails_a_batch_of_any_length() {
-        for count in [1, 2, CARS + 1, 2 * CARS + 1, CARS * TOGETHER + 1] {
+        for count in
+            [1, 2, MAX_GSO_SEGMENTS + 1, 2 * MAX_GSO_SEGMENTS + 1, MAX_GSO_SEGMENTS * MAX_GSO_BATCHES + 1]
+        {
             let (link, receiver) = pair().await;
             drop(receiver);
             let error = link.send(&batch(&vec![b"line".to_vec(); count])).await.unwrap_err();

@@ -8,7 +8,7 @@ mod bolt;
 mod classic;
 mod containerd;
 pub mod daemon;
-pub mod folder;
+pub mod data_root;
 pub mod logs;
 pub mod store;
 pub mod swarm;
@@ -17,7 +17,7 @@ use crate::error::{Error, Result, blocking};
 use crate::files;
 use api::Api;
 use daemon::Daemon;
-use folder::Folder;
+use data_root::DataRoot;
 use gantry_api::config::{ContainerConfig, EndpointSettings, HostConfig};
 use gantry_api::migration::Request;
 use gantry_linux::root::{Links, Root};
@@ -40,7 +40,7 @@ const SETTINGS: &str = "/etc/docker/daemon.json";
 pub struct Inventory {
     /// The version, if Docker runs.
     pub version: Option<String>,
-    pub folder: Folder,
+    pub dir: DataRoot,
     /// The file system of its volumes.
     pub device: u64,
     pub daemon: Daemon,
@@ -182,7 +182,7 @@ impl Container {
     }
 
     /// Whether Docker removes it when it is stopped.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_auto_removed(&self) -> bool {
         self.host_config.auto_remove && self.state.pid > 0
     }
 
@@ -199,12 +199,12 @@ impl Container {
 }
 
 /// Finds Docker, and reads what it has. `own` is the id of this daemon.
-pub async fn survey(request: &Request, own: &str) -> Result<Inventory> {
+pub async fn take_inventory(request: &Request, own: &str) -> Result<Inventory> {
     let settings: BTreeMap<String, serde_json::Value> = files::json(Path::new(SETTINGS)).unwrap_or_default();
-    let usual = Folder::at(settings.get("data-root").and_then(|root| root.as_str()).unwrap_or(DATA_ROOT));
-    let folder = request.data_root.as_ref().map_or_else(|| usual.clone(), Folder::at);
-    let socket = request.socket.clone().or_else(|| (folder == usual).then(|| SOCKET.into()));
-    let rests = folder.is_dockers() && !folder.is_in_use();
+    let usual = DataRoot::at(settings.get("data-root").and_then(|root| root.as_str()).unwrap_or(DATA_ROOT));
+    let dir = request.data_root.as_ref().map_or_else(|| usual.clone(), DataRoot::at);
+    let socket = request.socket.clone().or_else(|| (dir == usual).then(|| SOCKET.into()));
+    let rests = dir.is_dockers() && !dir.is_in_use();
     // A connection to the socket of a Docker that rests would make systemd start it.
     let asked = match &socket {
         Some(socket) if !rests || request.socket.is_some() && request.data_root.is_none() => {
@@ -215,11 +215,11 @@ pub async fn survey(request: &Request, own: &str) -> Result<Inventory> {
     let mut docker = match asked {
         Some(docker) => docker,
         None if rests && (request.socket.is_none() || request.data_root.is_some()) => {
-            blocking(move || folder.inventory()).await?
+            blocking(move || dir.inventory()).await?
         }
-        None => return Err(absent(&folder, socket.as_deref())),
+        None => return Err(absent(&dir, socket.as_deref())),
     };
-    let is_usual = docker.folder == usual;
+    let is_usual = docker.dir == usual;
     if is_usual {
         docker.has_tcp = settings.get("hosts").is_some_and(|hosts| hosts.to_string().contains("tcp://"));
         let plugins = settings.get("authorization-plugins").and_then(|names| names.as_array());
@@ -230,10 +230,10 @@ pub async fn survey(request: &Request, own: &str) -> Result<Inventory> {
     blocking(move || docker.complete(socket, containerd, is_usual)).await
 }
 
-fn absent(folder: &Folder, socket: Option<&Path>) -> Error {
-    let root = folder.root.display();
+fn absent(dir: &DataRoot, socket: Option<&Path>) -> Error {
+    let root = dir.root.display();
     Error::Refused(match socket {
-        _ if folder.is_in_use() => {
+        _ if dir.is_in_use() => {
             format!("a Docker runs in {root}, but does not answer: name its socket with --from")
         }
         Some(socket) => format!(
@@ -252,18 +252,19 @@ impl Inventory {
         containerd: Option<PathBuf>,
         is_usual: bool,
     ) -> Result<Self> {
-        self.daemon = Daemon::find(&self.folder, socket, self.version.is_some(), is_usual)?;
+        self.daemon = Daemon::find(&self.dir, socket, self.version.is_some(), is_usual)?;
         self.has_tcp |= self.daemon.has_argument("tcp://");
         self.has_authorization |= self.daemon.has_argument("--authorization-plugin");
         self.firewall = crate::firewall::notes();
-        let store = Store::open(&self.folder, &self.driver, containerd)?;
+        let store = Store::open(&self.dir, &self.driver, containerd)?;
         self.images = store.images(&mut self.unreadable)?;
-        self.device = rustix::fs::stat(self.folder.lock()).map_or(0, |stat| stat.st_dev);
+        self.device = rustix::fs::stat(self.dir.lock()).map_or(0, |stat| stat.st_dev);
         for container in &mut self.containers {
             let upper = store.upper(&container.id).filter(|_| !container.is_task);
             let (size, has_redirects) = upper.as_deref().map_or((0, false), measure_layer);
-            let log = logs::size(&self.folder.container(&container.id));
-            container.files = Files { upper, size: size + log, is_log_cut: log >= logs::KEPT, has_redirects };
+            let log = logs::size(&self.dir.container(&container.id));
+            container.files =
+                Files { upper, size: size + log, is_log_cut: log >= logs::MAX_IMPORT_BYTES, has_redirects };
             let signal = container.config.stop_signal.as_deref().and_then(gantry_linux::signal::parse);
             container.state.is_deaf = container.state.pid > 0
                 && gantry_linux::process::loses_signal(
@@ -277,7 +278,7 @@ impl Inventory {
     /// Measures the volumes. Only people want to know that, because volumes are not copied. Blocks.
     pub fn with_sizes_of_volumes(mut self) -> Self {
         for volume in self.volumes.iter_mut().filter(|volume| volume.options.is_empty()) {
-            volume.size = gantry_images::changes::tree_size(&self.folder.volume(&volume.name)).ok();
+            volume.size = gantry_images::changes::tree_size(&self.dir.volume(&volume.name)).ok();
         }
         self
     }

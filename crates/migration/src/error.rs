@@ -7,10 +7,10 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// A step failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Failed {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// The cause.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -24,19 +24,19 @@ pub enum Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Returns a closure that adds what was tried to a cause.
-pub(crate) fn failed<E>(act: impl Into<String>) -> impl FnOnce(E) -> Error
+pub(crate) fn failed<E>(operation: impl Into<String>) -> impl FnOnce(E) -> Error
 where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    move |source| Error::Failed { act: act.into(), source: source.into() }
+    move |source| Error::Failed { operation: operation.into(), source: source.into() }
 }
 
 /// The same for an act on a file.
-pub(crate) fn on<E>(act: &str, path: &std::path::Path) -> impl FnOnce(E) -> Error + use<E>
+pub(crate) fn on<E>(operation: &str, path: &std::path::Path) -> impl FnOnce(E) -> Error + use<E>
 where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    failed(format!("{act} {}", path.display()))
+    failed(format!("{operation} {}", path.display()))
 }
 
 /// Runs work that waits for disks or programs, in a thread that may block.

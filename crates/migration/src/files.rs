@@ -21,13 +21,13 @@ pub fn json<T: DeserializeOwned>(path: &Path) -> Result<T> {
 }
 
 /// What a folder holds, sorted. A folder that is missing holds nothing.
-pub fn list(folder: &Path) -> Result<Vec<PathBuf>> {
-    let entries = match std::fs::read_dir(folder) {
+pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(on("list", folder))?,
+        other => other.map_err(on("list", dir))?,
     };
     let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    let mut paths: Vec<PathBuf> = paths.collect::<Result<_, _>>().map_err(on("list", folder))?;
+    let mut paths: Vec<PathBuf> = paths.collect::<Result<_, _>>().map_err(on("list", dir))?;
     paths.sort();
     Ok(paths)
 }
@@ -39,21 +39,21 @@ pub fn name(path: &Path) -> String {
 
 /// Replaces a file in one step, durably. Only its owner can read it.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    let folder = path.parent().unwrap_or(path);
+    let dir = path.parent().unwrap_or(path);
     let write = || {
-        let mut draft = tempfile::NamedTempFile::new_in(folder)?;
+        let mut draft = tempfile::NamedTempFile::new_in(dir)?;
         draft.write_all(content)?;
         draft.as_file().sync_all()?;
         draft.persist(path)?;
-        File::open(folder)?.sync_all()
+        File::open(dir)?.sync_all()
     };
     write().map_err(on("write", path))
 }
 
 /// Writes everything to the disk that was written to a folder's file system.
-pub fn sync(folder: &Path) -> Result<()> {
-    let open = File::open(folder).map_err(on("open", folder))?;
-    rustix::fs::syncfs(open).map_err(on("sync", folder))
+pub fn sync(dir: &Path) -> Result<()> {
+    let open = File::open(dir).map_err(on("open", dir))?;
+    rustix::fs::syncfs(open).map_err(on("sync", dir))
 }
 
 /// Removes a file or a tree, if it exists. Links are not followed, and mounts are not entered.

@@ -5,10 +5,10 @@
 use crate::docker::daemon;
 use crate::error::{Error, Result, failed, on};
 use crate::journal::Journal;
-use crate::{Node, Reports, files};
+use crate::{Node, Reporter, files};
 use gantry_api::migration::Phase;
-use gantry_engine::Gathered;
-use gantry_linux::mount::{Depth, Detached};
+use gantry_engine::GatherOutcome;
+use gantry_linux::mount::{Depth, DetachedMount};
 use rustix::fs::{AtFlags, Stat, statat};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -18,12 +18,12 @@ const STORES: [&str; 8] =
     ["image", "overlay2", "fuse-overlayfs", "vfs", "rootfs", "containerd", "buildkit", "network"];
 
 /// Blocks.
-pub fn run(node: &Node, journal: Journal, reports: &Reports) -> Result<()> {
+pub fn run(node: &Node, journal: Journal, reports: &Reporter) -> Result<()> {
     let root = journal.docker.root.clone();
     if journal.docker.is_in_use() {
         return Err(Error::Refused(format!("a Docker runs in {} again: stop it first", root.display())));
     }
-    journal.enter(Phase::Finishing, &node.folder)?;
+    journal.enter(Phase::Finishing, &node.dir)?;
     // Without its containers and its swarm, Docker is harmless, whatever happens next.
     journal.containers.iter().try_for_each(|id| files::remove(&journal.docker.container(id)))?;
     if journal.cluster.is_some() && !journal.leaves_some {
@@ -34,47 +34,52 @@ pub fn run(node: &Node, journal: Journal, reports: &Reports) -> Result<()> {
     for name in &journal.volumes {
         let content = journal.docker.volume(name);
         match node.engine.volumes.gather(name, &content).map_err(failed(format!("move volume {name}")))? {
-            Gathered::Here => moved.push(content),
-            Gathered::Elsewhere => staying.push(name.as_str()),
-            Gathered::Unshared if files::list(&content)?.is_empty() => {}
-            Gathered::Unshared => reports
-                .say(format!("Gantry no longer uses {}. It stays until you remove it.", content.display())),
+            GatherOutcome::Here => moved.push(content),
+            GatherOutcome::Elsewhere => staying.push(name.as_str()),
+            GatherOutcome::Unshared if files::list(&content)?.is_empty() => {}
+            GatherOutcome::Unshared => reports.report(format!(
+                "Gantry no longer uses {}. It stays until you remove it.",
+                content.display()
+            )),
         }
     }
     remove_links(node, &moved, reports)?;
     if !staying.is_empty() {
         let (names, root) = (staying.join(", "), root.display());
-        reports
-            .say(format!("These volumes stay in {root}/volumes, which is on another file system: {names}."));
-        reports.say(format!(
+        reports.report(format!(
+            "These volumes stay in {root}/volumes, which is on another file system: {names}."
+        ));
+        reports.report(format!(
             "Gantry uses them there. Keep that folder: purging Docker's package may remove {root}."
         ));
     }
     if journal.leaves_some || has_containers(&root)? {
-        reports.say(format!(
+        reports.report(format!(
             "Docker keeps its images in {}, because something was left with it.",
             root.display()
         ));
     } else {
         STORES.iter().chain(&["containers"]).try_for_each(|store| files::remove(&root.join(store)))?;
-        reports
-            .say(format!("Docker's images, containers and build cache in {} are removed.", root.display()));
+        reports.report(format!(
+            "Docker's images, containers and build cache in {} are removed.",
+            root.display()
+        ));
     }
     // A swarm that is still there would start its tasks, on volumes that are gone.
     if !root.join("swarm/docker-state.json").exists() {
-        daemon::unlatch(&journal.docker)?;
+        daemon::unblock_start(&journal.docker)?;
     }
-    journal.enter(Phase::Finished, &node.folder)?;
-    reports.say("The migration is finished.");
+    journal.enter(Phase::Finished, &node.dir)?;
+    reports.report("The migration is finished.");
     Ok(())
 }
 
 /// Removes the links that stand in place of the moved volumes, unless somebody reaches a volume by its path.
-fn remove_links(node: &Node, links: &[PathBuf], reports: &Reports) -> Result<()> {
+fn remove_links(node: &Node, links: &[PathBuf], reports: &Reporter) -> Result<()> {
     let bound = node.engine.bound_paths();
     for link in links {
         match link.canonicalize().ok().filter(|moved| bound.iter().any(|path| path.starts_with(moved))) {
-            Some(moved) => reports.say(format!(
+            Some(moved) => reports.report(format!(
                 "A container or a volume mounts {} by its path, so a link stays there. Change that to {} before you purge Docker.",
                 link.display(),
                 moved.display()
@@ -88,7 +93,7 @@ fn remove_links(node: &Node, links: &[PathBuf], reports: &Reports) -> Result<()>
 /// Docker may mount its folder on itself, and leaves that mount if it fails. Nothing can be moved out of a mount.
 fn unbind(root: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (root.parent(), root.file_name()) else { return Ok(()) };
-    let bare = Detached::bind(parent, Depth::This).map_err(on("look beneath the mounts in", parent))?;
+    let bare = DetachedMount::bind(parent, Depth::This).map_err(on("look beneath the mounts in", parent))?;
     let identity = |stat: Stat| (stat.st_dev, stat.st_ino);
     let beneath = statat(bare.as_fd(), name, AtFlags::SYMLINK_NOFOLLOW).map(identity);
     if beneath.is_ok() && beneath == rustix::fs::stat(root).map(identity) {
@@ -100,9 +105,9 @@ fn unbind(root: &Path) -> Result<()> {
 
 /// Whether Docker has containers outside services, such as one that came in the last moment.
 fn has_containers(root: &Path) -> Result<bool> {
-    let is_task = |folder: &Path| {
-        files::json::<serde_json::Value>(&folder.join("config.v2.json"))
+    let is_task = |dir: &Path| {
+        files::json::<serde_json::Value>(&dir.join("config.v2.json"))
             .is_ok_and(|filed| filed["Managed"] == true)
     };
-    Ok(files::list(&root.join("containers"))?.iter().any(|folder| !is_task(folder)))
+    Ok(files::list(&root.join("containers"))?.iter().any(|dir| !is_task(dir)))
 }

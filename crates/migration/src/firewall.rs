@@ -12,7 +12,7 @@ use gantry_network::options::BRIDGE_NAME;
 const FILTER: &str = "filter";
 const USER_CHAIN: &str = "DOCKER-USER";
 /// The chains that every forwarded packet passes, since Docker 28 and before it.
-const GATES: [&str; 2] = ["DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"];
+const FORWARD_CHAINS: [&str; 2] = ["DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"];
 /// Length of the name of a network's bridge: `br-` and a short id.
 const BRIDGE_LENGTH: usize = 15;
 
@@ -94,7 +94,7 @@ fn replace_rules(
         for chain in chains.iter().filter(|chain| chain.starts_with("DOCKER") && *chain != USER_CHAIN) {
             change.flush_chain(chain);
         }
-        if let Some(gate) = GATES.iter().find(|gate| chains.iter().any(|chain| chain == *gate)) {
+        if let Some(gate) = FORWARD_CHAINS.iter().find(|gate| chains.iter().any(|chain| chain == *gate)) {
             for way in ways {
                 change.rule(gate, &way.clone().accept());
             }

@@ -3,7 +3,7 @@
 use crate::docker::Inventory;
 use crate::docker::store::{Content, Image};
 use crate::error::{Error, Result, blocking, failed};
-use crate::{Node, Reports};
+use crate::{Node, Reporter};
 use gantry_api::progress::JsonMessage;
 use gantry_images::Store;
 use gantry_model::digest::Digest;
@@ -14,14 +14,14 @@ use std::sync::Arc;
 use tokio_util::io::SyncIoBridge;
 
 /// Progress is told after so many bytes.
-const STEP: u64 = 8 << 20;
+const PROGRESS_STEP: u64 = 8 << 20;
 
 /// Gives Gantry these images, with their names. Returns whether one was missing.
-pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &Reports) -> Result<bool> {
+pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &Reporter) -> Result<bool> {
     let mut was_missing = false;
     for image in images {
         let (store, own, told) = (Arc::clone(&node.images), image.clone(), reports.clone());
-        let act = format!("copy image {}", image.title());
+        let operation = format!("copy image {}", image.title());
         if store.image(&image.id).is_err() {
             was_missing = true;
             reports.send(JsonMessage::about(image.title(), "Copying"));
@@ -32,16 +32,16 @@ pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &R
                 }
                 None => blocking(move || load(&store, &own, &told)).await,
             }
-            .map_err(failed(&act))?;
+            .map_err(failed(&operation))?;
             reports.send(JsonMessage::about(image.title(), "Copied"));
         }
         let (store, own) = (Arc::clone(&node.images), image.clone());
-        blocking(move || store.name_as(&own.id, &own.names).map_err(failed(act))).await?;
+        blocking(move || store.name_as(&own.id, &own.names).map_err(failed(operation))).await?;
     }
     Ok(was_missing)
 }
 
-fn load(store: &Arc<Store>, image: &Image, reports: &Reports) -> Result<()> {
+fn load(store: &Arc<Store>, image: &Image, reports: &Reporter) -> Result<()> {
     // An image keeps its manifest, and with it its digest, only if all its blobs come along.
     let known = if image.manifest.is_some() { BTreeSet::new() } else { store.known_chains() };
     let (reader, writer) = io::pipe().map_err(failed("make a pipe"))?;
@@ -60,7 +60,7 @@ fn load(store: &Arc<Store>, image: &Image, reports: &Reports) -> Result<()> {
 }
 
 /// Writes an image in the form of `docker save`.
-fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Reports) -> Result<()> {
+fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Reporter) -> Result<()> {
     let mut archive = tar::Builder::new(to);
     let mut add = |name: &str, size: u64, content: &mut dyn Read| {
         let mut header = tar::Header::new_gnu();
@@ -73,7 +73,7 @@ fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Repo
         Progress { reports, title: image.title(), done: 0, total: missing().map(|layer| layer.size).sum() };
     for layer in missing() {
         let (size, content) = layer.content.open()?;
-        add(&name(&layer.chain), size, &mut Counted { content, progress: &mut progress })?;
+        add(&name(&layer.chain), size, &mut CountingReader { content, progress: &mut progress })?;
     }
     let manifest = image.manifest.iter().map(|(_, path)| ("manifest", path));
     for (name, path) in manifest.chain([("config", &image.config)]) {
@@ -95,24 +95,24 @@ fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Repo
 }
 
 struct Progress<'r> {
-    reports: &'r Reports,
+    reports: &'r Reporter,
     title: String,
     done: u64,
     total: u64,
 }
 
 /// A layer that tells how much of it was read.
-struct Counted<'p, 'r> {
+struct CountingReader<'p, 'r> {
     content: Box<dyn Read>,
     progress: &'p mut Progress<'r>,
 }
 
-impl Read for Counted<'_, '_> {
+impl Read for CountingReader<'_, '_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (count, progress) = (self.content.read(buffer)?, &mut *self.progress);
-        let before = progress.done / STEP;
+        let before = progress.done / PROGRESS_STEP;
         progress.done += count as u64;
-        if progress.done / STEP > before {
+        if progress.done / PROGRESS_STEP > before {
             let (done, total) = (progress.done.min(progress.total), Some(progress.total));
             progress.reports.send(JsonMessage::count(&progress.title, "Copying", done, total));
         }

@@ -4,10 +4,10 @@
 
 use crate::docker::Inventory;
 use crate::docker::daemon::Daemon;
-use crate::docker::folder::Folder;
+use crate::docker::data_root::DataRoot;
 use crate::error::{Result, on};
 use crate::files;
-use crate::plan::Work;
+use crate::plan::ExecutionPlan;
 use gantry_api::migration::{Phase, Status};
 use gantry_model::container::ContainerStatus;
 use gantry_model::network::{IpamConfig, NetworkSpec};
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "migration.json";
 /// Its name on the way back. A full disk may be the reason for going back, and a new name needs no room.
-const RETURNING: &str = "migration.returning.json";
+const ROLLBACK_FILE: &str = "migration.returning.json";
 const FORMAT: u32 = 1;
 
 /// The file. It holds the environment of Docker's daemon, so only root reads it.
@@ -28,10 +28,10 @@ pub struct Journal {
     since: Timestamp,
     /// When the switch began.
     pub begun: Timestamp,
-    pub docker: Folder,
+    pub docker: DataRoot,
     pub daemon: Daemon,
     /// The containers that ran under Docker, taken or not, in the order in which they start again.
-    pub ran: Vec<Ran>,
+    pub ran: Vec<ContainerRecord>,
     /// Ids.
     pub containers: Vec<String>,
     /// Ids.
@@ -49,7 +49,7 @@ pub struct Journal {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Ran {
+pub struct ContainerRecord {
     pub id: String,
     pub name: String,
     pub status: ContainerStatus,
@@ -72,7 +72,7 @@ pub struct Cluster {
 
 impl Journal {
     /// The journal of a switch that begins now. `bridge` has the present subnets of the default network.
-    pub fn of(docker: &Inventory, work: &Work, bridge: Vec<IpamConfig>) -> Self {
+    pub fn new(docker: &Inventory, work: &ExecutionPlan, bridge: Vec<IpamConfig>) -> Self {
         let containers: Vec<String> =
             work.containers.iter().map(|moved| moved.request.id.to_string()).collect();
         let mut ran: Vec<_> =
@@ -86,7 +86,7 @@ impl Journal {
             .filter(|mount| mount.r#type == "bind" && mount.rw);
         let binds =
             written.map(|mount| PathBuf::from(&mount.source)).filter(|source| source.is_dir()).collect();
-        let ran = ran.into_iter().map(|container| Ran {
+        let ran = ran.into_iter().map(|container| ContainerRecord {
             id: container.id.clone(),
             name: container.name().to_owned(),
             status: container.state.status,
@@ -105,7 +105,7 @@ impl Journal {
             phase: Phase::Switching,
             since: Timestamp::now(),
             begun: Timestamp::now(),
-            docker: docker.folder.clone(),
+            docker: docker.dir.clone(),
             daemon: docker.daemon.clone(),
             ran: ran.collect(),
             containers,
@@ -125,15 +125,15 @@ impl Journal {
     }
 
     /// The journal in Gantry's data folder, if there is one.
-    pub fn read(folder: &Path) -> Result<Option<Self>> {
+    pub fn read(dir: &Path) -> Result<Option<Self>> {
         let Some(path) =
-            [FILE, RETURNING].map(|name| folder.join(name)).into_iter().find(|path| path.exists())
+            [FILE, ROLLBACK_FILE].map(|name| dir.join(name)).into_iter().find(|path| path.exists())
         else {
             return Ok(None);
         };
         let journal: Self =
             gantry_model::format::read(&files::read(&path)?, FORMAT).map_err(on("read", &path))?;
-        Ok(Some(if path.ends_with(RETURNING) {
+        Ok(Some(if path.ends_with(ROLLBACK_FILE) {
             Self { phase: Phase::Returning, ..journal }
         } else {
             journal
@@ -141,26 +141,26 @@ impl Journal {
     }
 
     /// Enters a phase, durably.
-    pub fn enter(&self, phase: Phase, folder: &Path) -> Result<()> {
+    pub fn enter(&self, phase: Phase, dir: &Path) -> Result<()> {
         let next = Self { phase, since: Timestamp::now(), ..self.clone() };
-        let path = folder.join(FILE);
+        let path = dir.join(FILE);
         files::replace(&path, &serde_json::to_vec(&next).map_err(on("write", &path))?)
     }
 
     /// Enters the way back, durably, unless it was entered before.
-    pub fn turn_back(folder: &Path) -> Result<()> {
-        let path = folder.join(FILE);
+    pub fn begin_rollback(dir: &Path) -> Result<()> {
+        let path = dir.join(FILE);
         if !path.exists() {
             return Ok(());
         }
-        std::fs::rename(&path, folder.join(RETURNING))
-            .and_then(|()| std::fs::File::open(folder)?.sync_all())
+        std::fs::rename(&path, dir.join(ROLLBACK_FILE))
+            .and_then(|()| std::fs::File::open(dir)?.sync_all())
             .map_err(on("rename", &path))
     }
 
     /// Ends the way back.
-    pub fn remove(folder: &Path) -> Result<()> {
-        files::remove(&folder.join(RETURNING))
+    pub fn remove(dir: &Path) -> Result<()> {
+        files::remove(&dir.join(ROLLBACK_FILE))
     }
 
     pub fn status(&self) -> Status {
@@ -193,16 +193,16 @@ impl Journal {
     pub fn unlink_socket(&self) -> Result<()> {
         match &self.daemon.socket {
             Some(link) if link.is_symlink() => std::fs::remove_file(link).map_err(on("remove", link)),
-            Some(folder) if folder.is_dir() => std::fs::remove_dir(folder).map_err(on("remove", folder)),
+            Some(dir) if dir.is_dir() => std::fs::remove_dir(dir).map_err(on("remove", dir)),
             _ => Ok(()),
         }
     }
 }
 
 /// Makes the link at Docker's socket again, if this node has taken over. It is gone after a restart of the machine, and containers
-/// that mount it start before the API is served. `folder` is the daemon's data folder, and `own` its socket.
-pub fn link_socket(folder: &Path, own: Option<&Path>) -> Result<()> {
-    match Journal::read(folder)? {
+/// that mount it start before the API is served. `dir` is the daemon's data folder, and `own` its socket.
+pub fn link_socket(dir: &Path, own: Option<&Path>) -> Result<()> {
+    match Journal::read(dir)? {
         Some(journal) if !matches!(journal.phase, Phase::Switching | Phase::Returning) => {
             journal.link_socket(own)
         }
@@ -217,12 +217,12 @@ mod tests {
 
     #[test]
     fn a_journal_of_this_release_is_read_whole_and_a_newer_one_refused() {
-        let (folder, saved) = (tempfile::tempdir().unwrap(), include_str!("../tests/release/migration.json"));
-        std::fs::write(folder.path().join(FILE), saved).unwrap();
-        let journal = Journal::read(folder.path()).unwrap().unwrap();
+        let (dir, saved) = (tempfile::tempdir().unwrap(), include_str!("../tests/release/migration.json"));
+        std::fs::write(dir.path().join(FILE), saved).unwrap();
+        let journal = Journal::read(dir.path()).unwrap().unwrap();
         assert_eq!(serde_json::to_value(journal).unwrap(), saved.parse::<Value>().unwrap());
-        std::fs::write(folder.path().join(FILE), r#"{"format":99}"#).unwrap();
-        let refusal = gantry_model::error::chain(&Journal::read(folder.path()).err().unwrap());
+        std::fs::write(dir.path().join(FILE), r#"{"format":99}"#).unwrap();
+        let refusal = gantry_model::error::chain(&Journal::read(dir.path()).err().unwrap());
         assert!(refusal.contains("migration.json: format 99 is newer"), "{refusal}");
     }
 }

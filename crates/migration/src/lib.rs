@@ -12,11 +12,10 @@
 //! |---|---|
 //! | `docker` | reads Docker, by its API or from its folder; stops it, keeps it stopped and starts it |
 //! | `plan` | decides what becomes of each thing, and what stands in the way. Pure |
-//! | `journal` | the phase, and all that `back` and `finish` must know. It is written before anything changes |
+//! | `journal` | the phase, and all that `rollback` and `finish` must know. It is written before anything changes |
 //! | `images`, `switch`, `swarm`, `firewall` | carry out a plan |
-//! | `back`, `finish` | the two ends. Each step can be repeated, so the next daemon completes them |
+//! | `rollback`, `finish` | the two ends. Each step can be repeated, so the next daemon completes them |
 
-mod back;
 mod docker;
 mod error;
 mod files;
@@ -25,6 +24,7 @@ mod firewall;
 mod images;
 mod journal;
 mod plan;
+mod rollback;
 mod swarm;
 mod switch;
 
@@ -39,21 +39,21 @@ use gantry_engine::Engine;
 use gantry_images::Store;
 use gantry_network::Networks;
 use journal::Journal;
-use plan::{Here, Work};
+use plan::{ExecutionPlan, NodeState};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// So many times Docker is read again for images that came while the others were copied.
-const ROUNDS: usize = 3;
+const MAX_COPY_ROUNDS: usize = 3;
 
 /// The parts of the node that takes over.
 pub struct Node {
     /// The daemon's id, by which it knows its own socket.
     pub id: String,
     /// The daemon's data folder.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Containers and volumes.
     pub engine: Engine,
     /// Images.
@@ -68,10 +68,10 @@ pub struct Node {
 
 /// Tells the log, and the client as long as it listens.
 #[derive(Clone)]
-struct Reports(Option<UnboundedSender<JsonMessage>>);
+struct Reporter(Option<UnboundedSender<JsonMessage>>);
 
-impl Reports {
-    fn say(&self, line: impl Into<String>) {
+impl Reporter {
+    fn report(&self, line: impl Into<String>) {
         let line = line.into();
         tracing::info!("migration: {line}");
         self.send(JsonMessage::status(line));
@@ -98,26 +98,30 @@ impl Migrations {
 
     /// Where the migration of this node stands; `None` if there is none.
     pub fn status(&self) -> Result<Option<Status>> {
-        Ok(Journal::read(&self.node.folder)?.map(|journal| journal.status()))
+        Ok(Journal::read(&self.node.dir)?.map(|journal| journal.status()))
     }
 
     /// Says what [`Migrations::switch`] would do. Changes nothing.
     pub async fn plan(&self, request: &Request) -> Result<Plan> {
-        let mut docker = self.survey(request).await?;
+        let mut docker = self.take_inventory(request).await?;
         docker = blocking(move || Ok(docker.with_sizes_of_volumes())).await?;
-        Ok(plan::make(&docker, &Here::of(&self.node).await?, request).plan)
+        Ok(plan::make(&docker, &NodeState::from_node(&self.node).await?, request).plan)
     }
 
     /// Takes over. While the images are copied, dropping the future ends it. From then on it goes on by itself.
     pub async fn switch(&self, request: Request, client: UnboundedSender<JsonMessage>) -> Result<()> {
-        let (turn, reports) = (self.take_turn()?, Reports(Some(client)));
-        for _ in 0..ROUNDS {
-            let docker = self.survey(&request).await?;
-            let work = plan::make(&docker, &Here::of(&self.node).await?, &request);
+        let (turn, reports) = (self.try_lock()?, Reporter(Some(client)));
+        for _ in 0..MAX_COPY_ROUNDS {
+            let docker = self.take_inventory(&request).await?;
+            let work = plan::make(&docker, &NodeState::from_node(&self.node).await?, &request);
             refuse_obstacles(&work, &request)?;
             if !images::copy(&self.node, &docker, &work.images, &reports).await? {
                 let node = Arc::clone(&self.node);
-                return whole(turn, async move { switch::run(&node, docker, work, &reports).await }).await;
+                return run_to_completion(
+                    turn,
+                    async move { switch::run(&node, docker, work, &reports).await },
+                )
+                .await;
             }
         }
         Err(Error::Refused("Docker gets new images all the time: try again when it is quiet".to_owned()))
@@ -125,7 +129,7 @@ impl Migrations {
 
     /// Gives everything back to Docker. With `force`, newer containers and services that use it are removed.
     pub async fn back(&self, force: bool, client: UnboundedSender<JsonMessage>) -> Result<()> {
-        let (turn, reports, node) = (self.take_turn()?, Reports(Some(client)), Arc::clone(&self.node));
+        let (turn, reports, node) = (self.try_lock()?, Reporter(Some(client)), Arc::clone(&self.node));
         let journal = match self.journal()? {
             Journal { phase: Phase::Finishing | Phase::Finished, .. } => {
                 return Err(Error::Refused("the migration was finished: Docker's data are gone".to_owned()));
@@ -133,37 +137,37 @@ impl Migrations {
             journal => journal,
         };
         if journal.phase == Phase::Switched && !force {
-            back::refuse_newcomers(&node, &journal).await?;
+            rollback::refuse_if_added(&node, &journal).await?;
         }
-        whole(turn, async move { back::run(&node, journal, &reports).await }).await
+        run_to_completion(turn, async move { rollback::run(&node, journal, &reports).await }).await
     }
 
     /// Moves the volumes, and removes Docker's copies of what was taken over.
     pub async fn finish(&self, client: UnboundedSender<JsonMessage>) -> Result<()> {
-        let (turn, reports, node) = (self.take_turn()?, Reports(Some(client)), Arc::clone(&self.node));
+        let (turn, reports, node) = (self.try_lock()?, Reporter(Some(client)), Arc::clone(&self.node));
         match self.journal()? {
             Journal { phase: Phase::Switching | Phase::Returning, .. } => Err(Error::Refused(
                 "the migration is on its way back to Docker: `gantry migrate --back` completes that"
                     .to_owned(),
             )),
             Journal { phase: Phase::Finished, .. } => {
-                reports.say("The migration was finished before.");
+                reports.report("The migration was finished before.");
                 Ok(())
             }
-            journal => whole(turn, blocking(move || finish::run(&node, journal, &reports))).await,
+            journal => run_to_completion(turn, blocking(move || finish::run(&node, journal, &reports))).await,
         }
     }
 
     /// Completes what a daemon left half done, in the background. A switch that was not complete is taken back.
     pub fn resume(&self) {
-        let Ok(turn) = self.take_turn() else { return };
-        let (node, reports) = (Arc::clone(&self.node), Reports(None));
+        let Ok(turn) = self.try_lock() else { return };
+        let (node, reports) = (Arc::clone(&self.node), Reporter(None));
         gantry_task::spawn(async move {
             let _turn = turn;
             let resumed = async {
-                let Some(journal) = Journal::read(&node.folder)? else { return Ok(()) };
+                let Some(journal) = Journal::read(&node.dir)? else { return Ok(()) };
                 match journal.phase {
-                    Phase::Switching | Phase::Returning => back::run(&node, journal, &reports).await,
+                    Phase::Switching | Phase::Returning => rollback::run(&node, journal, &reports).await,
                     Phase::Finishing => blocking(move || finish::run(&node, journal, &reports)).await,
                     Phase::Switched | Phase::Finished => Ok(()),
                 }
@@ -174,7 +178,7 @@ impl Migrations {
         });
     }
 
-    fn take_turn(&self) -> Result<OwnedMutexGuard<()>> {
+    fn try_lock(&self) -> Result<OwnedMutexGuard<()>> {
         let busy =
             |_| Error::Refused("a migration is at work: `gantry migrate` shows where it is".to_owned());
         Arc::clone(&self.turn).try_lock_owned().map_err(busy)
@@ -182,12 +186,12 @@ impl Migrations {
 
     fn journal(&self) -> Result<Journal> {
         let none = || Error::Refused("nothing was taken over: `gantry migrate docker` does that".to_owned());
-        Journal::read(&self.node.folder)?.ok_or_else(none)
+        Journal::read(&self.node.dir)?.ok_or_else(none)
     }
 
-    async fn survey(&self, request: &Request) -> Result<docker::Inventory> {
-        match Journal::read(&self.node.folder)?.map(|journal| journal.phase) {
-            None | Some(Phase::Finished) => docker::survey(request, &self.node.id).await,
+    async fn take_inventory(&self, request: &Request) -> Result<docker::Inventory> {
+        match Journal::read(&self.node.dir)?.map(|journal| journal.phase) {
+            None | Some(Phase::Finished) => docker::take_inventory(request, &self.node.id).await,
             Some(_) => Err(Error::Refused(
                 "a migration is open: `gantry migrate --finish` or `gantry migrate --back` ends it"
                     .to_owned(),
@@ -197,7 +201,7 @@ impl Migrations {
 }
 
 /// Runs work to its end, also if the client goes away.
-async fn whole(
+async fn run_to_completion(
     turn: OwnedMutexGuard<()>,
     work: impl Future<Output = Result<()>> + Send + 'static,
 ) -> Result<()> {
@@ -208,7 +212,7 @@ async fn whole(
     gantry_task::spawn(work).await.map_err(Error::Interrupted)?
 }
 
-fn refuse_obstacles(work: &Work, request: &Request) -> Result<()> {
+fn refuse_obstacles(work: &ExecutionPlan, request: &Request) -> Result<()> {
     let missing = work.plan.secrets.iter().filter(|name| !request.secrets.contains_key(*name));
     let missing =
         missing.map(|name| format!("secret {name} can't be read from Docker: give it with --secret"));

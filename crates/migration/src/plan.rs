@@ -6,9 +6,9 @@ mod swarm;
 #[cfg(test)]
 mod tests;
 
-pub use containers::Move;
+pub use containers::ContainerImport;
 pub use networks::overlapping;
-pub use swarm::SwarmWork;
+pub use swarm::SwarmPlan;
 
 use crate::Node;
 use crate::docker::store::{Content, Image};
@@ -25,11 +25,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The disk must have so much room left after the copies.
-const SPARE: u64 = 256 << 20;
+const MIN_FREE_BYTES: u64 = 256 << 20;
 /// A compressed layer is kept, and unpacked, too. Together that is about so many times its size.
-const UNPACKED: u64 = 4;
+const UNPACKED_SIZE_FACTOR: u64 = 4;
 /// Keys of daemon.json that concern only Docker itself.
-const OWN_SETTINGS: [&str; 8] = [
+const DOCKER_ONLY_SETTINGS: [&str; 8] = [
     "data-root",
     "exec-root",
     "pidfile",
@@ -41,7 +41,7 @@ const OWN_SETTINGS: [&str; 8] = [
 ];
 
 /// What Gantry has already.
-pub struct Here {
+pub struct NodeState {
     pub config: EngineConfig,
     /// Names and ids.
     pub containers: BTreeSet<String>,
@@ -52,7 +52,7 @@ pub struct Here {
     pub images: BTreeSet<ImageId>,
     pub layers: BTreeSet<Digest>,
     /// Free bytes in the data folder.
-    pub room: u64,
+    pub free_bytes: u64,
     /// The data folder's file system.
     pub device: u64,
     pub cluster: Membership,
@@ -67,9 +67,9 @@ pub enum Membership {
     Other,
 }
 
-impl Here {
-    pub async fn of(node: &Node) -> Result<Self> {
-        let disk = rustix::fs::statvfs(&node.folder).map_err(on("measure", &node.folder))?;
+impl NodeState {
+    pub async fn from_node(node: &Node) -> Result<Self> {
+        let disk = rustix::fs::statvfs(&node.dir).map_err(on("measure", &node.dir))?;
         let volumes = node.engine.volumes.list(&Default::default()).map_err(failed("list the volumes"))?;
         let networks = node.networks.list();
         let bridge = networks.iter().find(|network| network.spec.name == NetworkMode::BRIDGE);
@@ -89,8 +89,8 @@ impl Here {
             networks,
             images: node.images.list().into_iter().map(|image| image.id).collect(),
             layers: node.images.known_chains(),
-            room: disk.f_bavail.saturating_mul(disk.f_frsize),
-            device: rustix::fs::stat(&node.folder).map_err(on("look at", &node.folder))?.st_dev,
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            device: rustix::fs::stat(&node.dir).map_err(on("look at", &node.dir))?.st_dev,
             cluster: match node.cluster.state().await {
                 Ok(state) => Membership::Manager(state),
                 Err(_) if info.local_node_state == LocalNodeState::Inactive && !info.alone => {
@@ -104,7 +104,7 @@ impl Here {
 
 /// A plan, with what carries it out.
 #[derive(Default)]
-pub struct Work {
+pub struct ExecutionPlan {
     /// What the user reads.
     pub plan: Plan,
     pub images: Vec<Image>,
@@ -114,8 +114,8 @@ pub struct Work {
     pub bridge: Option<Vec<IpamConfig>>,
     pub volumes: Vec<Volume>,
     /// In the order in which they are made and started.
-    pub containers: Vec<Move>,
-    pub swarm: Option<SwarmWork>,
+    pub containers: Vec<ContainerImport>,
+    pub swarm: Option<SwarmPlan>,
     /// Whether something stays with Docker.
     pub leaves_some: bool,
 }
@@ -123,19 +123,20 @@ pub struct Work {
 /// A plan that is being made.
 struct Planner<'p> {
     docker: &'p Inventory,
-    here: &'p Here,
+    here: &'p NodeState,
     request: &'p Request,
-    work: Work,
+    work: ExecutionPlan,
     /// Names of `--skip` that have matched something.
     skipped: BTreeSet<&'p str>,
 }
 
 /// Decides everything.
-pub fn make(docker: &Inventory, here: &Here, request: &Request) -> Work {
-    let mut planner = Planner { docker, here, request, work: Work::default(), skipped: BTreeSet::new() };
+pub fn make(docker: &Inventory, here: &NodeState, request: &Request) -> ExecutionPlan {
+    let mut planner =
+        Planner { docker, here, request, work: ExecutionPlan::default(), skipped: BTreeSet::new() };
     planner.work.plan.source = match &docker.version {
-        Some(version) => format!("Docker {version} in {} ({})", docker.folder.root.display(), docker.driver),
-        None => format!("the stopped Docker in {} ({})", docker.folder.root.display(), docker.driver),
+        Some(version) => format!("Docker {version} in {} ({})", docker.dir.root.display(), docker.driver),
+        None => format!("the stopped Docker in {} ({})", docker.dir.root.display(), docker.driver),
     };
     planner.host();
     planner.networks();
@@ -143,7 +144,7 @@ pub fn make(docker: &Inventory, here: &Here, request: &Request) -> Work {
     planner.swarm();
     planner.containers();
     planner.images();
-    planner.room();
+    planner.check_disk_space();
     for name in request.skip.iter().filter(|name| !planner.skipped.contains(name.as_str())) {
         planner.work.plan.obstacles.push(format!("--skip {name}: Docker has nothing of this name"));
     }
@@ -159,11 +160,11 @@ impl Planner<'_> {
         let action = match verdict {
             _ if is_skipped => "stays with Docker".to_owned(),
             Ok(action) => action,
-            Err(why) => {
+            Err(reason) => {
                 self.work
                     .plan
                     .obstacles
-                    .push(format!("{kind} {name}: {why} (--skip {name} leaves it with Docker)"));
+                    .push(format!("{kind} {name}: {reason} (--skip {name} leaves it with Docker)"));
                 "can't be taken over".to_owned()
             }
         };
@@ -179,7 +180,7 @@ impl Planner<'_> {
     }
 
     /// Says how long the thing that was listed last is away.
-    fn away(&mut self, seconds: f64) {
+    fn set_downtime(&mut self, seconds: f64) {
         if let Some(item) = self.work.plan.items.last_mut() {
             item.away = Some(seconds.ceil() as u64);
         }
@@ -207,12 +208,15 @@ impl Planner<'_> {
                 "systemd would stop {unit} together with Docker, and that may remove containers. Let it require gantry.service instead"
             ));
         }
-        for (name, why) in &docker.unreadable {
+        for (name, reason) in &docker.unreadable {
             if !self.skips(name) {
-                self.obstacle(format!("{name} can't be read: {why} (--skip {name} leaves it with Docker)"));
+                self.obstacle(format!(
+                    "{name} can't be read: {reason} (--skip {name} leaves it with Docker)"
+                ));
             }
         }
-        let settings = docker.settings.iter().map(String::as_str).filter(|key| !OWN_SETTINGS.contains(key));
+        let settings =
+            docker.settings.iter().map(String::as_str).filter(|key| !DOCKER_ONLY_SETTINGS.contains(key));
         let settings = settings.collect::<Vec<_>>().join(", ");
         if !settings.is_empty() {
             self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry does not read that file: what you need must stand in its own."));
@@ -269,7 +273,7 @@ impl Planner<'_> {
         if self.docker.device != self.here.device
             && self.work.volumes.iter().any(|volume| volume.options.is_empty())
         {
-            let root = self.docker.folder.root.display();
+            let root = self.docker.dir.root.display();
             self.note(format!(
                 "Gantry's data folder is on another file system than {root}. So the volumes stay in {root}/volumes, also after --finish."
             ));
@@ -304,23 +308,25 @@ impl Planner<'_> {
         }
     }
 
-    fn room(&mut self) {
+    fn check_disk_space(&mut self) {
         let mut known = self.here.layers.clone();
         let layers =
             self.work.images.iter().flat_map(|image| &image.layers).filter(|layer| known.insert(layer.chain));
         let sizes: Vec<u64> = layers
-            .map(|layer| layer.size * if matches!(layer.content, Content::Blob(_)) { UNPACKED } else { 1 })
+            .map(|layer| {
+                layer.size * if matches!(layer.content, Content::Blob(_)) { UNPACKED_SIZE_FACTOR } else { 1 }
+            })
             .collect();
         let containers: u64 = self.work.containers.iter().map(|moved| moved.size).sum();
         // A layer lies there twice while it is unpacked.
         let needed = sizes.iter().sum::<u64>() + sizes.iter().max().unwrap_or(&0) + containers;
         self.work.plan.needed = needed;
-        self.work.plan.room = self.here.room;
-        if needed + SPARE > self.here.room {
+        self.work.plan.room = self.here.free_bytes;
+        if needed + MIN_FREE_BYTES > self.here.free_bytes {
             self.obstacle(format!(
                 "the copies need {} MB, and Gantry's disk has {} MB: remove images that you don't need, or --skip them",
-                (needed + SPARE) / 1_000_000,
-                self.here.room / 1_000_000
+                (needed + MIN_FREE_BYTES) / 1_000_000,
+                self.here.free_bytes / 1_000_000
             ));
         }
     }

@@ -1,10 +1,10 @@
 //! Makes a swarm's things in Gantry's cluster, and removes them again.
 
-use crate::Reports;
+use crate::Reporter;
 use crate::error::{Result, failed};
 use crate::journal;
-use crate::plan::SwarmWork;
-use crate::switch::LOOK;
+use crate::plan::SwarmPlan;
+use crate::switch::POLL_INTERVAL;
 use gantry_cluster::{Cluster, ErrorKind, LocalNodeState};
 use gantry_model::id::ServiceId;
 use gantry_model::network::NetworkSpec;
@@ -14,28 +14,28 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long services may take until their tasks run, and a cluster until it answers.
-const PATIENCE: Duration = Duration::from_secs(120);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes everything. Returns the services, each with the number of tasks to wait for.
-pub async fn make(cluster: &Cluster, work: SwarmWork, reports: &Reports) -> Result<Vec<(ServiceId, u64)>> {
-    reports.say("Making the services.");
+pub async fn make(cluster: &Cluster, work: SwarmPlan, reports: &Reporter) -> Result<Vec<(ServiceId, u64)>> {
+    reports.report("Making the services.");
     if let Some(init) = work.init {
         cluster.init(init).await.map_err(failed("found a cluster"))?;
         set_ingress(cluster, work.ingress).await.map_err(failed("make the network of the routing mesh"))?;
         label_node(cluster, work.node).await.map_err(failed("label this node"))?;
     }
     for spec in work.networks {
-        let act = format!("make network {}", spec.name);
-        cluster.create_network(spec).await.map_err(failed(act))?;
+        let operation = format!("make network {}", spec.name);
+        cluster.create_network(spec).await.map_err(failed(operation))?;
     }
     let (mut secrets, mut configs, mut services) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for spec in work.secrets {
-        let act = format!("make secret {}", spec.name);
-        secrets.insert(spec.name.clone(), cluster.create_secret(spec).await.map_err(failed(act))?);
+        let operation = format!("make secret {}", spec.name);
+        secrets.insert(spec.name.clone(), cluster.create_secret(spec).await.map_err(failed(operation))?);
     }
     for spec in work.configs {
-        let act = format!("make config {}", spec.name);
-        configs.insert(spec.name.clone(), cluster.create_config(spec).await.map_err(failed(act))?);
+        let operation = format!("make config {}", spec.name);
+        configs.insert(spec.name.clone(), cluster.create_config(spec).await.map_err(failed(operation))?);
     }
     for (mut spec, tasks) in work.services {
         if let Some(container) = &mut spec.task_template.container_spec {
@@ -49,7 +49,7 @@ pub async fn make(cluster: &Cluster, work: SwarmWork, reports: &Reports) -> Resu
         let name = spec.name.clone();
         let (id, warnings) =
             cluster.create_service(spec).await.map_err(failed(format!("make service {name}")))?;
-        warnings.iter().for_each(|warning| reports.say(format!("{name}: {warning}")));
+        warnings.iter().for_each(|warning| reports.report(format!("{name}: {warning}")));
         services.push((id, tasks));
     }
     Ok(services)
@@ -78,7 +78,7 @@ async fn label_node(cluster: &Cluster, theirs: NodeSpec) -> gantry_cluster::Resu
         let spec = NodeSpec { labels: theirs.labels.clone(), availability: theirs.availability, ..node.spec };
         match cluster.update_node(id.as_str(), node.version, spec).await {
             // The node has just described itself.
-            Err(error) if error.kind == ErrorKind::OutOfSequence => tokio::time::sleep(LOOK).await,
+            Err(error) if error.kind == ErrorKind::OutOfSequence => tokio::time::sleep(POLL_INTERVAL).await,
             updated => return updated,
         }
     }
@@ -95,14 +95,14 @@ pub async fn confirm(cluster: &Cluster, services: &[(ServiceId, u64)]) -> Result
             else {
                 break;
             };
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > CONVERGE_TIMEOUT {
                 let troubled = state.tasks_of_service(id).filter(|task| !task.status.err.is_empty());
-                let why = troubled
+                let reason = troubled
                     .max_by_key(|task| task.version)
                     .map_or("its tasks do not start", |task| &task.status.err);
-                return Err(failed(format!("service {} does not work", service.spec.name))(why));
+                return Err(failed(format!("service {} does not work", service.spec.name))(reason));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
@@ -118,10 +118,10 @@ pub async fn remove_services(cluster: &Cluster, names: &[String]) -> Result<()> 
                 _ if cluster.info().local_node_state == LocalNodeState::Inactive && !cluster.info().alone => {
                     break;
                 }
-                _ if begun.elapsed() > PATIENCE => {
+                _ if begun.elapsed() > CONVERGE_TIMEOUT => {
                     return Err(failed(format!("remove service {name}"))(error));
                 }
-                _ => tokio::time::sleep(LOOK).await,
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -136,7 +136,7 @@ async fn remove_service(cluster: &Cluster, name: &str) -> gantry_cluster::Result
 }
 
 /// Removes what was made beside the services. A cluster that was founded is left, because Docker needs its ports.
-pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &Reports) -> Result<()> {
+pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &Reporter) -> Result<()> {
     if made.is_new {
         return match cluster.leave(true).await {
             Err(error) if error.kind != ErrorKind::NotInSwarm => Err(failed("leave the cluster")(error)),
@@ -145,7 +145,7 @@ pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &R
     }
     let tell = |kind: &str, name: &str, removed: gantry_cluster::Result<()>| match removed {
         Err(error) if error.kind != ErrorKind::NotFound => {
-            reports.say(format!("Gantry keeps {kind} {name}: {error}"))
+            reports.report(format!("Gantry keeps {kind} {name}: {error}"))
         }
         _ => {}
     };

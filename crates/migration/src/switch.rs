@@ -1,11 +1,11 @@
 //! The switch: Docker is stopped, and Gantry makes and starts everything. If a step fails, Docker gets all of it back.
 
-use crate::docker::api::{Api, PATIENCE};
+use crate::docker::api::{Api, REQUEST_TIMEOUT};
 use crate::docker::{Inventory, logs};
 use crate::error::{Error, Result, blocking, failed};
-use crate::journal::{Journal, Ran};
-use crate::plan::{Move, Work};
-use crate::{Node, Reports, back, files, firewall, swarm};
+use crate::journal::{ContainerRecord, Journal};
+use crate::plan::{ContainerImport, ExecutionPlan};
+use crate::{Node, Reporter, files, firewall, rollback, swarm};
 use futures_util::future::try_join_all;
 use gantry_api::migration::Phase;
 use gantry_engine::{ContainerView, ErrorKind, HealthStatus, VolumeRequest};
@@ -16,29 +16,29 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A container works if it has run for so long.
-const STEADY: Duration = Duration::from_secs(2);
+const MIN_UPTIME: Duration = Duration::from_secs(2);
 /// How long a container may end again and again, because what it needs is not ready.
-const SETTLING: Duration = Duration::from_secs(45);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// A container without a restart policy that fails is started so many more times, after this pause.
-const STARTS: usize = 2;
-const PAUSE: Duration = Duration::from_secs(3);
-pub const LOOK: Duration = Duration::from_millis(50);
+const START_RETRIES: usize = 2;
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Docker's default for the time that a container has to end.
 const STOP_TIMEOUT: u64 = 10;
 /// A container that may take for ever to end gets so many seconds.
-const LONGEST_STOP: u64 = 600;
+const MAX_STOP_TIMEOUT: u64 = 600;
 
-pub async fn run(node: &Arc<Node>, docker: Inventory, work: Work, reports: &Reports) -> Result<()> {
+pub async fn run(node: &Arc<Node>, docker: Inventory, work: ExecutionPlan, reports: &Reporter) -> Result<()> {
     let bridge = node.networks.inspect(NetworkMode::BRIDGE).map_err(failed("find the default network"))?;
-    let journal = Journal::of(&docker, &work, bridge.spec.ipam.config);
-    journal.enter(Phase::Switching, &node.folder)?;
+    let journal = Journal::new(&docker, &work, bridge.spec.ipam.config);
+    journal.enter(Phase::Switching, &node.dir)?;
     let switched = take_over(node, &docker, work, &journal, reports).await;
-    let Err(error) = switched.and_then(|()| journal.enter(Phase::Switched, &node.folder)) else {
-        reports.say("Gantry runs everything now.");
+    let Err(error) = switched.and_then(|()| journal.enter(Phase::Switched, &node.dir)) else {
+        reports.report("Gantry runs everything now.");
         return Ok(());
     };
-    reports.say(format!("The switch has failed: {}", chain(&error)));
-    match back::run(node, journal, reports).await {
+    reports.report(format!("The switch has failed: {}", chain(&error)));
+    match rollback::run(node, journal, reports).await {
         Ok(()) => Err(failed("the switch has failed, and Docker is as it was before")(error)),
         Err(other) => Err(failed(format!(
             "the switch has failed ({}), and so has the way back. `gantry migrate --back` tries it again",
@@ -50,9 +50,9 @@ pub async fn run(node: &Arc<Node>, docker: Inventory, work: Work, reports: &Repo
 async fn take_over(
     node: &Arc<Node>,
     docker: &Inventory,
-    mut work: Work,
+    mut work: ExecutionPlan,
     journal: &Journal,
-    reports: &Reports,
+    reports: &Reporter,
 ) -> Result<()> {
     // Volumes need nothing that Docker holds, so they cost no time while things are away.
     for volume in &work.volumes {
@@ -63,13 +63,13 @@ async fn take_over(
             labels: volume.labels.clone(),
         };
         let made = match volume.options.is_empty() {
-            true => node.engine.volumes.share(request, docker.folder.volume(&volume.name)).await,
+            true => node.engine.volumes.share(request, docker.dir.volume(&volume.name)).await,
             false => node.engine.volumes.create(request).await,
         };
         made.map_err(failed(format!("take over volume {}", volume.name)))?;
     }
     let stopped = stop_docker(docker.api(), journal, reports).await?;
-    reports.say("Making the networks.");
+    reports.report("Making the networks.");
     let (own, bridges, bridge, networks) =
         (Arc::clone(node), docker.networks.clone(), work.bridge.take(), std::mem::take(&mut work.networks));
     blocking(move || {
@@ -91,9 +91,11 @@ async fn take_over(
     };
     let run = Run { node, docker, all: &work.containers, stopped, reports };
     for moved in &work.containers {
-        run.bring(moved).await.map_err(failed(format!("take over container {}", moved.request.name)))?;
+        run.import_container(moved)
+            .await
+            .map_err(failed(format!("take over container {}", moved.request.name)))?;
     }
-    reports.say("Waiting until everything works.");
+    reports.report("Waiting until everything works.");
     try_join_all(
         work.containers
             .iter()
@@ -103,34 +105,35 @@ async fn take_over(
     .await?;
     swarm::confirm(&node.cluster, &services).await?;
     // The copies must survive a crash of the machine before the journal says that they are whole.
-    let folder = node.folder.clone();
-    blocking(move || files::sync(&folder)).await
+    let dir = node.dir.clone();
+    blocking(move || files::sync(&dir)).await
 }
 
 /// Stops the containers, then the daemon. Returns when things began to be away.
-async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reports) -> Result<Instant> {
-    let (daemon, folder) = (journal.daemon.clone(), journal.docker.clone());
-    blocking(move || daemon.latch(&folder)).await?;
+async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reporter) -> Result<Instant> {
+    let (daemon, dir) = (journal.daemon.clone(), journal.docker.clone());
+    blocking(move || daemon.block_start(&dir)).await?;
     let mut stopped = Instant::now();
     if let Some(api) = api {
-        reports.say("Stopping Docker's containers.");
+        reports.report("Stopping Docker's containers.");
         // Those that ignore the signal serve until they are killed, so the others need not be away while they take their time.
         for is_deaf in [true, false] {
             stopped = Instant::now();
             try_join_all(journal.ran.iter().filter(|ran| ran.is_deaf == is_deaf).map(|ran| stop(&api, ran)))
                 .await?;
         }
-        reports.say("Stopping Docker.");
+        reports.report("Stopping Docker.");
     }
-    let (daemon, folder) = (journal.daemon.clone(), journal.docker.clone());
-    blocking(move || daemon.stop(&folder)).await?;
+    let (daemon, dir) = (journal.daemon.clone(), journal.docker.clone());
+    blocking(move || daemon.stop(&dir)).await?;
     Ok(stopped)
 }
 
 /// Stops one of Docker's containers.
-pub async fn stop(api: &Api, ran: &Ran) -> Result<()> {
-    let seconds = ran.stop_timeout.map_or(STOP_TIMEOUT, |given| u64::try_from(given).unwrap_or(LONGEST_STOP));
-    let stopped = api.tell(&ran.id, "stop", PATIENCE + Duration::from_secs(seconds)).await;
+pub async fn stop(api: &Api, ran: &ContainerRecord) -> Result<()> {
+    let seconds =
+        ran.stop_timeout.map_or(STOP_TIMEOUT, |given| u64::try_from(given).unwrap_or(MAX_STOP_TIMEOUT));
+    let stopped = api.container_action(&ran.id, "stop", REQUEST_TIMEOUT + Duration::from_secs(seconds)).await;
     stopped.map_err(failed(format!("stop container {}", ran.name)))
 }
 
@@ -138,22 +141,22 @@ pub async fn stop(api: &Api, ran: &Ran) -> Result<()> {
 struct Run<'r> {
     node: &'r Node,
     docker: &'r Inventory,
-    all: &'r [Move],
+    all: &'r [ContainerImport],
     stopped: Instant,
-    reports: &'r Reports,
+    reports: &'r Reporter,
 }
 
 impl Run<'_> {
     /// Makes a container, and gives it the state that it had.
-    async fn bring(&self, moved: &Move) -> Result<()> {
+    async fn import_container(&self, moved: &ContainerImport) -> Result<()> {
         let (containers, id) = (&self.node.engine.containers, moved.request.id.as_str());
-        let folder = self.docker.folder.container(id);
+        let dir = self.docker.dir.container(id);
         let log = Box::new(move |to: &mut dyn std::io::Write| {
-            logs::copy(&folder, to).map_err(|error| std::io::Error::other(chain(&error)))
+            logs::copy(&dir, to).map_err(|error| std::io::Error::other(chain(&error)))
         });
         let created = containers.import(moved.request.clone(), log).await.map_err(failed("make it"))?;
         for warning in created.warnings {
-            self.reports.say(format!("{}: {warning}", moved.request.name));
+            self.reports.report(format!("{}: {warning}", moved.request.name));
         }
         if !moved.starts() {
             return Ok(());
@@ -167,7 +170,7 @@ impl Run<'_> {
         match containers.start(id).await.map_err(failed("start it")) {
             // Nobody has seen that it worked under Docker.
             Err(error) if moved.status == ContainerStatus::Restarting => {
-                self.reports.say(format!("{}: {}", moved.request.name, chain(&error)))
+                self.reports.report(format!("{}: {}", moved.request.name, chain(&error)))
             }
             started => started?,
         }
@@ -179,34 +182,34 @@ impl Run<'_> {
             .version
             .as_ref()
             .map(|_| format!(" after {:.1} s", self.stopped.elapsed().as_secs_f64()));
-        self.reports.say(format!("{} runs{}.", moved.request.name, away.unwrap_or_default()));
+        self.reports.report(format!("{} runs{}.", moved.request.name, away.unwrap_or_default()));
         Ok(())
     }
 
-    async fn confirm(&self, moved: &Move) -> Result<()> {
-        self.until_it_works(moved, STEADY).await
+    async fn confirm(&self, moved: &ContainerImport) -> Result<()> {
+        self.until_it_works(moved, MIN_UPTIME).await
     }
 
     /// Waits until a container works as it did under Docker. What a stopped Docker had is only told about: it may not have worked.
-    async fn until_it_works(&self, moved: &Move, steady: Duration) -> Result<()> {
+    async fn until_it_works(&self, moved: &ContainerImport, steady: Duration) -> Result<()> {
         let (containers, id, name) =
             (&self.node.engine.containers, moved.request.id.as_str(), &moved.request.name);
         let (begun, mut starts) = (Instant::now(), 0);
         loop {
             let view = containers.get(id).map_err(failed(format!("look at container {name}")))?;
-            let Some(trouble) = trouble(&view, moved, steady) else { return Ok(()) };
+            let Some(trouble) = problem(&view, moved, steady) else { return Ok(()) };
             let has_ended = view.state.status == ContainerStatus::Exited;
-            if begun.elapsed() > SETTLING + moved.recovery.unwrap_or_default()
-                || has_ended && starts == STARTS
+            if begun.elapsed() > SETTLE_TIMEOUT + moved.recovery.unwrap_or_default()
+                || has_ended && starts == START_RETRIES
             {
                 let error: Error = failed(format!("container {name} does not work"))(trouble);
                 if self.docker.version.is_some() {
                     return Err(error);
                 }
-                self.reports.say(chain(&error));
+                self.reports.report(chain(&error));
                 return Ok(());
             }
-            tokio::time::sleep(if has_ended { PAUSE } else { LOOK }).await;
+            tokio::time::sleep(if has_ended { RETRY_DELAY } else { POLL_INTERVAL }).await;
             if has_ended {
                 starts += 1;
                 match containers.start(id).await {
@@ -221,7 +224,7 @@ impl Run<'_> {
 }
 
 /// Why a container does not count as working yet.
-fn trouble(view: &ContainerView, moved: &Move, steady: Duration) -> Option<String> {
+fn problem(view: &ContainerView, moved: &ContainerImport, steady: Duration) -> Option<String> {
     let state = &view.state;
     let has_run =
         state.started_at.is_some_and(|at| Timestamp::now().duration_since(at).unsigned_abs() >= steady);

@@ -5,24 +5,24 @@
 //! arrives. Texts with a structure (`container:ID`, `8080-8090`, `/a:/b:ro`) are parsed there. Here they are
 //! values.
 
-mod berth;
+mod api_types;
 mod device;
 mod health;
 mod isolation;
 mod mount;
-mod parts;
 mod port;
 mod resources;
+mod shared_sandbox;
 mod spec;
 
-pub use berth::*;
+pub use api_types::*;
 pub use device::*;
 pub use health::*;
 pub use isolation::*;
 pub use mount::*;
-pub use parts::*;
 pub use port::*;
 pub use resources::*;
+pub use shared_sandbox::*;
 pub use spec::*;
 
 use serde::{Deserialize, Serialize};

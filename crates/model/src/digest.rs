@@ -24,7 +24,7 @@ pub struct Digest([u8; 32]);
 
 impl Digest {
     /// The digest of these bytes.
-    pub fn of(content: &[u8]) -> Digest {
+    pub fn from_content(content: &[u8]) -> Digest {
         Digest(sha2::Sha256::digest(content).into())
     }
 
@@ -182,10 +182,10 @@ mod tests {
 
     #[test]
     fn a_digest_prints_as_it_parses() {
-        assert_eq!(Digest::of(b"").to_string(), EMPTY);
-        assert_eq!(Digest::parse(EMPTY), Ok(Digest::of(b"")));
-        assert_eq!(Digest::of(b"").short(), "e3b0c44298fc");
-        assert_eq!(serde_json::to_string(&Digest::of(b"")).expect("json"), format!("\"{EMPTY}\""));
+        assert_eq!(Digest::from_content(b"").to_string(), EMPTY);
+        assert_eq!(Digest::parse(EMPTY), Ok(Digest::from_content(b"")));
+        assert_eq!(Digest::from_content(b"").short(), "e3b0c44298fc");
+        assert_eq!(serde_json::to_string(&Digest::from_content(b"")).expect("json"), format!("\"{EMPTY}\""));
     }
 
     #[test]

@@ -28,16 +28,16 @@ pub fn errno(error: &(dyn Error + 'static)) -> Option<i32> {
 
 /// Removes the numbers that Rust adds to system errors, such as `… (os error 2)`. Users search for the words.
 pub fn plain(text: String) -> String {
-    const BEFORE: &str = " (os error ";
-    if !text.contains(BEFORE) {
+    const OS_ERROR_PREFIX: &str = " (os error ";
+    if !text.contains(OS_ERROR_PREFIX) {
         return text;
     }
-    let mut parts = text.split(BEFORE);
+    let mut parts = text.split(OS_ERROR_PREFIX);
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         match part.split_once(')') {
             Some((number, rest)) if number.bytes().all(|byte| byte.is_ascii_digit()) => plain.push_str(rest),
-            _ => plain.extend([BEFORE, part]),
+            _ => plain.extend([OS_ERROR_PREFIX, part]),
         }
     }
     plain
@@ -49,9 +49,9 @@ mod tests {
     use std::io;
 
     #[derive(Debug, thiserror::Error)]
-    #[error("{act}")]
+    #[error("{operation}")]
     struct Failed {
-        act: &'static str,
+        operation: &'static str,
         #[source]
         source: Box<dyn Error + Send + Sync>,
     }
@@ -59,12 +59,12 @@ mod tests {
     #[test]
     fn a_chain_has_every_cause_once_and_without_numbers() {
         let system = || Box::new(io::Error::from_raw_os_error(2));
-        let mount = Failed { act: "mount proc", source: system() };
+        let mount = Failed { operation: "mount proc", source: system() };
         assert_eq!(chain(&mount), "mount proc: No such file or directory");
-        let start = Failed { act: "start web", source: Box::new(mount) };
+        let start = Failed { operation: "start web", source: Box::new(mount) };
         assert_eq!(chain(&start), "start web: mount proc: No such file or directory");
         assert_eq!(errno(&start), Some(2));
-        let repeats = Failed { act: "open x: No such file or directory", source: system() };
+        let repeats = Failed { operation: "open x: No such file or directory", source: system() };
         assert_eq!(chain(&repeats), "open x: No such file or directory");
     }
 

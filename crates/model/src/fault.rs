@@ -12,14 +12,14 @@ mod selector;
 mod settings;
 
 pub use effect::{Direction, DnsAnswer, Effect, Pressure};
-pub use injection::{Injection, Orders, Seen, SeenAddress, Survey, Victim};
-pub use policy::{Budget, Expectations, Limit, Moment, Policy, Probe, Schedule};
-pub use record::{Entry, Happening, HealthRow, Report, RequestRow, Tally};
+pub use injection::{Injection, InjectionRequest, NodeInventory, ObservedAddress, ObservedContainer, Victim};
+pub use policy::{Budget, Expectations, Limit, Policy, Probe, Schedule, SchedulePhase};
+pub use record::{Entry, FaultEvent, HealthRow, Report, RequestCounts, RequestRow};
 pub use selector::Selector;
 pub use settings::{InvalidFault, KEYS, Key, Settings};
 
 use crate::id::ConfigId;
-use crate::words::words;
+use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub const EXEMPT_LABEL: &str = "gantry.fault.exempt";
 /// The label of faults that a Compose file has made, with the name of its project.
 pub const APPLICATION_LABEL: &str = "gantry.fault.application";
 /// The longest name. With its prefix it is the name of a config.
-pub const LONGEST_NAME: usize = 50;
+pub const MAX_NAME_LEN: usize = 50;
 
 /// A fault as users give it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,13 +52,13 @@ pub struct FaultSpec {
 impl FaultSpec {
     /// Checks the name, and reads the settings.
     pub fn policy(&self) -> Result<Policy, InvalidFault> {
-        crate::secret::check_short_name(&self.name, LONGEST_NAME)
-            .map_err(|why| InvalidFault::new("name", why))?;
-        Policy::of(&self.settings)
+        crate::secret::check_short_name(&self.name, MAX_NAME_LEN)
+            .map_err(|reason| InvalidFault::new("name", reason))?;
+        Policy::from_settings(&self.settings)
     }
 }
 
-words! {
+string_enum! {
     /// How far a fault has come.
     FaultState, "state of a fault":
     /// Its first round is yet to come.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// A file was written by a newer program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("format {found} is newer than this program, which reads up to {known}")]
-pub struct Newer {
+pub struct NewerFormatError {
     /// The format of the file.
     pub found: u32,
     /// The newest format that this program knows.
@@ -19,10 +19,10 @@ pub struct Newer {
 
 /// Why a saved file can't be read.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum FormatError {
     /// A newer program wrote it.
     #[error(transparent)]
-    Newer(#[from] Newer),
+    Newer(#[from] NewerFormatError),
     /// It is damaged.
     #[error(transparent)]
     Damaged(#[from] serde_json::Error),
@@ -30,21 +30,21 @@ pub enum Unreadable {
 
 /// The beginning of every format.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Head {
+pub struct FormatHeader {
     /// The format.
     pub format: u32,
 }
 
-impl Head {
+impl FormatHeader {
     /// Refuses a format that is newer than `known`.
-    pub fn check(&self, known: u32) -> Result<(), Newer> {
-        if self.format > known { Err(Newer { found: self.format, known }) } else { Ok(()) }
+    pub fn check(&self, known: u32) -> Result<(), NewerFormatError> {
+        if self.format > known { Err(NewerFormatError { found: self.format, known }) } else { Ok(()) }
     }
 }
 
 /// Reads JSON with a format up to `known`. The number is read on its own first, because the rest of a newer
 /// format may look different.
-pub fn read<T: DeserializeOwned>(bytes: &[u8], known: u32) -> Result<T, Unreadable> {
-    serde_json::from_slice::<Head>(bytes)?.check(known)?;
+pub fn read<T: DeserializeOwned>(bytes: &[u8], known: u32) -> Result<T, FormatError> {
+    serde_json::from_slice::<FormatHeader>(bytes)?.check(known)?;
     Ok(serde_json::from_slice(bytes)?)
 }

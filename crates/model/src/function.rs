@@ -5,36 +5,36 @@
 //! come. So nobody is refused while the node's daemon restarts.
 
 use crate::duration;
-use crate::front::labels_below;
+use crate::http_ingress::labels_below;
 use crate::service::ServiceSpec;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The label that makes a service a function. Its value is a [`Form`].
+/// The label that makes a service a function. Its value is a [`IoFormat`].
 pub const LABEL: &str = "gantry.function";
 /// The port at which functions are called.
 pub const PORT: u16 = 80;
 /// The environment variable that makes `gantry-runtime init` listen at a port instead of running a program. It copies its
 /// input to its standard error, and so to the log.
-pub const LISTEN: &str = "GANTRY_LISTEN";
+pub const LISTEN_ENV: &str = "GANTRY_LISTEN";
 /// The descriptor of the socket on which it listens.
-pub const SOCKET: i32 = 3;
+pub const LISTEN_FD: i32 = 3;
 /// The environment variable that makes `gantry-runtime init` read more variables before it runs the program: their length in
 /// four bytes, then `NAME=value` with a zero byte after each.
-pub const AWAIT: &str = "GANTRY_AWAIT";
+pub const AWAIT_ENV: &str = "GANTRY_AWAIT";
 /// The longest text of such variables.
-pub const LONGEST_VARIABLES: usize = 1 << 20;
+pub const MAX_ENV_BYTES: usize = 1 << 20;
 
 /// How long a call may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many calls a task answers at the same time.
-const AT_ONCE: usize = 16;
+const DEFAULT_CONCURRENCY: usize = 16;
 /// The most that can be asked for.
-const MOST: usize = 1000;
+const MAX_COUNT: usize = 1000;
 
 /// How a request becomes input, and output an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum IoFormat {
     /// The body of the request is the input, the output is the body of the answer.
     Stdio,
     /// The Common Gateway Interface (RFC 3875).
@@ -45,7 +45,7 @@ pub enum Form {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Function {
     /// The form.
-    pub form: Form,
+    pub form: IoFormat,
     /// How long a call may take.
     pub timeout: Duration,
     /// How many calls a task answers at the same time. Others wait.
@@ -61,25 +61,25 @@ pub fn is_label(key: &str) -> bool {
 
 impl Function {
     /// Reads the labels; `None` if the service is no function. `Err` says what is wrong with them.
-    pub fn of(labels: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         let Some(form) = labels.get(LABEL) else {
             let below = labels.keys().find(|key| is_label(key));
             return below.map_or(Ok(None), |key| Err(format!("label {key} needs the label {LABEL}")));
         };
         let form = match form.trim() {
-            "stdio" => Form::Stdio,
-            "cgi" => Form::Cgi,
+            "stdio" => IoFormat::Stdio,
+            "cgi" => IoFormat::Cgi,
             other => return Err(format!("label {LABEL}: {other:?} is neither stdio nor cgi")),
         };
-        let mut function = Self { form, timeout: TIMEOUT, at_once: AT_ONCE, warm: 0 };
+        let mut function = Self { form, timeout: DEFAULT_TIMEOUT, at_once: DEFAULT_CONCURRENCY, warm: 0 };
         let below = labels
             .iter()
             .filter_map(|(key, value)| Some((key.strip_prefix(LABEL)?.strip_prefix('.')?, value)));
         for (name, value) in below {
             let wrong = |expected: &str| format!("label {LABEL}.{name}: {value:?} is no {expected}");
             let count = |least: usize| {
-                let count = value.trim().parse().ok().filter(|count| (least..=MOST).contains(count));
-                count.ok_or_else(|| wrong(&format!("number from {least} to {MOST}")))
+                let count = value.trim().parse().ok().filter(|count| (least..=MAX_COUNT).contains(count));
+                count.ok_or_else(|| wrong(&format!("number from {least} to {MAX_COUNT}")))
             };
             match name {
                 "timeout" => {
@@ -99,8 +99,8 @@ impl Function {
     }
 
     /// Reads the labels of a specification.
-    pub fn of_spec(spec: &ServiceSpec) -> Result<Option<Self>, String> {
-        Self::of(&labels_below(spec, &[LABEL]))
+    pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, String> {
+        Self::from_labels(&labels_below(spec, &[LABEL]))
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn labels_say_what_a_function_is() {
         let of = |labels: &[(&str, &str)]| {
-            Function::of(
+            Function::from_labels(
                 &labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             )
         };
@@ -121,8 +121,12 @@ mod tests {
             ("gantry.function.timeout", "5s"),
             ("gantry.function.warm", "2"),
         ]);
-        let expected =
-            Function { form: Form::Cgi, timeout: Duration::from_secs(5), at_once: AT_ONCE, warm: 2 };
+        let expected = Function {
+            form: IoFormat::Cgi,
+            timeout: Duration::from_secs(5),
+            at_once: DEFAULT_CONCURRENCY,
+            warm: 2,
+        };
         assert_eq!(cgi, Ok(Some(expected)));
         for (labels, what) in [
             (&[("gantry.function", "wsgi")][..], "stdio"),
@@ -130,7 +134,7 @@ mod tests {
             (&[("gantry.function", "cgi"), ("gantry.function.at-once", "0")], "from 1"),
             (&[("gantry.function", "cgi"), ("gantry.function.hot", "1")], "not known"),
         ] {
-            assert!(of(labels).is_err_and(|why| why.contains(what)), "{labels:?}");
+            assert!(of(labels).is_err_and(|reason| reason.contains(what)), "{labels:?}");
         }
     }
 }

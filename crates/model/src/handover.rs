@@ -5,7 +5,7 @@
 
 use crate::container::{ListeningSocket, Port};
 use crate::duration;
-use crate::front::labels_below;
+use crate::http_ingress::labels_below;
 use crate::job::http_call;
 use crate::overlay::Transport;
 use crate::service::ServiceSpec;
@@ -16,13 +16,13 @@ use std::str::FromStr;
 
 /// The label with the listening sockets: `8080`, or `web=8080,game=7777/udp`.
 pub const SOCKETS_LABEL: &str = "gantry.sockets";
-/// The label that says how a program is asked for its state. Its value is an [`Ask`].
+/// The label that says how a program is asked for its state. Its value is an [`HandoverTrigger`].
 pub const LABEL: &str = "gantry.handover";
 
 /// The most sockets of a service.
-const MOST_SOCKETS: usize = 32;
+const MAX_SOCKETS: usize = 32;
 /// The longest name of a socket (sd_listen_fds(3)).
-const LONGEST_NAME: usize = 255;
+const MAX_SOCKET_NAME_LEN: usize = 255;
 /// Signals that programs use for matters of their own.
 const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
 const SECOND: i64 = 1_000_000_000;
@@ -44,7 +44,7 @@ pub struct Handover {
 #[serde(rename_all = "PascalCase")]
 pub struct Transfer {
     /// How the program is asked.
-    pub ask: Ask,
+    pub ask: HandoverTrigger,
     /// Nanoseconds from the start of the new program until it is ready. The old one serves meanwhile.
     pub start: i64,
     /// Nanoseconds from then until the new one has the state.
@@ -54,7 +54,7 @@ pub struct Transfer {
 /// How a program is asked to hand over.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum Ask {
+pub enum HandoverTrigger {
     /// By the signal of this name.
     Signal(String),
     /// By a POST request.
@@ -66,7 +66,7 @@ pub enum Ask {
     },
 }
 
-impl FromStr for Ask {
+impl FromStr for HandoverTrigger {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -80,7 +80,7 @@ impl FromStr for Ask {
     }
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for HandoverTrigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Signal(name) => f.write_str(name),
@@ -89,7 +89,7 @@ impl fmt::Display for Ask {
     }
 }
 
-impl TryFrom<String> for Ask {
+impl TryFrom<String> for HandoverTrigger {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
@@ -97,8 +97,8 @@ impl TryFrom<String> for Ask {
     }
 }
 
-impl From<Ask> for String {
-    fn from(ask: Ask) -> Self {
+impl From<HandoverTrigger> for String {
+    fn from(ask: HandoverTrigger) -> Self {
         ask.to_string()
     }
 }
@@ -111,10 +111,10 @@ pub fn is_label(key: &str) -> bool {
 
 impl Handover {
     /// Reads the labels of a specification. `Err` says what is wrong with them.
-    pub fn of(spec: &ServiceSpec) -> Result<Self, String> {
+    pub fn from_spec(spec: &ServiceSpec) -> Result<Self, String> {
         let labels = labels_below(spec, &[SOCKETS_LABEL, LABEL]);
         let sockets = labels.get(SOCKETS_LABEL).map(|text| sockets(text)).transpose();
-        let sockets = sockets.map_err(|why| format!("label {SOCKETS_LABEL}: {why}"))?;
+        let sockets = sockets.map_err(|reason| format!("label {SOCKETS_LABEL}: {reason}"))?;
         Ok(Self { sockets: sockets.unwrap_or_default(), state: transfer(&labels)? })
     }
 
@@ -131,8 +131,8 @@ fn sockets(text: &str) -> Result<Vec<ListeningSocket>, String> {
         if all.iter().any(|other| other.port == socket.port) {
             return Err(format!("port {} is named twice", socket.port));
         }
-        if all.len() == MOST_SOCKETS {
-            return Err(format!("a service has {MOST_SOCKETS} sockets at most"));
+        if all.len() == MAX_SOCKETS {
+            return Err(format!("a service has {MAX_SOCKETS} sockets at most"));
         }
         all.push(socket);
     }
@@ -146,9 +146,9 @@ fn socket(text: &str) -> Result<ListeningSocket, String> {
     let port = port.ok_or_else(|| format!("{text:?} is no socket such as 8080 or game=7777/udp"))?;
     let name = name.map_or_else(|| format!("{}-{}", port.protocol, port.number), str::to_owned);
     let is_plain = name.bytes().all(|b| b.is_ascii_graphic() && b != b':');
-    if name.is_empty() || name.len() > LONGEST_NAME || !is_plain {
+    if name.is_empty() || name.len() > MAX_SOCKET_NAME_LEN || !is_plain {
         return Err(format!(
-            "{name:?} is no name: it has 1 to {LONGEST_NAME} characters, and no colon or space"
+            "{name:?} is no name: it has 1 to {MAX_SOCKET_NAME_LEN} characters, and no colon or space"
         ));
     }
     Ok(ListeningSocket { name, port })
@@ -161,7 +161,7 @@ fn transfer(labels: &BTreeMap<String, String>) -> Result<Option<Transfer>, Strin
         let needs = |(name, _)| Err(format!("label {LABEL}.{name} needs the label {LABEL}"));
         return below.next().map_or(Ok(None), needs);
     };
-    let ask = ask.trim().parse().map_err(|why| format!("label {LABEL}: {why}"))?;
+    let ask = ask.trim().parse().map_err(|reason| format!("label {LABEL}: {reason}"))?;
     let mut transfer = Transfer { ask, start: 60 * SECOND, timeout: 10 * SECOND };
     for (name, value) in below {
         let limit = match name {
@@ -180,22 +180,22 @@ fn transfer(labels: &BTreeMap<String, String>) -> Result<Option<Transfer>, Strin
 mod tests {
     use super::*;
 
-    fn of(labels: &[(&str, &str)]) -> Result<Handover, String> {
+    fn from_labels(labels: &[(&str, &str)]) -> Result<Handover, String> {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        Handover::of(&ServiceSpec { labels, ..ServiceSpec::default() })
+        Handover::from_spec(&ServiceSpec { labels, ..ServiceSpec::default() })
     }
 
     #[test]
     fn labels_say_what_is_handed_over() {
-        assert!(of(&[("gantry.handovers", "yes")]).unwrap().is_empty());
+        assert!(from_labels(&[("gantry.handovers", "yes")]).unwrap().is_empty());
         let labels = [(SOCKETS_LABEL, "80, game=80/udp"), (LABEL, "usr1"), ("gantry.handover.timeout", "2s")];
         let written = serde_json::json!({
             "Sockets": [{"Name": "tcp-80", "Port": "80/tcp"}, {"Name": "game", "Port": "80/udp"}],
             "State": {"Ask": "SIGUSR1", "Start": 60 * SECOND, "Timeout": 2 * SECOND},
         });
-        assert_eq!(serde_json::to_value(of(&labels).unwrap()).unwrap(), written);
-        assert_eq!(serde_json::from_value::<Handover>(written).ok(), of(&labels).ok());
-        assert_eq!("http:8080/next".parse::<Ask>().unwrap().to_string(), "http:8080/next");
+        assert_eq!(serde_json::to_value(from_labels(&labels).unwrap()).unwrap(), written);
+        assert_eq!(serde_json::from_value::<Handover>(written).ok(), from_labels(&labels).ok());
+        assert_eq!("http:8080/next".parse::<HandoverTrigger>().unwrap().to_string(), "http:8080/next");
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
             (&[(LABEL, "HUP"), ("gantry.handover.timeout", "0s")], "no duration"),
             (&[(LABEL, "HUP"), ("gantry.handover.wait", "1s")], "not known"),
         ] {
-            assert!(of(labels).is_err_and(|why| why.contains(what)), "{labels:?}");
+            assert!(from_labels(labels).is_err_and(|reason| reason.contains(what)), "{labels:?}");
         }
     }
 }

@@ -89,19 +89,19 @@ hex_id!(
 
 /// The longest text that is stored in the id itself. Our own ids have 25 bytes, and an id has room for 30 in
 /// its 32.
-const IN_PLACE: usize = 30;
+const MAX_INLINE_LEN: usize = 30;
 
 /// The text of a cluster object's id. A million tasks contain the ids of their service and node, and each
 /// change copies them. So texts of the usual length need no allocation.
 #[derive(Clone)]
-enum Text {
-    Short { len: u8, bytes: [u8; IN_PLACE] },
+enum IdString {
+    Short { len: u8, bytes: [u8; MAX_INLINE_LEN] },
     Long(Arc<str>),
 }
 
-impl Text {
+impl IdString {
     fn new(text: &str) -> Self {
-        let mut bytes = [0; IN_PLACE];
+        let mut bytes = [0; MAX_INLINE_LEN];
         match (bytes.get_mut(..text.len()), u8::try_from(text.len())) {
             (Some(start), Ok(len)) => {
                 start.copy_from_slice(text.as_bytes());
@@ -129,64 +129,64 @@ impl Text {
     }
 }
 
-impl Default for Text {
+impl Default for IdString {
     fn default() -> Self {
-        Self::Short { len: 0, bytes: [0; IN_PLACE] }
+        Self::Short { len: 0, bytes: [0; MAX_INLINE_LEN] }
     }
 }
 
-impl PartialEq for Text {
+impl PartialEq for IdString {
     #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.as_bytes() == other.as_bytes()
     }
 }
 
-impl Eq for Text {}
+impl Eq for IdString {}
 
-impl PartialOrd for Text {
+impl PartialOrd for IdString {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Text {
+impl Ord for IdString {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         self.as_bytes().cmp(other.as_bytes())
     }
 }
 
-impl Hash for Text {
+impl Hash for IdString {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_bytes().hash(state);
     }
 }
 
-impl fmt::Debug for Text {
+impl fmt::Debug for IdString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.as_str().fmt(f)
     }
 }
 
-impl Serialize for Text {
+impl Serialize for IdString {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(self.as_str())
     }
 }
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for IdString {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Reader;
 
         impl serde::de::Visitor<'_> for Reader {
-            type Value = Text;
+            type Value = IdString;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string")
             }
 
-            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Text, E> {
-                Ok(Text::new(text))
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<IdString, E> {
+                Ok(IdString::new(text))
             }
         }
 
@@ -199,7 +199,7 @@ macro_rules! cluster_id {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Default)]
         #[serde(transparent)]
-        pub struct $name(Text);
+        pub struct $name(IdString);
 
         impl $name {
             /// Makes an id of 25 base-36 characters from 17 random bytes.
@@ -213,7 +213,7 @@ macro_rules! cluster_id {
                     && text.len() <= 64
                     && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
                 if good {
-                    Ok(Self(Text::new(text)))
+                    Ok(Self(IdString::new(text)))
                 } else {
                     Err(InvalidId { kind: $kind, text: text.to_owned(), expected: "1 to 64 letters and digits" })
                 }
@@ -278,14 +278,14 @@ cluster_id!(
 
 /// Converts 136 random bits to 25 base-36 digits (which hold 129 bits), like SwarmKit's ids. The division
 /// yields six digits at a time, because their value fits into 32 bits.
-fn base36(bytes: [u8; 17]) -> Text {
+fn base36(bytes: [u8; 17]) -> IdString {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     const SIX: u64 = 36u64.pow(6);
     let mut words = [0u32; 5];
     for (place, byte) in bytes.iter().rev().enumerate() {
         words[4 - place / 4] |= u32::from(*byte) << (place % 4 * 8);
     }
-    let mut text = [0; IN_PLACE];
+    let mut text = [0; MAX_INLINE_LEN];
     for end in [25, 19, 13, 7, 1] {
         let mut rest: u64 = 0;
         for word in &mut words {
@@ -298,7 +298,7 @@ fn base36(bytes: [u8; 17]) -> Text {
             rest /= 36;
         }
     }
-    Text::Short { len: 25, bytes: text }
+    IdString::Short { len: 25, bytes: text }
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@
 mod run;
 mod spec;
 
-pub use run::{Attempt, AttemptState, Cause, Need, Run, RunId, RunState, Shard};
+pub use run::{Attempt, AttemptState, Cause, Run, RunId, RunState, Shard, UpstreamRun};
 pub(crate) use spec::http_call;
-pub use spec::{Condition, Dependency, JobSpec, MOST_SHARDS, Missed, Overlap, Resident};
+pub use spec::{Condition, Dependency, JobSpec, MAX_SHARDS, Missed, Overlap, ResidentTrigger};
 
-use crate::front::all_labels;
+use crate::http_ingress::all_labels;
 use crate::id::{ServiceId, TaskId};
 use crate::service::{ServiceSpec, Version};
-use crate::words::words;
+use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,9 @@ pub fn is_transient(spec: &ServiceSpec) -> bool {
 /// Whether a service is a singleton. `Err` says what is wrong with the label.
 pub fn is_singleton(spec: &ServiceSpec) -> Result<bool, String> {
     let label = all_labels(spec).filter(|(key, _)| *key == SINGLETON_LABEL).last();
-    label.map_or(Ok(false), |(key, value)| spec::flag(value).map_err(|why| format!("label {key}: {why}")))
+    label.map_or(Ok(false), |(key, value)| {
+        spec::flag(value).map_err(|reason| format!("label {key}: {reason}"))
+    })
 }
 
 /// How far a job has got. The store keeps it beside the service, so that a run does not write the specification again.
@@ -67,7 +69,7 @@ pub struct JobRecord {
 /// What a task does for a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Work {
+pub struct WorkItem {
     /// The number of the run.
     pub run: u64,
     /// When the run was due.
@@ -89,20 +91,20 @@ pub struct Work {
     pub yields: bool,
     /// For a resident job: the container that does the work. The task has none of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub call: Option<Call>,
+    pub call: Option<ResidentCall>,
 }
 
 /// Where a resident job is told to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Call {
+pub struct ResidentCall {
     /// The task of the warm container.
     pub host: TaskId,
     /// How it is told.
-    pub by: Resident,
+    pub by: ResidentTrigger,
 }
 
-impl Work {
+impl WorkItem {
     /// The variables that the container of a transient job gets.
     pub fn environment(&self, job: &str) -> [String; 8] {
         [
@@ -128,7 +130,7 @@ impl Work {
     }
 }
 
-words! {
+string_enum! {
     /// What a job does now.
     JobState, "job state":
     /// It has no open run.
@@ -143,9 +145,9 @@ words! {
     Stopped = "stopped",
 }
 
-words! {
+string_enum! {
     /// What can be wrong with a job.
-    TroubleKind, "trouble":
+    JobProblemKind, "trouble":
     /// Its last runs have all failed.
     Failing = "failing",
     /// A run takes much longer than usual, or can never come.
@@ -157,9 +159,9 @@ words! {
 /// Something that is wrong with a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Trouble {
+pub struct JobProblem {
     /// Its kind.
-    pub kind: TroubleKind,
+    pub kind: JobProblemKind,
     /// What was seen, in a few words.
     pub detail: String,
 }
@@ -182,7 +184,7 @@ pub struct Job {
     /// The newest run that has ended, without its shards.
     pub last: Option<Run>,
     /// What is wrong.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<JobProblem>,
     /// The specification of the service. Lists leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<ServiceSpec>,

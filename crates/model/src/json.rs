@@ -7,7 +7,7 @@
 //! - Unknown keys are ignored. Keys of maps (labels, networks) are data, and do not change.
 //!
 //! The reader of [`Value`] does all of this. The types themselves are ordinary `serde` types, and write their
-//! exact names. serde's `flatten` would bypass that reader, so [`beside!`](crate::beside) replaces it.
+//! exact names. serde's `flatten` would bypass that reader, so [`flatten_fields!`](crate::flatten_fields) replaces it.
 
 /// Calls a macro with the values that a type reads if there is nothing, as in Go: method, visit, empty value.
 macro_rules! with_empty_values {
@@ -178,14 +178,14 @@ impl Value {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        source.deserialize_any(Whole)
+        source.deserialize_any(AnyValueVisitor)
     }
 }
 
 /// Accepts any value.
-struct Whole;
+struct AnyValueVisitor;
 
-impl<'de> Visitor<'de> for Whole {
+impl<'de> Visitor<'de> for AnyValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -251,7 +251,7 @@ impl<'de> Visitor<'de> for Whole {
 /// The struct derives both traits with `#[serde(remote = "Self")]`, and marks the fields with
 /// `#[serde(flatten, skip_deserializing)]`.
 #[macro_export]
-macro_rules! beside {
+macro_rules! flatten_fields {
     ($whole:ident: $($field:ident),+) => {
         impl ::serde::Serialize for $whole {
             fn serialize<S: ::serde::Serializer>(&self, target: S) -> ::std::result::Result<S::Ok, S::Error> {

@@ -5,19 +5,18 @@
 //! this form, the Raft log keeps it, and managers send it to nodes. So nothing has to be converted between
 //! three forms.
 
-pub mod blank;
 pub mod build;
-pub mod class;
 pub mod container;
 pub mod digest;
 pub mod duration;
+pub mod empty_as_none;
 pub mod endpoint;
 pub mod error;
 pub mod fault;
 pub mod format;
-pub mod front;
 pub mod function;
 pub mod handover;
+pub mod http_ingress;
 pub mod id;
 pub mod job;
 pub mod json;
@@ -26,18 +25,20 @@ pub mod load;
 pub mod names;
 pub mod network;
 pub mod node;
+pub mod one_or_many;
 pub mod overlay;
 pub mod pattern;
 pub mod platform;
-pub mod preface;
+pub mod proxy_protocol;
 pub mod pull_auth;
+pub mod qos_class;
 pub mod rate;
 pub mod reference;
 pub mod secret;
 pub mod service;
-pub mod several;
 pub mod shared;
 pub mod size;
+pub mod string_enum;
 pub mod subnet;
 pub mod swarm;
 pub mod task;
@@ -47,7 +48,6 @@ pub mod template;
 pub mod time;
 pub mod url;
 pub mod volume;
-pub mod words;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

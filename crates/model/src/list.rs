@@ -1,6 +1,6 @@
 //! Sorted lists and the differences between them, in which nodes are told and keep what concerns them.
 
-use crate::front::FrontService;
+use crate::http_ingress::HttpIngressService;
 use crate::id::{ConfigId, SecretId, ServiceId, TaskId};
 use crate::network::Network;
 use crate::secret::{Config, Secret};
@@ -9,7 +9,7 @@ use crate::task::Task;
 use serde::{Deserialize, Serialize};
 
 /// An item of a list that is sorted by unique keys.
-pub trait Listed: Clone + PartialEq {
+pub trait Keyed: Clone + PartialEq {
     /// The type of the keys.
     type Key: Ord + Clone + Serialize + serde::de::DeserializeOwned + std::fmt::Debug + PartialEq;
 
@@ -27,7 +27,7 @@ pub trait Listed: Clone + PartialEq {
     }
 }
 
-impl<T: Listed> Listed for Shared<T> {
+impl<T: Keyed> Keyed for Shared<T> {
     type Key = T::Key;
 
     fn key(&self) -> T::Key {
@@ -46,7 +46,7 @@ impl<T: Listed> Listed for Shared<T> {
 /// The difference between two lists.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(bound(serialize = "T: Serialize", deserialize = "T: Deserialize<'de>"))]
-pub struct ListChange<T: Listed> {
+pub struct ListChange<T: Keyed> {
     /// New and changed items.
     #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
     pub(crate) put: Vec<T>,
@@ -54,13 +54,13 @@ pub struct ListChange<T: Listed> {
     pub(crate) gone: Vec<T::Key>,
 }
 
-impl<T: Listed> Default for ListChange<T> {
+impl<T: Keyed> Default for ListChange<T> {
     fn default() -> Self {
         Self { put: Vec::new(), gone: Vec::new() }
     }
 }
 
-impl<T: Listed> ListChange<T> {
+impl<T: Keyed> ListChange<T> {
     /// The difference between two sorted lists.
     pub fn between(old: &[T], new: &[T]) -> Self {
         let mut change = Self::default();
@@ -78,7 +78,7 @@ impl<T: Listed> ListChange<T> {
                 change.put.push(item.clone());
             }
         }
-        change.gone.extend(before.map(Listed::key));
+        change.gone.extend(before.map(Keyed::key));
         change
     }
 
@@ -99,7 +99,7 @@ impl<T: Listed> ListChange<T> {
     }
 }
 
-impl Listed for Task {
+impl Keyed for Task {
     type Key = TaskId;
 
     fn key(&self) -> TaskId {
@@ -132,7 +132,7 @@ impl Listed for Task {
             ended_at: _,
             // These are there from the beginning, and stay.
             assigned_generic_resources: _,
-            inherited_berth: _,
+            inherited_sandbox: _,
             moved_from: _,
             trace: _,
             work: _,
@@ -161,7 +161,7 @@ impl Listed for Task {
     }
 }
 
-impl Listed for Secret {
+impl Keyed for Secret {
     type Key = SecretId;
 
     fn key(&self) -> SecretId {
@@ -169,7 +169,7 @@ impl Listed for Secret {
     }
 }
 
-impl Listed for Config {
+impl Keyed for Config {
     type Key = ConfigId;
 
     fn key(&self) -> ConfigId {
@@ -177,7 +177,7 @@ impl Listed for Config {
     }
 }
 
-impl Listed for Network {
+impl Keyed for Network {
     type Key = String;
 
     fn key(&self) -> String {
@@ -185,7 +185,7 @@ impl Listed for Network {
     }
 }
 
-impl Listed for FrontService {
+impl Keyed for HttpIngressService {
     type Key = ServiceId;
 
     fn key(&self) -> ServiceId {

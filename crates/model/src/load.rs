@@ -19,13 +19,13 @@ pub struct ServiceLoad {
     pub seconds: f64,
     /// The tasks that run on the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub tasks: Vec<TaskUse>,
+    pub tasks: Vec<TaskUsage>,
 }
 
 /// What one task uses.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct TaskUse {
+pub struct TaskUsage {
     /// The task.
     pub task: TaskId,
     /// Processor time since its start, in seconds.

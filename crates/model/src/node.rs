@@ -2,10 +2,10 @@
 
 use crate::id::NodeId;
 use crate::service::Version;
+use crate::string_enum::string_enum;
 use crate::team::OWNER_LABEL;
 use crate::time::Time;
-use crate::words::words;
-use crate::{blank, nullable};
+use crate::{empty_as_none, nullable};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,10 +21,10 @@ pub struct Node {
     /// Version.
     pub version: Version,
     /// When it was created in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
     /// When it last changed in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// The operator's specification.
     pub spec: NodeSpec,
@@ -46,7 +46,7 @@ pub struct Node {
     pub data_path_addr: String,
     /// Broken paths to other nodes, according to the node's probes.
     #[serde(rename = "GantryPaths", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
-    pub paths: Vec<PathTrouble>,
+    pub paths: Vec<PathProblem>,
     /// By how many milliseconds its clock is ahead of the cluster's. A few seconds count as none.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
     pub clock_skew: i64,
@@ -118,7 +118,7 @@ impl Node {
 /// A broken data path between two nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct PathTrouble {
+pub struct PathProblem {
     /// The other node.
     pub peer: String,
     /// A complete sentence with both nodes and the cause.
@@ -141,7 +141,7 @@ pub struct NodeSpec {
     pub availability: Availability,
 }
 
-words! {
+string_enum! {
     /// The role of a node in the cluster.
     #[derive(Default)]
     NodeRole, "role":
@@ -152,7 +152,7 @@ words! {
     Manager = "manager",
 }
 
-words! {
+string_enum! {
     /// Whether a node accepts tasks.
     #[derive(Default)]
     Availability, "availability":
@@ -281,14 +281,14 @@ pub struct NodeStatus {
     #[serde(deserialize_with = "nullable")]
     pub addr: String,
     /// When the state last changed. The store sets this.
-    #[serde(rename = "GantrySince", with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "GantrySince", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
     /// Whether it is down and certainly dead, because most other nodes hear nothing from it either.
     #[serde(rename = "GantryGone", skip_serializing_if = "std::ops::Not::not")]
     pub gone: bool,
 }
 
-words! {
+string_enum! {
     /// Whether a node answers.
     #[derive(Default)]
     NodeState, "state":
@@ -303,7 +303,7 @@ words! {
     Disconnected = "disconnected",
 }
 
-words! {
+string_enum! {
     /// Whether the leader reaches a manager.
     Reachability, "reachability":
     /// There is no leader that could know.
@@ -322,7 +322,7 @@ pub struct ManagerStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leader: bool,
     /// Whether the leader reaches it; `None`: not recorded yet.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub reachability: Option<Reachability>,
     /// Its address: `host:port`.
     pub addr: String,

@@ -9,7 +9,7 @@
 pub mod change;
 
 use crate::id::{NetworkId, NodeId, ServiceId};
-use crate::several;
+use crate::one_or_many;
 use crate::shared::Shared;
 pub use crate::subnet::{InvalidSubnet, IpFamily, Subnet};
 use serde::{Deserialize, Serialize};
@@ -42,11 +42,11 @@ pub struct OverlayNetwork {
     /// VXLAN network identifier.
     pub vni: u32,
     /// Its subnets, one in each family.
-    #[serde(rename = "subnet", with = "several")]
+    #[serde(rename = "subnet", with = "one_or_many")]
     pub subnets: Vec<Subnet>,
     /// The default gateways of its containers, one in each subnet. Every node's bridge for this network has
     /// the same addresses. They answer only on their own node, because no tunnel entry leads to them.
-    #[serde(rename = "gateway", with = "several")]
+    #[serde(rename = "gateway", with = "one_or_many")]
     pub gateways: Vec<IpAddr>,
     /// MTU, if the user set one. The default is the underlay's minus 50.
     #[serde(default)]
@@ -66,7 +66,7 @@ pub struct OverlayNetwork {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayEndpoint {
     /// Addresses in the network.
-    #[serde(rename = "address", with = "several")]
+    #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
     /// Tunnel endpoint address of its node.
     pub node_address: IpAddr,
@@ -87,7 +87,7 @@ pub struct ServiceVip {
     pub aliases: Vec<String>,
     /// Virtual addresses. There are none with `endpoint_mode: dnsrr`, where the name resolves to the
     /// backends.
-    #[serde(rename = "vip", with = "several")]
+    #[serde(rename = "vip", with = "one_or_many")]
     pub vips: Vec<IpAddr>,
     /// Addresses of the tasks that accept requests.
     #[serde(default)]
@@ -129,10 +129,10 @@ pub struct MeshNode {
 }
 
 /// The network for mesh addresses: the benchmark range of RFC 2544, which no real host uses.
-pub const MESH_POOL: Subnet = Subnet::of_ipv4(Ipv4Addr::new(198, 18, 0, 0), 16);
+pub const MESH_POOL: Subnet = Subnet::from_ipv4(Ipv4Addr::new(198, 18, 0, 0), 16);
 
 /// The same for IPv6: a unique local network (RFC 4193) whose global id spells `gantr`.
-pub const MESH_POOL_6: Subnet = Subnet::of_ipv6(Ipv6Addr::new(0xfd67, 0x616e, 0x7472, 0, 0, 0, 0, 0), 48);
+pub const MESH_POOL_6: Subnet = Subnet::from_ipv6(Ipv6Addr::new(0xfd67, 0x616e, 0x7472, 0, 0, 0, 0, 0), 48);
 
 impl MeshNode {
     /// The node's mesh addresses in the pool's family. Address *i* of this network means "this node, entered
@@ -236,7 +236,7 @@ pub struct IngressTask {
     pub node: NodeId,
     /// Addresses at which that node reaches its container through one of its bridges. They belong to an
     /// overlay network (possibly `ingress`) or bridge network that gives the container its default gateway.
-    #[serde(rename = "address", with = "several")]
+    #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
 }
 

@@ -287,7 +287,7 @@ mod tests {
         }
         let tagged = Reference::parse("docker.io/library/alpine").expect("reference").with_default_tag();
         assert_eq!(tagged.familiar(), "alpine:latest");
-        let digest = Digest::of(b"");
+        let digest = Digest::from_content(b"");
         let pinned = Reference::parse(&format!("alpine@{digest}")).expect("reference").with_default_tag();
         assert_eq!((pinned.tag(), pinned.digest()), (None, Some(digest)));
     }

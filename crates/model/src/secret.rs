@@ -3,7 +3,7 @@
 use crate::id::{ConfigId, SecretId};
 use crate::service::{LogDriver as DriverRef, Version};
 use crate::time::Time;
-use crate::{blank, nullable};
+use crate::{empty_as_none, nullable};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -20,10 +20,10 @@ pub struct Secret {
     /// Version.
     pub version: Version,
     /// When it was created in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
     /// When it last changed in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// Name, labels, data.
     pub spec: DataSpec,
@@ -39,10 +39,10 @@ pub struct Config {
     /// Version.
     pub version: Version,
     /// When it was created in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
     /// When it last changed in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// Name, labels, data.
     pub spec: DataSpec,

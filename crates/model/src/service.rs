@@ -20,9 +20,9 @@ pub use update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateSt
 use crate::duration::nanos;
 use crate::handover::Handover;
 use crate::id::ServiceId;
+use crate::string_enum::string_enum;
 use crate::time::Time;
-use crate::words::words;
-use crate::{blank, is_zero, nullable};
+use crate::{empty_as_none, is_zero, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,10 +45,10 @@ pub struct Service {
     /// Version.
     pub version: Version,
     /// When it was created in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
     /// When it last changed in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// Its specification.
     pub spec: ServiceSpec,
@@ -93,7 +93,7 @@ pub struct Scale {
     /// Why.
     pub reason: String,
     /// Since when.
-    #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
 }
 
@@ -123,7 +123,7 @@ pub struct JobStatus {
     /// Increases with every update of the service.
     pub job_iteration: Version,
     /// When the iteration started.
-    #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub last_execution: Option<Time>,
 }
 
@@ -174,15 +174,20 @@ impl ServiceSpec {
         self.endpoint_spec.as_ref().map(|spec| spec.ports.as_slice()).unwrap_or_default()
     }
 
-    /// Whether it is to have no containers: it has 0 replicas, or the constraint [`NOWHERE`].
+    /// Whether it is to have no containers: it has 0 replicas, or the constraint [`STOPPED_CONSTRAINT`].
     pub fn is_stopped(&self) -> bool {
         self.mode == (ServiceMode::Replicated { replicas: 0 })
-            || self.task_template.placement.constraints.iter().any(|constraint| constraint == NOWHERE)
+            || self
+                .task_template
+                .placement
+                .constraints
+                .iter()
+                .any(|constraint| constraint == STOPPED_CONSTRAINT)
     }
 }
 
 /// A constraint that no node meets. It stops a global service, which has no number of replicas.
-pub const NOWHERE: &str = "node.id==(stopped)";
+pub const STOPPED_CONSTRAINT: &str = "node.id==(stopped)";
 
 /// The specification of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -211,7 +216,7 @@ pub struct TaskSpec {
     pub log_driver: Option<LogDriver>,
     /// The quality class. The managers set this from the label `gantry.class`.
     #[serde(rename = "GantryClass", skip_serializing_if = "Option::is_none")]
-    pub class: Option<Box<crate::class::Class>>,
+    pub class: Option<Box<crate::qos_class::QosClass>>,
     /// To whom its tasks belong; empty if to nobody. The managers set this from the label `gantry.owner`.
     #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub owner: String,
@@ -222,7 +227,7 @@ pub struct TaskSpec {
     #[serde(deserialize_with = "nullable")]
     pub force_update: u64,
     /// The kind of task; `None` means a container.
-    #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub runtime: Option<TaskRuntime>,
     /// Whether the task runs only while its node has a lease. The managers set this from the label `gantry.singleton`.
     #[serde(rename = "GantrySingleton", skip_serializing_if = "is_zero")]
@@ -245,7 +250,7 @@ impl TaskSpec {
     }
 }
 
-words! {
+string_enum! {
     /// The kind of a task.
     TaskRuntime, "runtime":
     /// A container of a service.
@@ -266,7 +271,7 @@ pub struct NetworkAttachmentSpec {
     pub names: Vec<String>,
 }
 
-words! {
+string_enum! {
     /// After which ends a task is replaced.
     #[derive(Default)]
     RestartCondition, "restart condition":
@@ -284,7 +289,7 @@ words! {
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskRestartPolicy {
     /// After which ends to replace it; `None` means any.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub condition: Option<RestartCondition>,
     /// Delay in nanoseconds; `None` means 5 s.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -299,13 +304,13 @@ pub struct TaskRestartPolicy {
 
 impl TaskRestartPolicy {
     /// Default delay before a restart.
-    const DELAY: Duration = Duration::from_secs(5);
+    const DEFAULT_DELAY: Duration = Duration::from_secs(5);
 
     /// The explicit form of the defaults, for a service without a policy.
     pub fn standard() -> Self {
         Self {
             condition: Some(RestartCondition::default()),
-            delay: i64::try_from(Self::DELAY.as_nanos()).ok(),
+            delay: i64::try_from(Self::DEFAULT_DELAY.as_nanos()).ok(),
             max_attempts: Some(0),
             window: None,
         }
@@ -313,7 +318,7 @@ impl TaskRestartPolicy {
 
     /// Delay before a restart.
     pub fn delay(&self) -> Duration {
-        self.delay.map_or(Self::DELAY, nanos)
+        self.delay.map_or(Self::DEFAULT_DELAY, nanos)
     }
 
     /// How long a task must run until its restart counts as successful; zero means that none ever does.
@@ -376,7 +381,7 @@ pub struct NetworkAttachmentConfig {
 
 impl NetworkAttachmentConfig {
     /// Before the name of a network that only the node knows.
-    pub const OF_NODE: &'static str = "node/";
+    pub const NODE_LOCAL_PREFIX: &'static str = "node/";
 }
 
 /// Log driver of tasks.

@@ -20,7 +20,7 @@ pub enum IpFamily {
 
 impl IpFamily {
     /// The family of an address.
-    pub fn of(address: IpAddr) -> Self {
+    pub fn from_address(address: IpAddr) -> Self {
         if address.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
@@ -74,7 +74,7 @@ pub fn from_bits(bits: u128) -> IpAddr {
 }
 
 fn width(address: IpAddr) -> u8 {
-    IpFamily::of(address).width()
+    IpFamily::from_address(address).width()
 }
 
 /// A unique local /48 (RFC 4193) for a random id. The same id always gives the same network.
@@ -94,12 +94,12 @@ impl Subnet {
     }
 
     /// The same as a constant.
-    pub const fn of_ipv4(address: Ipv4Addr, prefix: u8) -> Self {
+    pub const fn from_ipv4(address: Ipv4Addr, prefix: u8) -> Self {
         Self { address: IpAddr::V4(address), prefix }
     }
 
     /// The same as a constant.
-    pub const fn of_ipv6(address: Ipv6Addr, prefix: u8) -> Self {
+    pub const fn from_ipv6(address: Ipv6Addr, prefix: u8) -> Self {
         Self { address: IpAddr::V6(address), prefix }
     }
 
@@ -126,7 +126,7 @@ impl Subnet {
 
     /// The family of its addresses.
     pub fn family(self) -> IpFamily {
-        IpFamily::of(self.address)
+        IpFamily::from_address(self.address)
     }
 
     /// The same subnet, with the bits after the prefix cleared.
@@ -151,7 +151,7 @@ impl Subnet {
 
     /// Whether it contains an address.
     pub fn contains(self, address: IpAddr) -> bool {
-        IpFamily::of(address) == self.family()
+        IpFamily::from_address(address) == self.family()
             && to_bits(address) & self.mask() == to_bits(self.address) & self.mask()
     }
 

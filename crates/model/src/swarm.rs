@@ -4,7 +4,7 @@ use crate::id::ClusterId;
 use crate::node::TlsInfo;
 use crate::service::Version;
 use crate::time::Time;
-use crate::{blank, is_zero, nullable};
+use crate::{empty_as_none, is_zero, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,10 +18,10 @@ pub struct Cluster {
     /// Version.
     pub version: Version,
     /// When it was created in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
     /// When it last changed in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// The operator's specification.
     pub spec: SwarmSpec,

@@ -9,16 +9,16 @@
 //! ```
 
 use crate::id::{NodeId, ServiceId, TaskId};
-use crate::job::{Call, RunId, Work};
+use crate::job::{ResidentCall, RunId, WorkItem};
 use crate::service::{GenericResource, PortConfig, TaskSpec, Version};
 use crate::shared::Shared;
+use crate::string_enum::string_enum;
 use crate::time::Time;
-use crate::words::words;
-use crate::{blank, is_zero, nullable};
+use crate::{empty_as_none, is_zero, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// The progress of a task, in SwarmKit's order. The same values are used for its desired state.
     #[derive(Default)]
     TaskState, "task state":
@@ -78,7 +78,7 @@ pub enum Goal {
 impl Goal {
     /// The node's goal for a desired state. (The desired state of a job's task is `complete`, which means to
     /// run it to its end.)
-    pub fn of(desired: TaskState) -> Self {
+    pub fn from_desired_state(desired: TaskState) -> Self {
         match desired {
             state if state <= TaskState::Ready => Self::Prepare,
             TaskState::Starting | TaskState::Running | TaskState::Complete => Self::Run,
@@ -98,10 +98,10 @@ pub struct Task {
     /// Version.
     pub version: Version,
     /// When it was created in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
     /// When it last changed in the store.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// Name, for attachments.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
@@ -149,24 +149,24 @@ pub struct Task {
     pub host_ports: Vec<PortConfig>,
     /// The berth of its predecessor, if it shares that one's addresses, ports and sockets.
     #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
-    pub inherited_berth: Option<TaskId>,
+    pub inherited_sandbox: Option<TaskId>,
     /// The task on another node whose memory and addresses it gets.
     #[serde(rename = "GantryMovedFrom", skip_serializing_if = "Option::is_none")]
-    pub moved_from: Option<Box<Origin>>,
+    pub moved_from: Option<Box<MigrationOrigin>>,
     /// The generic resources of its node that it has until it ends.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub assigned_generic_resources: Vec<GenericResource>,
     /// Earliest start of a replacement; `None` means at once.
-    #[serde(rename = "GantryStartAfter", with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "GantryStartAfter", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,
     /// Iteration of the job that it belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
     /// When it was first seen running, by the managers' clock. The store sets this.
-    #[serde(rename = "GantryRunningAt", with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "GantryRunningAt", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub running_at: Option<Time>,
     /// When its end was seen, by the managers' clock. The store sets this.
-    #[serde(rename = "GantryEndedAt", with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "GantryEndedAt", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
     /// The span of the request that caused it, as in [`crate::service::Service::trace`]. Empty if it replaces a task that has
     /// failed or had to leave its node.
@@ -174,7 +174,7 @@ pub struct Task {
     pub trace: String,
     /// What it does for a run of its job.
     #[serde(rename = "GantryWork", skip_serializing_if = "Option::is_none")]
-    pub work: Option<Box<Work>>,
+    pub work: Option<Box<WorkItem>>,
 }
 
 impl Task {
@@ -184,13 +184,13 @@ impl Task {
     }
 
     /// Its berth, if it has listening sockets. A berth has the id of its first task.
-    pub fn berth(&self) -> Option<&TaskId> {
+    pub fn shared_sandbox(&self) -> Option<&TaskId> {
         let has_sockets = !self.spec.handover.sockets.is_empty();
-        has_sockets.then(|| self.inherited_berth.as_ref().unwrap_or(&self.id))
+        has_sockets.then(|| self.inherited_sandbox.as_ref().unwrap_or(&self.id))
     }
 
     /// The container that does its work, if it has none of its own.
-    pub fn call(&self) -> Option<&Call> {
+    pub fn call(&self) -> Option<&ResidentCall> {
         self.work.as_ref()?.call.as_ref()
     }
 
@@ -215,7 +215,7 @@ impl Task {
 /// The task from which another one has moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Origin {
+pub struct MigrationOrigin {
     /// Its id.
     #[serde(rename = "TaskID")]
     pub task: TaskId,
@@ -228,7 +228,7 @@ pub struct Origin {
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskStatus {
     /// When it last changed.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub timestamp: Option<Time>,
     /// State.
     pub state: TaskState,

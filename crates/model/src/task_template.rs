@@ -25,7 +25,7 @@ pub struct TaskValues(Value);
 
 /// The data of one task.
 #[derive(Debug, Clone, Copy)]
-pub struct TaskFacts<'a> {
+pub struct TemplateInput<'a> {
     /// The service's id.
     pub service_id: &'a str,
     /// The service's name.
@@ -48,7 +48,7 @@ pub struct TaskFacts<'a> {
 
 impl TaskValues {
     /// The template values of a task.
-    pub fn of(facts: &TaskFacts<'_>) -> Self {
+    pub fn from_input(facts: &TemplateInput<'_>) -> Self {
         Self(json!({
             "Service": {"ID": facts.service_id, "Name": facts.service_name, "Labels": facts.service_labels},
             "Node": {
@@ -92,7 +92,7 @@ impl TaskValues {
 
 /// Checks whether the templates of a service can be filled in, with the data of an imaginary task.
 pub fn check(service: &ServiceSpec, container: &ContainerSpec) -> Result<(), TemplateError> {
-    let values = TaskValues::of(&TaskFacts {
+    let values = TaskValues::from_input(&TemplateInput {
         service_id: "service",
         service_name: &service.name,
         service_labels: &service.labels,
@@ -115,7 +115,7 @@ mod tests {
     use std::error::Error as _;
 
     fn values() -> TaskValues {
-        TaskValues::of(&TaskFacts {
+        TaskValues::from_input(&TemplateInput {
             service_id: "s1",
             service_name: "web",
             service_labels: &BTreeMap::from([("tier".to_owned(), "front".to_owned())]),

@@ -1,6 +1,6 @@
 //! Teams: the labels that say to whom services and nodes belong (docs/teams.md).
 
-use crate::front::all_labels;
+use crate::http_ingress::all_labels;
 use crate::service::ServiceSpec;
 
 /// The label with the name of an owner: on a service that belongs to it, and on a node that is reserved for it.
@@ -8,11 +8,11 @@ pub const OWNER_LABEL: &str = "gantry.owner";
 /// The label of a job that stands for a task of this outside scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
 /// The longest name of an owner or of a maintenance window. With a prefix it is the name of a config.
-const LONGEST_NAME: usize = 40;
+const MAX_NAME_LEN: usize = 40;
 
 /// Checks the name of an owner or of a maintenance window.
 pub fn check_name(name: &str) -> Result<(), String> {
-    crate::secret::check_short_name(name, LONGEST_NAME)
+    crate::secret::check_short_name(name, MAX_NAME_LEN)
 }
 
 /// The owner that the labels of a service name, or else those of its containers. Empty if there is none.
@@ -20,5 +20,5 @@ pub fn named_owner(spec: &ServiceSpec) -> Result<String, String> {
     let Some((_, name)) = all_labels(spec).filter(|(key, _)| *key == OWNER_LABEL).last() else {
         return Ok(String::new());
     };
-    check_name(name).map(|()| name.clone()).map_err(|why| format!("label {OWNER_LABEL}: {why}"))
+    check_name(name).map(|()| name.clone()).map_err(|reason| format!("label {OWNER_LABEL}: {reason}"))
 }

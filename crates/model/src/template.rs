@@ -24,7 +24,7 @@ pub enum Error {
 pub type Functions<'a> = &'a dyn Fn(&str, &[Value]) -> Option<Result<Value, String>>;
 
 /// Key of the value that contains the column titles of a table.
-pub const HEADS: &str = "_heads";
+pub const HEADERS_KEY: &str = "_heads";
 
 /// A parsed template.
 #[derive(Debug)]

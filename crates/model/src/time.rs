@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Go's zero time, which Docker writes for "never".
 pub const NEVER: &str = "0001-01-01T00:00:00Z";
 /// How many digits managers write for the fraction of a second. With a fixed number, texts sort like times.
-const DIGITS: u8 = 9;
+const FRACTION_DIGITS: u8 = 9;
 
 /// A point in time.
 ///
@@ -40,7 +40,7 @@ impl Time {
 
 impl From<Timestamp> for Time {
     fn from(at: Timestamp) -> Self {
-        Self { at, digits: DIGITS }
+        Self { at, digits: FRACTION_DIGITS }
     }
 }
 
@@ -63,7 +63,7 @@ impl FromStr for Time {
         let at = text.parse().map_err(|_| InvalidTime(text.to_owned()))?;
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         let digits = fraction.bytes().take_while(u8::is_ascii_digit).count();
-        Ok(Self { at, digits: u8::try_from(digits).unwrap_or(DIGITS).min(DIGITS) })
+        Ok(Self { at, digits: u8::try_from(digits).unwrap_or(FRACTION_DIGITS).min(FRACTION_DIGITS) })
     }
 }
 

@@ -4,20 +4,22 @@
 //! without the lock, and undone in reverse if a step fails. A removal never deletes a link, because the
 //! kernel needs 20 ms for each. Instead the namespace is removed in the background, together with its links.
 
-use crate::dns::{Inherited, Reach, SandboxSockets};
+use crate::dns::{Connectivity, InheritedSockets, SandboxSockets};
 use crate::drivers::Wiring;
-use crate::endpoint::{Planned, PortChange, by_precedence, check_published, dns_names, give_back, release};
+use crate::endpoint::{
+    PlannedEndpoint, PortChange, by_precedence, check_published, dns_names, give_back, release,
+};
 use crate::error::{NetworkError, Result, kernel};
+use crate::etc_files;
 use crate::firewall;
 use crate::host::{self, InterfaceSetup, VethPair};
 use crate::local::find;
 use crate::networks::{Inner, Networks, addresses_of, port_rules};
 use crate::options;
-use crate::overlay::vip::Before;
+use crate::overlay::vip::ExistingTable;
 use crate::plugin;
 use crate::sandbox::{Attachment, Endpoint, Sandbox, SandboxSpec};
 use crate::store::{EndpointRecord, SandboxRecord};
-use crate::text;
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::link::{Change, Mac, change, close_port};
 use gantry_linux::netns::{self, NetNs};
@@ -27,7 +29,7 @@ use rustix::io::Errno;
 use std::net::IpAddr;
 
 /// The sockets that are opened in a new sandbox's namespace.
-struct Inside {
+struct NamespaceSockets {
     route: Socket,
     netfilter: Option<Socket>,
     resolver: Option<SandboxSockets>,
@@ -59,7 +61,7 @@ impl Networks {
     }
 
     /// Takes addresses and ports and writes the record.
-    fn plan(&self, mut spec: SandboxSpec) -> Result<(SandboxRecord, Vec<Planned>)> {
+    fn plan(&self, mut spec: SandboxSpec) -> Result<(SandboxRecord, Vec<PlannedEndpoint>)> {
         check_is_new(&self.lock(), &spec.id)?;
         let (id, wanted) = (spec.id.clone(), std::mem::take(&mut spec.networks));
         let leased: Result<Vec<Attachment>> = wanted.iter().map(|it| self.lease_addresses(&id, it)).collect();
@@ -77,7 +79,7 @@ impl Networks {
         }
     }
 
-    fn plan_leased(&self, spec: SandboxSpec) -> Result<(SandboxRecord, Vec<Planned>)> {
+    fn plan_leased(&self, spec: SandboxSpec) -> Result<(SandboxRecord, Vec<PlannedEndpoint>)> {
         let mut inner = self.lock();
         check_is_new(&inner, &spec.id)?;
         let mut record = SandboxRecord { spec, endpoints: Vec::new(), ports: Vec::new() };
@@ -98,7 +100,7 @@ impl Networks {
         &self,
         inner: &mut Inner,
         record: &mut SandboxRecord,
-        planned: &mut Vec<Planned>,
+        planned: &mut Vec<PlannedEndpoint>,
     ) -> Result<()> {
         let recorded = record.spec.networks.iter().map(Attachment::recorded).collect();
         for attachment in std::mem::replace(&mut record.spec.networks, recorded) {
@@ -111,12 +113,13 @@ impl Networks {
     }
 
     /// Carries out the plan.
-    fn build(&self, mut record: SandboxRecord, mut planned: Vec<Planned>) -> Result<()> {
+    fn build(&self, mut record: SandboxRecord, mut planned: Vec<PlannedEndpoint>) -> Result<()> {
         let (id, sysctls) = (&record.spec.id.clone(), record.spec.sysctls.clone());
         let needs_dns = self.needs_resolver(&record);
-        let is_of_cluster = |plan: &Planned| self.overlay.network(&plan.record.endpoint.network_id).is_some();
+        let is_of_cluster =
+            |plan: &PlannedEndpoint| self.overlay.network(&plan.record.endpoint.network_id).is_some();
         let has_services = planned.iter().any(is_of_cluster);
-        let inside = || -> Result<Inside> {
+        let inside = || -> Result<NamespaceSockets> {
             let mut socket = Socket::route().map_err(kernel("of a sandbox"))?;
             socket
                 .request(change(1, Change { up: Some(true), ..Change::default() }))
@@ -127,15 +130,15 @@ impl Networks {
             }
             // Without netfilter, the resolver's sockets take port 53 themselves.
             let mut netfilter = if needs_dns || has_services { Socket::netfilter().ok() } else { None };
-            let open = |netfilter| SandboxSockets::open(netfilter, Before::Nothing);
+            let open = |netfilter| SandboxSockets::open(netfilter, ExistingTable::Nothing);
             let resolver = needs_dns.then(|| open(netfilter.as_mut())).transpose()?;
-            Ok(Inside { route: socket, netfilter, resolver })
+            Ok(NamespaceSockets { route: socket, netfilter, resolver })
         };
         for plan in &planned {
             self.ensure_overlay(plan)?;
         }
         let (netns, opened) = NetNs::create_for(record.spec.owner.as_deref(), &self.store.netns(id), inside)?;
-        let Inside { route: mut socket, netfilter, resolver } = opened?;
+        let NamespaceSockets { route: mut socket, netfilter, resolver } = opened?;
         if let Some(netfilter) = netfilter.filter(|_| has_services) {
             self.overlay.begin_sandbox(id, netfilter);
         }
@@ -146,7 +149,10 @@ impl Networks {
         // The container's own settings come last. For a particular interface, they take precedence over those
         // of its network.
         let own = sysctls.iter().filter(|(name, _)| options::is_of_interface(name));
-        configure(&netns, planned.iter().flat_map(Planned::sysctls).chain(own.map(|(a, b)| (a.clone(), b))))?;
+        configure(
+            &netns,
+            planned.iter().flat_map(PlannedEndpoint::sysctls).chain(own.map(|(a, b)| (a.clone(), b))),
+        )?;
         self.publish(&PortChange { gone: Vec::new(), new: port_rules(&record) })?;
         self.begin_names(id, resolver);
         self.update_sandbox(id)
@@ -172,19 +178,19 @@ impl Networks {
                 inner.sandboxes.get(id).cloned()
             };
             if let Some(record) = record {
-                self.dns.add(&record, self.reach(&record), sockets);
+                self.dns.add(&record, self.connectivity(&record), sockets);
             }
         });
     }
 
     /// Sends the present names of a sandbox to the resolver. A sandbox that is being created is skipped,
     /// because its creator does this.
-    pub(crate) fn tell_names(&self, id: &str) -> Result<()> {
-        self.tell_names_with(id, &mut Inherited::new())
+    pub(crate) fn send_names(&self, id: &str) -> Result<()> {
+        self.send_names_with(id, &mut InheritedSockets::new())
     }
 
     /// The same. If the resolver needs sockets, it gets inherited ones rather than new ones.
-    pub(crate) fn tell_names_with(&self, id: &str, inherited: &mut Inherited) -> Result<()> {
+    pub(crate) fn send_names_with(&self, id: &str, inherited: &mut InheritedSockets) -> Result<()> {
         self.locks.hold(id, || {
             let record = {
                 let inner = self.lock();
@@ -192,7 +198,8 @@ impl Networks {
             };
             let Some(record) = record else { return Ok(()) };
             let sockets = if self.needs_resolver(&record) && !self.dns.serves(id) {
-                let open = || SandboxSockets::open(Socket::netfilter().ok().as_mut(), Before::Something);
+                let open =
+                    || SandboxSockets::open(Socket::netfilter().ok().as_mut(), ExistingTable::Something);
                 let netns = NetNs::open(&self.store.netns(id))?;
                 Some(match inherited.remove(&netns.identity()?) {
                     Some(sockets) => sockets,
@@ -201,13 +208,13 @@ impl Networks {
             } else {
                 None
             };
-            self.dns.add(&record, self.reach(&record), sockets);
+            self.dns.add(&record, self.connectivity(&record), sockets);
             Ok(())
         })
     }
 
     /// Creates bridge and tunnel of an overlay network for its first container on this node.
-    fn ensure_overlay(&self, plan: &Planned) -> Result<()> {
+    fn ensure_overlay(&self, plan: &PlannedEndpoint) -> Result<()> {
         let Wiring::Veth { bridge, .. } = &plan.wiring else { return Ok(()) };
         if self.overlay.network(&plan.record.endpoint.network_id).is_none()
             || self.has_overlay_link(bridge)?
@@ -223,7 +230,7 @@ impl Networks {
         &self,
         netns: &NetNs,
         socket: &mut Socket,
-        plan: &Planned,
+        plan: &PlannedEndpoint,
         sandbox: &SandboxRecord,
     ) -> Result<()> {
         let (endpoint, all) = (&plan.record.endpoint, &sandbox.endpoints);
@@ -293,14 +300,14 @@ impl Networks {
             && record.endpoints.iter().any(|e| !matches!(e.endpoint.network_name.as_str(), "bridge" | "none"))
     }
 
-    fn reach(&self, record: &SandboxRecord) -> Reach {
+    fn connectivity(&self, record: &SandboxRecord) -> Connectivity {
         let inner = self.lock();
         let leads_out = |e: &EndpointRecord| match inner.networks.get(&e.endpoint.network_id) {
             Some(local) => !local.network.spec.internal,
             // An overlay network gives a gateway unless it is internal.
             None => e.endpoint.addresses.iter().any(|address| address.gateway.is_some()),
         };
-        if record.endpoints.iter().any(leads_out) { Reach::Outside } else { Reach::Internal }
+        if record.endpoints.iter().any(leads_out) { Connectivity::Outside } else { Connectivity::Internal }
     }
 
     /// One sandbox.
@@ -322,16 +329,16 @@ impl Networks {
         let node = self.dns.node_conf();
         let settings = &record.spec.dns;
         let resolv_conf = if self.needs_resolver(&record) {
-            text::own_resolv_conf(&node, settings)
+            etc_files::own_resolv_conf(&node, settings)
         } else {
-            text::direct_resolv_conf(&node, settings)
+            etc_files::direct_resolv_conf(&node, settings)
         };
         let addresses: Vec<IpAddr> = addresses_of(&record).map(|e| e.address).collect();
         Ok(Sandbox {
             id: id.to_owned(),
             netns: self.store.netns(id),
             resolv_conf,
-            hosts: text::hosts(&record.spec, &addresses, &host_gateways),
+            hosts: etc_files::hosts(&record.spec, &addresses, &host_gateways),
             endpoints: record.endpoints.into_iter().map(|e| e.endpoint).collect(),
             ports: record.ports.into_iter().map(|port| port.bound).collect(),
         })
@@ -390,13 +397,13 @@ impl Networks {
         Ok(planned.record.endpoint)
     }
 
-    fn wire_running(&self, netns: &NetNs, record: &SandboxRecord, planned: &Planned) -> Result<()> {
+    fn wire_running(&self, netns: &NetNs, record: &SandboxRecord, planned: &PlannedEndpoint) -> Result<()> {
         self.ensure_overlay(planned)?;
         let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
         self.plug(netns, &mut socket, planned, record)?;
         set_default_routes(&mut socket, record)?;
         configure(netns, planned.sysctls())?;
-        self.tell_names(&record.spec.id)?;
+        self.send_names(&record.spec.id)?;
         self.update_sandbox(&record.spec.id)
     }
 
@@ -432,7 +439,7 @@ impl Networks {
             self.store.keep_sandbox(&record)?;
             inner.sandboxes.insert(id.to_owned(), record);
         }
-        self.tell_names(id)
+        self.send_names(id)
     }
 
     /// Disconnects a running sandbox from a network.
@@ -479,7 +486,7 @@ impl Networks {
         };
         self.publish(&ports)?;
         self.forget_addresses(gone.endpoint.ips().collect());
-        self.tell_names(id)?;
+        self.send_names(id)?;
         self.update_sandbox(id)
     }
 
@@ -565,7 +572,7 @@ impl Networks {
 
     /// Removes interfaces of a running sandbox. It is not an error if some no longer exist.
     fn unwire(&self, netns: &NetNs, record: &SandboxRecord, gone: &[EndpointRecord]) -> Result<()> {
-        plugin::lend_back(&self.host, netns, gone)?;
+        plugin::return_links(&self.host, netns, gone)?;
         let interfaces: Vec<String> = gone.iter().map(|e| e.endpoint.interface.clone()).collect();
         let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
         socket.delete_links(&interfaces).map_err(kernel("of a sandbox"))?;

@@ -34,7 +34,7 @@ pub struct DefaultBridge {
 
 /// A node that has a network namespace of its own, because its daemon may not change the host's.
 #[derive(Debug, Clone)]
-pub struct Apart {
+pub struct IsolatedNetns {
     /// The path of the namespace.
     pub netns: PathBuf,
     /// Command that starts the process which brings published ports there ([`crate::forwarder`]).
@@ -79,7 +79,7 @@ pub struct NetworkConfig {
     /// The plug-ins of the node.
     pub plugins: gantry_plugin::Plugins,
     /// `None`: the node's namespace is that of the caller.
-    pub apart: Option<Apart>,
+    pub isolated_netns: Option<IsolatedNetns>,
 }
 
 impl NetworkConfig {
@@ -109,7 +109,7 @@ impl NetworkConfig {
             table: "gantry".to_owned(),
             resolver: None,
             plugins: gantry_plugin::Plugins::default(),
-            apart: None,
+            isolated_netns: None,
         }
     }
 }

@@ -137,7 +137,7 @@ pub fn check_supported(spec: &NetworkSpec) -> Result<()> {
 }
 
 /// Refuses a complete specification from another engine, as far as that does not depend on this node.
-pub fn check_foreign(spec: &NetworkSpec) -> Result<()> {
+pub fn check_imported(spec: &NetworkSpec) -> Result<()> {
     check_name(&spec.name)?;
     check_new(spec)?;
     if spec.config_from.is_none() {

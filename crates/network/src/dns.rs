@@ -5,12 +5,12 @@
 
 use crate::config::NetworkConfig;
 use crate::error::{NetworkError, Result, kernel};
+use crate::etc_files::{RESOLVER, ResolvConf};
 use crate::networks::Networks;
 use crate::overlay::names;
-use crate::overlay::vip::Before;
-use crate::resolver::protocol::{IDENTITY, Presence, Reply, Request, SandboxNames, Zone, ZoneChange};
+use crate::overlay::vip::ExistingTable;
+use crate::resolver::protocol::{EndpointNames, IDENTITY, Reply, Request, SandboxNames, Zone, ZoneChange};
 use crate::store::SandboxRecord;
-use crate::text::{RESOLVER, ResolvConf};
 use gantry_helper::Supervisor;
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::Socket;
@@ -37,18 +37,18 @@ pub struct SandboxSockets {
 }
 
 /// The sockets of an earlier resolver, by the identities of their namespaces.
-pub(crate) type Inherited = BTreeMap<(u64, u64), SandboxSockets>;
+pub(crate) type InheritedSockets = BTreeMap<(u64, u64), SandboxSockets>;
 
 impl SandboxSockets {
     /// Opens the sockets in the calling thread's namespace, where the loopback link must be up. They get free
     /// ports, and nftables redirects port 53 to them, so that the container itself may bind port 53 on all
     /// addresses. Without nftables they take port 53. `netfilter` is a socket of that namespace, and `before`
     /// says whether an earlier redirection may exist.
-    pub fn open(netfilter: Option<&mut Socket>, before: Before) -> Result<Self> {
+    pub fn open(netfilter: Option<&mut Socket>, before: ExistingTable) -> Result<Self> {
         let open = |port| -> io::Result<Self> {
             Ok(Self { udp: UdpSocket::bind((RESOLVER, port))?, tcp: TcpListener::bind((RESOLVER, port))? })
         };
-        let fail = |source| NetworkError::Resolver { act: "open sockets in a sandbox", source };
+        let fail = |source| NetworkError::Resolver { operation: "open sockets in a sandbox", source };
         let sockets = open(0).map_err(fail)?;
         match netfilter.map(|socket| sockets.translate(socket, before)) {
             Some(Ok(())) => Ok(sockets),
@@ -62,7 +62,7 @@ impl SandboxSockets {
 
     /// Copies the sockets of a running resolver. They keep the questions that
     /// arrive until its successor reads them. Earlier versions can't be asked for them.
-    fn of_resolver(pid: u32) -> io::Result<Inherited> {
+    fn of_resolver(pid: u32) -> io::Result<InheritedSockets> {
         let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
         let process = pidfd_open(id, PidfdFlags::empty())?;
         let copy = |entry: std::fs::DirEntry| {
@@ -86,14 +86,14 @@ impl SandboxSockets {
             .collect())
     }
 
-    fn translate(&self, socket: &mut Socket, before: Before) -> Result<()> {
-        let fail = |source| NetworkError::Resolver { act: "read the port of a socket", source };
+    fn translate(&self, socket: &mut Socket, before: ExistingTable) -> Result<()> {
+        let fail = |source| NetworkError::Resolver { operation: "read the port of a socket", source };
         let ports = [
             (17, self.udp.local_addr().map_err(fail)?.port()),
             (6, self.tcp.local_addr().map_err(fail)?.port()),
         ];
         let mut t = Transaction::new(Family::Ip, SANDBOX_TABLE);
-        if before == Before::Something {
+        if before == ExistingTable::Something {
             t.table().delete_table();
         }
         t.table().base_chain("output", ChainKind::Nat, Hook::Output, -101);
@@ -102,7 +102,7 @@ impl SandboxSockets {
             t.rule("output", &rule.dnat_to(RESOLVER, port));
         }
         t.commit(socket).map_err(kernel("of a sandbox"))?;
-        if before == Before::Something {
+        if before == ExistingTable::Something {
             // For half a minute the kernel sends questions from a port that was used before to the old sockets.
             let is_old = |entry: &Entry| {
                 entry.original.destination == IpAddr::from(RESOLVER) && entry.original.destination_port == 53
@@ -117,7 +117,7 @@ impl SandboxSockets {
 
 /// How far a sandbox's networks lead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Connectivity {
     /// All of them are internal.
     Internal,
     /// One of them leads outside.
@@ -135,7 +135,7 @@ pub struct Dns {
     state: Mutex<State>,
     /// The networks whose names were sent last; `None` if there are none, or if it is unknown what has
     /// arrived. The lock is held while names are sent, so that older ones never overwrite newer ones.
-    told: Mutex<Option<ClusterNetworks>>,
+    sent: Mutex<Option<ClusterNetworks>>,
 }
 
 #[derive(Debug, Default)]
@@ -155,7 +155,7 @@ impl Dns {
                 .clone()
                 .map(|command| Arc::new(Supervisor::new(IDENTITY, command, &config.run_dir))),
             state: Mutex::default(),
-            told: Mutex::default(),
+            sent: Mutex::default(),
         }
     }
 
@@ -211,14 +211,14 @@ impl Dns {
         let served = self.connect(networks)?;
         let records: Vec<SandboxRecord> = networks.lock().sandboxes.values().cloned().collect();
         self.lock().served = served.iter().cloned().collect();
-        self.forget_told();
-        self.tell_cluster()?;
+        self.forget_sent();
+        self.send_cluster()?;
         for id in served.iter().filter(|id| !records.iter().any(|record| record.spec.id == **id)) {
-            self.tell(&Request::Remove(id.clone()), &[])?;
+            self.send(&Request::Remove(id.clone()), &[])?;
         }
         for id in records.iter().map(|record| &record.spec.id) {
             // If the sandbox was removed meanwhile, it needs no names.
-            if let Err(error) = networks.tell_names_with(id, &mut inherited)
+            if let Err(error) = networks.send_names_with(id, &mut inherited)
                 && networks.lock().sandboxes.contains_key(id)
             {
                 tracing::warn!(container = id, cause = crate::chain(&error), "the container gets no DNS");
@@ -228,34 +228,34 @@ impl Dns {
     }
 
     /// The sockets of a resolver that is about to be replaced.
-    fn inherit(&self) -> Inherited {
+    fn inherit(&self) -> InheritedSockets {
         let Some(pid) = self.resolver.as_ref().and_then(|it| it.find_outdated()) else {
-            return Inherited::new();
+            return InheritedSockets::new();
         };
         SandboxSockets::of_resolver(pid).unwrap_or_else(|error| {
             tracing::warn!(pid, %error, "the old resolver's sockets were not taken over; DNS pauses for a moment");
-            Inherited::new()
+            InheritedSockets::new()
         })
     }
 
     /// Forgets what was sent, because this may be another process.
-    fn forget_told(&self) {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    fn forget_sent(&self) {
+        *self.sent.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Sends the names of the cluster. If the resolver has earlier ones, sends only the difference.
-    fn tell_cluster(&self) -> Result<()> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+    fn send_cluster(&self) -> Result<()> {
+        let mut told = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
         let cluster = self.lock().cluster.clone();
         match told.take() {
             None => {
                 let whole = cluster.iter().map(|(id, network)| (id.clone(), names::zone(network))).collect();
-                self.tell(&Request::Cluster(whole), &[])?;
+                self.send(&Request::Cluster(whole), &[])?;
             }
             Some(old) => {
                 let changes = zone_changes(&old, &cluster);
                 if !changes.is_empty() {
-                    self.tell(&Request::Change(changes), &[])?;
+                    self.send(&Request::Change(changes), &[])?;
                 }
             }
         }
@@ -268,7 +268,8 @@ impl Dns {
         let Some(resolver) = &self.resolver else { return Ok(Vec::new()) };
         let inside = |error: NetworkError| io::Error::other(crate::chain(&error));
         let started = resolver.start(|command| networks.outside(|| command.spawn()).map_err(inside)?);
-        started.map_err(|error| NetworkError::Resolver { act: error.act, source: error.source })?;
+        started
+            .map_err(|error| NetworkError::Resolver { operation: error.operation, source: error.source })?;
         match self.ask(&Request::Sandboxes, &[])? {
             Reply::Sandboxes(sandboxes) => Ok(sandboxes),
             _ => Ok(Vec::new()),
@@ -276,7 +277,7 @@ impl Dns {
     }
 
     /// Registers a sandbox, or updates its data.
-    pub(crate) fn add(&self, record: &SandboxRecord, reach: Reach, sockets: Option<SandboxSockets>) {
+    pub(crate) fn add(&self, record: &SandboxRecord, reach: Connectivity, sockets: Option<SandboxSockets>) {
         if !self.enabled() {
             return;
         }
@@ -295,7 +296,7 @@ impl Dns {
         }
         let id = names.id.clone();
         let fds: Vec<BorrowedFd<'_>> = sockets.iter().flat_map(|s| [s.udp.as_fd(), s.tcp.as_fd()]).collect();
-        match self.tell(&Request::Add(names), &fds) {
+        match self.send(&Request::Add(names), &fds) {
             Ok(()) if !fds.is_empty() => {
                 self.lock().served.insert(id);
             }
@@ -309,10 +310,10 @@ impl Dns {
 
     /// The servers for the names that the resolver does not know. It asks them from the node. So an internal sandbox gets only
     /// those on its own bridges: otherwise its questions would be a way out (as in Docker's CVE-2024-29018).
-    fn servers(&self, record: &SandboxRecord, reach: Reach) -> Vec<IpAddr> {
+    fn servers(&self, record: &SandboxRecord, reach: Connectivity) -> Vec<IpAddr> {
         let own = &record.spec.dns.servers;
         let mut servers = if own.is_empty() { self.node_conf().servers } else { own.clone() };
-        if reach == Reach::Internal {
+        if reach == Connectivity::Internal {
             let bridged =
                 || record.endpoints.iter().filter(|e| !e.link.is_empty()).flat_map(|e| &e.endpoint.addresses);
             servers.retain(|server| bridged().any(|address| address.ip.contains(*server)));
@@ -323,7 +324,7 @@ impl Dns {
     /// Unregisters a sandbox. Otherwise the resolver's sockets would keep its namespace alive.
     pub(crate) fn remove(&self, id: &str) {
         if self.lock().served.remove(id)
-            && let Err(error) = self.tell(&Request::Remove(id.to_owned()), &[])
+            && let Err(error) = self.send(&Request::Remove(id.to_owned()), &[])
         {
             tracing::warn!(container = id, cause = crate::chain(&error), "the resolver was not told");
         }
@@ -339,7 +340,7 @@ impl Dns {
             state.cluster = networks.iter().map(|n| (n.id.as_str().to_owned(), n.clone())).collect();
             state.begun
         };
-        if begun && let Err(error) = self.tell_cluster() {
+        if begun && let Err(error) = self.send_cluster() {
             tracing::warn!(cause = crate::chain(&error), "the resolver was not told");
         }
     }
@@ -351,7 +352,7 @@ impl Dns {
         }
     }
 
-    fn tell(&self, request: &Request, fds: &[BorrowedFd<'_>]) -> Result<()> {
+    fn send(&self, request: &Request, fds: &[BorrowedFd<'_>]) -> Result<()> {
         self.ask(request, fds).map(drop)
     }
 
@@ -359,11 +360,11 @@ impl Dns {
         let Some(resolver) = &self.resolver else { return Ok(Reply::Done) };
         match resolver.ask(request, fds) {
             Ok(Reply::Failed(failure)) => Err(NetworkError::Resolver {
-                act: "serve a sandbox",
+                operation: "serve a sandbox",
                 source: io::Error::other(failure.message),
             }),
             Ok(reply) => Ok(reply),
-            Err(source) => Err(NetworkError::Resolver { act: "ask", source }),
+            Err(source) => Err(NetworkError::Resolver { operation: "ask", source }),
         }
     }
 }
@@ -389,9 +390,9 @@ fn is_named(network: &str) -> bool {
     !matches!(network, "bridge" | "none" | "host")
 }
 
-fn presence(record: &crate::store::EndpointRecord) -> Presence {
+fn presence(record: &crate::store::EndpointRecord) -> EndpointNames {
     let e = &record.endpoint;
-    Presence {
+    EndpointNames {
         network: e.network_id.clone(),
         network_name: e.network_name.clone(),
         addresses: e.ips().collect(),

@@ -12,7 +12,7 @@ use crate::host::{Host, Sublink};
 use crate::options;
 use gantry_linux::netlink::link::Port;
 use gantry_model::network::NetworkSpec;
-use plain::{Plain, Template};
+use plain::{SpecialNetwork, Template};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -124,9 +124,9 @@ const DRIVERS: [(&str, &dyn NetworkDriver); 6] = [
     ("bridge", &bridge::Driver),
     ("macvlan", &sublinks::Macvlan),
     ("ipvlan", &sublinks::Ipvlan),
-    ("host", &Plain::Host),
-    ("null", &Plain::Null),
-    ("none", &Plain::Null),
+    ("host", &SpecialNetwork::Host),
+    ("null", &SpecialNetwork::Null),
+    ("none", &SpecialNetwork::Null),
 ];
 
 /// The names of the built-in drivers, as clients are told. `none` is only another word for `null`.

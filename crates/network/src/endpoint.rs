@@ -5,9 +5,9 @@ use crate::drivers::Wiring;
 use crate::error::{NetworkError, Result};
 use crate::firewall::PortRule;
 use crate::host::Sublink;
-use crate::ipam::{Addresses, Refusal};
+use crate::ipam::{Addresses, AllocationError};
 use crate::local::find;
-use crate::networks::{Inner, Local, Networks, addresses_of, port_rules, random_id};
+use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, port_rules, random_id};
 use crate::options;
 use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec, SandboxSpec};
 use crate::store::{EndpointRecord, PortRecord, SandboxRecord};
@@ -17,7 +17,7 @@ use std::net::IpAddr;
 
 /// An endpoint that is planned but not yet created.
 #[derive(Debug, Clone)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedEndpoint {
     pub record: EndpointRecord,
     pub wiring: Wiring,
     pub wanted: Attachment,
@@ -25,7 +25,7 @@ pub(crate) struct Planned {
     pub routes: Vec<(Subnet, Option<IpAddr>)>,
 }
 
-impl Planned {
+impl PlannedEndpoint {
     /// Settings of the interface: names below /proc/sys, with their values.
     pub fn sysctls(&self) -> impl Iterator<Item = (String, &String)> {
         let interface = &self.record.endpoint.interface;
@@ -47,11 +47,11 @@ impl Networks {
             return Ok(());
         }
         // As with Docker, a container that is not in a bridge network publishes nothing.
-        let Some(way) = way_in(inner, record) else { return Ok(()) };
+        let Some(way) = publish_target(inner, record) else { return Ok(()) };
         for port in record.spec.publish.clone() {
             let host_ips = way.host_ips(&port);
             for bound in self.outside(|| inner.ports.take(&port, &host_ips))?? {
-                let Some(target) = way.to(IpFamily::of(bound.host_ip)) else { continue };
+                let Some(target) = way.to(IpFamily::from_address(bound.host_ip)) else { continue };
                 record.ports.push(PortRecord { bound, target });
             }
         }
@@ -62,10 +62,10 @@ impl Networks {
     /// outside they are released, and taken again with the next such network.
     pub(crate) fn settle_ports(&self, inner: &mut Inner, record: &mut SandboxRecord) -> Result<PortChange> {
         let old = port_rules(record);
-        let way = way_in(inner, record);
+        let way = publish_target(inner, record);
         let to = |family| way.as_ref().and_then(|way| way.to(family));
         record.ports.retain_mut(|port| {
-            match to(IpFamily::of(port.target)) {
+            match to(IpFamily::from_address(port.target)) {
                 Some(target) => port.target = target,
                 None => {
                     inner.ports.release(&port.bound);
@@ -92,7 +92,7 @@ impl Networks {
         inner: &mut Inner,
         record: &SandboxRecord,
         wanted: &Attachment,
-    ) -> Result<Planned> {
+    ) -> Result<PlannedEndpoint> {
         let container = &record.spec;
         let base = |network_id: &str, network_name: &str, prefix: &str| -> Result<Endpoint> {
             if record.endpoints.iter().any(|e| e.endpoint.network_id == network_id) {
@@ -153,7 +153,7 @@ impl Networks {
         mut endpoint: Endpoint,
         network: &OverlayNetwork,
         wanted: &Attachment,
-    ) -> Result<Planned> {
+    ) -> Result<PlannedEndpoint> {
         for subnet in &network.subnets {
             let Some(ip) = wanted.addresses.iter().copied().find(|ip| subnet.contains(*ip)) else {
                 return Err(NetworkError::Invalid(format!(
@@ -162,7 +162,7 @@ impl Networks {
                 )));
             };
             let taken =
-                |e: crate::networks::EndpointOf<'_>| e.network == network.id.as_str() && e.address == ip;
+                |e: crate::networks::EndpointRef<'_>| e.network == network.id.as_str() && e.address == ip;
             if inner.sandboxes.values().flat_map(addresses_of).any(taken) {
                 let (address, network) = (ip.to_string(), network.name.clone());
                 return Err(NetworkError::AddressTaken { address, network });
@@ -186,10 +186,10 @@ impl Networks {
 /// Refuses published ports on a host address whose family the container does not have. Nothing could answer
 /// there.
 pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<()> {
-    let Some(way) = way_in(inner, record) else { return Ok(()) };
+    let Some(way) = publish_target(inner, record) else { return Ok(()) };
     let asked = record.spec.publish.iter().filter_map(|port| Some((port, port.host_ip?)));
     for (port, ip) in asked {
-        let family = IpFamily::of(ip);
+        let family = IpFamily::from_address(ip);
         if way.to(family).is_none() {
             let (container, port) = (&record.spec.name, port.container_port);
             return Err(NetworkError::Refused(format!(
@@ -201,16 +201,16 @@ pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<(
 }
 
 /// The target of a container's published ports.
-struct WayIn {
+struct PublishTarget {
     /// The container's addresses.
     ips: Vec<IpAddr>,
     /// The host address of ports that name none. `0.0.0.0` means all addresses of both families.
     default_ip: IpAddr,
 }
 
-impl WayIn {
+impl PublishTarget {
     fn to(&self, family: IpFamily) -> Option<IpAddr> {
-        self.ips.iter().copied().find(|ip| IpFamily::of(*ip) == family)
+        self.ips.iter().copied().find(|ip| IpFamily::from_address(*ip) == family)
     }
 
     /// The host addresses of a published port, in the families that the container has.
@@ -222,7 +222,7 @@ impl WayIn {
             }
             None => vec![self.default_ip],
         };
-        wanted.into_iter().filter(|ip| self.to(IpFamily::of(*ip)).is_some()).collect()
+        wanted.into_iter().filter(|ip| self.to(IpFamily::from_address(*ip)).is_some()).collect()
     }
 }
 
@@ -236,8 +236,8 @@ pub(crate) fn by_precedence(endpoints: &[EndpointRecord]) -> Vec<&EndpointRecord
 
 /// In each family, ports lead to the first network with such an address and a way out. The default route leads through the
 /// same one: a program that answers a datagram takes the address from which that route starts.
-fn way_in(inner: &Inner, record: &SandboxRecord) -> Option<WayIn> {
-    let mut way: Option<WayIn> = None;
+fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget> {
+    let mut way: Option<PublishTarget> = None;
     for e in by_precedence(&record.endpoints) {
         let has_way_out = || e.endpoint.addresses.iter().any(|address| address.gateway.is_some());
         let default_ip = match inner.networks.get(&e.endpoint.network_id) {
@@ -246,9 +246,9 @@ fn way_in(inner: &Inner, record: &SandboxRecord) -> Option<WayIn> {
             None => has_way_out().then(|| IpFamily::V4.unspecified()),
         };
         let Some(default_ip) = default_ip else { continue };
-        let way = way.get_or_insert(WayIn { ips: Vec::new(), default_ip });
+        let way = way.get_or_insert(PublishTarget { ips: Vec::new(), default_ip });
         for ip in e.endpoint.ips() {
-            if way.to(IpFamily::of(ip)).is_none() {
+            if way.to(IpFamily::from_address(ip)).is_none() {
                 way.ips.push(ip);
             }
         }
@@ -256,13 +256,13 @@ fn way_in(inner: &Inner, record: &SandboxRecord) -> Option<WayIn> {
     way.filter(|way| !way.ips.is_empty())
 }
 
-fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> Planned {
+fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> PlannedEndpoint {
     let link = match wiring {
         Wiring::Veth { .. } => format!("veth{}", endpoint.id.get(..8).unwrap_or_default()),
         Wiring::Sublink { .. } | Wiring::Plugin { .. } | Wiring::Nothing => String::new(),
     };
     let record = EndpointRecord { endpoint, link, lent: String::new(), leaving: false };
-    Planned { record, wiring, wanted: wanted.clone(), routes: Vec::new() }
+    PlannedEndpoint { record, wiring, wanted: wanted.clone(), routes: Vec::new() }
 }
 
 /// The requested name of an interface, or the next one that is free and not requested for another.
@@ -299,7 +299,7 @@ pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<Str
 /// endpoint.
 fn take_addresses(
     inner: &mut Inner,
-    local: &Local,
+    local: &LocalNetworkState,
     wanted: &Attachment,
     without: Option<IpFamily>,
     endpoint: &mut Endpoint,
@@ -344,7 +344,7 @@ fn take_address(pool: &mut Addresses, wanted: &Attachment, network: &str) -> Res
     };
     match pool.take(address) {
         Ok(()) => Ok(Some(address)),
-        Err(Refusal::Taken | Refusal::Outside) => {
+        Err(AllocationError::Taken | AllocationError::Outside) => {
             Err(NetworkError::AddressTaken { address: address.to_string(), network: network.to_owned() })
         }
     }

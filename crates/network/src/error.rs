@@ -135,10 +135,10 @@ pub enum NetworkError {
     #[error("network setting")]
     Sysctl(#[from] gantry_linux::sysctl::Error),
     /// A file of the network layer could not be read or written.
-    #[error("{act} {path}")]
+    #[error("{operation} {path}")]
     File {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// File.
         path: PathBuf,
         /// Cause.
@@ -152,22 +152,22 @@ pub enum NetworkError {
         path: PathBuf,
         /// Cause.
         #[source]
-        source: gantry_model::format::Unreadable,
+        source: gantry_model::format::FormatError,
     },
     /// The resolver process failed.
-    #[error("DNS resolver: {act}")]
+    #[error("DNS resolver: {operation}")]
     Resolver {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// Cause.
         #[source]
         source: io::Error,
     },
     /// The forwarder process failed.
-    #[error("forwarder of published ports: {act}")]
+    #[error("forwarder of published ports: {operation}")]
     Forwarder {
         /// The failed action.
-        act: &'static str,
+        operation: &'static str,
         /// Cause.
         #[source]
         source: io::Error,

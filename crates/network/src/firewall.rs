@@ -24,7 +24,7 @@
 //! A service that can have no task is woken by its first connection. This one is led to the node's router, which waits
 //! for a task. The router learns from the kernel where the client wanted to go.
 //!
-//! The ports of the mesh and their tasks are elements of maps ([`crate::spread`]). If nothing else changes,
+//! The ports of the mesh and their tasks are elements of maps ([`crate::load_balance`]). If nothing else changes,
 //! [`follow`] writes only the difference.
 //!
 //! 127.0.0.1:PORT works through `route_localnet` on our links, not through a proxy process. So nothing is
@@ -32,7 +32,7 @@
 //! ([`crate::host`]). The exception is a kernel that filters bridged IPv6 packets (br_netfilter). There,
 //! replies would carry ::1 over the wire, so the port refuses at once and clients use 127.0.0.1.
 
-use crate::spread;
+use crate::load_balance;
 use gantry_linux::netlink::ip_bytes;
 use gantry_linux::nft::expr::{
     CtKey, MetaKey, R0, STATUS_DNAT, Unreachable, address_and_port, link_name, protocol_and_port, state,
@@ -216,8 +216,8 @@ pub fn replace_ports(table: &str, gone: &[PortRule], new: &[PortRule]) -> Transa
 }
 
 /// The targets of one family.
-fn of(family: Family, targets: &[(IpAddr, u16)]) -> impl Iterator<Item = &(IpAddr, u16)> {
-    targets.iter().filter(move |(ip, _)| Family::of(*ip) == family)
+fn targets_for_family(family: Family, targets: &[(IpAddr, u16)]) -> impl Iterator<Item = &(IpAddr, u16)> {
+    targets.iter().filter(move |(ip, _)| Family::for_ip(*ip) == family)
 }
 
 impl MeshPortRules {
@@ -230,9 +230,10 @@ impl MeshPortRules {
     fn elements(&self) -> Vec<(&'static str, Vec<Element>)> {
         let of = |names: [&'static str; 2], targets: &[(IpAddr, u16)]| {
             FAMILIES.map(|family| {
-                let targets: Vec<Vec<u8>> =
-                    of(family, targets).map(|(ip, port)| address_and_port(*ip, *port)).collect();
-                (names[usize::from(family == Family::Ip6)], spread::elements(&self.key(), &targets))
+                let targets: Vec<Vec<u8>> = targets_for_family(family, targets)
+                    .map(|(ip, port)| address_and_port(*ip, *port))
+                    .collect();
+                (names[usize::from(family == Family::Ip6)], load_balance::elements(&self.key(), &targets))
             })
         };
         let limits = self.host_ip.iter().flat_map(|ip| {
@@ -286,7 +287,7 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
 
 /// Whether an existing table may stay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Start {
+pub enum TableInit {
     /// Keep the table and the user's chain, and replace everything else.
     Keep,
     /// Delete first what the table has, because another version made it with other sets or chains. The user's chain stays.
@@ -296,12 +297,12 @@ pub enum Start {
 }
 
 /// A transaction that writes the whole table.
-pub fn table(name: &str, rules: &NodeRules, start: Start) -> Transaction {
+pub fn table(name: &str, rules: &NodeRules, start: TableInit) -> Transaction {
     let mut t = Transaction::new(Family::Inet, name);
     match start {
-        Start::Keep => t.table(),
-        Start::Other(contents) => t.table().keep_only(USER_CHAIN, &contents),
-        Start::Fresh => t.fresh_table(),
+        TableInit::Keep => t.table(),
+        TableInit::Other(contents) => t.table().keep_only(USER_CHAIN, &contents),
+        TableInit::Fresh => t.fresh_table(),
     };
     chains(&mut t);
     t.set(LINKS, &Set { elements: vec![], ..link_set(&rules.bridges) }).flush_set(LINKS);
@@ -324,7 +325,7 @@ pub fn table(name: &str, rules: &NodeRules, start: Start) -> Transaction {
         let key = vec![Type::LinkName, family.address()];
         t.set(at, &Set { key, value: vec![], verdicts: false, elements: vec![] }).flush_set(at);
         let all = rules.bridges.iter().flat_map(|bridge| bridge.wakes.iter().map(|ip| (&bridge.link, *ip)));
-        let of_family = all.filter(|(_, ip)| Family::of(*ip) == family);
+        let of_family = all.filter(|(_, ip)| Family::for_ip(*ip) == family);
         let key = |(link, ip): (&String, IpAddr)| [link_name(link), ip_bytes(ip)].concat();
         let elements: Vec<Element> = of_family.map(|one| Element { key: key(one), value: None }).collect();
         t.add_elements(at, &elements);
@@ -366,10 +367,10 @@ fn mesh_sets(t: &mut Transaction, mesh: Option<&MeshRules>) {
 }
 
 /// Which numbers of targets occur in [`MESH_ENTRY`] and [`MESH_LOCAL`], for one family.
-fn mesh_counts(mesh: &MeshRules, family: Family) -> [spread::Counts; 2] {
+fn mesh_counts(mesh: &MeshRules, family: Family) -> [load_balance::Counts; 2] {
     [
-        spread::counts(mesh.ports.iter().map(|port| of(family, &port.entry).count())),
-        spread::counts(mesh.ports.iter().map(|port| of(family, &port.local).count())),
+        load_balance::counts(mesh.ports.iter().map(|port| targets_for_family(family, &port.entry).count())),
+        load_balance::counts(mesh.ports.iter().map(|port| targets_for_family(family, &port.local).count())),
     ]
 }
 
@@ -419,7 +420,7 @@ fn raw(t: &mut Transaction, rules: &NodeRules) {
             key: ip_bytes(*address),
             value: Some(Data::Bytes((MESH_MARK | u32::from(*index)).to_ne_bytes().to_vec())),
         };
-        let elements: Vec<Element> = of(family, &mesh.entries).map(mark).collect();
+        let elements: Vec<Element> = targets_for_family(family, &mesh.entries).map(mark).collect();
         if !elements.is_empty() {
             let marks =
                 Set { key: vec![family.address()], value: vec![Type::Mark], verdicts: false, elements };
@@ -511,7 +512,7 @@ fn published(t: &mut Transaction, mesh: Option<&MeshRules>, bridge_filter: bool)
                 let lookup =
                     Expr::Lookup { set: SetRef::Named(map.into()), key: R0, to: Some(R0), invert: false };
                 let rule = Rule::new().family(family).load_protocol(R0).load_dport(R0 + 1);
-                let rule = rule.with(spread::draw(count, R0 + 2)).with(lookup);
+                let rule = rule.with(load_balance::draw(count, R0 + 2)).with(lookup);
                 t.rule(
                     chain,
                     &rule.with(Expr::Dnat { family, address: R0, port: Some(R0 + family.registers()) }),

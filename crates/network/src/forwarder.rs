@@ -47,7 +47,7 @@ pub(crate) struct Forwarder {
 
 impl Forwarder {
     pub fn new(config: &NetworkConfig) -> Option<Self> {
-        let command = config.apart.as_ref()?.forwarder.clone();
+        let command = config.isolated_netns.as_ref()?.forwarder.clone();
         let process = Arc::new(Supervisor::new(IDENTITY, command, &config.run_dir));
         Some(Self { process, is_ready: Mutex::new(false) })
     }
@@ -79,7 +79,8 @@ impl Networks {
         let mut is_ready = forwarder.is_ready.lock().unwrap_or_else(PoisonError::into_inner);
         let started =
             forwarder.process.start(|command| self.host.run(|| command.spawn()).map_err(io::Error::other)?);
-        started.map_err(|error| NetworkError::Forwarder { act: error.act, source: error.source })?;
+        started
+            .map_err(|error| NetworkError::Forwarder { operation: error.operation, source: error.source })?;
         *is_ready = true;
         drop(is_ready);
         self.forward_ports()
@@ -92,7 +93,7 @@ impl Networks {
         if !*is_ready {
             return Ok(());
         }
-        let failed = |source| NetworkError::Forwarder { act: "give it the ports", source };
+        let failed = |source| NetworkError::Forwarder { operation: "give it the ports", source };
         for forward in forwarder.ask(&Request::Keep(self.forwards()), &[]).map_err(failed)? {
             let socket = self.lock().ports.socket(forward.protocol, forward.from);
             match socket {

@@ -2,7 +2,7 @@
 //! them.
 
 use crate::error::{NetworkError, Result, kernel};
-use crate::firewall::{self, NodeRules, PortRule, Start, UDP};
+use crate::firewall::{self, NodeRules, PortRule, TableInit, UDP};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Change, Kind, Link, Mac, NewLink, Peer, Port, change, configure_port};
@@ -136,12 +136,12 @@ impl Host {
     /// stays, unless its rules use what is replaced.
     pub fn write_table(&self, rules: &NodeRules) -> Result<()> {
         self.netfilter(|socket| {
-            if let Err(error) = firewall::table(&self.table, rules, Start::Keep).commit(socket) {
+            if let Err(error) = firewall::table(&self.table, rules, TableInit::Keep).commit(socket) {
                 tracing::info!(table = self.table, %error, "the nftables table has another form");
                 let there = nft::contents(socket, nft::Family::Inet, &self.table)?;
-                if let Err(error) = firewall::table(&self.table, rules, Start::Other(there)).commit(socket) {
+                if let Err(error) = firewall::table(&self.table, rules, TableInit::Other(there)).commit(socket) {
                     tracing::error!(table = self.table, %error, "the nftables table is replaced, and your rules in it are lost: add them again");
-                    firewall::table(&self.table, rules, Start::Fresh).commit(socket)?;
+                    firewall::table(&self.table, rules, TableInit::Fresh).commit(socket)?;
                 }
             }
             self.remove_old_table(socket)
@@ -457,7 +457,7 @@ impl Host {
             // Someone may have asked for one of these addresses before the container had it. Then the kernel goes on
             // looking for it, and after three seconds fails all connections that came meanwhile.
             let known =
-                |a: &Subnet| Neighbour { link: bridge.index, ip: a.address(), mac: pair.mac }.introduce();
+                |a: &Subnet| Neighbour { link: bridge.index, ip: a.address(), mac: pair.mac }.add_stale();
             first(socket.batch(pair.addresses.iter().map(known).collect())?)
         })?;
         // A port passes IPv6 on without having it. With it, each port has routes, and the kernel walks through all of them when one goes.

@@ -16,7 +16,7 @@ pub struct Addresses {
 
 /// Addresses of a network that others have a claim to, although they do not use them now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct ReservedAddresses {
     /// Configured for other containers. A container that requests no address never gets one of them.
     pub fixed: BTreeSet<IpAddr>,
     /// The last addresses of other containers. They are assigned only if nothing else is free.
@@ -25,7 +25,7 @@ pub struct Kept {
 
 /// Why a requested address was refused.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum AllocationError {
     /// It is already assigned, or reserved.
     Taken,
     /// It is not in the subnet.
@@ -52,16 +52,16 @@ impl Addresses {
     }
 
     /// Takes a particular address.
-    pub fn take(&mut self, address: IpAddr) -> Result<(), Refusal> {
+    pub fn take(&mut self, address: IpAddr) -> Result<(), AllocationError> {
         if !self.subnet.contains(address) {
-            return Err(Refusal::Outside);
+            return Err(AllocationError::Outside);
         }
-        if self.used.insert(address) { Ok(()) } else { Err(Refusal::Taken) }
+        if self.used.insert(address) { Ok(()) } else { Err(AllocationError::Taken) }
     }
 
     /// Assigns the next free address. The search continues after the last one, because the kernel may not
     /// have removed the namespace of an address that was just released.
-    pub fn give(&mut self, kept: &Kept) -> Option<IpAddr> {
+    pub fn give(&mut self, kept: &ReservedAddresses) -> Option<IpAddr> {
         let unclaimed = |address: &IpAddr| !kept.fixed.contains(address) && !kept.last.contains(address);
         self.next_free(unclaimed).or_else(|| self.next_free(|address| !kept.fixed.contains(address)))
     }
@@ -113,37 +113,40 @@ mod tests {
     fn addresses_are_given_in_turn_and_come_back() {
         let mut pool = Addresses::new(net("10.0.0.0/29"), None);
         assert_eq!(pool.take(ip("10.0.0.1")), Ok(()));
-        assert_eq!(pool.take(ip("10.0.0.1")), Err(Refusal::Taken));
-        assert_eq!(pool.take(ip("10.0.1.1")), Err(Refusal::Outside));
-        let given: Vec<_> = std::iter::from_fn(|| pool.give(&Kept::default())).collect();
+        assert_eq!(pool.take(ip("10.0.0.1")), Err(AllocationError::Taken));
+        assert_eq!(pool.take(ip("10.0.1.1")), Err(AllocationError::Outside));
+        let given: Vec<_> = std::iter::from_fn(|| pool.give(&ReservedAddresses::default())).collect();
         assert_eq!(given, ["10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6"].map(ip));
         pool.release(ip("10.0.0.4"));
-        assert_eq!(pool.give(&Kept::default()), Some(ip("10.0.0.4")));
-        assert_eq!(pool.give(&Kept::default()), None);
+        assert_eq!(pool.give(&ReservedAddresses::default()), Some(ip("10.0.0.4")));
+        assert_eq!(pool.give(&ReservedAddresses::default()), None);
         pool.release(ip("10.0.0.2"));
-        assert_eq!(pool.give(&Kept::default()), Some(ip("10.0.0.2")));
+        assert_eq!(pool.give(&ReservedAddresses::default()), Some(ip("10.0.0.2")));
     }
 
     #[test]
     fn a_large_subnet_gives_its_first_addresses() {
         let mut pool = Addresses::new(net("fd00::/64"), None);
         assert_eq!(pool.take(ip("fd00::1")), Ok(()));
-        assert_eq!(pool.give(&Kept::default()), Some(ip("fd00::2")));
-        assert_eq!(pool.take(ip("10.0.0.1")), Err(Refusal::Outside));
+        assert_eq!(pool.give(&ReservedAddresses::default()), Some(ip("fd00::2")));
+        assert_eq!(pool.take(ip("10.0.0.1")), Err(AllocationError::Outside));
     }
 
     #[test]
     fn an_address_just_returned_is_not_given_next() {
         let mut pool = Addresses::new(net("10.0.0.0/24"), None);
-        let first = pool.give(&Kept::default()).expect("free");
+        let first = pool.give(&ReservedAddresses::default()).expect("free");
         pool.release(first);
-        assert_ne!(pool.give(&Kept::default()), Some(first));
+        assert_ne!(pool.give(&ReservedAddresses::default()), Some(first));
     }
 
     #[test]
     fn what_others_have_a_claim_to_is_given_last_or_never() {
         let mut pool = Addresses::new(net("10.0.0.0/29"), None);
-        let kept = Kept { fixed: [ip("10.0.0.1")].into(), last: [ip("10.0.0.2"), ip("10.0.0.3")].into() };
+        let kept = ReservedAddresses {
+            fixed: [ip("10.0.0.1")].into(),
+            last: [ip("10.0.0.2"), ip("10.0.0.3")].into(),
+        };
         let given: Vec<_> = std::iter::from_fn(|| pool.give(&kept)).collect();
         assert_eq!(given, ["10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.2", "10.0.0.3"].map(ip));
         assert_eq!(pool.take(ip("10.0.0.1")), Ok(()), "its owner gets it");
@@ -152,7 +155,7 @@ mod tests {
     #[test]
     fn a_range_limits_what_is_given_but_not_what_is_asked() {
         let mut pool = Addresses::new(net("10.0.0.0/24"), Some(net("10.0.0.128/30")));
-        assert_eq!(pool.give(&Kept::default()), Some(ip("10.0.0.128")));
+        assert_eq!(pool.give(&ReservedAddresses::default()), Some(ip("10.0.0.128")));
         assert_eq!(pool.take(ip("10.0.0.5")), Ok(()));
     }
 

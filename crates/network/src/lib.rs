@@ -10,7 +10,7 @@
 //! | [`local`] | networks of this node: create, list, inspect, remove |
 //! | [`attach`], `endpoint` | sandboxes: create, connect, disconnect, remove; the plan of an endpoint |
 //! | [`drivers`] | the kinds of local networks |
-//! | [`definition`], [`options`], [`ipam`], [`firewall`], [`text`], [`overlay::plan`], [`overlay::vip`] | decisions, pure |
+//! | [`definition`], [`options`], [`ipam`], [`firewall`], [`etc_files`], [`overlay::plan`], [`overlay::vip`] | decisions, pure |
 //! | [`host`], [`ports`], [`store`] | effects: netlink, host ports, files |
 //! | [`overlay`], [`overlay::mesh`] | cluster networks and the routing mesh |
 //! | `shaping` | promised and limited bandwidth |
@@ -30,10 +30,12 @@ pub mod doctor;
 pub mod drivers;
 mod endpoint;
 pub mod error;
+pub mod etc_files;
 pub mod firewall;
 pub mod forwarder;
 pub mod host;
 pub mod ipam;
+mod load_balance;
 pub mod local;
 mod locks;
 pub mod networks;
@@ -45,14 +47,12 @@ pub mod probe;
 pub mod resolver;
 pub mod sandbox;
 mod shaping;
-mod spread;
 pub mod store;
-pub mod text;
 
-pub use config::{AddressPool, Apart, DefaultBridge, LinkRate, NetworkConfig};
+pub use config::{AddressPool, DefaultBridge, IsolatedNetns, LinkRate, NetworkConfig};
 pub use drivers::sublinks::parent_of;
 pub use error::{ErrorKind, NetworkError};
-pub use ipam::Kept;
+pub use ipam::ReservedAddresses;
 pub use local::Member;
 pub use networks::Networks;
 pub use plugin::needs_plugin;

@@ -5,7 +5,7 @@ use crate::definition;
 use crate::drivers;
 use crate::error::{NetworkError, Result};
 use crate::ipam;
-use crate::networks::{Inner, Local, Networks, addresses_of, bridge_link, random_id};
+use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, bridge_link, random_id};
 use crate::options;
 use crate::plugin::{DEFAULT_IPAM, NULL_IPAM};
 use crate::store::SandboxRecord;
@@ -77,7 +77,7 @@ impl Networks {
     /// Removes the cluster networks that this node makes itself, except for these and those that a container
     /// still uses.
     pub fn retain_adopted(&self, keep: &[Network]) {
-        let adopted = |local: &&Local| {
+        let adopted = |local: &&LocalNetworkState| {
             local.network.spec.scope == "swarm" && !keep.iter().any(|kept| kept.id == local.network.id)
         };
         let gone: Vec<String> =
@@ -131,12 +131,12 @@ impl Networks {
     }
 
     /// Completes and checks a new network, and takes its name and its subnets.
-    fn define(&self, mut network: Network, used: &[Subnet]) -> Result<Local> {
+    fn define(&self, mut network: Network, used: &[Subnet]) -> Result<LocalNetworkState> {
         let mut inner = self.lock();
         check_name_is_free(&inner, &network.spec.name)?;
         self.complete(&inner, &network.id, &mut network.spec, used)?;
         let link = bridge_link(&network.id);
-        let local = Local::new(network, &link)?;
+        let local = LocalNetworkState::new(network, &link)?;
         let spec = &local.network.spec;
         if !spec.config_only && !drivers::named(&spec.driver).has_addresses() {
             return Err(NetworkError::Refused(format!(
@@ -170,7 +170,7 @@ impl Networks {
                 configs.push(config);
                 configs.sort_by_key(|config| config.subnet.contains(':'));
             }
-            let local = Local::new(network, &self.config.default_bridge.link)?;
+            let local = LocalNetworkState::new(network, &self.config.default_bridge.link)?;
             inner.networks.insert(local.network.id.clone(), local.clone());
             local
         };
@@ -245,7 +245,7 @@ impl Networks {
         Ok(local.network)
     }
 
-    fn remove_links(&self, local: &Local) {
+    fn remove_links(&self, local: &LocalNetworkState) {
         if let Some(own) = local.driven.own_link()
             && let Ok(Some(link)) = self.host.link(own)
             // A bridge that the user made is kept.
@@ -289,7 +289,7 @@ impl Networks {
                 self.configure_default_bridge(&id, &mut spec)?;
             }
             let network = Network { id, created: now(), spec };
-            let local = Local::new(network, &self.config.default_bridge.link)?;
+            let local = LocalNetworkState::new(network, &self.config.default_bridge.link)?;
             self.lock().networks.insert(local.network.id.clone(), local);
         }
         self.keep_networks()
@@ -501,7 +501,7 @@ fn check_name_is_free(inner: &Inner, name: &str) -> Result<()> {
 }
 
 /// Refuses a network in which a container runs.
-fn check_unused(inner: &Inner, local: &Local) -> Result<()> {
+fn check_unused(inner: &Inner, local: &LocalNetworkState) -> Result<()> {
     let (id, name) = (&local.network.id, &local.network.spec.name);
     let users: Vec<String> = inner
         .sandboxes
@@ -551,8 +551,9 @@ fn follow_template(inner: &Inner, spec: &mut NetworkSpec) -> Result<()> {
 
 /// A configuration-only network stays as long as networks that were made from it exist.
 fn check_no_follower(inner: &Inner, name: &str) -> Result<()> {
-    let follows =
-        |local: &&Local| local.network.spec.config_from.as_ref().is_some_and(|from| from.network == name);
+    let follows = |local: &&LocalNetworkState| {
+        local.network.spec.config_from.as_ref().is_some_and(|from| from.network == name)
+    };
     match inner.networks.values().find(follows) {
         None => Ok(()),
         Some(other) => Err(NetworkError::Refused(format!(
@@ -562,9 +563,9 @@ fn check_no_follower(inner: &Inner, name: &str) -> Result<()> {
     }
 }
 
-fn check_link(inner: &Inner, new: &Local) -> Result<()> {
+fn check_link(inner: &Inner, new: &LocalNetworkState) -> Result<()> {
     let Some(link) = new.driven.own_link() else { return Ok(()) };
-    let same = |local: &&Local| local.driven.own_link() == Some(link);
+    let same = |local: &&LocalNetworkState| local.driven.own_link() == Some(link);
     match inner.networks.values().find(same) {
         None => Ok(()),
         Some(other) => {
@@ -577,7 +578,7 @@ fn check_link(inner: &Inner, new: &Local) -> Result<()> {
 }
 
 /// Finds a network by id, name, or unique prefix of the id, in this order.
-pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a Local> {
+pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a LocalNetworkState> {
     let reference = if reference == "default" { "bridge" } else { reference };
     if let Some(local) = inner.networks.get(reference) {
         return Ok(local);
@@ -585,7 +586,7 @@ pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a Local> {
     if let Some(local) = inner.networks.values().find(|local| local.network.spec.name == reference) {
         return Ok(local);
     }
-    let hits: Vec<&Local> = inner
+    let hits: Vec<&LocalNetworkState> = inner
         .networks
         .iter()
         .filter(|(id, _)| !reference.is_empty() && id.starts_with(reference))

@@ -48,7 +48,7 @@ pub struct Networks {
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
     /// Local networks by id.
-    pub networks: BTreeMap<String, Local>,
+    pub networks: BTreeMap<String, LocalNetworkState>,
     /// Sandboxes by container id.
     pub sandboxes: HashMap<String, SandboxRecord>,
     /// The sandboxes that are still being created. Other threads cannot write to their namespaces yet. The
@@ -60,7 +60,7 @@ pub(crate) struct Inner {
 
 /// A local network.
 #[derive(Debug, Clone)]
-pub(crate) struct Local {
+pub(crate) struct LocalNetworkState {
     /// The network as clients see it.
     pub network: Network,
     /// The same as its driver sees it.
@@ -69,7 +69,7 @@ pub(crate) struct Local {
     pub addresses: Vec<Addresses>,
 }
 
-impl Local {
+impl LocalNetworkState {
     pub fn new(network: Network, default_link: &str) -> Result<Self> {
         let driven = drivers::read(&network.spec, default_link)?;
         let addresses = driven.layouts().iter().map(|layout| {
@@ -96,7 +96,7 @@ impl Networks {
     /// be repeated at any time.
     pub fn open(config: NetworkConfig) -> Result<Arc<Self>> {
         let store = Store::open(&config.state_dir, &config.run_dir)?;
-        let host = match &config.apart {
+        let host = match &config.isolated_netns {
             Some(apart) => NetNs::open(&apart.netns)?.run(|| Host::open(&config.table))??,
             None => Host::open(&config.table)?,
         };
@@ -130,12 +130,12 @@ impl Networks {
     }
 
     /// So many bits a second of the node's link can be promised in each direction.
-    pub fn promisable_rate(&self) -> Option<u64> {
-        self.shaping.promisable()
+    pub fn reservable_rate(&self) -> Option<u64> {
+        self.shaping.reservable()
     }
 
     /// So many bits a second are promised to the sandboxes, in the direction that has more.
-    pub fn promised_rate(&self) -> u64 {
+    pub fn guaranteed_rate(&self) -> u64 {
         let add = |(inward, outward): (u64, u64), record: &SandboxRecord| {
             let rates = record.spec.rates;
             (inward.saturating_add(rates.inward.promised), outward.saturating_add(rates.outward.promised))
@@ -191,7 +191,7 @@ impl Networks {
 
     /// Runs `f` in the namespace in which clients look for published ports.
     pub(crate) fn outside<T: Send>(&self, f: impl FnOnce() -> T + Send) -> Result<T> {
-        if self.config.apart.is_some() { Ok(f()) } else { self.host.run(f) }
+        if self.config.isolated_netns.is_some() { Ok(f()) } else { self.host.run(f) }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -209,10 +209,10 @@ impl Networks {
             }
         }
         self.host.remove_draft()?;
-        let locals: Vec<Local> = self.lock().networks.values().cloned().collect();
+        let locals: Vec<LocalNetworkState> = self.lock().networks.values().cloned().collect();
         // This comes before new bridges are created. If the data folder was lost, an old network still has
         // the default bridge's name.
-        self.remove_foreign_bridges(&locals)?;
+        self.remove_stale_bridges(&locals)?;
         for local in &locals {
             if let Err(error) = self.ensure_links(local) {
                 // One broken network (whose bridge's name is taken, for example) must not stop the node.
@@ -263,13 +263,13 @@ impl Networks {
             self.store.networks()?.into_iter().partition(|network| network.spec.name == "bridge");
         for network in others {
             let link = bridge_link(&network.id);
-            let local = Local::new(network, &link)?;
+            let local = LocalNetworkState::new(network, &link)?;
             self.lock().networks.insert(local.network.id.clone(), local);
         }
         // This one comes last, because it may need another subnet.
         for mut network in default {
             self.configure_default_bridge(&network.id, &mut network.spec)?;
-            let local = Local::new(network, &self.config.default_bridge.link)?;
+            let local = LocalNetworkState::new(network, &self.config.default_bridge.link)?;
             self.lock().networks.insert(local.network.id.clone(), local);
         }
         self.add_predefined()
@@ -293,7 +293,7 @@ impl Networks {
                 }
             }
             let mut inner = self.lock();
-            for EndpointOf { network, address } in addresses_of(&record) {
+            for EndpointRef { network, address } in addresses_of(&record) {
                 let pools =
                     inner.networks.get_mut(network).into_iter().flat_map(|local| &mut local.addresses);
                 for pool in pools {
@@ -319,7 +319,7 @@ impl Networks {
     }
 
     /// Removes links of networks that were being removed when the last daemon died, and a default bridge that is switched off.
-    fn remove_foreign_bridges(&self, locals: &[Local]) -> Result<()> {
+    fn remove_stale_bridges(&self, locals: &[LocalNetworkState]) -> Result<()> {
         let prefix = format!("{}:", self.config.table);
         let links = self.host.route("links", |socket| socket.links())?;
         let is_needed = |id: &str| {
@@ -336,7 +336,7 @@ impl Networks {
     }
 
     /// Creates the links of a network on this node.
-    pub(crate) fn ensure_links(&self, local: &Local) -> Result<()> {
+    pub(crate) fn ensure_links(&self, local: &LocalNetworkState) -> Result<()> {
         let alias = format!("{}:{}", self.config.table, local.network.id);
         let common = LinkDefaults { alias: &alias, mtu: &|| self.default_mtu() };
         local.driven.ensure_links(&self.host, &common)
@@ -424,7 +424,7 @@ pub(crate) fn port_rules(record: &SandboxRecord) -> Vec<PortRule> {
 }
 
 /// An address of a sandbox in a network.
-pub(crate) struct EndpointOf<'a> {
+pub(crate) struct EndpointRef<'a> {
     /// Network id.
     pub network: &'a str,
     /// Address.
@@ -432,11 +432,10 @@ pub(crate) struct EndpointOf<'a> {
 }
 
 /// The addresses of a sandbox.
-pub(crate) fn addresses_of(record: &SandboxRecord) -> impl Iterator<Item = EndpointOf<'_>> {
-    record
-        .endpoints
-        .iter()
-        .flat_map(|e| e.endpoint.ips().map(|address| EndpointOf { network: &e.endpoint.network_id, address }))
+pub(crate) fn addresses_of(record: &SandboxRecord) -> impl Iterator<Item = EndpointRef<'_>> {
+    record.endpoints.iter().flat_map(|e| {
+        e.endpoint.ips().map(|address| EndpointRef { network: &e.endpoint.network_id, address })
+    })
 }
 
 /// Generates a random id of 64 hex digits.

@@ -36,7 +36,7 @@ const PLACEHOLDER: &str = "IFNAME";
 
 /// Options that would change who can reach whom, and that are not supported. The listed values are accepted,
 /// because they request the normal behaviour.
-const REFUSED: [(&str, &[&str]); 4] = [
+const UNSUPPORTED: [(&str, &[&str]); 4] = [
     ("com.docker.network.bridge.gateway_mode_ipv4", &["nat"]),
     ("com.docker.network.bridge.gateway_mode_ipv6", &["nat"]),
     ("com.docker.network.bridge.inhibit_ipv4", &["false", "0"]),
@@ -51,7 +51,7 @@ pub fn check(spec: &NetworkSpec) -> Result<()> {
     let is_bridge = matches!(spec.driver.as_str(), "" | "bridge");
     let sources =
         [SOURCE_IPV4, SOURCE_IPV6].into_iter().filter(|_| !is_bridge).map(|option| (option, &[][..]));
-    for (option, harmless) in REFUSED.into_iter().chain(sources) {
+    for (option, harmless) in UNSUPPORTED.into_iter().chain(sources) {
         if let Some(value) = spec.options.get(option)
             && !value.is_empty()
             && !harmless.contains(&value.as_str())
@@ -72,7 +72,7 @@ pub(crate) fn ignored(spec: &NetworkSpec, known: &[&str]) -> Option<String> {
         !spec.config_only
             && !known.contains(&option.as_str())
             && !COMMON.contains(&option.as_str())
-            && !REFUSED.iter().any(|(refused, _)| refused == option)
+            && !UNSUPPORTED.iter().any(|(refused, _)| refused == option)
     };
     let mut unknown: Vec<&str> = spec.options.keys().filter(means_nothing).map(String::as_str).collect();
     unknown.extend(spec.ipam.options.keys().map(String::as_str));
@@ -180,11 +180,12 @@ mod tests {
 
     #[test]
     fn an_option_of_a_network_acts_or_is_refused_or_named_in_a_warning() {
-        assert!(check(&spec("bridge", &[(BRIDGE_NAME, "x"), (REFUSED[0].0, "nat")])).is_ok());
-        let refused = check(&spec("bridge", &[(REFUSED[0].0, "routed")])).expect_err("not kept").to_string();
+        assert!(check(&spec("bridge", &[(BRIDGE_NAME, "x"), (UNSUPPORTED[0].0, "nat")])).is_ok());
+        let refused =
+            check(&spec("bridge", &[(UNSUPPORTED[0].0, "routed")])).expect_err("not kept").to_string();
         assert!(refused.contains("gateway_mode_ipv4=routed"), "{refused}");
         assert!(check(&spec("bridge", &[(INTERFACE_PREFIX, "a/b")])).is_err());
-        assert_eq!(ignored(&spec("bridge", &[(ICC, "false"), (REFUSED[0].0, "nat")]), &[ICC]), None);
+        assert_eq!(ignored(&spec("bridge", &[(ICC, "false"), (UNSUPPORTED[0].0, "nat")]), &[ICC]), None);
         let told = ignored(&spec("", &[("colour", "red"), (ICC, "false")]), &[ICC]).expect("a warning");
         assert!(told.ends_with("driver bridge: colour"), "{told}");
     }

@@ -26,13 +26,13 @@ use crate::networks::Networks;
 use gantry_linux::netlink::Message;
 use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Change, Kind, NewLink, OuterFragments, change};
-use gantry_linux::netlink::neighbour::{Forward, Neighbour};
+use gantry_linux::netlink::neighbour::{FdbEntry, Neighbour};
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{
     IngressPort, IngressTask, IpFamily, OverlayNetwork, OverlayState, Subnet, Transport,
 };
 use gantry_model::shared::Shared;
-use plan::{Desired, Observed, Peer, Step, TunnelLink};
+use plan::{DesiredLinks, ObservedLinks, Peer, Step, TunnelLink};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -41,13 +41,13 @@ use tables::SandboxTable;
 use vip::Services;
 
 /// How much of each packet VXLAN needs over IPv4 and Ethernet. Over IPv6 it is 20 bytes more.
-pub const OVERHEAD: u32 = 50;
+pub const VXLAN_OVERHEAD: u32 = 50;
 /// Link of the routing mesh.
 pub const MESH_LINK: &str = "gmesh";
 
 /// A change assumes that the links are as they were left. But someone else may have changed them, so they are
 /// checked within this time after it.
-const BELIEF: Duration = Duration::from_secs(5);
+const LINK_RECHECK_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) const BRIDGE_PREFIX: &str = "gov";
 pub(crate) const TUNNEL_PREFIX: &str = "gvx";
@@ -68,7 +68,7 @@ pub struct Overlay {
     port: u16,
     table: String,
     node_address: Option<IpAddr>,
-    known: Mutex<Known>,
+    known: Mutex<OverlayCache>,
     /// The present links. The lock is held while links are changed.
     applying: Mutex<Option<Links>>,
     /// The state that this node matches. The lock is held while the node is updated.
@@ -76,7 +76,7 @@ pub struct Overlay {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct OverlayCache {
     state: Option<Arc<OverlayState>>,
     underlay_mtu: Option<u32>,
     /// The services of each network. If they do not change, the same object is kept.
@@ -90,7 +90,7 @@ struct Known {
 /// The links after the last change.
 #[derive(Debug)]
 struct Links {
-    desired: Desired,
+    desired: DesiredLinks,
     /// Whether all of them were checked since the last change.
     is_checked: bool,
 }
@@ -107,7 +107,7 @@ impl Overlay {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, OverlayCache> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -129,7 +129,7 @@ impl Overlay {
             let services = match old.filter(|_| is_as_before(network)) {
                 Some(same) => Arc::clone(same),
                 None => {
-                    let new = Services::of(network);
+                    let new = Services::from_network(network);
                     old.filter(|old| ***old == new).cloned().unwrap_or_else(|| Arc::new(new))
                 }
             };
@@ -195,7 +195,8 @@ impl Overlay {
             None => host.uplink_mtu(address.or(self.node_address))?,
         };
         self.lock().underlay_mtu = Some(underlay);
-        Ok(underlay - if address.is_some_and(|ip| ip.is_ipv6()) { OVERHEAD + 20 } else { OVERHEAD })
+        Ok(underlay
+            - if address.is_some_and(|ip| ip.is_ipv6()) { VXLAN_OVERHEAD + 20 } else { VXLAN_OVERHEAD })
     }
 
     /// The rules for the bridges of overlay networks.
@@ -231,7 +232,7 @@ pub(crate) fn watch(networks: Weak<Networks>) {
                 tracing::warn!(cause, "cluster networks are not whole; trying again");
             }
             drop(networks);
-            std::thread::sleep(BELIEF);
+            std::thread::sleep(LINK_RECHECK_DELAY);
         }
     });
 }
@@ -428,7 +429,7 @@ impl Networks {
     }
 
     /// Checks all links and corrects them.
-    fn sync_links(&self, desired: &Desired) -> Result<()> {
+    fn sync_links(&self, desired: &DesiredLinks) -> Result<()> {
         let observed = self.observe()?;
         let mut failure = None;
         for step in plan::plan(desired, &observed) {
@@ -451,7 +452,7 @@ impl Networks {
         failure.map_or(Ok(()), Err)
     }
 
-    fn observe(&self) -> Result<Observed> {
+    fn observe(&self) -> Result<ObservedLinks> {
         let links = self.host.route("links", |socket| socket.links())?;
         Ok(plan::observed(&links))
     }
@@ -501,15 +502,15 @@ impl Networks {
     }
 
     /// Writes the tunnel entries that differ from the kernel's.
-    fn apply_entries(&self, desired: &Desired) -> Result<()> {
+    fn apply_entries(&self, desired: &DesiredLinks) -> Result<()> {
         for tunnel in &desired.tunnels {
             self.host.route(&tunnel.name, |socket| {
                 let Some(link) = socket.link(&tunnel.name)? else { return Ok(()) };
                 let there = Entries {
                     neighbours: socket.neighbours(link.index)?.into_iter().collect(),
-                    forwards: socket.forwards(link.index)?.into_iter().collect(),
+                    forwards: socket.fdb_entries(link.index)?.into_iter().collect(),
                 };
-                let wanted = Entries::of(tunnel, link.index, &tunnel.peers);
+                let wanted = Entries::for_peers(tunnel, link.index, &tunnel.peers);
                 host::first(socket.batch(wanted.differences(&there))?)
             })?;
         }
@@ -517,14 +518,14 @@ impl Networks {
     }
 
     /// Adds entries for new members behind a tunnel, and removes those of members that are gone.
-    fn change_peers(&self, old: &Desired, new: &Desired) -> Result<()> {
+    fn change_peers(&self, old: &DesiredLinks, new: &DesiredLinks) -> Result<()> {
         for (old, new) in old.tunnels.iter().zip(&new.tunnels).filter(|(old, new)| old.peers != new.peers) {
             let (was, is): (BTreeSet<Peer>, BTreeSet<Peer>) =
                 (old.peers.iter().copied().collect(), new.peers.iter().copied().collect());
             let there = self.host.route(&new.name, |socket| {
                 let Some(link) = socket.link(&new.name)? else { return Ok(false) };
-                let gone = Entries::of(new, link.index, was.difference(&is));
-                let come = Entries::of(new, link.index, is.difference(&was));
+                let gone = Entries::for_peers(new, link.index, was.difference(&is));
+                let come = Entries::for_peers(new, link.index, is.difference(&was));
                 host::first(socket.batch(come.differences(&gone))?).map(|()| true)
             })?;
             if !there {
@@ -538,16 +539,20 @@ impl Networks {
 /// The entries of a tunnel.
 struct Entries {
     neighbours: BTreeSet<Neighbour>,
-    forwards: BTreeSet<Forward>,
+    forwards: BTreeSet<FdbEntry>,
 }
 
 impl Entries {
-    fn of<'p>(tunnel: &TunnelLink, link: u32, peers: impl IntoIterator<Item = &'p Peer> + Clone) -> Self {
+    fn for_peers<'p>(
+        tunnel: &TunnelLink,
+        link: u32,
+        peers: impl IntoIterator<Item = &'p Peer> + Clone,
+    ) -> Self {
         let ports = tunnel.bridge.is_some();
         let neighbour = |peer: &Peer| Neighbour { link, ip: peer.ip, mac: peer.mac };
         let forwards = |peer: &Peer| {
-            let own = Forward { link, mac: peer.mac, tunnel: Some(peer.node) };
-            [Some(own), ports.then_some(Forward { tunnel: None, ..own })]
+            let own = FdbEntry { link, mac: peer.mac, tunnel: Some(peer.node) };
+            [Some(own), ports.then_some(FdbEntry { tunnel: None, ..own })]
         };
         Self {
             neighbours: peers.clone().into_iter().map(neighbour).collect(),
@@ -566,13 +571,13 @@ impl Entries {
 fn differences(
     wanted_neighbours: &BTreeSet<Neighbour>,
     neighbours: &BTreeSet<Neighbour>,
-    wanted_forwards: &BTreeSet<Forward>,
-    forwards: &BTreeSet<Forward>,
+    wanted_forwards: &BTreeSet<FdbEntry>,
+    forwards: &BTreeSet<FdbEntry>,
 ) -> Vec<Message> {
     let mut batch = Vec::new();
-    batch.extend(forwards.difference(wanted_forwards).map(Forward::delete));
+    batch.extend(forwards.difference(wanted_forwards).map(FdbEntry::delete));
     batch.extend(neighbours.difference(wanted_neighbours).map(Neighbour::delete));
-    batch.extend(wanted_forwards.difference(forwards).map(Forward::add));
+    batch.extend(wanted_forwards.difference(forwards).map(FdbEntry::add));
     batch.extend(wanted_neighbours.difference(neighbours).map(Neighbour::add));
     batch
 }

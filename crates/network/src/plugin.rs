@@ -1,17 +1,17 @@
 //! Networks whose driver or whose addresses are a plug-in's (libnetwork's remote driver and remote IPAM).
 //!
 //! No lock is held while a plug-in is asked. Each thing that a plug-in gives is a debt of the network or the endpoint
-//! (`gantry_plugin::Debts`), so it is given back whatever dies in between.
+//! (`gantry_plugin::PendingCleanups`), so it is given back whatever dies in between.
 
 mod driver;
 mod ipam;
 
-pub(crate) use driver::{lend_back, move_in};
+pub(crate) use driver::{move_in, return_links};
 
 use crate::error::{NetworkError, Result};
 use crate::networks::Networks;
 use gantry_model::network::NetworkSpec;
-use gantry_plugin::{Debts, Kind, Plugin};
+use gantry_plugin::{Kind, PendingCleanups, Plugin};
 
 /// The built-in driver of addresses.
 pub(crate) const DEFAULT_IPAM: &str = "default";
@@ -40,14 +40,14 @@ pub fn needs_plugin(spec: &NetworkSpec) -> bool {
 }
 
 impl Networks {
-    fn debts(&self) -> Debts<'_> {
-        self.config.plugins.debts()
+    fn pending_cleanups(&self) -> PendingCleanups<'_> {
+        self.config.plugins.pending_cleanups()
     }
 
     fn plugin(&self, kind: Kind, name: &str) -> Result<Plugin> {
         let find = async {
             let plugin = self.config.plugins.find(kind, name).await?;
-            self.debts().catch_up(&plugin).await.map(|()| plugin)
+            self.pending_cleanups().catch_up(&plugin).await.map(|()| plugin)
         };
         gantry_plugin::wait(find).map_err(|error| match error {
             gantry_plugin::Error::NotFound(name) => NetworkError::UnknownDriver(name),
@@ -65,27 +65,27 @@ impl Networks {
 
     /// Gives back what plug-ins have given a network. Blocks.
     pub(crate) fn settle_network(&self, network: &str) {
-        self.debts().settle(&network_holder(network));
+        self.pending_cleanups().release(&network_holder(network));
     }
 
     /// The same without waiting.
     pub(crate) fn settle_network_later(&self, network: &str) {
-        self.debts().settle_others(NETWORK, |other| other != network);
+        self.pending_cleanups().release_orphans(NETWORK, |other| other != network);
     }
 
     /// Gives back what plug-ins have given a sandbox in a network. Blocks.
     pub(crate) fn settle_endpoint(&self, sandbox: &str, network: &str) {
-        self.debts().settle(&endpoint_holder(sandbox, network));
+        self.pending_cleanups().release(&endpoint_holder(sandbox, network));
     }
 
     /// Gives back what belongs to no network and no endpoint any more.
     pub(crate) fn settle_strays(&self) {
         let inner = self.lock();
-        self.debts().settle_others(ENDPOINT, |holder| {
+        self.pending_cleanups().release_orphans(ENDPOINT, |holder| {
             let (sandbox, network) = holder.split_once(' ').unwrap_or_default();
             let endpoints = inner.sandboxes.get(sandbox).into_iter().flat_map(|record| &record.endpoints);
             endpoints.into_iter().any(|it| it.endpoint.network_id == network)
         });
-        self.debts().settle_others(NETWORK, |network| inner.networks.contains_key(network));
+        self.pending_cleanups().release_orphans(NETWORK, |network| inner.networks.contains_key(network));
     }
 }

@@ -19,7 +19,7 @@ type Key = (Transport, u16, IpAddr);
 type IngressKey = (Transport, u16, Option<IpAddr>);
 
 /// How many times a random port is tried until one is free on all addresses.
-const DRAWS: u16 = 16;
+const MAX_RANDOM_PORT_ATTEMPTS: u16 = 16;
 
 /// The addresses at which a port of the mesh is held.
 fn places(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
@@ -41,8 +41,11 @@ impl Ports {
     /// the node's namespace.
     pub fn take(&mut self, spec: &PortSpec, host_ips: &[IpAddr]) -> Result<Vec<BoundPort>> {
         let (first, last) = spec.host_ports;
-        let tries: Vec<u16> =
-            if first == 0 { vec![0; DRAWS.into()] } else { (first..=last.max(first)).collect() };
+        let tries: Vec<u16> = if first == 0 {
+            vec![0; MAX_RANDOM_PORT_ATTEMPTS.into()]
+        } else {
+            (first..=last.max(first)).collect()
+        };
         let mut failure = None;
         for port in tries {
             match self.take_at_all(spec, host_ips, port) {

@@ -15,11 +15,11 @@ mod paths;
 pub use paths::{Direction, PathReport, PathState};
 
 use crate::networks::Networks;
-use echo::Echoes;
+use echo::EchoSocket;
 use gantry_model::id::NodeId;
-use gantry_model::node::PathTrouble;
+use gantry_model::node::PathProblem;
 use gantry_model::overlay::{IpFamily, MESH_POOL, MeshNode, OverlayState};
-use paths::{Paths, SMALL, ladder};
+use paths::{Paths, SMALL_PROBE_SIZE, probe_sizes};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery};
 use serde::{Deserialize, Serialize};
@@ -28,12 +28,12 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::{Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-const TICK: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// If the thread itself did not run for this long, it cannot have heard anyone.
-const STALLED: Duration = Duration::from_millis(1500);
+const STALL_THRESHOLD: Duration = Duration::from_millis(1500);
 const MAGIC: &[u8; 4] = b"GtyP";
 /// Size of the IP and UDP headers.
-const HEADERS: u32 = 28;
+const HEADERS_LEN: u32 = 28;
 
 /// The content of a packet. Zeros follow up to the size that is tested.
 #[derive(Debug, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ fn encode(packet: &Packet, size: u32) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend(u16::try_from(body.len()).unwrap_or(0).to_be_bytes());
     bytes.extend(body);
-    let payload = size.saturating_sub(HEADERS) as usize;
+    let payload = size.saturating_sub(HEADERS_LEN) as usize;
     if bytes.len() < payload {
         bytes.resize(payload, 0);
     }
@@ -98,11 +98,11 @@ impl Networks {
 impl Networks {
     /// The paths that do not carry all packets, in the form of node descriptions. Nodes that do not answer at
     /// all are not included, because the managers already know that they are down.
-    pub fn path_trouble(&self) -> Vec<PathTrouble> {
+    pub fn path_problems(&self) -> Vec<PathProblem> {
         let broken =
             |report: &PathReport| matches!(report.state, PathState::Blocked | PathState::MtuTooSmall { .. });
         let trouble =
-            |report: PathReport| PathTrouble { peer: report.peer.as_str().to_owned(), detail: report.detail };
+            |report: PathReport| PathProblem { peer: report.peer.as_str().to_owned(), detail: report.detail };
         self.probe_reports().into_iter().filter(broken).map(trouble).collect()
     }
 }
@@ -114,7 +114,7 @@ pub(crate) fn start(networks: Weak<Networks>) {
         while let Some(networks) = networks.upgrade() {
             prober.tick(&networks);
             drop(networks);
-            prober.listen(Instant::now() + TICK);
+            prober.listen(Instant::now() + PROBE_INTERVAL);
         }
     });
 }
@@ -124,7 +124,7 @@ struct Sockets {
     tunnel: UdpSocket,
     control: UdpSocket,
     /// `None` if raw sockets are not allowed. Then no node is ever reported as silent.
-    echoes: Option<Echoes>,
+    echoes: Option<EchoSocket>,
     addresses: (IpAddr, IpAddr),
 }
 
@@ -140,7 +140,7 @@ struct Prober {
 impl Prober {
     fn tick(&mut self, networks: &Networks) {
         let now = Instant::now();
-        if self.last.replace(now).is_some_and(|last| now.saturating_duration_since(last) > STALLED) {
+        if self.last.replace(now).is_some_and(|last| now.saturating_duration_since(last) > STALL_THRESHOLD) {
             self.paths.begin_listening(now);
         }
         self.port = networks.config.probe_port;
@@ -196,9 +196,9 @@ impl Prober {
             if let Some(echoes) = &mut sockets.echoes {
                 echoes.ask(peer.address);
             }
-            let mut sizes = vec![SMALL, full];
+            let mut sizes = vec![SMALL_PROBE_SIZE, full];
             if self.paths.is_narrow(&peer.id, now) {
-                sizes.extend(ladder(full));
+                sizes.extend(probe_sizes(full));
             }
             for size in sizes {
                 let bytes = encode(&Packet::Tunnel { from: own.id.clone(), size }, size);
@@ -240,7 +240,7 @@ impl Prober {
                     }
                 }
             }
-            while let Some(from) = sockets.echoes.as_ref().and_then(Echoes::next) {
+            while let Some(from) = sockets.echoes.as_ref().and_then(EchoSocket::next) {
                 self.paths.heard_echo(from, Instant::now());
             }
         }
@@ -264,7 +264,7 @@ fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
     let control = match UdpSocket::bind((addresses.1, port)) {
         // The address belongs to a router in front of this node.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-            UdpSocket::bind((IpFamily::of(addresses.1).unspecified(), port))?
+            UdpSocket::bind((IpFamily::from_address(addresses.1).unspecified(), port))?
         }
         bound => bound?,
     };
@@ -273,7 +273,7 @@ fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
     for socket in [&tunnel, &control] {
         socket.set_nonblocking(true)?;
     }
-    let echoes = Echoes::open(IpFamily::of(addresses.1));
+    let echoes = EchoSocket::open(IpFamily::from_address(addresses.1));
     if let Err(error) = &echoes {
         tracing::info!(%error, "other nodes' kernels can't be asked for echoes; a dead node is noticed by its missing heartbeats alone");
     }

@@ -1,10 +1,10 @@
 //! A sandbox: the network namespace of one container, with its endpoints and published ports.
 
-use crate::ipam::Kept;
-use gantry_model::class::Rates;
+use crate::ipam::ReservedAddresses;
 pub use gantry_model::endpoint::{Endpoint, EndpointAddress};
+use gantry_model::one_or_many;
 use gantry_model::overlay::Transport;
-use gantry_model::several;
+use gantry_model::qos_class::NetworkQos;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -35,14 +35,14 @@ pub struct SandboxSpec {
     pub sysctls: BTreeMap<String, String>,
     /// What its class says about the network.
     #[serde(skip_serializing_if = "has_no_class")]
-    pub rates: Rates,
+    pub rates: NetworkQos,
     /// The user namespace to which it belongs, if that is not the node's. The path counts only while it is created.
     #[serde(skip)]
     pub owner: Option<PathBuf>,
 }
 
-fn has_no_class(rates: &Rates) -> bool {
-    *rates == Rates::default()
+fn has_no_class(rates: &NetworkQos) -> bool {
+    *rates == NetworkQos::default()
 }
 
 /// The request to connect a container to a network.
@@ -53,7 +53,7 @@ pub struct Attachment {
     pub network: String,
     /// Requested addresses, at most one in each family. For overlay networks these are required: the cluster
     /// has assigned them.
-    #[serde(rename = "address", with = "several")]
+    #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
     /// Requested MAC address.
     pub mac: Option<String>,
@@ -66,11 +66,11 @@ pub struct Attachment {
     pub priority: i64,
     /// The last addresses of the container, or of its predecessor with the same name. It gets them again if
     /// they are free, because others may have looked them up only once.
-    #[serde(with = "several")]
+    #[serde(with = "one_or_many")]
     pub last: Vec<IpAddr>,
     /// Addresses of the network that others have a claim to.
     #[serde(skip)]
-    pub kept: Kept,
+    pub kept: ReservedAddresses,
     /// Additional link-local addresses.
     pub link_local: Vec<IpAddr>,
     /// Name of the interface inside the container; `None`: the next free one.
@@ -86,7 +86,7 @@ impl Attachment {
     /// What a sandbox remembers of it. The claims of others count only while its addresses are chosen, and there is one for each
     /// container of the network.
     pub(crate) fn recorded(&self) -> Attachment {
-        Attachment { kept: Kept::default(), ..self.clone() }
+        Attachment { kept: ReservedAddresses::default(), ..self.clone() }
     }
 }
 

@@ -16,35 +16,35 @@ use crate::config::LinkRate;
 use crate::error::{NetworkError, Result, kernel};
 use crate::host::{Host, first};
 use crate::store::{EndpointRecord, SandboxRecord};
-use gantry_linux::netlink::classifier::{Classifier, Place, Rule};
+use gantry_linux::netlink::classifier::{AttachPoint, Classifier, Rule};
 use gantry_linux::netlink::link::{Change, Kind, Link, NewLink, change};
-use gantry_linux::netlink::qdisc::{self, Discipline, Handle, HtbClass};
+use gantry_linux::netlink::qdisc::{self, Handle, HtbClass, Qdisc};
 use gantry_linux::netlink::{Batch, Message, Socket};
-use gantry_model::class::{Bandwidth, Priority, Rates};
+use gantry_model::qos_class::{Bandwidth, NetworkQos, Priority};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The major number of our disciplines, and the priority of our classifiers.
-const OURS: u16 = 0x3a7;
-const DISCIPLINE: Handle = Handle::new(OURS, 0);
+const QDISC_MAJOR: u16 = 0x3a7;
+const QDISC: Handle = Handle::new(QDISC_MAJOR, 0);
 /// The class of the whole link.
-const WHOLE: Handle = Handle::new(OURS, 1);
+const ROOT_CLASS: Handle = Handle::new(QDISC_MAJOR, 1);
 /// The class of packets with the index 0. The others follow.
 const FIRST_CLASS: u16 = 16;
 /// The indexes of the node's own packets, of those that have come from outside, and of those of containers without a class.
-const NODE: u16 = 0;
-const OUTSIDE: u16 = 1;
-const OTHERS: u16 = 2;
+const NODE_INDEX: u16 = 0;
+const EXTERNAL_INDEX: u16 = 1;
+const UNCLASSIFIED_INDEX: u16 = 2;
 /// The node and the containers without a class each have this part of the link for certain, so that heartbeats always pass.
-const KEPT_PART: u64 = 20;
+const RESERVED_SHARE_DIVISOR: u64 = 20;
 
 /// The shaping of the node's link.
 #[derive(Debug, Default)]
-pub(crate) struct Shaping(Mutex<Option<Shared>>);
+pub(crate) struct Shaping(Mutex<Option<ShapingState>>);
 
 #[derive(Debug)]
-struct Shared {
+struct ShapingState {
     rate: u64,
     /// The link for what leaves, and the ifb for what arrives.
     links: [u32; 2],
@@ -53,11 +53,11 @@ struct Shared {
 }
 
 fn class(index: u16) -> Handle {
-    Handle::new(OURS, FIRST_CLASS + index)
+    Handle::new(QDISC_MAJOR, FIRST_CLASS + index)
 }
 
-fn place(link: u32, parent: Handle) -> Place {
-    Place { link, parent, priority: OURS }
+fn place(link: u32, parent: Handle) -> AttachPoint {
+    AttachPoint { link, parent, priority: QDISC_MAJOR }
 }
 
 /// The bytes that pass in so many milliseconds, within bounds.
@@ -78,12 +78,12 @@ fn send(host: &Host, batch: Batch) -> Result<()> {
 }
 
 fn clsact(link: u32) -> Message {
-    Discipline::Clsact.add(link, Handle::CLSACT, Handle::new(0xffff, 0))
+    Qdisc::Clsact.add(link, Handle::CLSACT, Handle::new(0xffff, 0))
 }
 
-impl Shared {
+impl ShapingState {
     /// The requests that make a class in both directions.
-    fn add_class(&self, index: u16, rates: Rates) -> Batch {
+    fn add_class(&self, index: u16, rates: NetworkQos) -> Batch {
         let priority = match rates.priority {
             Priority::High => 1,
             Priority::Normal => 3,
@@ -92,9 +92,9 @@ impl Shared {
         let add = |(link, way): (u32, Bandwidth)| {
             // HTB needs a rate, and with it no connection starves to death.
             let rate = way.promised.max(self.rate / 1000).max(8000).min(self.rate);
-            let queue = Discipline::Fifo(bytes(self.rate, 20, 256 << 10));
+            let queue = Qdisc::Fifo(bytes(self.rate, 20, 256 << 10));
             [
-                HtbClass { rate, ceiling: self.rate, priority }.add(link, WHOLE, class(index)),
+                HtbClass { rate, ceiling: self.rate, priority }.add(link, ROOT_CLASS, class(index)),
                 queue.add(link, class(index), Handle::ANY),
             ]
         };
@@ -102,14 +102,15 @@ impl Shared {
     }
 
     /// The index of a sandbox. One with a class gets its own at the first call.
-    fn index(&mut self, host: &Host, id: &str, rates: Rates) -> Result<u16> {
+    fn index(&mut self, host: &Host, id: &str, rates: NetworkQos) -> Result<u16> {
         if (rates.inward.promised, rates.outward.promised, rates.priority) == (0, 0, Priority::Normal) {
-            return Ok(OTHERS);
+            return Ok(UNCLASSIFIED_INDEX);
         }
         if let Some((index, _)) = self.indexes.iter().find(|(_, owner)| *owner == id) {
             return Ok(*index);
         }
-        let index = (OTHERS + 1..u16::MAX - FIRST_CLASS).find(|index| !self.indexes.contains_key(index));
+        let index =
+            (UNCLASSIFIED_INDEX + 1..u16::MAX - FIRST_CLASS).find(|index| !self.indexes.contains_key(index));
         let index = index
             .ok_or_else(|| NetworkError::Refused("this node has no room for another class".to_owned()))?;
         self.indexes.insert(index, id.to_owned());
@@ -117,11 +118,11 @@ impl Shared {
     }
 
     /// Leads the packets of one veth pair to the class of its sandbox.
-    fn lead(&mut self, host: &Host, id: &str, rates: Rates, veth: u32) -> Result<()> {
+    fn lead(&mut self, host: &Host, id: &str, rates: NetworkQos, veth: u32) -> Result<()> {
         let index = self.index(host, id, rates)?;
         let (tag, divert) = (
             load(Rule::Tag(index))?,
-            load(Rule::Divert { from: OUTSIDE, to: index, through: self.links[1] })?,
+            load(Rule::Divert { from: EXTERNAL_INDEX, to: index, through: self.links[1] })?,
         );
         send(
             host,
@@ -135,7 +136,7 @@ impl Shared {
 }
 
 impl Shaping {
-    fn lock(&self) -> MutexGuard<'_, Option<Shared>> {
+    fn lock(&self) -> MutexGuard<'_, Option<ShapingState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -176,10 +177,7 @@ impl Shaping {
             });
             let of_link = links.iter().filter(|link| link.name == ifb.alias);
             let of_link = of_link.flat_map(|link| {
-                [
-                    place(link.index, Handle::INGRESS).delete(),
-                    qdisc::delete(link.index, Handle::ROOT, DISCIPLINE),
-                ]
+                [place(link.index, Handle::INGRESS).delete(), qdisc::delete(link.index, Handle::ROOT, QDISC)]
             });
             // The kernel refuses only what is not there, or is not ours.
             socket.batch(of_veths.chain(of_link).collect())?;
@@ -188,8 +186,8 @@ impl Shaping {
     }
 
     /// So many bits a second can be promised in each direction.
-    pub fn promisable(&self) -> Option<u64> {
-        self.lock().as_ref().map(|shared| shared.rate - shared.rate / KEPT_PART * 2)
+    pub fn reservable(&self) -> Option<u64> {
+        self.lock().as_ref().map(|shared| shared.rate - shared.rate / RESERVED_SHARE_DIVISOR * 2)
     }
 
     /// Shapes a new endpoint. `inside` is a socket of its sandbox.
@@ -198,7 +196,7 @@ impl Shaping {
         host: &Host,
         inside: &mut Socket,
         id: &str,
-        rates: Rates,
+        rates: NetworkQos,
         endpoint: &EndpointRecord,
     ) -> Result<()> {
         let mut shared = self.lock();
@@ -210,16 +208,16 @@ impl Shaping {
             (!endpoint.link.is_empty()).then(|| host.link(&endpoint.link)).transpose()?.flatten()
         else {
             let network = &endpoint.endpoint.network_name;
-            let why = format!(
+            let reason = format!(
                 "the rates of a class can't be kept in network {network}: that needs a bridge or an overlay network"
             );
-            return if has_numbers { Err(NetworkError::Refused(why)) } else { Ok(()) };
+            return if has_numbers { Err(NetworkError::Refused(reason)) } else { Ok(()) };
         };
         let limit = |link, way: Bandwidth| {
             let burst = bytes(way.limit, 10, 16 << 10);
             let bucket =
-                Discipline::Tbf { rate: way.limit, burst, room: burst + bytes(way.limit, 50, 128 << 10) };
-            (way.limit > 0).then(|| bucket.add(link, Handle::ROOT, DISCIPLINE))
+                Qdisc::Tbf { rate: way.limit, burst, limit: burst + bytes(way.limit, 50, 128 << 10) };
+            (way.limit > 0).then(|| bucket.add(link, Handle::ROOT, QDISC))
         };
         limit(veth.index, rates.inward).map_or(Ok(()), |request| send(host, vec![request]))?;
         limit(veth.parent, rates.outward)
@@ -250,9 +248,9 @@ fn ifb_name(host: &Host) -> String {
     host.own_name("in")
 }
 
-fn build(host: &Host, link: &Link, rate: u64, sandboxes: &[SandboxRecord]) -> Result<Shared> {
+fn build(host: &Host, link: &Link, rate: u64, sandboxes: &[SandboxRecord]) -> Result<ShapingState> {
     let name = ifb_name(host);
-    let htb = Discipline::Htb { default: FIRST_CLASS + NODE };
+    let htb = Qdisc::Htb { default: FIRST_CLASS + NODE_INDEX };
     let ifb = host.route(&link.name, |socket| {
         socket.request(NewLink::new(&name, Kind::Ifb).message())?;
         let ifb = socket.link(&name)?.map_or(0, |ifb| ifb.index);
@@ -261,18 +259,18 @@ fn build(host: &Host, link: &Link, rate: u64, sandboxes: &[SandboxRecord]) -> Re
         // This fails if the administrator has given the link a discipline.
         [link.index, ifb]
             .into_iter()
-            .try_for_each(|link| socket.request(htb.add(link, Handle::ROOT, DISCIPLINE)))
+            .try_for_each(|link| socket.request(htb.add(link, Handle::ROOT, QDISC)))
             .map(|()| ifb)
     })?;
-    let mut shared = Shared { rate, links: [link.index, ifb], indexes: BTreeMap::new() };
-    let (choose, tag) = (load(Rule::Choose(class(0)))?, load(Rule::Tag(OUTSIDE))?);
+    let mut shared = ShapingState { rate, links: [link.index, ifb], indexes: BTreeMap::new() };
+    let (choose, tag) = (load(Rule::Choose(class(0)))?, load(Rule::Tag(EXTERNAL_INDEX))?);
     let whole = HtbClass { rate, ceiling: rate, priority: 0 };
-    let kept = Bandwidth { promised: rate / KEPT_PART, limit: 0 };
-    let mut batch: Batch = shared.links.iter().map(|link| whole.add(*link, DISCIPLINE, WHOLE)).collect();
-    batch.extend([NODE, OTHERS].into_iter().flat_map(|index| {
-        shared.add_class(index, Rates { inward: kept, outward: kept, ..Rates::default() })
+    let kept = Bandwidth { promised: rate / RESERVED_SHARE_DIVISOR, limit: 0 };
+    let mut batch: Batch = shared.links.iter().map(|link| whole.add(*link, QDISC, ROOT_CLASS)).collect();
+    batch.extend([NODE_INDEX, UNCLASSIFIED_INDEX].into_iter().flat_map(|index| {
+        shared.add_class(index, NetworkQos { inward: kept, outward: kept, ..NetworkQos::default() })
     }));
-    batch.extend(shared.links.map(|link| choose.add(place(link, DISCIPLINE))));
+    batch.extend(shared.links.map(|link| choose.add(place(link, QDISC))));
     batch.extend([clsact(link.index), tag.add(place(link.index, Handle::INGRESS))]);
     send(host, batch)?;
     for record in sandboxes {

@@ -6,7 +6,7 @@ mod overlay;
 use crate::error::{NetworkError, Result};
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
-use gantry_model::format::{Newer, Unreadable};
+use gantry_model::format::{FormatError, NewerFormatError};
 use gantry_model::network::Network;
 pub(crate) use overlay::SavedOverlay;
 use serde::de::DeserializeOwned;
@@ -172,8 +172,8 @@ enum Durability {
     Disk,
 }
 
-fn file(act: &'static str, path: &Path) -> impl FnOnce(io::Error) -> NetworkError {
-    move |source| NetworkError::File { act, path: path.to_owned(), source }
+fn file(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> NetworkError {
+    move |source| NetworkError::File { operation, path: path.to_owned(), source }
 }
 
 fn names(dir: &Path) -> Result<Vec<String>> {
@@ -197,7 +197,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(file("read", path))?,
     };
-    let format = |error| NetworkError::Format { path: path.to_owned(), source: Unreadable::Damaged(error) };
+    let format = |error| NetworkError::Format { path: path.to_owned(), source: FormatError::Damaged(error) };
     let read: Versioned<Value> = serde_json::from_slice(&bytes).map_err(format)?;
     let mut content = read.content;
     match read.version {
@@ -206,7 +206,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
         found => {
             return Err(NetworkError::Format {
                 path: path.to_owned(),
-                source: Newer { found, known: VERSION }.into(),
+                source: NewerFormatError { found, known: VERSION }.into(),
             });
         }
     }
@@ -226,7 +226,7 @@ fn list_addresses(sandbox: &mut Value) {
 }
 
 fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Result<()> {
-    let format = |error| NetworkError::Format { path: path.to_owned(), source: Unreadable::Damaged(error) };
+    let format = |error| NetworkError::Format { path: path.to_owned(), source: FormatError::Damaged(error) };
     let bytes = serde_json::to_vec(&Versioned { version: VERSION, content }).map_err(format)?;
     // A daemon must start on a full disk, too, because somebody has to remove something.
     if durability == Durability::Disk && fs::read(path).is_ok_and(|known| known == bytes) {

@@ -19,9 +19,9 @@ use std::ops::{AddAssign, Sub};
 use std::time::{Duration, Instant};
 
 /// A scene: given the number of nodes and tasks, it returns the services to create.
-type Scene = (&'static str, fn(u64, u64) -> Vec<ServiceSpec>);
+type Scenario = (&'static str, fn(u64, u64) -> Vec<ServiceSpec>);
 
-const SCENES: [Scene; 6] = [
+const SCENARIOS: [Scenario; 6] = [
     ("mixed services of 100", mixed),
     ("one service", one),
     ("networks and ports, services of 100", networked),
@@ -32,19 +32,19 @@ const SCENES: [Scene; 6] = [
 
 /// Wall-clock time and processor time.
 #[derive(Clone, Copy, Default)]
-struct Spent {
+struct Elapsed {
     wall: Duration,
     cpu: Duration,
 }
 
 /// A moment on both clocks.
 #[derive(Clone, Copy)]
-struct Mark {
+struct Stopwatch {
     wall: Instant,
     cpu: Duration,
 }
 
-impl Mark {
+impl Stopwatch {
     fn now() -> Self {
         // proc(5): the first number is the time on a processor, in nanoseconds. (Valgrind does not offer the
         // clock for it.)
@@ -54,27 +54,27 @@ impl Mark {
         Self { wall: Instant::now(), cpu }
     }
 
-    fn spent(self) -> Spent {
+    fn spent(self) -> Elapsed {
         Self::now() - self
     }
 }
 
-impl Sub for Mark {
-    type Output = Spent;
+impl Sub for Stopwatch {
+    type Output = Elapsed;
 
-    fn sub(self, earlier: Self) -> Spent {
-        Spent { wall: self.wall - earlier.wall, cpu: self.cpu.saturating_sub(earlier.cpu) }
+    fn sub(self, earlier: Self) -> Elapsed {
+        Elapsed { wall: self.wall - earlier.wall, cpu: self.cpu.saturating_sub(earlier.cpu) }
     }
 }
 
-impl AddAssign for Spent {
+impl AddAssign for Elapsed {
     fn add_assign(&mut self, other: Self) {
         self.wall += other.wall;
         self.cpu += other.cpu;
     }
 }
 
-impl Spent {
+impl Elapsed {
     fn seconds(self, count: usize) -> String {
         let rate = |time: Duration| count as f64 / time.as_secs_f64().max(1e-9);
         let (wall, cpu) = (self.wall.as_secs_f64(), self.cpu.as_secs_f64());
@@ -211,9 +211,9 @@ struct Bench {
 }
 
 #[derive(Default)]
-struct Settled {
-    planning: Spent,
-    applying: Spent,
+struct SettleStats {
+    planning: Elapsed,
+    applying: Elapsed,
     changes: usize,
 }
 
@@ -234,19 +234,19 @@ impl Bench {
         bench
     }
 
-    fn apply(&mut self, changes: &[Change]) -> Spent {
-        let began = Mark::now();
+    fn apply(&mut self, changes: &[Change]) -> Elapsed {
+        let began = Stopwatch::now();
         if let Err(refused) = self.state.apply(self.state.index() + 1, self.now, changes) {
-            println!("refused: {refused}: {}", refused.why);
+            println!("refused: {refused}: {}", refused.reason);
         }
         began.spent()
     }
 
     /// Plans and applies until nothing is left to do.
-    fn settle(&mut self) -> Settled {
-        let mut settled = Settled::default();
+    fn settle(&mut self) -> SettleStats {
+        let mut settled = SettleStats::default();
         loop {
-            let began = Mark::now();
+            let began = Stopwatch::now();
             let plan = self.planner.plan(&self.state, self.now, &mut self.ids);
             settled.planning += began.spent();
             if plan.changes.is_empty() {
@@ -276,17 +276,17 @@ impl Bench {
 
     fn rest(&mut self) {
         const ROUNDS: u32 = 100;
-        let began = Mark::now();
+        let began = Stopwatch::now();
         for _ in 0..ROUNDS {
             self.planner.plan(&self.state, self.now, &mut self.ids);
         }
         println!("  a plan at rest: {}", began.spent().milliseconds(ROUNDS));
         let Some(task) = self.state.tasks().iter().next().cloned() else { return };
-        let (mut planning, mut applying) = (Spent::default(), Spent::default());
+        let (mut planning, mut applying) = (Elapsed::default(), Elapsed::default());
         for round in 0..ROUNDS {
             let status = TaskStatus { message: format!("report {round}"), ..task.status.clone() };
             applying += self.apply(&[Change::Status { task: task.id.clone(), status }]);
-            let began = Mark::now();
+            let began = Stopwatch::now();
             self.planner.plan(&self.state, self.now, &mut self.ids);
             planning += began.spent();
         }
@@ -323,7 +323,7 @@ fn memory(line: &str) -> u64 {
     found.and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-fn play((name, services): Scene, nodes: u64, tasks: u64) {
+fn play((name, services): Scenario, nodes: u64, tasks: u64) {
     let mut bench = Bench::new(nodes);
     let before = memory("VmRSS");
     let specs = services(nodes, tasks);
@@ -356,7 +356,7 @@ fn main() {
     let (nodes, tasks) = (number(10_000), number(1_000_000));
     let wanted = args.next().unwrap_or_default();
     println!("load: {}", std::fs::read_to_string("/proc/loadavg").unwrap_or_default().trim());
-    for scene in SCENES.into_iter().filter(|(name, _)| name.contains(&wanted)) {
-        play(scene, nodes, tasks);
+    for snapshot in SCENARIOS.into_iter().filter(|(name, _)| name.contains(&wanted)) {
+        play(snapshot, nodes, tasks);
     }
 }

@@ -7,12 +7,12 @@ mod task;
 
 pub use endpoint::allocate_endpoint;
 pub use network::{allocate_networks, host_of, node_addresses, subnets_of};
-pub use task::Joining;
+pub use task::TaskNetworks;
 
 use crate::draft::Draft;
 use crate::object::ClusterNetwork;
 use crate::state::State;
-use gantry_model::front::is_fronted;
+use gantry_model::http_ingress::uses_http_ingress;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, Service, ServiceSpec};
@@ -23,7 +23,8 @@ use std::sync::Arc;
 /// Whether a target means a network that the node has by itself: one that all nodes have, or `node/NAME`. The cluster
 /// knows nothing of them, and assigns no addresses in them.
 pub fn is_of_node(target: &str) -> bool {
-    matches!(target, "host" | "none" | "bridge") || target.starts_with(NetworkAttachmentConfig::OF_NODE)
+    matches!(target, "host" | "none" | "bridge")
+        || target.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX)
 }
 
 /// Whether a task got its addresses before its service needed one in the network `ingress`.
@@ -76,7 +77,7 @@ pub fn network_of<'s>(state: &'s State, target: &str) -> Option<&'s Arc<ClusterN
 /// Whether the nodes lead requests to the tasks of a service: it publishes ports on every node, or has a name at the
 /// front door.
 pub fn is_reached_by_nodes(spec: &ServiceSpec) -> bool {
-    spec.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress) || is_fronted(spec)
+    spec.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress) || uses_http_ingress(spec)
 }
 
 /// Whether the tasks of a service need an address in the ingress network. A node reaches a container

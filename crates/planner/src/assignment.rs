@@ -1,19 +1,19 @@
 //! An assignment is everything that one node needs to know: its tasks, the secrets and configs that they use,
 //! and their networks.
 
-mod front;
+mod http_ingress;
 mod mesh;
 mod network;
-mod rights;
+mod rbac;
 
 pub use mesh::MESH_VNI;
 pub use network::serves;
-pub use rights::Rights;
+pub use rbac::RbacRecords;
 
 use crate::allocator::is_of_node;
 use crate::state::State;
 use crate::table::Keyed;
-use gantry_model::front::{CERTIFICATE_LABEL, CHALLENGE_LABEL, FrontService};
+use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::id::{ConfigId, NodeId, SecretId, TaskId};
 use gantry_model::network::Network;
 use gantry_model::overlay::{IngressState, OverlayNetwork, OverlayState};
@@ -44,10 +44,10 @@ pub struct Assignment {
     pub networks: Vec<Network>,
     /// The services to which the node's router leads requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub front: Vec<Shared<FrontService>>,
+    pub front: Vec<Shared<HttpIngressService>>,
     /// Who may do what.
-    #[serde(skip_serializing_if = "Rights::is_empty")]
-    pub rights: Rights,
+    #[serde(skip_serializing_if = "RbacRecords::is_empty")]
+    pub rights: RbacRecords,
 }
 
 impl Assignment {
@@ -63,8 +63,8 @@ pub fn assignment(state: &State, node: &NodeId) -> Assignment {
 }
 
 /// The services of the front door, as the routers of all nodes see them.
-pub fn front_services(state: &State) -> Vec<Shared<FrontService>> {
-    front::whole(state).into_values().collect()
+pub fn http_ingress_services(state: &State) -> Vec<Shared<HttpIngressService>> {
+    http_ingress::whole(state).into_values().collect()
 }
 
 /// Makes the assignments of many nodes. Common parts are made once, and updated with the differences between
@@ -76,9 +76,9 @@ pub struct Assigner {
     networks: HashMap<String, SharedNetwork>,
     ingress: Option<Shared<IngressState>>,
     ingress_revision: u64,
-    front: front::Front,
-    front_revision: u64,
-    rights: Rights,
+    http_ingress: http_ingress::HttpIngressServices,
+    http_ingress_revision: u64,
+    rbac: RbacRecords,
     /// The networks of each node's tasks, with the index at which these tasks last changed.
     joined: HashMap<NodeId, (u64, BTreeSet<String>)>,
     revisions: u64,
@@ -98,14 +98,14 @@ pub struct Revision {
     node: Version,
     data: u64,
     ingress: u64,
-    front: u64,
-    rights: u64,
+    http_ingress: u64,
+    rbac: u64,
     networks: Vec<u64>,
 }
 
 /// The nodes whose assignments may have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Concerned {
+pub enum AffectedNodes {
     /// Any node.
     All,
     /// Only these.
@@ -117,9 +117,9 @@ impl Assigner {
     pub fn new(state: Arc<State>) -> Self {
         let ingress = mesh::ingress(&state).map(Shared::from);
         Self {
-            front: front::whole(&state),
-            front_revision: 0,
-            rights: Rights::of(&state),
+            http_ingress: http_ingress::whole(&state),
+            http_ingress_revision: 0,
+            rbac: RbacRecords::from_state(&state),
             state,
             networks: HashMap::new(),
             ingress,
@@ -135,12 +135,12 @@ impl Assigner {
     }
 
     /// Moves on to a newer state. Returns the nodes whose last [`Assigner::revision`] may be outdated by that.
-    pub fn advance(&mut self, state: &Arc<State>) -> Concerned {
+    pub fn advance(&mut self, state: &Arc<State>) -> AffectedNodes {
         let mut nodes = BTreeSet::new();
         if state.index() <= self.state.index() {
-            return Concerned::Nodes(nodes);
+            return AffectedNodes::Nodes(nodes);
         }
-        let common = (self.ingress_revision, self.front_revision, self.state.indexes.data_touched);
+        let common = (self.ingress_revision, self.http_ingress_revision, self.state.indexes.data_touched);
         if mesh::concerns_mesh(&self.state, state) {
             let ingress = mesh::ingress(state).map(Shared::from);
             if ingress != self.ingress {
@@ -149,11 +149,11 @@ impl Assigner {
                 self.ingress_revision = self.revisions;
             }
         }
-        if front::follow(&mut self.front, &self.state, state) {
+        if http_ingress::follow(&mut self.http_ingress, &self.state, state) {
             self.revisions += 1;
-            self.front_revision = self.revisions;
+            self.http_ingress_revision = self.revisions;
         }
-        let has_new_rights = self.rights.follow(&self.state, state);
+        let has_new_rights = self.rbac.follow(&self.state, state);
         let networks = self.follow_networks(state);
         let old = std::mem::replace(&mut self.state, Arc::clone(state));
         state.nodes.differences(&old.nodes, &mut |_, before, now| {
@@ -164,9 +164,9 @@ impl Assigner {
             }
         });
         if has_new_rights
-            || common != (self.ingress_revision, self.front_revision, state.indexes.data_touched)
+            || common != (self.ingress_revision, self.http_ingress_revision, state.indexes.data_touched)
         {
-            return Concerned::All;
+            return AffectedNodes::All;
         }
         state.indexes.by_node.differences(&old.indexes.by_node, &mut |_, before, now| {
             nodes.extend(
@@ -177,7 +177,7 @@ impl Assigner {
             let members = self.joined.iter().filter(|(_, (_, joined))| !joined.is_disjoint(&networks));
             nodes.extend(members.map(|(node, _)| node.clone()));
         }
-        Concerned::Nodes(nodes)
+        AffectedNodes::Nodes(nodes)
     }
 
     /// Returns the networks that have changed.
@@ -214,8 +214,8 @@ impl Assigner {
             node: self.state.node(node).map(|node| node.version).unwrap_or_default(),
             data: self.state.indexes.data_touched,
             ingress: self.ingress_revision,
-            front: self.front_revision,
-            rights: self.rights.index,
+            http_ingress: self.http_ingress_revision,
+            rbac: self.rbac.index,
             networks: joined.iter().map(|id| self.shared(id).revision).collect(),
         }
     }
@@ -231,7 +231,7 @@ impl Assigner {
             containers().flat_map(|c| &c.secrets).map(|s| &s.secret_id).collect();
         let mut configs: BTreeSet<&ConfigId> =
             containers().flat_map(|c| &c.configs).map(|c| &c.config_id).collect();
-        if !self.front.is_empty() {
+        if !self.http_ingress.is_empty() {
             let certificates = self.state.secrets().iter();
             let certificates = certificates.filter(|s| s.spec.labels.contains_key(CERTIFICATE_LABEL));
             secrets.extend(certificates.map(|secret| &secret.id));
@@ -251,8 +251,8 @@ impl Assigner {
                 .filter_map(|id| self.state.networks().get(id).filter(|network| network.is_of_nodes()))
                 .map(|network| network.network.clone())
                 .collect(),
-            front: self.front.values().cloned().collect(),
-            rights: self.rights.clone(),
+            front: self.http_ingress.values().cloned().collect(),
+            rights: self.rbac.clone(),
             tasks,
         }
     }

@@ -18,14 +18,14 @@ pub enum Change {
         /// The new object.
         object: Object,
         /// The condition on the present object.
-        expect: Expect,
+        expect: Precondition,
     },
     /// Deletes an object.
     Delete {
         /// The object to delete.
         object: ObjectRef,
         /// The condition on the present object.
-        expect: Expect,
+        expect: Precondition,
     },
     /// A task's observed status. Ignored if the task is gone, or if the status would move its state
     /// backwards.
@@ -48,29 +48,29 @@ pub enum Change {
 impl Change {
     /// Creates an object that must not exist.
     pub fn create(object: Object) -> Self {
-        Self::Put { object, expect: Expect::Absent }
+        Self::Put { object, expect: Precondition::Absent }
     }
 
     /// Replaces an object that must still have the version that `object` carries (the one that was read).
     pub fn replace(object: Object) -> Self {
-        let expect = Expect::At(object.version());
+        let expect = Precondition::At(object.version());
         Self::Put { object, expect }
     }
 
     /// Creates or replaces an object, whatever the store has.
     pub fn force(object: Object) -> Self {
-        Self::Put { object, expect: Expect::Any }
+        Self::Put { object, expect: Precondition::Any }
     }
 
     /// Deletes an object. It is not an error if there is none.
     pub fn delete(object: ObjectRef) -> Self {
-        Self::Delete { object, expect: Expect::Any }
+        Self::Delete { object, expect: Precondition::Any }
     }
 }
 
 /// What the store must contain so that a change can be applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expect {
+pub enum Precondition {
     /// Anything, or nothing.
     Any,
     /// The object must not exist.
@@ -82,17 +82,18 @@ pub enum Expect {
 /// A batch was refused. The state has not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("change {which} refused")]
-pub struct Refused {
+pub struct RejectedBatch {
     /// Place of the refused change in the batch.
     pub which: usize,
     /// The reason.
     #[source]
-    pub why: Refusal,
+    #[serde(rename = "why")]
+    pub reason: ChangeError,
 }
 
 /// Why a change was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum ChangeError {
     /// The object was to be created, but exists already.
     #[error("{0} already exists")]
     Exists(ObjectRef),

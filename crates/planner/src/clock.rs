@@ -7,7 +7,7 @@ use crate::state::State;
 use gantry_model::id::NodeId;
 
 /// Clocks that differ by fewer milliseconds are the same. A heartbeat may take that long.
-pub const TOLERANCE: i64 = 5000;
+pub const TOLERANCE_MILLIS: i64 = 5000;
 
 /// By how many milliseconds the cluster's clock is ahead of that of the manager `own`. `ahead` says the same of another node's
 /// clock, if it was heard.
@@ -29,5 +29,5 @@ pub fn offset<'m>(
 
 /// A difference of clocks in milliseconds, or 0 if it is within the tolerance.
 pub fn noticeable(difference: i64) -> i64 {
-    if difference.abs() < TOLERANCE { 0 } else { difference }
+    if difference.abs() < TOLERANCE_MILLIS { 0 } else { difference }
 }

@@ -8,7 +8,7 @@ use crate::change::Change;
 use crate::ids::Ids;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::plan::Plan;
-use crate::state::{Moment, Placement, State};
+use crate::state::{LogStamp, Placement, State};
 use crate::table::{Changed, Handle, Keyed, Table};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::{JobRecord, Run};
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// With so many edits, or so many bytes of tasks for runs, a plan leaves the rest of the jobs' work to the next one. Midnight must
 /// not be a single entry of the log.
-const ENOUGH: (usize, usize) = (1000, 2 << 20);
+const PLAN_SIZE_LIMITS: (usize, usize) = (1000, 2 << 20);
 
 /// The state as it will be after the plan.
 pub struct Draft<'p> {
@@ -35,7 +35,7 @@ pub struct Draft<'p> {
     /// The time of the plan.
     pub now: Time,
     /// The same time, with the lowest index that the plan can get in the log.
-    moment: Moment,
+    moment: LogStamp,
     /// Ids for new objects.
     pub ids: &'p mut Ids,
     wake_at: Option<Timestamp>,
@@ -53,7 +53,7 @@ impl<'p> Draft<'p> {
             base,
             state: base.clone(),
             now: now.into(),
-            moment: Moment { index: base.index() + 1, now: now.into() },
+            moment: LogStamp { index: base.index() + 1, now: now.into() },
             ids,
             wake_at: None,
             edits: 0,
@@ -70,7 +70,7 @@ impl<'p> Draft<'p> {
 
     /// Whether the plan is large enough.
     pub fn is_full(&self) -> bool {
-        self.edits >= ENOUGH.0 || self.bytes >= ENOUGH.1
+        self.edits >= PLAN_SIZE_LIMITS.0 || self.bytes >= PLAN_SIZE_LIMITS.1
     }
 
     /// Creates a task of a run, and counts its size.
@@ -80,8 +80,8 @@ impl<'p> Draft<'p> {
     }
 
     /// Records that the tasks of a service have to wait, and the reason.
-    pub fn block(&mut self, service: &ServiceId, why: String) {
-        self.blocked.insert(service.clone(), why);
+    pub fn block(&mut self, service: &ServiceId, reason: String) {
+        self.blocked.insert(service.clone(), reason);
     }
 
     /// The reason why the tasks of a service have to wait, if there is one.

@@ -2,7 +2,7 @@
 //! ([`crate::validate`]).
 
 use crate::allocator::is_reached_by_nodes;
-use crate::validate::Invalid;
+use crate::validate::ValidationError;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::service::{
@@ -30,12 +30,12 @@ pub fn service_updated(
     read: Version,
     spec: ServiceSpec,
     now: Timestamp,
-) -> Result<Service, Invalid> {
+) -> Result<Service, ValidationError> {
     if !service.was_read_at(read) {
-        return Err(Invalid::OutOfSequence);
+        return Err(ValidationError::OutOfSequence);
     }
     if discriminant(&spec.mode) != discriminant(&service.spec.mode) {
-        return Err(Invalid::Spec("service mode change is not allowed".to_owned()));
+        return Err(ValidationError::Spec("service mode change is not allowed".to_owned()));
     }
     let new_tasks = asks_for_new_tasks(&service.spec, &spec);
     let mut updated = service.clone();
@@ -57,12 +57,19 @@ pub fn service_updated(
 }
 
 /// A service that returns to the specification from before its last update.
-pub fn service_rolled_back(service: &Service, read: Version, now: Timestamp) -> Result<Service, Invalid> {
+pub fn service_rolled_back(
+    service: &Service,
+    read: Version,
+    now: Timestamp,
+) -> Result<Service, ValidationError> {
     if !service.was_read_at(read) {
-        return Err(Invalid::OutOfSequence);
+        return Err(ValidationError::OutOfSequence);
     }
     let Some(previous) = service.previous_spec.clone() else {
-        return Err(Invalid::Precondition(format!("service {} does not have a previous spec", service.id)));
+        return Err(ValidationError::Precondition(format!(
+            "service {} does not have a previous spec",
+            service.id
+        )));
     };
     let mut back = service.clone();
     back.previous_spec = Some(Box::new(std::mem::replace(&mut back.spec, *previous)));

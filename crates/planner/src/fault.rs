@@ -3,19 +3,19 @@
 //! The store holds each fault as a config. Everything else follows from the time and from what the nodes report, so a new
 //! leader goes on where the old one was. [`decide`] gives all injections that should exist now.
 
-mod choice;
 mod report;
-mod scene;
+mod selection;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use choice::{Decision, decide};
 pub use report::report;
-pub use scene::Scene;
+pub use selection::{Decision, decide};
+pub use snapshot::ClusterSnapshot;
 
 use crate::State;
 use gantry_model::fault::{
-    Fault, FaultSpec, FaultState, InvalidFault, LABEL, Moment, Policy, ROUND_LABEL, STOPPED_LABEL,
+    Fault, FaultSpec, FaultState, InvalidFault, LABEL, Policy, ROUND_LABEL, STOPPED_LABEL, SchedulePhase,
 };
 use gantry_model::id::ConfigId;
 use gantry_model::secret::{Config, DataSpec};
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// A fault in the store.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Stored {
+pub struct StoredFault {
     /// The id of its config.
     pub id: ConfigId,
     /// What was asked for.
@@ -51,8 +51,9 @@ pub fn config(spec: &FaultSpec) -> DataSpec {
 }
 
 /// All faults, the oldest first.
-pub fn all(state: &State) -> Vec<Stored> {
-    let mut all: Vec<Stored> = state.configs().iter().filter_map(|config| Stored::of(config)).collect();
+pub fn all(state: &State) -> Vec<StoredFault> {
+    let mut all: Vec<StoredFault> =
+        state.configs().iter().filter_map(|config| StoredFault::from_config(config)).collect();
     all.sort_by(|a, b| (a.created_at, &a.id).cmp(&(b.created_at, &b.id)));
     all
 }
@@ -75,9 +76,9 @@ pub fn check(state: &State, policy: &Policy) -> Result<(), InvalidFault> {
     Ok(())
 }
 
-impl Stored {
+impl StoredFault {
     /// `None` for other configs, and for a fault that this release does not understand.
-    fn of(config: &Config) -> Option<Self> {
+    fn from_config(config: &Config) -> Option<Self> {
         let label = |key: &str| config.spec.labels.get(key);
         label(LABEL)?;
         let spec: FaultSpec = serde_json::from_slice(&config.spec.content()?).ok()?;
@@ -93,21 +94,21 @@ impl Stored {
     }
 
     /// Where it is in its schedule, and for how long it stays there.
-    pub fn at(&self, now: Timestamp) -> (Moment, Duration) {
+    pub fn at(&self, now: Timestamp) -> (SchedulePhase, Duration) {
         if self.stopped_at.is_some() {
-            return (Moment::Over, Duration::ZERO);
+            return (SchedulePhase::Over, Duration::ZERO);
         }
         self.policy.schedule.at(now.duration_since(self.created_at).try_into().unwrap_or_default())
     }
 
     /// As the API shows it.
-    pub fn shown(&self, now: Timestamp) -> Fault {
+    pub fn view(&self, now: Timestamp) -> Fault {
         let state = match self.at(now).0 {
-            Moment::Over if self.stopped_at.is_some() => FaultState::Stopped,
-            Moment::Over => FaultState::Done,
-            Moment::Before => FaultState::Waiting,
-            Moment::Round(_) | Moment::Between => FaultState::Running,
-            Moment::Recovery => FaultState::Recovering,
+            SchedulePhase::Over if self.stopped_at.is_some() => FaultState::Stopped,
+            SchedulePhase::Over => FaultState::Done,
+            SchedulePhase::Before => FaultState::Waiting,
+            SchedulePhase::Round(_) | SchedulePhase::Between => FaultState::Running,
+            SchedulePhase::Recovery => FaultState::Recovering,
         };
         let ends_at = self.stopped_at.unwrap_or(later(self.created_at, self.policy.schedule.whole()));
         Fault { id: self.id.clone(), spec: self.spec.clone(), created_at: self.created_at, ends_at, state }

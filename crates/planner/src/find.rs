@@ -3,7 +3,7 @@
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::table::{Keyed, Table};
-use crate::validate::Invalid;
+use crate::validate::ValidationError;
 use gantry_model::job::{JobSpec, Run, RunId, RunState};
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
@@ -12,7 +12,7 @@ use gantry_model::task::Task;
 use std::sync::Arc;
 
 /// Finds a service.
-pub fn service(state: &State, name: &str) -> Result<Arc<Service>, Invalid> {
+pub fn service(state: &State, name: &str) -> Result<Arc<Service>, ValidationError> {
     if let Some(service) = state.service_named(name).filter(|_| !state.services().contains(name)) {
         return Ok(Arc::clone(service));
     }
@@ -20,52 +20,58 @@ pub fn service(state: &State, name: &str) -> Result<Arc<Service>, Invalid> {
 }
 
 /// Finds a job: its service, and its settings.
-pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, JobSpec), Invalid> {
+pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, JobSpec), ValidationError> {
     let service = service(state, name).map_err(|error| match error {
-        Invalid::NotFound { name, .. } => Invalid::NotFound { kind: "job", name },
+        ValidationError::NotFound { name, .. } => ValidationError::NotFound { kind: "job", name },
         other => other,
     })?;
-    let spec = JobSpec::of(&service.spec).map_err(Invalid::Spec)?;
-    let spec =
-        spec.ok_or_else(|| Invalid::Precondition(format!("{} is a service, but no job", service.spec.name)))?;
+    let spec = JobSpec::from_service(&service.spec).map_err(ValidationError::Spec)?;
+    let spec = spec.ok_or_else(|| {
+        ValidationError::Precondition(format!("{} is a service, but no job", service.spec.name))
+    })?;
     Ok((service, spec))
 }
 
 /// Finds a run of a job. Without a number it is the newest that has had its turn, or else the newest.
-pub fn run(state: &State, job: &Service, number: Option<u64>) -> Result<Arc<Run>, Invalid> {
+pub fn run(state: &State, job: &Service, number: Option<u64>) -> Result<Arc<Run>, ValidationError> {
     let name = &job.spec.name;
     if let Some(number) = number {
         let run = state.run(&RunId::new(&job.id, number)).cloned();
-        return run.ok_or_else(|| Invalid::NotFound { kind: "run", name: format!("{number} of job {name}") });
+        return run.ok_or_else(|| ValidationError::NotFound {
+            kind: "run",
+            name: format!("{number} of job {name}"),
+        });
     }
     let runs = state.runs_of(&job.id);
     let newest =
         runs.iter().rfind(|run| run.started_at.is_some() || run.state == RunState::Missed).or(runs.last());
-    newest.cloned().ok_or_else(|| Invalid::Precondition(format!("job {name} has no runs in its history")))
+    newest
+        .cloned()
+        .ok_or_else(|| ValidationError::Precondition(format!("job {name} has no runs in its history")))
 }
 
 /// Finds a node, also by its host name.
-pub fn node(state: &State, name: &str) -> Result<Arc<Node>, Invalid> {
+pub fn node(state: &State, name: &str) -> Result<Arc<Node>, ValidationError> {
     find("node", state.nodes(), name, |node| node.spec.name == name || node.description.hostname == name)
 }
 
 /// Finds a network of the cluster.
-pub fn network(state: &State, name: &str) -> Result<Arc<ClusterNetwork>, Invalid> {
+pub fn network(state: &State, name: &str) -> Result<Arc<ClusterNetwork>, ValidationError> {
     find("network", state.networks(), name, |network| network.network.spec.name == name)
 }
 
 /// Finds a secret.
-pub fn secret(state: &State, name: &str) -> Result<Arc<Secret>, Invalid> {
+pub fn secret(state: &State, name: &str) -> Result<Arc<Secret>, ValidationError> {
     find("secret", state.secrets(), name, |secret| secret.spec.name == name)
 }
 
 /// Finds a config.
-pub fn config(state: &State, name: &str) -> Result<Arc<Config>, Invalid> {
+pub fn config(state: &State, name: &str) -> Result<Arc<Config>, ValidationError> {
     find("config", state.configs(), name, |config| config.spec.name == name)
 }
 
 /// Finds a task, also by the name of its container.
-pub fn task(state: &State, name: &str) -> Result<Arc<Task>, Invalid> {
+pub fn task(state: &State, name: &str) -> Result<Arc<Task>, ValidationError> {
     // The last part of a container's name is the task's id.
     let id = name.rsplit_once('.').map_or(name, |(_, id)| id);
     match state.tasks().get(id) {
@@ -79,8 +85,8 @@ fn find<T: Keyed>(
     table: &Table<T>,
     name: &str,
     is_named: impl Fn(&T) -> bool,
-) -> Result<Arc<T>, Invalid> {
-    let not_found = || Invalid::NotFound { kind, name: name.to_owned() };
+) -> Result<Arc<T>, ValidationError> {
+    let not_found = || ValidationError::NotFound { kind, name: name.to_owned() };
     if name.is_empty() {
         return Err(not_found());
     }
@@ -94,6 +100,6 @@ fn find<T: Keyed>(
     match found.as_slice() {
         [] => Err(not_found()),
         [one] => Ok(Arc::clone(one)),
-        several => Err(Invalid::Ambiguous { kind, name: name.to_owned(), matches: several.len() }),
+        several => Err(ValidationError::Ambiguous { kind, name: name.to_owned(), matches: several.len() }),
     }
 }

@@ -4,10 +4,10 @@ mod names;
 
 pub use names::Names;
 
-use crate::numbers::Numbers;
+use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
 use crate::subnet::{AddressSet, address_of};
-use crate::table::{Filling, Handle, Keyed, Table};
+use crate::table::{Handle, Keyed, Table, TableBuilder};
 use crate::team::{Accounts, yields};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::job::{self, JobSpec, Run};
@@ -15,7 +15,7 @@ use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::task::{Task, TaskState};
-use names::NewNames;
+use names::NamesBuilder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -26,9 +26,9 @@ pub struct TaskGroup {
     /// Store index at which the service or one of its tasks last changed.
     pub touched: u64,
     /// Handles of the tasks.
-    pub tasks: Numbers,
+    pub tasks: NumberSet,
     /// Handles of the runs, if the service is a job.
-    pub runs: Numbers,
+    pub runs: NumberSet,
 }
 
 impl Keyed for TaskGroup {
@@ -44,7 +44,7 @@ pub struct NodeTasks {
     /// Store index at which one of the tasks was last created, changed or deleted.
     pub touched: u64,
     /// Handles of the tasks, including ended ones.
-    pub tasks: Numbers,
+    pub tasks: NumberSet,
     /// The resources that they use.
     pub load: NodeLoad,
 }
@@ -60,7 +60,7 @@ impl Keyed for NodeTasks {
 pub struct NetworkUse {
     key: String,
     /// Handles of the tasks that have not ended.
-    pub members: Numbers,
+    pub members: NumberSet,
     /// Addresses of tasks, services and the network itself.
     pub addresses: AddressSet,
 }
@@ -161,7 +161,7 @@ fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
 
 /// Adds a handle to a set or removes it, if the change to its object requires that.
 fn move_between<T>(
-    set: &mut Numbers,
+    set: &mut NumberSet,
     handle: Handle,
     old: Option<&T>,
     new: Option<&T>,
@@ -202,24 +202,24 @@ pub struct Indexes {
     /// Tasks by node.
     pub by_node: Table<NodeTasks>,
     /// Handles of the tasks that wait for a node.
-    pub unplaced: Numbers,
+    pub unplaced: NumberSet,
     /// Handles of the tasks that are prepared, but not yet told to start.
-    pub gated: Numbers,
+    pub gated: NumberSet,
     /// Handles of the tasks of singletons that are to be removed, and may still run.
-    pub leaving_singletons: Numbers,
+    pub leaving_singletons: NumberSet,
     /// Nodes that do not answer or are gone. After some time their tasks are given up. Some of these nodes
     /// may have no task.
     pub silent: Arc<BTreeSet<NodeId>>,
     /// Service names.
     pub service_names: Names,
     /// Handles of the services that are no transient jobs.
-    pub standing: Numbers,
+    pub persistent: NumberSet,
     /// Jobs, by the names of the jobs that they follow.
     pub followers: Names,
     /// Handles of the runs that have not ended.
-    pub open_runs: Numbers,
+    pub open_runs: NumberSet,
     /// Handles of the runs about which a web hook has yet to be told.
-    pub untold_runs: Numbers,
+    pub unnotified_runs: NumberSet,
     /// Published ports, with the services that publish them and in which mode.
     pub ports: Arc<BTreeMap<(Transport, u16), BTreeMap<ServiceId, PublishMode>>>,
     /// Tasks and addresses in use, by network.
@@ -257,7 +257,7 @@ impl Indexes {
         group.touched = index;
         move_between(&mut group.runs, handle, old, new, |_| true);
         move_between(&mut self.open_runs, handle, old, new, |run| !run.state.has_ended());
-        move_between(&mut self.untold_runs, handle, old, new, |run| run.untold);
+        move_between(&mut self.unnotified_runs, handle, old, new, |run| run.unnotified);
     }
 
     fn group(&mut self, service: &str) -> &mut TaskGroup {
@@ -376,7 +376,7 @@ impl Indexes {
 
     /// Updates the indexes in which only some services are.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
-        move_between(&mut self.standing, handle, old, new, |service| !job::is_transient(&service.spec));
+        move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
         let after = |service: &Service| JobSpec::followed_by(&service.spec).into_iter();
         self.service_ports(old, new);
         self.accounts.service(old, new);
@@ -521,13 +521,13 @@ impl Indexes {
 
 /// The indexes of the services of a snapshot. Those that have an entry for each service are made at once.
 #[derive(Default)]
-pub(crate) struct NewIndexes {
-    groups: Filling<TaskGroup>,
-    names: NewNames,
+pub(crate) struct IndexesBuilder {
+    groups: TableBuilder<TaskGroup>,
+    names: NamesBuilder,
     others: Indexes,
 }
 
-impl NewIndexes {
+impl IndexesBuilder {
     /// Does what [`Indexes::service`] does for a new service.
     pub fn service(&mut self, index: u64, handle: Handle, service: &Service) {
         let key = service.id.as_str().to_owned();

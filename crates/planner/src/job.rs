@@ -17,13 +17,13 @@ mod graph;
 mod shards;
 mod view;
 
-pub use action::act;
+pub use action::apply;
 pub(crate) use action::run_once;
-pub(crate) use due::CORRECTION;
+pub(crate) use due::CLOCK_JUMP_THRESHOLD;
 pub use due::timetable;
 pub use graph::followers;
-pub(crate) use graph::{circle, leaders};
-pub use view::{is_absent, logged, related, shown, summary, troubles};
+pub(crate) use graph::{find_cycle, leaders};
+pub use view::{is_absent, logged, problems, related, run_view, summary};
 
 use crate::draft::Draft;
 use crate::object::ObjectRef;
@@ -40,9 +40,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How many runs of a job may be open. Later ones wait in the job's record.
-const MOST_OPEN: usize = 100;
+const MAX_OPEN_RUNS: usize = 100;
 /// An ended run stays at least so long, for those who wait for it.
-const SEEN: Duration = Duration::from_secs(10);
+const MIN_RUN_RETENTION: Duration = Duration::from_secs(10);
 
 /// A service that is a job, with its settings.
 struct Job<'s> {
@@ -56,8 +56,8 @@ pub(crate) fn exists(state: &State, id: &ServiceId) -> bool {
 }
 
 /// Moves the runs of a service on, if it is a job.
-pub(crate) fn tend(draft: &mut Draft<'_>, service: &Service) {
-    let Some(job) = Job::of(service) else { return forget(draft, &service.id) };
+pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
+    let Some(job) = Job::from_service(service) else { return forget(draft, &service.id) };
     // Runs end first, so that they are not in the way of new ones.
     for run in job.open(&draft.state) {
         match run.state {
@@ -91,8 +91,8 @@ pub(crate) fn forget(draft: &mut Draft<'_>, id: &ServiceId) {
 
 impl<'s> Job<'s> {
     /// Labels are checked when they are written.
-    fn of(service: &'s Service) -> Option<Self> {
-        Some(Self { service, spec: JobSpec::of(&service.spec).ok()?? })
+    fn from_service(service: &'s Service) -> Option<Self> {
+        Some(Self { service, spec: JobSpec::from_service(&service.spec).ok()?? })
     }
 
     fn record(&self, state: &State) -> JobRecord {
@@ -134,7 +134,7 @@ impl<'s> Job<'s> {
             Some(run) if self.spec.overlap == Overlap::Skip => {
                 Some(format!("run {} has not ended", run.number))
             }
-            _ => (busy.len() >= MOST_OPEN).then(|| format!("{MOST_OPEN} runs are open")),
+            _ => (busy.len() >= MAX_OPEN_RUNS).then(|| format!("{MAX_OPEN_RUNS} runs are open")),
         }
     }
 
@@ -169,14 +169,14 @@ impl<'s> Job<'s> {
         draft.passed(Some(run.ready_at.into()), self.spec.deadline)
     }
 
-    fn miss(&self, draft: &mut Draft<'_>, run: Run, why: &str) {
-        let reason = format!("it did not start within {}: {why}", duration::format(self.spec.deadline));
+    fn miss(&self, draft: &mut Draft<'_>, run: Run, cause: &str) {
+        let reason = format!("it did not start within {}: {cause}", duration::format(self.spec.deadline));
         self.end(draft, run, RunState::Missed, reason);
     }
 
     /// Leaves out a run because another one does its work. Other jobs follow that one.
-    fn skip(&self, draft: &mut Draft<'_>, run: Run, why: String) {
-        self.end(draft, Run { origin: None, ..run }, RunState::Skipped, why);
+    fn skip(&self, draft: &mut Draft<'_>, run: Run, reason: String) {
+        self.end(draft, Run { origin: None, ..run }, RunState::Skipped, reason);
     }
 
     /// Ends a run, and tells the jobs that follow.
@@ -185,8 +185,8 @@ impl<'s> Job<'s> {
         record.failures =
             if state == RunState::Succeeded { 0 } else { record.failures + u64::from(state.is_failure()) };
         draft.put_job(record);
-        let untold = state.is_failure() && !self.spec.webhook.is_empty();
-        let run = Run { state, reason, untold, ended_at: Some(draft.now.timestamp()), ..run };
+        let unnotified = state.is_failure() && !self.spec.webhook.is_empty();
+        let run = Run { state, reason, unnotified, ended_at: Some(draft.now.timestamp()), ..run };
         graph::pass_on(draft, &run);
         draft.put_run(run);
     }
@@ -196,9 +196,13 @@ impl<'s> Job<'s> {
         let (mut skipped, mut others) = (0, 0);
         for run in draft.state.runs_of(&self.service.id).iter().rev().filter(|run| run.state.has_ended()) {
             let newer = if run.state == RunState::Skipped { &mut skipped } else { &mut others };
-            let stay = if *newer < self.spec.keep { self.spec.keep_for.max(SEEN) } else { SEEN };
+            let stay = if *newer < self.spec.keep {
+                self.spec.keep_for.max(MIN_RUN_RETENTION)
+            } else {
+                MIN_RUN_RETENTION
+            };
             *newer += 1;
-            if !run.untold && draft.passed(run.ended_at.map(Time::from), stay) {
+            if !run.unnotified && draft.passed(run.ended_at.map(Time::from), stay) {
                 draft.delete(ObjectRef::Run(run.id.clone()));
             }
         }

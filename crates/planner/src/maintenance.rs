@@ -17,7 +17,7 @@ pub(crate) use window::Window;
 use crate::draft::Draft;
 use crate::settings::{self, Settings};
 use crate::state::State;
-use crate::validate::{self, Invalid};
+use crate::validate::{self, ValidationError};
 use gantry_model::node::{Availability, Maintenance, Node};
 use gantry_model::secret::DataSpec;
 use jiff::Timestamp;
@@ -26,7 +26,7 @@ use std::cmp::Reverse;
 
 /// Brings the nodes into the phases of their windows. It remembers what it has worked out, which only saves time.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Keeper {
+pub(crate) struct WindowReconciler {
     /// The state of the configs from which `open` comes, and the time.
     read: Option<(u64, Timestamp)>,
     /// When a window gets into its next phase.
@@ -37,8 +37,8 @@ pub(crate) struct Keeper {
     agreed: Option<u64>,
 }
 
-impl Keeper {
-    pub fn tend(&mut self, draft: &mut Draft<'_>) {
+impl WindowReconciler {
+    pub fn reconcile(&mut self, draft: &mut Draft<'_>) {
         let (now, indexes) = (draft.now.timestamp(), &draft.state.indexes);
         let is_current = self.read.is_some_and(|(data, at)| data == indexes.data_touched && at <= now);
         if !is_current || self.until.is_some_and(|until| until <= now) {
@@ -84,7 +84,7 @@ impl Keeper {
 /// A window as clients see it (`GET /gantry/maintenance`).
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Shown {
+pub struct WindowView {
     /// Its name.
     pub name: String,
     /// Its settings.
@@ -96,25 +96,25 @@ pub struct Shown {
 }
 
 /// All windows by name.
-pub fn shown(state: &State, now: Timestamp) -> Vec<Shown> {
+pub fn views(state: &State, now: Timestamp) -> Vec<WindowView> {
     let show = |window: Window| {
         let covered = state.nodes().iter().filter(|node| window.covers(node));
         let mut nodes: Vec<String> = covered.map(|node| node.description.hostname.clone()).collect();
         nodes.sort();
-        Shown {
+        WindowView {
             next: window.phase(now).map(|(phase, _)| phase),
             nodes,
             name: window.name,
             settings: window.settings,
         }
     };
-    let mut all: Vec<Shown> = Window::all(state).map(show).collect();
+    let mut all: Vec<WindowView> = Window::all(state).map(show).collect();
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
 /// Refuses a config that would define a window with wrong settings.
-pub(crate) fn check(config: &DataSpec) -> Result<(), Invalid> {
+pub(crate) fn check(config: &DataSpec) -> Result<(), ValidationError> {
     let read = settings::of_config(KIND, config);
     let window = read.map(|(name, settings)| Window::parse(name, settings, Timestamp::UNIX_EPOCH));
     window.transpose().map(drop).or_else(validate::spec)
@@ -122,7 +122,12 @@ pub(crate) fn check(config: &DataSpec) -> Result<(), Invalid> {
 
 /// Refuses a window that can't be meant: its time is past, or it names a node that does not exist. What it said before is not
 /// checked again.
-pub fn check_request(state: &State, name: &str, wanted: &Settings, now: Timestamp) -> Result<(), Invalid> {
+pub fn check_request(
+    state: &State,
+    name: &str,
+    wanted: &Settings,
+    now: Timestamp,
+) -> Result<(), ValidationError> {
     let window = Window::parse(name.to_owned(), wanted.clone(), now).or_else(validate::spec)?;
     let old = Window::all(state).find(|old| old.name == name);
     let is_new = |key: &str| old.as_ref().is_none_or(|old| old.settings.get(key) != wanted.get(key));
@@ -138,7 +143,7 @@ pub fn check_request(state: &State, name: &str, wanted: &Settings, now: Timestam
         ));
     }
     match window.unknown_node(state).filter(|_| is_new("nodes")) {
-        Some(node) => Err(Invalid::NotFound { kind: "node", name: node.to_owned() }),
+        Some(node) => Err(ValidationError::NotFound { kind: "node", name: node.to_owned() }),
         None => Ok(()),
     }
 }

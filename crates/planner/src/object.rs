@@ -1,7 +1,7 @@
 //! The objects of the store, and the names by which a change refers to them.
 
 use crate::table::Keyed;
-use gantry_model::blank;
+use gantry_model::empty_as_none;
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobRecord, Run, RunId};
 use gantry_model::network::Network;
@@ -11,7 +11,7 @@ use gantry_model::service::{Service, Version};
 use gantry_model::swarm::{Cluster, JoinTokens};
 use gantry_model::task::Task;
 use gantry_model::time::Time;
-use gantry_rights::record::Entry;
+use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct ClusterNetwork {
     /// Version.
     pub version: Version,
     /// When it last changed.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// VXLAN network identifier; 0 until the allocator assigns one.
     #[serde(rename = "VNI")]
@@ -35,7 +35,7 @@ pub struct ClusterNetwork {
 
 impl ClusterNetwork {
     /// The drivers with which every node can make a network of the cluster itself.
-    pub(crate) const BUILT_INTO_NODES: [&str; 3] = ["macvlan", "ipvlan", "bridge"];
+    pub(crate) const NODE_LOCAL_DRIVERS: [&str; 3] = ["macvlan", "ipvlan", "bridge"];
 
     /// The id as a type of its own, for the indexes.
     pub fn id(&self) -> NetworkId {
@@ -51,7 +51,7 @@ impl ClusterNetwork {
     /// The plug-in with which each node makes the network, unless its driver is built in.
     pub fn plugin(&self) -> Option<&str> {
         let driver = self.network.spec.driver.as_str();
-        (self.is_of_nodes() && !Self::BUILT_INTO_NODES.contains(&driver)).then_some(driver)
+        (self.is_of_nodes() && !Self::NODE_LOCAL_DRIVERS.contains(&driver)).then_some(driver)
     }
 
     /// Whether the network has its VNI and subnets, so that tasks can join.

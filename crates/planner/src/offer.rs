@@ -2,7 +2,7 @@
 //!
 //! | module | what it decides |
 //! |---|---|
-//! | `room` | what is free for an owner |
+//! | `capacity` | what is free for an owner |
 //! | `session` | what a subscriber is told: offers, their ends, and the states of its tasks |
 //! | `launch` | whether the leader takes tasks |
 //! | `report` | the state of a task |
@@ -11,14 +11,14 @@
 //! dies harms nobody. A task is a transient job with one run, and the planner alone gives it its node. So two schedulers can't both
 //! get the same room, and quotas and shares hold as for every task.
 
+mod capacity;
 mod launch;
 mod report;
-mod room;
 mod session;
 
 pub use launch::{Launch, launch};
 pub use report::{Progress, Report, find_task, reports};
-pub use session::{Event, Offer, Session, Wish};
+pub use session::{Event, Offer, Session, SubscribeRequest};
 
 use gantry_model::service::ServiceSpec;
 use gantry_model::team::{self, SCHEDULER_LABEL};
@@ -43,6 +43,6 @@ pub fn check_names(scheduler: &str, owner: &str) -> Result<(), String> {
     if owner.is_empty() {
         Ok(())
     } else {
-        team::check_name(owner).map_err(|why| format!("invalid owner: {why}"))
+        team::check_name(owner).map_err(|reason| format!("invalid owner: {reason}"))
     }
 }

@@ -11,8 +11,8 @@ mod slot;
 mod update;
 
 pub use gate::open_gates;
-pub use global::{Place, place};
-pub use reap::{bury_orphans, reap_attachments, reap_removed_service};
+pub use global::{Eligibility, eligibility};
+pub use reap::{mark_orphans, reap_attachments, reap_removed_service};
 pub use slot::{Fitness, fitness, is_lost, new_task, wanted};
 
 use crate::constraint::Constraints;
@@ -24,9 +24,9 @@ use std::sync::Arc;
 /// Moves the tasks of one service towards its specification.
 pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
     if is_transient(&service.spec) {
-        return reap::reap_standing(draft, &service.id);
+        return reap::reap_persistent(draft, &service.id);
     }
-    crate::moving::tend(draft, &service.id);
+    crate::live_migration::reconcile(draft, &service.id);
     // Validation refuses bad constraints. If there is one nevertheless, no node meets it.
     let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.constraints) else {
         return;

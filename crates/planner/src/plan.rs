@@ -6,8 +6,8 @@ use crate::draft::Draft;
 use crate::ids::Ids;
 use crate::index::TaskGroup;
 use crate::job;
-use crate::maintenance::Keeper;
-use crate::orchestrator::{bury_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
+use crate::maintenance::WindowReconciler;
+use crate::orchestrator::{mark_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
 use crate::scheduler::schedule;
 use crate::state::State;
 use crate::table::{Keyed, Table};
@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// When all services have to be looked at, one plan takes only so many of the jobs that are not due.
-const PORTION: usize = 5000;
+const MAX_JOBS_PER_PLAN: usize = 5000;
 
 /// What the leader has to do next.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -32,16 +32,16 @@ pub struct Plan {
 /// saves time: a new planner makes the same decisions, though among very many jobs it needs several plans for them.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
-    memory: Option<Memory>,
-    rest: Option<Rest>,
-    maintenance: Keeper,
+    memory: Option<PlanCache>,
+    rest: Option<IdleResult>,
+    maintenance: WindowReconciler,
     /// The time of the last plan.
     last: Option<Timestamp>,
 }
 
 /// The result of a plan without changes, at this index.
 #[derive(Debug, Clone)]
-struct Rest {
+struct IdleResult {
     index: u64,
     now: Timestamp,
     wake_at: Option<Timestamp>,
@@ -50,7 +50,7 @@ struct Rest {
 /// The objects at the time of the last plan. A later state shares all unchanged parts with them, so the
 /// differences are found without looking at the rest.
 #[derive(Debug, Clone)]
-struct Memory {
+struct PlanCache {
     groups: Table<TaskGroup>,
     nodes: Table<Node>,
     networks_touched: u64,
@@ -65,15 +65,15 @@ struct Memory {
 /// Wake-up times by service, and services by time.
 #[derive(Debug, Clone, Default)]
 struct Wakes {
-    of: BTreeMap<ServiceId, Timestamp>,
+    from_state: BTreeMap<ServiceId, Timestamp>,
     queue: BTreeSet<(Timestamp, ServiceId)>,
 }
 
 impl Wakes {
     fn set(&mut self, service: &ServiceId, at: Option<Timestamp>) {
         let old = match at {
-            Some(at) => self.of.insert(service.clone(), at),
-            None => self.of.remove(service),
+            Some(at) => self.from_state.insert(service.clone(), at),
+            None => self.from_state.remove(service),
         };
         if old == at {
             return;
@@ -100,21 +100,21 @@ impl Planner {
         if let Some(rest) = self.rest.as_ref().filter(|rest| rest.holds(state, now)) {
             return Plan { changes: Vec::new(), wake_at: rest.wake_at };
         }
-        if self.last.replace(now).is_some_and(|last| last.duration_since(now) > job::CORRECTION) {
+        if self.last.replace(now).is_some_and(|last| last.duration_since(now) > job::CLOCK_JUMP_THRESHOLD) {
             // The times at which services are looked at again come from a wrong clock.
             self.memory = None;
         }
         let mut draft = Draft::new(state, now, ids);
-        self.maintenance.tend(&mut draft);
+        self.maintenance.reconcile(&mut draft);
         number_nodes(&mut draft);
         allocate_networks(&mut draft);
-        bury_orphans(&mut draft);
+        mark_orphans(&mut draft);
         self.services(state, &mut draft);
         reap_attachments(&mut draft);
         open_gates(&mut draft);
         schedule(&mut draft);
         let plan = draft.finish();
-        let rest = Rest { index: state.index(), now, wake_at: plan.wake_at };
+        let rest = IdleResult { index: state.index(), now, wake_at: plan.wake_at };
         self.rest = plan.changes.is_empty().then_some(rest);
         plan
     }
@@ -122,7 +122,7 @@ impl Planner {
     fn services(&mut self, base: &State, draft: &mut Draft<'_>) {
         let others_wake = draft.take_wake();
         let is_new = self.memory.is_none();
-        let memory = self.memory.get_or_insert_with(|| Memory::of(base));
+        let memory = self.memory.get_or_insert_with(|| PlanCache::from_state(base));
         let mut due = memory.due(draft);
         if is_new || draft.state.indexes.networks_touched != memory.networks_touched {
             due.extend(memory.begin_anew(&draft.state));
@@ -138,9 +138,9 @@ impl Planner {
             let wake_at = draft.take_wake();
             let idle = draft.edits() == before && draft.blocked(&id).is_none();
             if draft.state.indexes.by_service.contains(id.as_str()) {
-                memory.note(&id, idle && draft.state.service(&id).is_some(), wake_at);
+                memory.record(&id, idle && draft.state.service(&id).is_some(), wake_at);
             } else {
-                memory.note(&id, true, None);
+                memory.record(&id, true, None);
             }
         }
         memory.groups = base.indexes.by_service.clone();
@@ -154,15 +154,15 @@ impl Planner {
     }
 }
 
-impl Rest {
+impl IdleResult {
     /// Whether there is still nothing to do.
     fn holds(&self, state: &State, now: Timestamp) -> bool {
         self.index == state.index() && self.now <= now && self.wake_at.is_none_or(|at| at > now)
     }
 }
 
-impl Memory {
-    fn of(base: &State) -> Self {
+impl PlanCache {
+    fn from_state(base: &State) -> Self {
         Self {
             groups: base.indexes.by_service.clone(),
             nodes: base.nodes.clone(),
@@ -173,7 +173,7 @@ impl Memory {
         }
     }
 
-    fn note(&mut self, service: &ServiceId, finished: bool, wake_at: Option<Timestamp>) {
+    fn record(&mut self, service: &ServiceId, finished: bool, wake_at: Option<Timestamp>) {
         if finished {
             self.unfinished.remove(service);
         } else {
@@ -196,7 +196,7 @@ impl Memory {
     /// Takes the unseen jobs that are due, and some more.
     fn portion(&mut self, now: Timestamp) -> impl Iterator<Item = ServiceId> {
         let later = self.unseen.partition_point(|(next, _)| *next > now);
-        let portion = self.unseen.split_off(later.saturating_sub(PORTION));
+        let portion = self.unseen.split_off(later.saturating_sub(MAX_JOBS_PER_PLAN));
         self.unseen.shrink_to_fit();
         portion.into_iter().map(|(_, job)| job)
     }
@@ -229,7 +229,7 @@ impl Memory {
 
 /// The services with one task for each node.
 fn everywhere(state: &State) -> impl Iterator<Item = ServiceId> {
-    let services = state.standing_services().filter(|service| service.spec.mode.is_by_node());
+    let services = state.persistent_services().filter(|service| service.spec.mode.is_by_node());
     services.map(|service| service.id.clone())
 }
 
@@ -239,12 +239,12 @@ fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
         job::forget(draft, id);
         return;
     };
-    if let Err(why) = allocate_endpoint(draft, &service) {
-        draft.block(id, why);
+    if let Err(reason) = allocate_endpoint(draft, &service) {
+        draft.block(id, reason);
     }
     if let Some(service) = draft.state.service(id).cloned() {
         orchestrate(draft, &service);
-        job::tend(draft, &service);
+        job::reconcile(draft, &service);
     }
 }
 

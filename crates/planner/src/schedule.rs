@@ -6,8 +6,8 @@
 
 mod calendar;
 mod cron;
+mod dst;
 mod entry;
-mod nights;
 mod pattern;
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::time::Duration;
 
-const MOST_ENTRIES: usize = 100;
+const MAX_ENTRIES: usize = 100;
 
 /// When something is due.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,7 +46,7 @@ pub struct Timetable {
 
 /// A time to come, for people to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Upcoming {
+pub struct UpcomingTime {
     /// The moment.
     pub at: Timestamp,
     /// The same in the zone of its entry: `Sun 2027-03-28 03:00:00 CEST`.
@@ -69,8 +69,8 @@ impl Timetable {
     /// the entry and names the wrong field.
     pub fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, String> {
         let texts = text.split(';').map(str::trim).filter(|text| !text.is_empty());
-        if texts.clone().nth(MOST_ENTRIES).is_some() {
-            return Err(format!("a schedule may have at most {MOST_ENTRIES} entries"));
+        if texts.clone().nth(MAX_ENTRIES).is_some() {
+            return Err(format!("a schedule may have at most {MAX_ENTRIES} entries"));
         }
         let entries = texts.map(|text| Entry::parse(text, zone, origin)).collect::<Result<_, _>>()?;
         Ok(Self { entries })
@@ -87,7 +87,7 @@ impl Timetable {
     }
 
     /// The first `count` times after a moment. Of entries with the same time, the first one describes it.
-    pub fn upcoming(&self, after: Timestamp, count: usize) -> Vec<Upcoming> {
+    pub fn upcoming(&self, after: Timestamp, count: usize) -> Vec<UpcomingTime> {
         self.times(after).take(count).map(|due| due.entry.describe(due.since, due.at)).collect()
     }
 
@@ -100,13 +100,13 @@ impl Timetable {
     }
 
     /// All times in order. An entry is asked again only when its time is used, as a rare one takes long to find.
-    fn times(&self, after: Timestamp) -> impl Iterator<Item = Due<'_>> {
-        let mut heads: Vec<_> = self.entries.iter().map(|entry| Due::first(entry, after)).collect();
+    fn times(&self, after: Timestamp) -> impl Iterator<Item = NextTime<'_>> {
+        let mut heads: Vec<_> = self.entries.iter().map(|entry| NextTime::first(entry, after)).collect();
         std::iter::from_fn(move || {
             let first = *heads.iter().flatten().min_by_key(|due| due.at)?;
             for head in &mut heads {
                 if let Some(used) = head.filter(|due| due.at == first.at) {
-                    *head = Due::first(used.entry, used.at);
+                    *head = NextTime::first(used.entry, used.at);
                 }
             }
             Some(first)
@@ -116,13 +116,13 @@ impl Timetable {
 
 /// The first time of an entry after `since`.
 #[derive(Clone, Copy)]
-struct Due<'a> {
+struct NextTime<'a> {
     entry: &'a Entry,
     since: Timestamp,
     at: Timestamp,
 }
 
-impl<'a> Due<'a> {
+impl<'a> NextTime<'a> {
     fn first(entry: &'a Entry, since: Timestamp) -> Option<Self> {
         Some(Self { entry, since, at: entry.next(since)? })
     }

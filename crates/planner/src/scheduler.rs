@@ -4,43 +4,43 @@
 //! remaining nodes, tasks are spread over the values of the preferred labels ([`spread`]). After that the
 //! scheduler prefers nodes with the fewest tasks of the service, and then those with the fewest tasks at all. A task with a
 //! volume goes back to the node of its predecessor, because the volume is there. One that takes over from its predecessor has no
-//! other choice ([`heir`]).
+//! other choice ([`successor`]).
 //!
 //! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
 //!
-//! Where tasks have owners, each stays within its quota ([`allowance`]). The owners take [`turns`], and one with a large share gives
+//! Where tasks have owners, each stays within its quota ([`quota`]). The owners take [`fair_share`], and one with a large share gives
 //! room back ([`reclaim`]).
 
-mod allowance;
-mod field;
+mod fair_share;
 mod filter;
 mod generic;
-mod heir;
+mod node_cache;
 mod order;
 mod preempt;
+mod quota;
 mod reclaim;
 mod spread;
+mod successor;
 mod tree;
-mod turns;
 
-pub use allowance::waits_for_quota;
 pub use filter::runs_platform;
+pub use quota::waits_for_quota;
 
 pub(crate) use filter::is_named;
 
-use crate::allocator::Joining;
+use crate::allocator::TaskNetworks;
 use crate::draft::Draft;
 use crate::lease::predecessor;
 use crate::state::State;
 use crate::table::Handle;
-use allowance::Allowance;
-use field::Field;
-use filter::{Failures, Filter, NO_NODE, Requirements, Seen};
+use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{NetworkAttachment, Task, TaskState};
+use node_cache::NodeCache;
 use preempt::{Claims, priority};
+use quota::QuotaCheck;
 use spread::Picker;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -83,11 +83,11 @@ pub fn schedule(draft: &mut Draft<'_>) {
     if groups.is_empty() {
         return;
     }
-    let mut field = Field::new(draft);
+    let mut field = NodeCache::new(draft);
     groups.sort_by_cached_key(|(_, group)| Reverse(group.first(draft).map_or(i32::MAX, priority)));
     let groups = groups.into_iter().map(|((service, _), group)| (service, group));
     if field.ledger.is_some() {
-        return turns::take(draft, &mut field, groups.collect());
+        return fair_share::take(draft, &mut field, groups.collect());
     }
     let mut claims = Claims::default();
     for (service, mut group) in groups {
@@ -98,7 +98,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
 /// Takes tasks out of a group, and places them or lets them wait: all that have one node only, and `turn` of the others.
 fn serve(
     draft: &mut Draft<'_>,
-    field: &mut Field,
+    field: &mut NodeCache,
     claims: &mut Claims,
     service: &ServiceId,
     group: &mut Group,
@@ -113,14 +113,14 @@ fn serve(
     }
     let first = group.first(draft);
     let is_job = first.is_some_and(|task| task.work.is_some());
-    if let Some(why) =
+    if let Some(reason) =
         first.and_then(|task| predecessor(&draft.state, task).or_else(|| claims.hold_back(task)))
     {
         return std::mem::take(group)
             .all()
-            .for_each(|task| wait(draft, task, Waiting::for_node(&why), Vec::new()));
+            .for_each(|task| wait(draft, task, PendingStatus::for_node(&reason), Vec::new()));
     }
-    heir::place_heirs(draft, field, service, group);
+    successor::place_successors(draft, field, service, group);
     let bound = std::mem::take(&mut group.bound);
     place_bound(draft, field, service, &bound);
     in_order(draft, &mut group.free);
@@ -132,7 +132,7 @@ fn serve(
         tried = group.free.len();
     }
     if is_job {
-        claims.make_room(draft, field, &[&bound, &group.free[..tried]].concat());
+        claims.free_capacity(draft, field, &[&bound, &group.free[..tried]].concat());
     }
     group.free.drain(..tried);
 }
@@ -163,10 +163,10 @@ fn add(groups: &mut BTreeMap<(ServiceId, u64), Group>, key: (ServiceId, u64), ru
 }
 
 /// How the tasks of a group get their addresses. `Err` says what they have to wait for.
-fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<Joining, String> {
+fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskNetworks, String> {
     match draft.blocked(service) {
-        Some(why) => Err(why.clone()),
-        None => Joining::of(&draft.state, draft.state.service(service).map(Arc::as_ref), first),
+        Some(reason) => Err(reason.clone()),
+        None => TaskNetworks::resolve(&draft.state, draft.state.service(service).map(Arc::as_ref), first),
     }
 }
 
@@ -174,7 +174,7 @@ fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<Joini
 /// its status says why.
 fn addressed(
     draft: &mut Draft<'_>,
-    joining: &Result<Joining, String>,
+    joining: &Result<TaskNetworks, String>,
     handle: Handle,
 ) -> Option<Vec<NetworkAttachment>> {
     let task = draft.state.tasks.at(handle)?;
@@ -183,34 +183,44 @@ fn addressed(
     }
     match joining.as_ref().map_err(Clone::clone).and_then(|joining| joining.addresses(&draft.state)) {
         Ok(attachments) => Some(attachments),
-        Err(why) => {
+        Err(reason) => {
             let message = "pending address allocation";
-            wait(draft, handle, Waiting { state: TaskState::New, message, why: &why }, Vec::new());
+            wait(
+                draft,
+                handle,
+                PendingStatus { state: TaskState::New, message, reason: &reason },
+                Vec::new(),
+            );
             None
         }
     }
 }
 
 /// The status of a waiting task.
-struct Waiting<'w> {
+struct PendingStatus<'w> {
     state: TaskState,
     message: &'w str,
-    why: &'w str,
+    reason: &'w str,
 }
 
-impl<'w> Waiting<'w> {
-    fn for_node(why: &'w str) -> Self {
-        Self { state: TaskState::Pending, message: "pending task scheduling", why }
+impl<'w> PendingStatus<'w> {
+    fn for_node(reason: &'w str) -> Self {
+        Self { state: TaskState::Pending, message: "pending task scheduling", reason }
     }
 }
 
 /// Writes to a task's status what it waits for, and keeps the addresses that it got. An unchanged status is
 /// not written again.
-fn wait(draft: &mut Draft<'_>, task: Handle, waiting: Waiting<'_>, attachments: Vec<NetworkAttachment>) {
+fn wait(
+    draft: &mut Draft<'_>,
+    task: Handle,
+    waiting: PendingStatus<'_>,
+    attachments: Vec<NetworkAttachment>,
+) {
     let Some(task) = draft.state.tasks.at(task) else { return };
     let state = waiting.state.max(task.status.state);
     let status = &task.status;
-    let same = status.state == state && status.err == waiting.why && status.message == waiting.message;
+    let same = status.state == state && status.err == waiting.reason && status.message == waiting.message;
     if same && attachments.is_empty() {
         return;
     }
@@ -221,7 +231,7 @@ fn wait(draft: &mut Draft<'_>, task: Handle, waiting: Waiting<'_>, attachments: 
     task.status.state = state;
     task.status.timestamp = Some(draft.now);
     task.status.message = waiting.message.to_owned();
-    task.status.err = waiting.why.to_owned();
+    task.status.err = waiting.reason.to_owned();
     draft.put_task(task);
 }
 
@@ -234,7 +244,7 @@ fn assign(
     attachments: Vec<NetworkAttachment>,
 ) {
     if !needs.generic.is_empty()
-        && let Some(share) = generic::share(&needs.generic, Seen::new(&draft.state, node))
+        && let Some(share) = generic::share(&needs.generic, NodeWithLoad::new(&draft.state, node))
         && let Some(task) = draft.state.tasks.at(handle)
     {
         let task = Task { assigned_generic_resources: share, ..Task::clone(task) };
@@ -244,10 +254,10 @@ fn assign(
 }
 
 /// Places tasks that can each run on one node only: those of a global service, or an attachment.
-fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: &[Handle]) {
+fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
-    let (needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
-    let mut allowance = Allowance::of(&draft.state, &first);
+    let (needs, joining) = (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
+    let mut allowance = QuotaCheck::for_task(&draft.state, &first);
     drop(first);
     for &handle in tasks {
         if !allowance.admits(draft, field, handle) {
@@ -256,19 +266,19 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
         let Some(task) = draft.state.tasks.at(handle) else { continue };
         let Some(node) = draft.state.node(&task.node_id).cloned() else { continue };
-        let seen = Seen::new(&draft.state, &node);
+        let seen = NodeWithLoad::new(&draft.state, &node);
         let failed = Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, seen));
         // An attachment cannot be refused, because its container already runs.
         if let Some(filter) = failed.filter(|_| !service.is_empty()) {
             let mut failures = Failures::default();
             failures.count(filter, &needs, &node);
-            let why = failures.explain() + &generic::explain(&draft.state, &needs.generic, &[seen]);
-            wait(draft, handle, Waiting::for_node(&why), attachments);
+            let reason = failures.explain() + &generic::explain(&draft.state, &needs.generic, &[seen]);
+            wait(draft, handle, PendingStatus::for_node(&reason), attachments);
             continue;
         }
         if field.ledger.is_some() && field.is_closed(&node.id, &needs) {
-            let why = format!("{NO_NODE} (room is being made on 1 node)");
-            wait(draft, handle, Waiting::for_node(&why), attachments);
+            let reason = format!("{NO_NODE} (room is being made on 1 node)");
+            wait(draft, handle, PendingStatus::for_node(&reason), attachments);
             continue;
         }
         assign(draft, handle, &node, &needs, attachments);
@@ -277,13 +287,14 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
 }
 
 /// Places tasks of one template, in the given order.
-fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: &[Handle]) {
+fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
-    let (mut needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
+    let (mut needs, joining) =
+        (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
     needs.forget_owner(&field.owners);
     let placement = first.spec.placement.clone();
     let homes = homes(draft, service, &first);
-    let mut allowance = Allowance::of(&draft.state, &first);
+    let mut allowance = QuotaCheck::for_task(&draft.state, &first);
     drop(first);
     let mut picker = match field.is_hopeless(&needs) {
         true => None,
@@ -296,7 +307,7 @@ fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tas
         }
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
         let slot = draft.state.tasks.at(handle).map_or(0, |task| task.slot);
-        let home = homes.get(&slot).and_then(|node| field.place_of(node));
+        let home = homes.get(&slot).and_then(|node| field.index_of(node));
         if let (Some(home), Some(picker)) = (home, &mut picker)
             && picker.allows(draft, field, home)
         {
@@ -314,8 +325,8 @@ fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tas
                 picker.placed(field, place);
             }
             _ => {
-                let why = explanation.get_or_insert_with(|| field.explain(draft, &needs));
-                wait(draft, handle, Waiting::for_node(why), attachments);
+                let reason = explanation.get_or_insert_with(|| field.explain(draft, &needs));
+                wait(draft, handle, PendingStatus::for_node(reason), attachments);
             }
         }
     }
@@ -355,8 +366,9 @@ fn in_order(draft: &Draft<'_>, tasks: &mut [Handle]) {
 
 /// Why a node can't take another task like this one; `None` if it can.
 pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
-    let (needs, mut failures) = (Requirements::of(state, task), Failures::default());
-    let failed = Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, Seen::new(state, node)))?;
+    let (needs, mut failures) = (Requirements::for_task(state, task), Failures::default());
+    let failed =
+        Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, NodeWithLoad::new(state, node)))?;
     failures.count(failed, &needs, node);
     Some(failures.explain())
 }
@@ -365,7 +377,7 @@ pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
 fn explain(draft: &Draft<'_>, needs: &Requirements) -> String {
     let (mut failures, mut full) = (Failures::default(), Vec::new());
     for node in draft.state.nodes().iter() {
-        let seen = Seen::new(&draft.state, node);
+        let seen = NodeWithLoad::new(&draft.state, node);
         if let Some(filter) = Filter::ALL.into_iter().find(|filter| !filter.passes(needs, seen)) {
             failures.count(filter, needs, node);
             full.extend((filter == Filter::Resources && !needs.generic.is_empty()).then_some(seen));

@@ -8,9 +8,9 @@ mod snapshot;
 
 pub use snapshot::{Part, Reader};
 
-use crate::change::{Change, Expect, Refusal, Refused};
+use crate::change::{Change, ChangeError, Precondition, RejectedBatch};
 use crate::index::{Addresses, Indexes, NodeLoad};
-use crate::numbers::Numbers;
+use crate::number_set::NumberSet;
 use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef};
 use crate::subnet::AddressSet;
 use crate::table::{Handle, Table};
@@ -21,7 +21,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, Version};
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
-use gantry_rights::record::Entry;
+use gantry_rbac::record::Entry;
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub struct State {
     pub(crate) configs: Table<Config>,
     pub(crate) jobs: Table<JobRecord>,
     pub(crate) runs: Table<Run>,
-    pub(crate) rights: Table<Entry>,
+    pub(crate) rbac: Table<Entry>,
     pub(crate) indexes: Indexes,
 }
 
@@ -55,7 +55,7 @@ impl PartialEq for State {
             && self.configs == other.configs
             && self.jobs == other.jobs
             && self.runs == other.runs
-            && self.rights == other.rights
+            && self.rbac == other.rbac
     }
 }
 
@@ -127,8 +127,8 @@ impl State {
     }
 
     /// All services but transient jobs. There may be very many of those, and they have neither ports nor steady tasks.
-    pub fn standing_services(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.services.listed(Some(&self.indexes.standing))
+    pub fn persistent_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.listed(Some(&self.indexes.persistent))
     }
 
     /// The records of all jobs.
@@ -160,8 +160,8 @@ impl State {
     }
 
     /// The runs about which a web hook has yet to be told.
-    pub fn untold_runs(&self) -> impl Iterator<Item = &Arc<Run>> {
-        self.runs.listed(Some(&self.indexes.untold_runs))
+    pub fn unnotified_runs(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.runs.listed(Some(&self.indexes.unnotified_runs))
     }
 
     /// All tasks, including attachments.
@@ -185,8 +185,8 @@ impl State {
     }
 
     /// All records about people and rights.
-    pub fn rights(&self) -> &Table<Entry> {
-        &self.rights
+    pub fn rbac(&self) -> &Table<Entry> {
+        &self.rbac
     }
 
     /// The tasks of a service that have a container of their own, in arbitrary order.
@@ -210,7 +210,10 @@ impl State {
     }
 
     /// The tasks of a set of handles.
-    pub(crate) fn listed<'s>(&'s self, handles: Option<&'s Numbers>) -> impl Iterator<Item = &'s Arc<Task>> {
+    pub(crate) fn listed<'s>(
+        &'s self,
+        handles: Option<&'s NumberSet>,
+    ) -> impl Iterator<Item = &'s Arc<Task>> {
         self.tasks.listed(handles)
     }
 
@@ -236,18 +239,18 @@ impl State {
 
     /// Applies a batch as a whole, or not at all. Sets the version of every written object to `index`, its
     /// time of change to `now`, and its time of creation if it has none.
-    pub fn apply(&mut self, index: u64, now: Timestamp, changes: &[Change]) -> Result<(), Refused> {
+    pub fn apply(&mut self, index: u64, now: Timestamp, changes: &[Change]) -> Result<(), RejectedBatch> {
         let mut next = self.clone();
-        let moment = Moment { index, now: now.into() };
+        let moment = LogStamp { index, now: now.into() };
         for (which, change) in changes.iter().enumerate() {
-            next.apply_one(&moment, change).map_err(|why| Refused { which, why })?;
+            next.apply_one(&moment, change).map_err(|reason| RejectedBatch { which, reason })?;
         }
         next.index = index;
         *self = next;
         Ok(())
     }
 
-    fn apply_one(&mut self, moment: &Moment, change: &Change) -> Result<(), Refusal> {
+    fn apply_one(&mut self, moment: &LogStamp, change: &Change) -> Result<(), ChangeError> {
         match change {
             Change::Put { object, expect } => {
                 self.check(&object.reference(), *expect)?;
@@ -277,21 +280,21 @@ impl State {
             ObjectRef::Config(id) => self.config(id).map(|config| config.version),
             ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
             ObjectRef::Run(id) => self.run(id).map(|run| run.version),
-            ObjectRef::Right(key) => self.rights.get(key).map(|entry| Version { index: entry.version }),
+            ObjectRef::Right(key) => self.rbac.get(key).map(|entry| Version { index: entry.version }),
         }
     }
 
-    fn check(&self, object: &ObjectRef, expect: Expect) -> Result<(), Refusal> {
+    fn check(&self, object: &ObjectRef, expect: Precondition) -> Result<(), ChangeError> {
         match (expect, self.version_of(object)) {
-            (Expect::Any, _) | (Expect::Absent, None) => Ok(()),
-            (Expect::Absent, Some(_)) => Err(Refusal::Exists(object.clone())),
-            (Expect::At(_), None) => Err(Refusal::Missing(object.clone())),
-            (Expect::At(wanted), Some(version)) if wanted == version => Ok(()),
-            (Expect::At(_), Some(_)) => Err(Refusal::OutOfSequence(object.clone())),
+            (Precondition::Any, _) | (Precondition::Absent, None) => Ok(()),
+            (Precondition::Absent, Some(_)) => Err(ChangeError::Exists(object.clone())),
+            (Precondition::At(_), None) => Err(ChangeError::Missing(object.clone())),
+            (Precondition::At(wanted), Some(version)) if wanted == version => Ok(()),
+            (Precondition::At(_), Some(_)) => Err(ChangeError::OutOfSequence(object.clone())),
         }
     }
 
-    fn check_name(&self, object: &Object) -> Result<(), Refusal> {
+    fn check_name(&self, object: &Object) -> Result<(), ChangeError> {
         let (kind, name, taken) = match object {
             Object::Service(new) => {
                 let holder = self.service_named(&new.spec.name);
@@ -321,12 +324,16 @@ impl State {
                 return Ok(());
             }
         };
-        if taken { Err(Refusal::NameConflict { kind: kind.to_owned(), name: name.clone() }) } else { Ok(()) }
+        if taken {
+            Err(ChangeError::NameConflict { kind: kind.to_owned(), name: name.clone() })
+        } else {
+            Ok(())
+        }
     }
 
     /// A port that was free when the change was proposed may be taken by now. Only newly requested ports are
     /// checked, so a service that has its ports is never refused.
-    fn check_ports(&self, object: &Object) -> Result<(), Refusal> {
+    fn check_ports(&self, object: &Object) -> Result<(), ChangeError> {
         let Object::Service(new) = object else { return Ok(()) };
         let old = self.service(&new.id);
         let had = old.as_ref().map(|old| old.spec.ports()).unwrap_or_default();
@@ -334,7 +341,7 @@ impl State {
             if let Some((holder, _)) = self.holder_of(port, Some(&new.id)) {
                 let service =
                     self.service(&holder).map(|service| service.spec.name.clone()).unwrap_or_default();
-                return Err(Refusal::PortConflict { port: port.published_port, service });
+                return Err(ChangeError::PortConflict { port: port.published_port, service });
             }
         }
         Ok(())
@@ -369,7 +376,7 @@ impl State {
         others.next().map(|(id, mode)| (id.clone(), *mode))
     }
 
-    fn put(&mut self, moment: &Moment, object: &Object) {
+    fn put(&mut self, moment: &LogStamp, object: &Object) {
         let mut object = object.clone();
         match &mut object {
             Object::Cluster(record) => {
@@ -454,7 +461,7 @@ impl State {
                 let old = self.configs.insert(Arc::clone(&config));
                 self.indexes.accounts.config(old.as_deref(), Some(&config));
             }
-            Object::Right(entry) => drop(self.rights.insert(Arc::new(*entry))),
+            Object::Right(entry) => drop(self.rbac.insert(Arc::new(*entry))),
             Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
                 let run = Arc::new(*run);
@@ -537,7 +544,7 @@ impl State {
                 let old = self.configs.remove(id.as_str());
                 self.indexes.accounts.config(old.as_deref(), None);
             }
-            ObjectRef::Right(key) => drop(self.rights.remove(key)),
+            ObjectRef::Right(key) => drop(self.rbac.remove(key)),
             ObjectRef::Job(id) => {
                 self.jobs.remove(id.as_str());
                 self.forget_if_gone(id);
@@ -558,7 +565,7 @@ impl State {
     }
 
     /// Records an observed status.
-    pub(crate) fn observe(&mut self, moment: &Moment, task: &TaskId, status: &TaskStatus) {
+    pub(crate) fn observe(&mut self, moment: &LogStamp, task: &TaskId, status: &TaskStatus) {
         let Some(handle) = self.tasks.handle(task.as_str()) else { return };
         let forward = |old: &Task| moves_forward(&old.status, status);
         self.advance(moment, handle, forward, |task| {
@@ -573,7 +580,7 @@ impl State {
     }
 
     /// Moves the desired state forward.
-    pub(crate) fn desire(&mut self, moment: &Moment, task: &TaskId, state: TaskState) {
+    pub(crate) fn desire(&mut self, moment: &LogStamp, task: &TaskId, state: TaskState) {
         let Some(handle) = self.tasks.handle(task.as_str()) else { return };
         let forward = |old: &Task| old.desired_state < state;
         self.advance(moment, handle, forward, |task| task.desired_state = state);
@@ -581,7 +588,7 @@ impl State {
 
     fn advance(
         &mut self,
-        moment: &Moment,
+        moment: &LogStamp,
         handle: Handle,
         forward: impl FnOnce(&Task) -> bool,
         change: impl FnOnce(&mut Task),
@@ -622,12 +629,12 @@ pub(crate) struct Placement<'p> {
 
 /// The place of a batch in the log, and its time.
 #[derive(Debug)]
-pub(crate) struct Moment {
+pub(crate) struct LogStamp {
     pub index: u64,
     pub now: Time,
 }
 
-impl Moment {
+impl LogStamp {
     fn mark(&self, version: &mut Version, created: &mut Option<Time>, updated: &mut Option<Time>) {
         *version = Version { index: self.index };
         *updated = Some(self.now);

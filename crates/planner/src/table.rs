@@ -9,15 +9,15 @@
 //! handle does. Handles are valid only in this copy of the table and in copies made from it. They are never
 //! written to disk.
 
-use crate::numbers::Numbers;
+use crate::number_set::NumberSet;
 use crate::radix::{Differing, Iter, Radix};
 use std::sync::Arc;
 
 /// If there are more objects per bucket than this, the number of buckets is raised. A lookup searches its
 /// bucket from the start.
-const LOAD: usize = 16;
+const MAX_LOAD_FACTOR: usize = 16;
 /// Factor by which the number of buckets grows.
-const GROWTH: u32 = 4;
+const GROWTH_FACTOR: u32 = 4;
 
 /// The position of an object in a table.
 pub type Handle = u32;
@@ -36,7 +36,7 @@ pub struct Table<T> {
     buckets: Radix<Vec<(u32, Handle)>>,
     bucket_count: u32,
     /// Free handles below `end`.
-    free: Numbers,
+    free: NumberSet,
     end: Handle,
     len: usize,
 }
@@ -60,7 +60,7 @@ impl<T> Default for Table<T> {
             objects: Radix::default(),
             buckets: Radix::default(),
             bucket_count: 1,
-            free: Numbers::default(),
+            free: NumberSet::default(),
             end: 0,
             len: 0,
         }
@@ -89,7 +89,7 @@ impl<T: Keyed> Table<T> {
 
     /// The object with this id.
     pub fn get(&self, key: &str) -> Option<&Arc<T>> {
-        self.find(key, Hash::of(key)).map(|(_, object)| object)
+        self.find(key, Hash::from_key(key)).map(|(_, object)| object)
     }
 
     /// Whether there is an object with this id.
@@ -126,7 +126,7 @@ impl<T: Keyed> Table<T> {
 
     /// The handle of the object with this id.
     pub(crate) fn handle(&self, key: &str) -> Option<Handle> {
-        self.find(key, Hash::of(key)).map(|(handle, _)| handle)
+        self.find(key, Hash::from_key(key)).map(|(handle, _)| handle)
     }
 
     /// The object of a handle.
@@ -135,8 +135,8 @@ impl<T: Keyed> Table<T> {
     }
 
     /// The objects of a set of handles.
-    pub(crate) fn listed<'t>(&'t self, handles: Option<&'t Numbers>) -> impl Iterator<Item = &'t Arc<T>> {
-        handles.into_iter().flat_map(Numbers::iter).filter_map(|handle| self.at(handle))
+    pub(crate) fn listed<'t>(&'t self, handles: Option<&'t NumberSet>) -> impl Iterator<Item = &'t Arc<T>> {
+        handles.into_iter().flat_map(NumberSet::iter).filter_map(|handle| self.at(handle))
     }
 
     /// Removes an object, and returns it with the handle that it had.
@@ -152,7 +152,7 @@ impl<T: Keyed> Table<T> {
 
     /// Inserts an object. Returns its handle, and the object that it replaced.
     pub(crate) fn put(&mut self, object: Arc<T>) -> (Handle, Option<Arc<T>>) {
-        let hash = Hash::of(object.key());
+        let hash = Hash::from_key(object.key());
         if let Some((handle, _)) = self.find(object.key(), hash) {
             return (handle, self.objects.set(handle, object));
         }
@@ -176,7 +176,7 @@ impl<T: Keyed> Table<T> {
     /// Removes and returns the object of a handle.
     pub(crate) fn remove_at(&mut self, handle: Handle) -> Option<Arc<T>> {
         let object = self.objects.take(handle)?;
-        let bucket = Hash::of(object.key()).bucket(self.bucket_count);
+        let bucket = Hash::from_key(object.key()).bucket(self.bucket_count);
         if let Some(bucket) = self.buckets.get_mut(bucket) {
             Arc::make_mut(bucket).retain(|(_, other)| *other != handle);
         }
@@ -219,14 +219,14 @@ impl<T: Keyed> Table<T> {
 
     fn grow(&mut self) {
         let count = usize::try_from(self.bucket_count).unwrap_or(usize::MAX);
-        if self.len < count.saturating_mul(LOAD) {
+        if self.len < count.saturating_mul(MAX_LOAD_FACTOR) {
             return;
         }
-        let count = self.bucket_count.saturating_mul(GROWTH);
+        let count = self.bucket_count.saturating_mul(GROWTH_FACTOR);
         let mut buckets = Radix::default();
         self.objects.differences(&Radix::default(), &mut |handle, _, object| {
             if let Some(object) = object {
-                let hash = Hash::of(object.key());
+                let hash = Hash::from_key(object.key());
                 list(&mut buckets, hash.bucket(count), (hash.tag(), handle));
             }
         });
@@ -280,26 +280,26 @@ impl<T: Keyed> FromIterator<T> for Table<T> {
 
 /// The objects of a new table. If very many are put in one by one between other work, each finds its bucket outside the
 /// processor's cache.
-pub(crate) struct Filling<T>(Vec<(Hash, Arc<T>)>);
+pub(crate) struct TableBuilder<T>(Vec<(Hash, Arc<T>)>);
 
-impl<T> Default for Filling<T> {
+impl<T> Default for TableBuilder<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T: Keyed> Filling<T> {
+impl<T: Keyed> TableBuilder<T> {
     /// Adds an object. Returns the handle that it will have.
     pub fn push(&mut self, object: Arc<T>) -> Handle {
-        self.0.push((Hash::of(object.key()), object));
+        self.0.push((Hash::from_key(object.key()), object));
         Handle::try_from(self.0.len() - 1).unwrap_or(Handle::MAX)
     }
 
     /// The table, and the objects that are not in it because an earlier one has their key.
     pub fn finish(self) -> (Table<T>, Vec<Arc<T>>) {
         let (mut table, mut repeated) = (Table::<T>::default(), Vec::new());
-        while table.bucket_count as usize * LOAD < self.0.len() {
-            table.bucket_count *= GROWTH;
+        while table.bucket_count as usize * MAX_LOAD_FACTOR < self.0.len() {
+            table.bucket_count *= GROWTH_FACTOR;
         }
         let mut buckets: Vec<Vec<(u32, Handle)>> = vec![Vec::new(); table.bucket_count as usize];
         for (handle, (hash, object)) in (0..).zip(self.0) {
@@ -330,7 +330,7 @@ impl Hash {
     /// Multiplies and folds eight bytes at a time. The result is the same on every machine and in every
     /// version, because the order of a plan must not depend on the process. Ids are random and generated by
     /// us, so nobody can fill one bucket on purpose.
-    fn of(key: &str) -> Self {
+    fn from_key(key: &str) -> Self {
         let mut hash = key.len() as u64;
         for chunk in key.as_bytes().chunks(8) {
             let mut word = [0; 8];
@@ -357,9 +357,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[derive(Debug, Clone, PartialEq)]
-    struct Thing(String, u32);
+    struct TestObject(String, u32);
 
-    impl Keyed for Thing {
+    impl Keyed for TestObject {
         fn key(&self) -> &str {
             &self.0
         }
@@ -375,9 +375,9 @@ mod tests {
             seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             let key = format!("k{}", seed >> 22);
             if seed.is_multiple_of(3) {
-                assert_eq!(table.remove(&key).map(|t: Arc<Thing>| t.1), map.remove(&key));
+                assert_eq!(table.remove(&key).map(|t: Arc<TestObject>| t.1), map.remove(&key));
             } else {
-                let old = table.insert(Arc::new(Thing(key.clone(), step)));
+                let old = table.insert(Arc::new(TestObject(key.clone(), step)));
                 assert_eq!(old.map(|t| t.1), map.insert(key, step));
             }
             if step % 1000 == 0 {
@@ -394,13 +394,13 @@ mod tests {
 
     #[test]
     fn a_table_that_is_filled_at_once_is_like_any_other() {
-        let thing = |number: u32| Thing(format!("k{number}"), number);
+        let thing = |number: u32| TestObject(format!("k{number}"), number);
         for count in [1, 15, 16, 17, 5000] {
-            let mut filling = Filling::default();
+            let mut filling = TableBuilder::default();
             (0..count).for_each(|number| assert_eq!(filling.push(Arc::new(thing(number))), number));
-            filling.push(Arc::new(Thing("k0".into(), 7)));
+            filling.push(Arc::new(TestObject("k0".into(), 7)));
             let (mut table, repeated) = filling.finish();
-            assert_eq!(repeated, [Arc::new(Thing("k0".into(), 7))]);
+            assert_eq!(repeated, [Arc::new(TestObject("k0".into(), 7))]);
             for number in count..count * 5 {
                 assert_eq!(table.put(Arc::new(thing(number))), (number, None));
             }
@@ -411,7 +411,7 @@ mod tests {
 
     #[test]
     fn an_object_is_changed_in_place_only_in_its_own_copy() {
-        let mut table: Table<Thing> = [Thing("a".into(), 1)].into_iter().collect();
+        let mut table: Table<TestObject> = [TestObject("a".into(), 1)].into_iter().collect();
         let copy = table.clone();
         if let Some(thing) = table.get_mut("a") {
             thing.1 = 2;

@@ -26,4 +26,4 @@ pub(crate) use amounts::{Amounts, Resource};
 pub(crate) use ledger::Ledger;
 pub use quota::KIND;
 pub(crate) use quota::{Quota, check};
-pub use view::{Figures, Standing, standing, standings};
+pub use view::{QuotaStatus, QuotaValues, quota_status, quota_statuses};

@@ -4,32 +4,32 @@
 //! [`crate::edit`].
 
 mod data;
+mod error;
 mod handover;
 mod job;
 mod network;
 mod node;
-mod refusal;
 mod service;
 mod swarm;
 
 pub use data::{config_remove, config_spec, secret_remove, secret_spec};
+pub(crate) use error::name_conflict;
+pub use error::{Kind, ValidationError};
 pub(crate) use handover::check_nodes as check_nodes_hand_over;
 pub use job::job_times;
 pub use network::{network_remove, network_spec};
 pub use node::{node_remove, node_update};
-pub(crate) use refusal::name_conflict;
-pub use refusal::{Invalid, Kind};
 pub(crate) use service::is_spread;
 pub use service::{returned_spec, service_spec, service_warnings};
 pub use swarm::swarm_spec;
 
-pub(crate) fn spec<T>(sentence: impl Into<String>) -> Result<T, Invalid> {
-    Err(Invalid::Spec(sentence.into()))
+pub(crate) fn spec<T>(sentence: impl Into<String>) -> Result<T, ValidationError> {
+    Err(ValidationError::Spec(sentence.into()))
 }
 
 /// The rule for names of services, networks and the cluster: each must be valid in a DNS name (SwarmKit's
 /// `validateAnnotations`).
-fn check_dns_name(name: &str) -> Result<(), Invalid> {
+fn check_dns_name(name: &str) -> Result<(), ValidationError> {
     if name.is_empty() {
         return spec("meta: name must be provided");
     }

@@ -15,7 +15,7 @@ pub(crate) enum Address {
     /// A socket of the host.
     Unix(PathBuf),
     /// A socket beneath a folder that a managed plug-in writes, as this user.
-    Beneath { folder: PathBuf, socket: PathBuf, user: u32 },
+    Beneath { dir: PathBuf, socket: PathBuf, user: u32 },
     /// `HOST:PORT`, with or without TLS.
     Tcp { authority: String, tls: Option<Arc<rustls::ClientConfig>> },
 }
@@ -31,8 +31,8 @@ impl Address {
                 let socket = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
                 connect_checked(socket, None).await
             }
-            Address::Beneath { folder, socket, user } => {
-                let opened = Root::open(folder).and_then(|root| root.open_path(socket, Links::Follow));
+            Address::Beneath { dir, socket, user } => {
+                let opened = Root::open(dir).and_then(|root| root.open_path(socket, Links::Follow));
                 let opened = opened.map_err(|error| io::Error::from(error.kind()))?;
                 connect_checked(opened, Some(*user)).await
             }
@@ -66,15 +66,15 @@ pub(crate) fn check_owner(owner: u32) -> io::Result<()> {
     if owner == 0 || owner == rustix::process::geteuid().as_raw() {
         return Ok(());
     }
-    let why = format!("it belongs to user {owner}, who is neither root nor the daemon's user");
-    Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+    let reason = format!("it belongs to user {owner}, who is neither root nor the daemon's user");
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Address::Unix(path) => path.display().fmt(f),
-            Address::Beneath { folder, socket, .. } => folder.join(socket).display().fmt(f),
+            Address::Beneath { dir, socket, .. } => dir.join(socket).display().fmt(f),
             Address::Tcp { authority, .. } => authority.fmt(f),
         }
     }

@@ -23,11 +23,11 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) const ACTIVATE: &str = "Plugin.Activate";
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 /// Enough for a list of 50 000 volumes.
-const LONGEST_ANSWER: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// So many characters of a plug-in's words go into an error.
-const LONGEST_REASON: usize = 1000;
+const MAX_REASON_CHARS: usize = 1000;
 /// How long a call waits for a managed plug-in that is being started again.
-const RESTART: Duration = Duration::from_secs(10);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A plug-in that can be called. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -35,9 +35,9 @@ pub struct Plugin {
     name: Arc<str>,
     address: Arc<Address>,
     managed: Option<Arc<Managed>>,
-    patience: Duration,
+    timeout: Duration,
     /// A permit for each call that may wait for it.
-    pub(crate) room: Option<Arc<Semaphore>>,
+    pub(crate) call_limit: Option<Arc<Semaphore>>,
 }
 
 /// A plug-in that the engine runs, as far as its callers need to know it.
@@ -62,9 +62,9 @@ pub struct Managed {
 }
 
 /// A path of a plug-in, on the host. A managed plug-in writes everything beneath `root`, so `inside` must be resolved
-/// beneath it ([`Place::open`]).
+/// beneath it ([`HostPath::open`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct HostPath {
     /// A folder of the host.
     pub root: PathBuf,
     /// The rest of the path, relative.
@@ -73,19 +73,19 @@ pub struct Place {
 
 /// An answer of which nothing is needed but its success.
 #[derive(Debug, Default, Deserialize)]
-pub struct Nothing {}
+pub struct EmptyResponse {}
 
 /// Volumes and networks say `Err`, and address pools say `Error`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Complaint {
+struct ErrorResponse {
     err: String,
     error: String,
 }
 
-impl Place {
+impl HostPath {
     /// A folder of the host.
-    pub fn of(root: PathBuf) -> Self {
+    pub fn from_root(root: PathBuf) -> Self {
         Self { root, inside: PathBuf::new() }
     }
 
@@ -102,16 +102,16 @@ impl Managed {
 }
 
 impl Plugin {
-    pub(crate) fn found(name: &str, address: Address, patience: Duration) -> Self {
-        Self { name: name.into(), address: Arc::new(address), managed: None, patience, room: None }
+    pub(crate) fn found(name: &str, address: Address, timeout: Duration) -> Self {
+        Self { name: name.into(), address: Arc::new(address), managed: None, timeout, call_limit: None }
     }
 
     /// The plug-in that listens there.
-    pub fn managed(managed: Managed, patience: Duration) -> Self {
+    pub fn managed(managed: Managed, timeout: Duration) -> Self {
         let socket = Path::new("plugins").join(&managed.socket);
-        let address = Address::Beneath { folder: managed.shared.clone(), socket, user: managed.user };
+        let address = Address::Beneath { dir: managed.shared.clone(), socket, user: managed.user };
         let name = managed.name.as_str().into();
-        Self { name, address: Arc::new(address), managed: Some(Arc::new(managed)), patience, room: None }
+        Self { name, address: Arc::new(address), managed: Some(Arc::new(managed)), timeout, call_limit: None }
     }
 
     /// Its name. That of a managed plug-in has a tag.
@@ -125,17 +125,17 @@ impl Plugin {
     }
 
     /// How long a call may take.
-    pub fn patience(&self) -> Duration {
-        self.patience
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// The same plug-in, for calls that wait at most so long.
-    pub fn within(&self, patience: Duration) -> Self {
-        Self { patience: self.patience.min(patience), ..self.clone() }
+    pub fn within(&self, timeout: Duration) -> Self {
+        Self { timeout: self.timeout.min(timeout), ..self.clone() }
     }
 
     /// Where an absolute path of the plug-in is on the host.
-    pub fn place(&self, path: &Path) -> Place {
+    pub fn host_path(&self, path: &Path) -> HostPath {
         let mounts = self.managed.iter().flat_map(|managed| {
             let propagated = managed.propagated.as_ref().map(|(inside, host)| (inside.as_path(), host));
             let others = [(Path::new(Managed::SHARED), &managed.shared), (Path::new("/"), &managed.rootfs)];
@@ -143,8 +143,8 @@ impl Plugin {
         });
         let mut places = mounts.filter_map(|(inside, host)| Some((host, path.strip_prefix(inside).ok()?)));
         match places.next() {
-            Some((root, inside)) => Place { root: root.clone(), inside: inside.to_owned() },
-            None => Place { root: "/".into(), inside: path.strip_prefix("/").unwrap_or(path).to_owned() },
+            Some((root, inside)) => HostPath { root: root.clone(), inside: inside.to_owned() },
+            None => HostPath { root: "/".into(), inside: path.strip_prefix("/").unwrap_or(path).to_owned() },
         }
     }
 
@@ -166,23 +166,25 @@ impl Plugin {
     }
 
     /// Makes a call whose answer is a stream of any length. `patience` is for its beginning, and for each piece.
-    pub async fn stream(&self, method: &str, request: &impl Serialize, patience: Duration) -> Result<Stream> {
+    pub async fn stream(&self, method: &str, request: &impl Serialize, timeout: Duration) -> Result<Stream> {
         let request = serde_json::to_vec(request).map_err(|error| self.invalid(method, error))?;
         let begun = async {
             let (answer, driver) = ask(self.connect_in_time().await?, method, request).await?;
             if answer.status() != StatusCode::OK {
-                return Err(read::<Nothing>(whole(answer).await?).err().unwrap_or(Failure::Unknown));
+                return Err(read::<EmptyResponse>(read_body(answer).await?)
+                    .err()
+                    .unwrap_or(Failure::Unknown));
             }
             let (plugin, method) = (self.clone(), method.to_owned());
-            Ok(Stream { plugin, method, patience, body: answer.into_body(), _driver: driver })
+            Ok(Stream { plugin, method, timeout, body: answer.into_body(), _driver: driver })
         };
-        let begun = tokio::time::timeout(patience, begun).await.unwrap_or(Err(Failure::Silent(patience)));
+        let begun = tokio::time::timeout(timeout, begun).await.unwrap_or(Err(Failure::Silent(timeout)));
         begun.map_err(|source| self.failed(method, source))
     }
 
     /// The error for an answer that cannot be true.
-    pub fn invalid(&self, method: &str, why: impl ToString) -> Error {
-        self.failed(method, Failure::Invalid(shortened(&why.to_string())))
+    pub fn invalid(&self, method: &str, reason: impl ToString) -> Error {
+        self.failed(method, Failure::Invalid(shortened(&reason.to_string())))
     }
 
     fn failed(&self, method: &str, source: Failure) -> Error {
@@ -195,13 +197,13 @@ impl Plugin {
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<(StatusCode, Bytes), Failure>> {
         Box::pin(async move {
-            let permit = self.room.as_deref().map(Semaphore::try_acquire).transpose();
+            let permit = self.call_limit.as_deref().map(Semaphore::try_acquire).transpose();
             let _permit = permit
                 .map_err(|_| self.unreachable(std::io::Error::other("too many calls wait for its answer")))?;
             let (began, connection) = (Instant::now(), self.connect_in_time().await?);
-            let left = self.patience.saturating_sub(began.elapsed());
+            let left = self.timeout.saturating_sub(began.elapsed());
             let answer = tokio::time::timeout(left, post(connection, method, body)).await;
-            answer.map_err(|_| Failure::Silent(self.patience))?
+            answer.map_err(|_| Failure::Silent(self.timeout))?
         })
     }
 
@@ -210,13 +212,13 @@ impl Plugin {
     }
 
     async fn connect_in_time(&self) -> Result<Box<dyn Connection>, Failure> {
-        let connected = tokio::time::timeout(self.patience, self.connect()).await;
+        let connected = tokio::time::timeout(self.timeout, self.connect()).await;
         connected.unwrap_or_else(|late| Err(late.into())).map_err(|source| self.unreachable(source))
     }
 
     async fn connect(&self) -> std::io::Result<Box<dyn Connection>> {
         use std::io::ErrorKind::{ConnectionRefused, NotFound};
-        let end = Instant::now() + RESTART.min(self.patience / 2);
+        let end = Instant::now() + RESTART_TIMEOUT.min(self.timeout / 2);
         loop {
             match self.address.connect().await {
                 Err(error)
@@ -241,7 +243,7 @@ type Driver = AbortOnDropHandle<hyper::Result<()>>;
 pub struct Stream {
     plugin: Plugin,
     method: String,
-    patience: Duration,
+    timeout: Duration,
     body: Incoming,
     _driver: Driver,
 }
@@ -249,18 +251,18 @@ pub struct Stream {
 impl Stream {
     /// The next bytes; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        let failure = match tokio::time::timeout(self.patience, self.body.frame()).await {
+        let failure = match tokio::time::timeout(self.timeout, self.body.frame()).await {
             Ok(None) => return Ok(None),
             Ok(Some(Ok(frame))) => return Ok(Some(frame.into_data().unwrap_or_default())),
             Ok(Some(Err(error))) => Failure::Broken(error.into()),
-            Err(_) => Failure::Silent(self.patience),
+            Err(_) => Failure::Silent(self.timeout),
         };
         Err(self.plugin.failed(&self.method, failure))
     }
 
     /// The error for bytes that cannot be true.
-    pub fn invalid(&self, why: impl ToString) -> Error {
-        self.plugin.invalid(&self.method, why)
+    pub fn invalid(&self, reason: impl ToString) -> Error {
+        self.plugin.invalid(&self.method, reason)
     }
 }
 
@@ -270,7 +272,7 @@ async fn post(
     body: Vec<u8>,
 ) -> Result<(StatusCode, Bytes), Failure> {
     let (answer, _driver) = ask(connection, method, body).await?;
-    whole(answer).await
+    read_body(answer).await
 }
 
 async fn ask(
@@ -293,19 +295,19 @@ async fn ask(
     Ok((sender.send_request(request).await.map_err(broken)?, driver))
 }
 
-async fn whole(answer: Response<Incoming>) -> Result<(StatusCode, Bytes), Failure> {
+async fn read_body(answer: Response<Incoming>) -> Result<(StatusCode, Bytes), Failure> {
     let (head, body) = answer.into_parts();
-    match Limited::new(body, LONGEST_ANSWER).collect().await {
+    match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
         Ok(body) => Ok((head.status, body.to_bytes())),
-        Err(error) if error.is::<LengthLimitError>() => Err(Failure::TooLong(LONGEST_ANSWER)),
+        Err(error) if error.is::<LengthLimitError>() => Err(Failure::TooLong(MAX_RESPONSE_BYTES)),
         Err(error) => Err(Failure::Broken(error)),
     }
 }
 
 fn read<A: DeserializeOwned>((status, body): (StatusCode, Bytes)) -> Result<A, Failure> {
     let text: &[u8] = if body.trim_ascii().is_empty() { b"{}" } else { &body };
-    let complaint = json::from_slice::<Complaint>(text).unwrap_or_default();
-    if let Some(reason) = [complaint.err, complaint.error].iter().find(|reason| !reason.is_empty()) {
+    let warning = json::from_slice::<ErrorResponse>(text).unwrap_or_default();
+    if let Some(reason) = [warning.err, warning.error].iter().find(|reason| !reason.is_empty()) {
         return Err(Failure::Refused(shortened(reason)));
     }
     match status {
@@ -320,7 +322,7 @@ fn read<A: DeserializeOwned>((status, body): (StatusCode, Bytes)) -> Result<A, F
 /// A plug-in's words as one line, for a terminal or a log.
 fn shortened(words: &str) -> String {
     let mut rest = words.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    let mut line: String = rest.by_ref().take(LONGEST_REASON).collect();
+    let mut line: String = rest.by_ref().take(MAX_REASON_CHARS).collect();
     line.extend(rest.next().map(|_| '…'));
     line
 }
@@ -331,7 +333,7 @@ mod tests {
 
     fn answer(status: u16, body: &str) -> String {
         let status = StatusCode::from_u16(status).unwrap();
-        let read = read::<Nothing>((status, Bytes::from(body.to_owned())));
+        let read = read::<EmptyResponse>((status, Bytes::from(body.to_owned())));
         read.map_or_else(|failure| failure.to_string(), |_| "ok".to_owned())
     }
 
@@ -346,11 +348,11 @@ mod tests {
         assert_eq!(answer(404, "404 page not found"), "it does not know this call");
         assert_eq!(answer(502, "boom"), "status 502 Bad Gateway boom");
         assert!(answer(200, "<html>").starts_with("invalid answer"));
-        assert_eq!(answer(500, &"x".repeat(5000)).chars().count(), LONGEST_REASON + 1);
+        assert_eq!(answer(500, &"x".repeat(5000)).chars().count(), MAX_REASON_CHARS + 1);
     }
 
     #[test]
-    fn a_path_of_a_managed_plugin_lies_beneath_one_of_its_folders() {
+    fn a_path_of_a_managed_plugin_lies_beneath_one_of_its_directories() {
         let managed = Managed {
             name: "p:latest".into(),
             kinds: Vec::new(),
@@ -367,7 +369,10 @@ mod tests {
             ("/mnt/volumes2", "/rootfs", "mnt/volumes2"),
             ("/run/docker/logging/x", "/shared", "logging/x"),
         ] {
-            assert_eq!(plugin.place(Path::new(path)), Place { root: root.into(), inside: inside.into() });
+            assert_eq!(
+                plugin.host_path(Path::new(path)),
+                HostPath { root: root.into(), inside: inside.into() }
+            );
         }
     }
 }

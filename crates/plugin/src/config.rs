@@ -223,7 +223,7 @@ pub struct Invalid(String);
 impl Config {
     /// Reads a `config.json`, and refuses what could never run.
     pub fn parse(text: &[u8]) -> Result<Self, Invalid> {
-        let invalid = |why: String| Invalid(format!("invalid plugin configuration: {why}"));
+        let invalid = |reason: String| Invalid(format!("invalid plugin configuration: {reason}"));
         let config: Self =
             gantry_model::json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
         let socket = &config.interface.socket;
@@ -243,7 +243,7 @@ impl Config {
 
     /// What it does, as far as Gantry knows such plug-ins.
     pub fn kinds(&self) -> Vec<Kind> {
-        self.interface.types.iter().filter_map(|word| Kind::of(capability(word)?)).collect()
+        self.interface.types.iter().filter_map(|word| Kind::from_capability(capability(word)?)).collect()
     }
 
     /// Whether one of its types has this capability, such as `volumedriver`.
@@ -311,7 +311,7 @@ fn capability(word: &str) -> Option<&str> {
 
 impl Settings {
     /// The defaults of a plug-in.
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         let assigned = |it: &Variable| Some(format!("{}={}", it.name, it.value.as_ref()?));
         Self {
             mounts: config.mounts.clone(),
@@ -360,8 +360,8 @@ impl Settings {
 
     /// The settings for a new version: its defaults, with what the user had changed, as far as that can still be set.
     pub fn upgraded(&self, old: &Config, new: &Config) -> Self {
-        let defaults = Self::of(old).assignments(old);
-        let mut settings = Self::of(new);
+        let defaults = Self::from_config(old).assignments(old);
+        let mut settings = Self::from_config(new);
         for changed in self.assignments(old).iter().filter(|it| !defaults.contains(it)) {
             let _gone = settings.set(new, changed);
         }
@@ -401,15 +401,15 @@ mod tests {
     #[test]
     fn only_what_is_settable_is_set_and_an_upgrade_keeps_it() {
         let old = config("0");
-        let mut settings = Settings::of(&old);
+        let mut settings = Settings::from_config(&old);
         for assignment in ["my.key=a=b", "state.source=/b", "args=-v  -x"] {
             settings.set(&old, assignment).unwrap();
         }
-        for (assignment, why) in
+        for (assignment, reason) in
             [("FIXED=secret", "not settable"), ("state.path=secret", "not found"), ("=secret", "not found")]
         {
             let refusal = settings.set(&old, assignment).unwrap_err().to_string();
-            assert!(refusal.contains(why) && !refusal.contains("secret"), "{refusal}");
+            assert!(refusal.contains(reason) && !refusal.contains("secret"), "{refusal}");
         }
         let upgraded = settings.upgraded(&old, &config("2"));
         assert_eq!(upgraded.env, ["DEBUG=2", "FIXED=1", "my.key=a=b"]);

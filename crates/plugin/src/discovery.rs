@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const EXTENSIONS: [&str; 3] = ["sock", "spec", "json"];
-const LONGEST_FILE: u64 = 64 << 10;
+const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// The file of a plug-in. It differs once the file was replaced or changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Sighting {
+pub(crate) struct PluginFile {
     path: PathBuf,
     inode: u64,
     changed: (i64, i64),
@@ -43,7 +43,7 @@ struct Tls {
 }
 
 /// Looks for the file of a plug-in. Sockets count before specifications.
-pub(crate) fn look(folders: &[PathBuf], name: &str) -> Option<Sighting> {
+pub(crate) fn find(dirs: &[PathBuf], name: &str) -> Option<PluginFile> {
     if name.is_empty() || name.starts_with('.') || name.contains('/') {
         return None;
     }
@@ -53,26 +53,26 @@ pub(crate) fn look(folders: &[PathBuf], name: &str) -> Option<Sighting> {
     };
     EXTENSIONS.into_iter().find_map(|extension| {
         let file = format!("{name}.{extension}");
-        let mut paths = folders.iter().flat_map(|folder| [folder.join(&file), folder.join(name).join(&file)]);
+        let mut paths = dirs.iter().flat_map(|dir| [dir.join(&file), dir.join(name).join(&file)]);
         paths.find_map(|path| {
             let file = path.metadata().ok().filter(|file| fits(extension, file))?;
-            Some(Sighting { path, inode: file.ino(), changed: (file.ctime(), file.ctime_nsec()) })
+            Some(PluginFile { path, inode: file.ino(), changed: (file.ctime(), file.ctime_nsec()) })
         })
     })
 }
 
 /// The names of all plug-ins in the folders.
-pub(crate) fn names(folders: &[PathBuf]) -> BTreeSet<String> {
-    let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
+pub(crate) fn names(dirs: &[PathBuf]) -> BTreeSet<String> {
+    let entries = dirs.iter().filter_map(|dir| dir.read_dir().ok()).flatten().flatten();
     let name = |entry: std::fs::DirEntry| {
         let file = entry.file_name().into_string().ok()?;
         let stem = file.rsplit_once('.').filter(|(_, extension)| EXTENSIONS.contains(extension));
         Some(stem.map_or(file.as_str(), |(stem, _)| stem).to_owned())
     };
-    entries.filter_map(name).filter(|name| look(folders, name).is_some()).collect()
+    entries.filter_map(name).filter(|name| find(dirs, name).is_some()).collect()
 }
 
-impl Sighting {
+impl PluginFile {
     /// Where the plug-in listens.
     pub fn address(&self, name: &str) -> Result<Address> {
         if self.path.extension().is_some_and(|extension| extension == "sock") {
@@ -94,7 +94,7 @@ fn read(path: &Path) -> io::Result<Address> {
         return Err(io::Error::other("everybody may write it"));
     }
     let mut text = String::new();
-    file.take(LONGEST_FILE).read_to_string(&mut text)?;
+    file.take(MAX_FILE_BYTES).read_to_string(&mut text)?;
     let Specification { addr, tls } = match path.extension().is_some_and(|extension| extension == "json") {
         true => gantry_model::json::from_slice(text.as_bytes()).map_err(io::Error::other)?,
         false => Specification { addr: text, tls: None },
@@ -154,8 +154,8 @@ mod tests {
 
     #[test]
     fn sockets_and_specifications_are_found_and_nothing_else() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
         std::fs::create_dir(at("deep")).unwrap();
         let _socket = std::os::unix::net::UnixListener::bind(at("deep/deep.sock")).unwrap();
         for (name, text) in [
@@ -169,16 +169,16 @@ mod tests {
             std::fs::write(at(name), text).unwrap();
         }
         std::fs::set_permissions(at("open.spec"), PermissionsExt::from_mode(0o666)).unwrap();
-        let folders = [folder.path().to_owned()];
-        assert_eq!(Vec::from_iter(names(&folders)), ["a.b", "c", "deep", "odd", "open"]);
-        let address = |name: &str| match look(&folders, name).unwrap().address(name) {
+        let dirs = [dir.path().to_owned()];
+        assert_eq!(Vec::from_iter(names(&dirs)), ["a.b", "c", "deep", "odd", "open"]);
+        let address = |name: &str| match find(&dirs, name).unwrap().address(name) {
             Ok(address) => address.to_string(),
             Err(error) => gantry_model::error::chain(&error),
         };
         assert_eq!([address("a.b"), address("c")], ["localhost:9", "/c"]);
         assert!(address("open").ends_with("open.spec: everybody may write it"));
         assert!(address("odd").contains("must begin with unix://"));
-        assert_eq!(look(&folders, "deep/deep"), None);
+        assert_eq!(find(&dirs, "deep/deep"), None);
     }
 
     #[tokio::test]
@@ -202,11 +202,11 @@ mod tests {
                 let _closed = stream.read_to_end(&mut Vec::new()).await;
             }
         });
-        let folder = tempfile::tempdir().unwrap();
-        let config = crate::PluginsConfig { folders: vec![folder.path().to_owned()], ..Default::default() };
-        let plugins = crate::Plugins::open(config, folder.path().join("debts")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let config = crate::PluginsConfig { dirs: vec![dir.path().to_owned()], ..Default::default() };
+        let plugins = crate::Plugins::open(config, dir.path().join("debts")).unwrap();
         for (name, authority) in [("own", own.cert.pem()), ("other", other.cert.pem())] {
-            let path = folder.path().join(format!("{name}.crt"));
+            let path = dir.path().join(format!("{name}.crt"));
             let specification = serde_json::json!({ "Addr": address, "TLSConfig": { "CAFile": path } });
             std::fs::write(path.with_extension("json"), specification.to_string()).unwrap();
             std::fs::write(path, authority).unwrap();

@@ -49,7 +49,7 @@ pub enum Error {
     },
     /// The file of a debt cannot be used.
     #[error("note what is owed to plugins in {}", path.display())]
-    Debts {
+    CleanupLog {
         /// The file or folder.
         path: PathBuf,
         /// The cause.

@@ -38,7 +38,7 @@ impl Kind {
     }
 
     /// The kind with this capability, in any case.
-    pub fn of(capability: &str) -> Option<Kind> {
+    pub fn from_capability(capability: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.capability().eq_ignore_ascii_case(capability))
     }
 }

@@ -6,8 +6,8 @@
 //! | module | what it holds |
 //! |---|---|
 //! | `plugins` | all plug-ins of a node: those that the engine runs, and those that were found and activated |
-//! | `debts` | calls that undo earlier ones. They are made even if the daemon or the plug-in was away meanwhile |
-//! | `ledger` | their record |
+//! | `pending_cleanup` | calls that undo earlier ones. They are made even if the daemon or the plug-in was away meanwhile |
+//! | `cleanup_log` | their record |
 //! | `discovery` | sockets and specification files in folders |
 //! | `client`, `address` | one call, and its connection |
 //! | `config` | what a managed plug-in says about itself, and its settings. Pure |
@@ -16,19 +16,19 @@
 //! [`Stream`]. No lock is held meanwhile. Each error names the plug-in.
 
 mod address;
+mod cleanup_log;
 mod client;
 pub mod config;
-mod debts;
 mod discovery;
 mod error;
 mod kind;
-mod ledger;
+mod pending_cleanup;
 mod plugins;
 
-pub use client::{Managed, Nothing, Place, Plugin, Stream};
-pub use debts::Debts;
+pub use client::{EmptyResponse, HostPath, Managed, Plugin, Stream};
 pub use error::{Error, Failure, Result};
 pub use kind::Kind;
+pub use pending_cleanup::PendingCleanups;
 pub use plugins::{Plugins, PluginsConfig, full_name};
 
 /// Waits for calls in code that blocks. Any thread may do so, whether it belongs to a runtime or not.

@@ -1,11 +1,11 @@
 //! All plug-ins of a node, by kind and name.
 
+use crate::cleanup_log::CleanupLog;
 use crate::client::{ACTIVATE, Managed, Plugin};
-use crate::debts::Debts;
-use crate::discovery::{self, Sighting};
+use crate::discovery::{self, PluginFile};
 use crate::error::{Error, Failure, Result};
 use crate::kind::Kind;
-use crate::ledger::Ledger;
+use crate::pending_cleanup::PendingCleanups;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
@@ -17,28 +17,28 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
 /// How long a question to all plug-ins waits. Its asker may need none of them.
-const SURVEY: Duration = Duration::from_secs(5);
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// For so long a plug-in that has not answered such a question is not asked again.
-const LEFT_OUT: Duration = Duration::from_secs(60);
+const UNRESPONSIVE_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// So many calls may wait for one plug-in. Most have a thread that blocks, and the rest of the daemon needs some, too.
-const WAITING: usize = 256;
+const MAX_PENDING_CALLS: usize = 256;
 
 /// Where plug-ins are, and how long they may take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PluginsConfig {
     /// Folders with sockets and specification files. Earlier ones go first.
-    pub folders: Vec<PathBuf>,
+    pub dirs: Vec<PathBuf>,
     /// The time limit of a call.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Default for PluginsConfig {
     /// Docker's folders, and its limit for mounts.
     fn default() -> Self {
-        let folders =
+        let dirs =
             ["/etc/gantry/plugins", "/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
-        Self { folders: folders.map(PathBuf::from).into(), patience: Duration::from_secs(120) }
+        Self { dirs: dirs.map(PathBuf::from).into(), timeout: Duration::from_secs(120) }
     }
 }
 
@@ -56,14 +56,14 @@ struct Inner {
     /// Since when each plug-in is left out of questions to all.
     silent: Mutex<BTreeMap<String, Instant>>,
     /// The room for calls to each plug-in.
-    rooms: Mutex<BTreeMap<String, Arc<Semaphore>>>,
-    ledger: Ledger,
+    call_limits: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    cleanup_log: CleanupLog,
 }
 
 #[derive(Debug, Clone)]
 struct Activated {
     /// A plug-in with another file is another process, which waits for its own activation.
-    sighting: Sighting,
+    sighting: PluginFile,
     plugin: Plugin,
     kinds: Vec<Kind>,
 }
@@ -86,43 +86,43 @@ pub fn full_name(name: &str) -> String {
 
 impl Default for Plugins {
     fn default() -> Self {
-        Self::new(PluginsConfig { folders: Vec::new(), ..PluginsConfig::default() }, Ledger::default())
+        Self::new(PluginsConfig { dirs: Vec::new(), ..PluginsConfig::default() }, CleanupLog::default())
     }
 }
 
 impl Plugins {
     /// Reads the debts in a folder. No plug-in is asked yet.
-    pub fn open(config: PluginsConfig, debts: PathBuf) -> Result<Self> {
-        Ok(Self::new(config, Ledger::open(debts)?))
+    pub fn open(config: PluginsConfig, cleanups: PathBuf) -> Result<Self> {
+        Ok(Self::new(config, CleanupLog::open(cleanups)?))
     }
 
-    fn new(config: PluginsConfig, ledger: Ledger) -> Self {
-        let (managed, activated, silent, rooms) = Default::default();
-        Self { inner: Arc::new(Inner { config, managed, activated, silent, rooms, ledger }) }
+    fn new(config: PluginsConfig, cleanup_log: CleanupLog) -> Self {
+        let (managed, activated, silent, call_limits) = Default::default();
+        Self { inner: Arc::new(Inner { config, managed, activated, silent, call_limits, cleanup_log }) }
     }
 
     /// What is owed to them.
-    pub fn debts(&self) -> Debts<'_> {
-        Debts { plugins: self, ledger: &self.inner.ledger }
+    pub fn pending_cleanups(&self) -> PendingCleanups<'_> {
+        PendingCleanups { plugins: self, log: &self.inner.cleanup_log }
     }
 
     /// The plug-in of a kind with this name. One that is not managed is activated first.
     pub fn find<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, Result<Plugin>> {
-        Box::pin(async move { self.find_within(kind, name, self.inner.config.patience).await })
+        Box::pin(async move { self.find_within(kind, name, self.inner.config.timeout).await })
     }
 
-    async fn find_within(&self, kind: Kind, name: &str, patience: Duration) -> Result<Plugin> {
+    async fn find_within(&self, kind: Kind, name: &str, timeout: Duration) -> Result<Plugin> {
         let managed = self.known_as(name).and_then(|name| self.inner.managed.borrow().get(&name).cloned());
         let (mut plugin, kinds) = match managed {
             Some(Managed { name, pid: None, .. }) => return Err(Error::Disabled(name)),
-            Some(managed) => (Plugin::managed(managed.clone(), self.inner.config.patience), managed.kinds),
-            None => self.activate(name, patience).await.map(|found| (found.plugin, found.kinds))?,
+            Some(managed) => (Plugin::managed(managed.clone(), self.inner.config.timeout), managed.kinds),
+            None => self.activate(name, timeout).await.map(|found| (found.plugin, found.kinds))?,
         };
         // The API's requests wait without a thread, and there may be any number of them.
         if kind != Kind::Authorization {
-            let room = || Arc::new(Semaphore::new(WAITING));
-            plugin.room = Some(Arc::clone(
-                lock(&self.inner.rooms).entry(plugin.name().to_owned()).or_insert_with(room),
+            let room = || Arc::new(Semaphore::new(MAX_PENDING_CALLS));
+            plugin.call_limit = Some(Arc::clone(
+                lock(&self.inner.call_limits).entry(plugin.name().to_owned()).or_insert_with(room),
             ));
         }
         match kinds.contains(&kind) {
@@ -131,17 +131,17 @@ impl Plugins {
         }
     }
 
-    async fn activate(&self, name: &str, patience: Duration) -> Result<Activated> {
-        let sighting = discovery::look(&self.inner.config.folders, name);
+    async fn activate(&self, name: &str, timeout: Duration) -> Result<Activated> {
+        let sighting = discovery::find(&self.inner.config.dirs, name);
         let known = lock(&self.inner.activated).get(name).cloned();
         if let Some(known) = known.filter(|known| Some(&known.sighting) == sighting.as_ref()) {
             return Ok(known);
         }
         lock(&self.inner.activated).remove(name);
         let sighting = sighting.ok_or_else(|| Error::NotFound(name.to_owned()))?;
-        let plugin = Plugin::found(name, sighting.address(name)?, self.inner.config.patience);
-        let manifest: Manifest = plugin.within(patience).call(ACTIVATE, &()).await?;
-        let kinds = manifest.implements.iter().filter_map(|word| Kind::of(word)).collect();
+        let plugin = Plugin::found(name, sighting.address(name)?, self.inner.config.timeout);
+        let manifest: Manifest = plugin.within(timeout).call(ACTIVATE, &()).await?;
+        let kinds = manifest.implements.iter().filter_map(|word| Kind::from_capability(word)).collect();
         let activated = Activated { sighting, plugin, kinds };
         lock(&self.inner.activated).insert(name.to_owned(), activated.clone());
         Ok(activated)
@@ -150,7 +150,7 @@ impl Plugins {
     /// The name by which a plug-in is known, if it exists. One that the administrator has put into a folder goes before a managed
     /// one, which any client of the API can make. Nobody is asked.
     pub fn known_as(&self, name: &str) -> Option<String> {
-        let found = discovery::look(&self.inner.config.folders, name).map(|_| name.to_owned());
+        let found = discovery::find(&self.inner.config.dirs, name).map(|_| name.to_owned());
         found.or_else(|| Some(full_name(name)).filter(|full| self.inner.managed.borrow().contains_key(full)))
     }
 
@@ -172,14 +172,18 @@ impl Plugins {
 
     /// Activates the plug-ins that have appeared in the folders, and forgets those that have left.
     pub async fn discover(&self) {
-        let names = discovery::names(&self.inner.config.folders);
+        let names = discovery::names(&self.inner.config.dirs);
         lock(&self.inner.activated).retain(|name, _| names.contains(name));
-        join_all(names.iter().map(|name| self.unless_silent(name, ACTIVATE, self.activate(name, SURVEY))))
-            .await;
+        join_all(
+            names
+                .iter()
+                .map(|name| self.unless_silent(name, ACTIVATE, self.activate(name, BROADCAST_TIMEOUT))),
+        )
+        .await;
     }
 
     /// Asks all plug-ins of a kind at the same time, with little patience. Returns the answers with their names.
-    pub async fn survey<A: DeserializeOwned>(
+    pub async fn broadcast<A: DeserializeOwned>(
         &self,
         kind: Kind,
         method: &str,
@@ -188,7 +192,11 @@ impl Plugins {
         self.discover().await;
         let ask = |name: String| async move {
             let call = async {
-                self.find_within(kind, &name, SURVEY).await?.within(SURVEY).call(method, request).await
+                self.find_within(kind, &name, BROADCAST_TIMEOUT)
+                    .await?
+                    .within(BROADCAST_TIMEOUT)
+                    .call(method, request)
+                    .await
             };
             let answer = self.unless_silent(&name, method, call).await;
             (name, answer)
@@ -203,13 +211,13 @@ impl Plugins {
         method: &str,
         call: impl Future<Output = Result<A>>,
     ) -> Result<A> {
-        if lock(&self.inner.silent).get(name).is_some_and(|since| since.elapsed() < LEFT_OUT) {
-            let source = Failure::Silent(SURVEY.min(self.inner.config.patience));
+        if lock(&self.inner.silent).get(name).is_some_and(|since| since.elapsed() < UNRESPONSIVE_COOLDOWN) {
+            let source = Failure::Silent(BROADCAST_TIMEOUT.min(self.inner.config.timeout));
             return Err(Error::Call { plugin: name.to_owned(), method: method.to_owned(), source });
         }
         let (began, answer) = (Instant::now(), call.await);
         let has_answered = answer.as_ref().map_or_else(Error::is_refusal, |_| true);
-        if !has_answered && began.elapsed() >= SURVEY.min(self.inner.config.patience) / 4 {
+        if !has_answered && began.elapsed() >= BROADCAST_TIMEOUT.min(self.inner.config.timeout) / 4 {
             lock(&self.inner.silent).insert(name.to_owned(), Instant::now());
         }
         answer

@@ -9,10 +9,10 @@ use tokio_util::sync::CancellationToken;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let (Some(folder), Some(address)) = (arguments.next(), arguments.next()) else {
+    let (Some(dir), Some(address)) = (arguments.next(), arguments.next()) else {
         return Err("usage: serve <folder> <address:port>".into());
     };
-    let registry = Registry::open(folder)?;
+    let registry = Registry::open(dir)?;
     let listener = TcpListener::bind(address).await?;
     println!("listening on {}", listener.local_addr()?);
     let stop = CancellationToken::new();

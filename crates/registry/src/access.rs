@@ -1,7 +1,7 @@
 //! Access: who may do what at the registry, and which challenge a client without the right gets.
 //!
 //! A registry is open to everybody, or to users with a password ([`Users`]), or to clients with an issuer's
-//! token ([`Tokens`]). A [`Warden`] with users decides about everything that these settings do not allow in so many words.
+//! token ([`Tokens`]). A [`ExternalAuthorizer`] with users decides about everything that these settings do not allow in so many words.
 
 use std::sync::Arc;
 
@@ -9,31 +9,31 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 
-use crate::problem::{BASIC, Problem};
+use crate::problem::{BASIC_CHALLENGE, Problem};
 
+pub mod authorizer;
 mod htpasswd;
 mod token;
-pub mod warden;
 
+use authorizer::{AccessAction, AccessRequest, Authorization, Client, ExternalAuthorizer, Unrestricted};
 pub use htpasswd::{HtpasswdError, Users};
 pub use token::{TokenError, Tokens};
-use warden::{Client, Deed, Free, Knock, Pass, Warden};
 
 /// Who may use the registry.
 #[derive(Debug, Default)]
 pub struct Access {
     /// How clients show who they are.
-    pub way: Way,
+    pub method: AuthMethod,
     /// Whether everybody may read repositories whose names they know. Credentials that a client sends are
     /// checked anyway.
     pub anonymous_pull: bool,
     /// Who else has users for it.
-    pub warden: Option<Arc<dyn Warden>>,
+    pub authorizer: Option<Arc<dyn ExternalAuthorizer>>,
 }
 
 /// How clients show who they are.
 #[derive(Debug, Default)]
-pub enum Way {
+pub enum AuthMethod {
     /// Not at all: everybody may do everything.
     #[default]
     Open,
@@ -45,7 +45,7 @@ pub enum Way {
 
 /// What a request wants to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum RequiredAccess {
     /// To learn that this is a registry and that the credentials are right.
     Base,
     /// The list of all repositories.
@@ -65,20 +65,20 @@ pub(crate) const PULL: &[&str] = &["pull"];
 pub(crate) const PUSH: &[&str] = &["pull", "push"];
 pub(crate) const DELETE: &[&str] = &["delete"];
 
-impl Wanted {
+impl RequiredAccess {
     fn only_reads(&self) -> bool {
         match self {
-            Wanted::Base | Wanted::Catalog => false,
-            Wanted::Repositories(scopes) => scopes.iter().all(|scope| scope.actions == PULL),
+            RequiredAccess::Base | RequiredAccess::Catalog => false,
+            RequiredAccess::Repositories(scopes) => scopes.iter().all(|scope| scope.actions == PULL),
         }
     }
 
     /// In the terms of the token specification: `repository:NAME:pull,push …`.
     fn scope(&self) -> Option<String> {
         match self {
-            Wanted::Base => None,
-            Wanted::Catalog => Some("registry:catalog:*".to_owned()),
-            Wanted::Repositories(scopes) => {
+            RequiredAccess::Base => None,
+            RequiredAccess::Catalog => Some("registry:catalog:*".to_owned()),
+            RequiredAccess::Repositories(scopes) => {
                 let texts = scopes
                     .iter()
                     .map(|scope| format!("repository:{}:{}", scope.repository, scope.actions.join(",")));
@@ -92,36 +92,40 @@ impl Access {
     /// Refuses who may not. `knock` has no client yet.
     pub(crate) async fn admit(
         &self,
-        wanted: &Wanted,
+        wanted: &RequiredAccess,
         authorization: Option<&HeaderValue>,
-        knock: Knock<'_>,
-    ) -> Result<Box<dyn Pass>, Problem> {
-        let Some(warden) = self.warden.as_ref().filter(|warden| warden.has_users()) else {
+        knock: AccessRequest<'_>,
+    ) -> Result<Box<dyn Authorization>, Problem> {
+        let Some(authorizer) = self.authorizer.as_ref().filter(|authorizer| authorizer.has_users()) else {
             self.check(wanted, authorization).await?;
-            return Ok(Box::new(Free));
+            return Ok(Box::new(Unrestricted));
         };
         let own =
             async |user, by| Client::Own { user, by, refusal: self.check(wanted, authorization).await.err() };
-        let client = match (&self.way, authorization.and_then(credentials)) {
+        let client = match (&self.method, authorization.and_then(credentials)) {
             _ if authorization.is_none() && self.anonymous_pull && wanted.only_reads() => {
-                return Ok(Box::new(Free));
+                return Ok(Box::new(Unrestricted));
             }
-            (Way::Tokens(_), _) if authorization.is_none() => return Err(self.refusal(wanted, None)),
-            (Way::Tokens(_), _) => own(String::new(), "issuer").await,
-            (Way::Users(users), Some((user, _))) if users.knows(&user) => own(user, "htpasswd").await,
+            (AuthMethod::Tokens(_), _) if authorization.is_none() => return Err(self.refusal(wanted, None)),
+            (AuthMethod::Tokens(_), _) => own(String::new(), "issuer").await,
+            (AuthMethod::Users(users), Some((user, _))) if users.knows(&user) => own(user, "htpasswd").await,
             (_, Some((user, password))) => Client::Password { user, password },
             (_, None) => Client::Anonymous,
         };
         // Nobody notes a pull, so it need not wait for a warden who is not ready.
-        if matches!((&client, knock.deed), (Client::Own { refusal: None, .. }, Deed::Pull(_))) {
-            return Ok(Box::new(Free));
+        if matches!((&client, knock.action), (Client::Own { refusal: None, .. }, AccessAction::Pull(_))) {
+            return Ok(Box::new(Unrestricted));
         }
-        warden.admit(Knock { client, ..knock }).await
+        authorizer.admit(AccessRequest { client, ..knock }).await
     }
 
     /// Decides by the registry's own settings.
-    async fn check(&self, wanted: &Wanted, authorization: Option<&HeaderValue>) -> Result<(), Problem> {
-        if matches!(self.way, Way::Open) {
+    async fn check(
+        &self,
+        wanted: &RequiredAccess,
+        authorization: Option<&HeaderValue>,
+    ) -> Result<(), Problem> {
+        if matches!(self.method, AuthMethod::Open) {
             return Ok(());
         }
         let Some(authorization) = authorization else {
@@ -130,9 +134,9 @@ impl Access {
         };
         let text = authorization.to_str().unwrap_or_default();
         let (scheme, value) = text.split_once(' ').unwrap_or((text, ""));
-        let refused = match &self.way {
-            Way::Open => None,
-            Way::Users(users) => {
+        let refused = match &self.method {
+            AuthMethod::Open => None,
+            AuthMethod::Users(users) => {
                 let given =
                     Some(value).filter(|_| scheme.eq_ignore_ascii_case("basic")).and_then(name_and_password);
                 match given {
@@ -140,7 +144,7 @@ impl Access {
                     _ => Some("invalid_credentials"),
                 }
             }
-            Way::Tokens(tokens) => {
+            AuthMethod::Tokens(tokens) => {
                 let given = Some(value.trim()).filter(|_| scheme.eq_ignore_ascii_case("bearer"));
                 tokens.verify(given.unwrap_or_default(), wanted).err()
             }
@@ -148,10 +152,10 @@ impl Access {
         refused.map_or(Ok(()), |error| Err(self.refusal(wanted, Some(error))))
     }
 
-    fn refusal(&self, wanted: &Wanted, error: Option<&str>) -> Problem {
-        let challenge = match &self.way {
-            Way::Open | Way::Users(_) => BASIC.to_owned(),
-            Way::Tokens(tokens) => tokens.challenge(wanted.scope().as_deref(), error),
+    fn refusal(&self, wanted: &RequiredAccess, error: Option<&str>) -> Problem {
+        let challenge = match &self.method {
+            AuthMethod::Open | AuthMethod::Users(_) => BASIC_CHALLENGE.to_owned(),
+            AuthMethod::Tokens(tokens) => tokens.challenge(wanted.scope().as_deref(), error),
         };
         Problem::Unauthorized(challenge)
     }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use gantry_model::digest::Digest;
 
 use crate::Registry;
-use crate::manifest::{Selector, Served};
+use crate::manifest::{Selector, ServedManifest};
 use crate::problem::Problem;
-use crate::remote::Link;
+use crate::remote::RemoteClient;
 use crate::repository::Name;
 
 mod fill;
@@ -19,31 +19,31 @@ mod fill;
 type Result<T> = std::result::Result<T, Problem>;
 
 /// How long the upstream may take, if the cache has an answer of its own.
-const PATIENCE: Duration = Duration::from_secs(5);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time of a manifest's last use is written no more often.
-const FRESH: Duration = Duration::from_secs(3600);
+const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// What a registry has as a cache.
 #[derive(Debug)]
 pub(crate) struct Cache {
-    pub link: Link,
+    pub link: RemoteClient,
     /// How long an image stays after its last pull.
     pub keep: Duration,
     fills: fill::Fills,
 }
 
 impl Cache {
-    pub fn new(link: Link, keep: Duration) -> Cache {
+    pub fn new(link: RemoteClient, keep: Duration) -> Cache {
         Cache { link, keep, fills: Default::default() }
     }
 
     /// The upstream's answer, or else the cache's own, if it has one.
     async fn or_own<T>(&self, asked: impl Future<Output = Result<T>>, own: Option<T>) -> Result<T> {
         let Some(own) = own else { return asked.await };
-        let reason = match tokio::time::timeout(PATIENCE, asked).await {
+        let reason = match tokio::time::timeout(UPSTREAM_TIMEOUT, asked).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(problem)) => problem.to_string(),
-            Err(_) => format!("no answer within {PATIENCE:?}"),
+            Err(_) => format!("no answer within {UPSTREAM_TIMEOUT:?}"),
         };
         tracing::warn!(upstream = %self.link.remote, reason, "the cache serves what it has");
         Ok(own)
@@ -55,7 +55,7 @@ impl Cache {
         registry: &Arc<Registry>,
         name: &Name,
         selector: &Selector,
-    ) -> Result<Served> {
+    ) -> Result<ServedManifest> {
         let own = match (registry.find(name, selector).await?, selector) {
             (Some(own), Selector::Digest(_)) => Some(own),
             (own, _) => {
@@ -65,7 +65,7 @@ impl Cache {
         };
         let served =
             own.ok_or_else(|| Problem::ManifestUnknown(format!("{selector} at {}", self.link.remote)))?;
-        if served.time.elapsed().is_ok_and(|age| age > FRESH.min(self.keep / 10)) {
+        if served.time.elapsed().is_ok_and(|age| age > TOUCH_INTERVAL.min(self.keep / 10)) {
             let (name, digest) = (name.clone(), served.digest);
             if let Err(problem) =
                 registry.blocking(move |registry| registry.touch_manifest(&name, &digest)).await
@@ -82,7 +82,7 @@ impl Cache {
         name: &Name,
         selector: &Selector,
         known: Option<Digest>,
-    ) -> Result<Option<Served>> {
+    ) -> Result<Option<ServedManifest>> {
         let (peer, text) = (self.link.peer(name).await?, selector.to_string());
         if known.is_none() || peer.digest(&text).await.map_err(|error| self.link.failed(error))? != known {
             let fetched = peer.manifest(&text).await.map_err(|error| self.link.failed(error))?;

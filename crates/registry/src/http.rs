@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use gantry_images::client::REPLICATED;
+use gantry_images::client::REPLICATED_HEADER;
 use gantry_images::oci::{Index, MAX_MANIFEST, OCI_INDEX};
 use gantry_model::digest::Digest;
 use http::header::{
@@ -19,13 +19,13 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use serde_json::json;
 
 use crate::Registry;
-use crate::access::warden::{Client, Deed, Knock, Pass};
-use crate::access::{Access, DELETE, PULL, PUSH, Scope, Wanted};
-use crate::manifest::{Author, Selector};
+use crate::access::authorizer::{AccessAction, AccessRequest, Authorization, Client};
+use crate::access::{Access, DELETE, PULL, PUSH, RequiredAccess, Scope};
+use crate::manifest::{ChangeSource, Selector};
 use crate::problem::Problem;
-use crate::range::{self, Asked, Source};
+use crate::range::{self, RequestedRange, Source};
 use crate::repository::Name;
-use crate::upload::Open;
+use crate::upload::OpenUpload;
 
 type Result<T> = std::result::Result<T, Problem>;
 
@@ -107,10 +107,10 @@ impl Resource {
 
 impl Resource {
     /// What a request with this method is about to do.
-    fn wanted(&self, method: &Method, uri: &Uri) -> Wanted {
+    fn wanted(&self, method: &Method, uri: &Uri) -> RequiredAccess {
         let name = match self {
-            Resource::Base => return Wanted::Base,
-            Resource::Catalog => return Wanted::Catalog,
+            Resource::Base => return RequiredAccess::Base,
+            Resource::Catalog => return RequiredAccess::Catalog,
             Resource::Blob(name, _)
             | Resource::Uploads(name)
             | Resource::Upload(name, _)
@@ -130,20 +130,20 @@ impl Resource {
         if let Some(source) = source.and_then(|source| Name::parse(&source).ok()) {
             scopes.push(Scope { repository: source.as_str().to_owned(), actions: PULL });
         }
-        Wanted::Repositories(scopes)
+        RequiredAccess::Repositories(scopes)
     }
 
     /// The same, for a warden.
-    fn deed<'a>(&self, wanted: &'a Wanted) -> Deed<'a> {
-        let Wanted::Repositories(scopes) = wanted else {
-            return if *wanted == Wanted::Base { Deed::LogIn } else { Deed::List };
+    fn action<'a>(&self, wanted: &'a RequiredAccess) -> AccessAction<'a> {
+        let RequiredAccess::Repositories(scopes) = wanted else {
+            return if *wanted == RequiredAccess::Base { AccessAction::LogIn } else { AccessAction::List };
         };
         let name = &scopes[0].repository;
         match scopes[0].actions {
-            actions if actions == PULL => Deed::Pull(name),
-            actions if actions == DELETE => Deed::Delete(name),
-            _ if matches!(self, Resource::Manifest(..)) => Deed::Push(name),
-            _ => Deed::Upload(name),
+            actions if actions == PULL => AccessAction::Pull(name),
+            actions if actions == DELETE => AccessAction::Delete(name),
+            _ if matches!(self, Resource::Manifest(..)) => AccessAction::Push(name),
+            _ => AccessAction::Upload(name),
         }
     }
 }
@@ -151,13 +151,13 @@ impl Resource {
 async fn guarded(registry: Arc<Registry>, access: &Access, request: Request) -> Result<Response> {
     let resource = Resource::parse(request.uri().path())?;
     let wanted = resource.wanted(request.method(), request.uri());
-    let knock = Knock {
+    let knock = AccessRequest {
         peer: request.extensions().get().copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         request: format!("{} {}", request.method(), request.uri().path()),
-        deed: resource.deed(&wanted),
+        action: resource.action(&wanted),
         client: Client::Anonymous,
     };
-    let pass: Arc<dyn Pass> =
+    let pass: Arc<dyn Authorization> =
         match (access.admit(&wanted, request.headers().get(AUTHORIZATION), knock).await, &resource) {
             // A push begins so, and this answer has no body for the reason. The upload that follows has one.
             (Err(Problem::Denied(_)), Resource::Blob(_, digest)) if request.method() == Method::HEAD => {
@@ -173,7 +173,7 @@ async fn guarded(registry: Arc<Registry>, access: &Access, request: Request) -> 
 async fn admitted(
     registry: Arc<Registry>,
     resource: Resource,
-    pass: Arc<dyn Pass>,
+    pass: Arc<dyn Authorization>,
     request: Request,
 ) -> Result<Response> {
     match *request.method() {
@@ -188,14 +188,18 @@ async fn admitted(
     }
 }
 
-fn author(request: &Request) -> Author {
-    if request.headers().contains_key(REPLICATED) { Author::Registry } else { Author::Client }
+fn author(request: &Request) -> ChangeSource {
+    if request.headers().contains_key(REPLICATED_HEADER) {
+        ChangeSource::Registry
+    } else {
+        ChangeSource::Client
+    }
 }
 
 async fn route(
     registry: Arc<Registry>,
     resource: Resource,
-    pass: Arc<dyn Pass>,
+    pass: Arc<dyn Authorization>,
     request: Request,
 ) -> Result<Response> {
     let method = request.method().clone();
@@ -259,7 +263,7 @@ async fn find_blob(
     let look = || {
         let name = name.clone();
         registry.blocking(move |registry| match head && !registry.is_read_only {
-            true => registry.promise(&name, &digest),
+            true => registry.lease_blob(&name, &digest),
             false => registry.blob_size(&name, &digest),
         })
     };
@@ -287,15 +291,15 @@ async fn get_blob(
     if headers.get(IF_NONE_MATCH) == Some(&tag) {
         return Ok((StatusCode::NOT_MODIFIED, [(ETAG, tag)]).into_response());
     }
-    let asked = Asked::of(headers, size, &tag);
-    if asked == Asked::Nothing {
+    let asked = RequestedRange::from_headers(headers, size, &tag);
+    if asked == RequestedRange::Nothing {
         let mut response = Problem::Range(size).into_response();
         response.headers_mut().insert(CONTENT_RANGE, value(&format!("bytes */{size}")));
         return Ok(response);
     }
     // S3 sends only one part for each request, and has other tags than the registry.
     let is_plain =
-        !matches!(&asked, Asked::Parts(parts) if parts.len() > 1) && !headers.contains_key(IF_RANGE);
+        !matches!(&asked, RequestedRange::Parts(parts) if parts.len() > 1) && !headers.contains_key(IF_RANGE);
     let redirects = registry.options.redirect && is_stored && is_plain && !head;
     if let Some(address) = redirects.then(|| registry.storage.address(&digest)).flatten() {
         // The address expires.
@@ -306,7 +310,7 @@ async fn get_blob(
     }
     let source = Some(source).filter(|_| !head);
     let mut response = match asked {
-        Asked::Parts(parts) => range::partial(source, &parts, size),
+        RequestedRange::Parts(parts) => range::partial(source, &parts, size),
         _ => range::whole(source, size),
     };
     let headers = response.headers_mut();
@@ -328,7 +332,7 @@ async fn delete_blob(registry: Arc<Registry>, name: Name, digest: Digest) -> Res
 async fn start_upload(
     registry: Arc<Registry>,
     name: Name,
-    pass: &dyn Pass,
+    pass: &dyn Authorization,
     request: Request,
 ) -> Result<Response> {
     if let Some(mount) = query(request.uri(), "mount") {
@@ -359,7 +363,7 @@ async fn start_upload(
 async fn finish(
     registry: &Arc<Registry>,
     name: &Name,
-    mut open: Open,
+    mut open: OpenUpload,
     digest: Digest,
     body: Body,
 ) -> Result<Response> {
@@ -397,7 +401,7 @@ async fn upload(
 }
 
 /// If `Content-Range: <start>-<end>` is given, it must continue the present content and match the length.
-fn check_chunk(request: &Request, open: &Open) -> Result<()> {
+fn check_chunk(request: &Request, open: &OpenUpload) -> Result<()> {
     let Some(range) = request.headers().get(CONTENT_RANGE) else { return Ok(()) };
     let malformed = || Problem::UploadInvalid("malformed Content-Range".to_owned());
     let text = range.to_str().map_err(|_| malformed())?;
@@ -515,7 +519,7 @@ fn listing(body: serde_json::Value, link: Option<HeaderValue>) -> Response {
     response
 }
 
-async fn catalog(registry: Arc<Registry>, pass: &dyn Pass, uri: Uri) -> Result<Response> {
+async fn catalog(registry: Arc<Registry>, pass: &dyn Authorization, uri: Uri) -> Result<Response> {
     let filled = |registry: &Registry| {
         let mut names = Vec::new();
         for name in registry.repositories.names()? {
@@ -578,7 +582,7 @@ mod tests {
     #[test]
     fn paths_are_read_from_their_end() {
         let name = |text: &str| Name::parse(text).expect("name");
-        let digest = Digest::of(b"");
+        let digest = Digest::from_content(b"");
         let blob = Resource::parse(&format!("/v2/a/blobs/b/blobs/{digest}"));
         assert_eq!(blob.expect("blob"), Resource::Blob(name("a/blobs/b"), digest));
         let upload = Resource::parse("/v2/a/b/blobs/uploads/x-1").expect("upload");

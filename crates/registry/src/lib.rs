@@ -1,7 +1,7 @@
 //! An OCI registry: the server side of the distribution specification 1.1, over a folder or a bucket of S3.
 //!
 //! Map: `storage` keeps blobs and records. [`repository`] records what belongs to which repository. [`upload`] receives
-//! blobs. [`manifest`] checks and stores manifests. [`collect`] removes unreferenced content during service; `claim`
+//! blobs. [`manifest`] checks and stores manifests. [`gc`] removes unreferenced content during service; `claim`
 //! knows what pushes under way rely on, and `gate` keeps the two apart. The `http` module reads requests and writes
 //! answers, and `range` writes answers with parts of blobs. [`problem`] has the specification's error codes,
 //! [`access`] the rights, and [`tls`] the certificate. [`remote`] reaches other registries: `cache` fetches from one, and
@@ -20,13 +20,13 @@ use gantry_images::content::ContentStore;
 use gantry_model::digest::Digest;
 
 pub mod access;
+mod blob_lease;
 mod cache;
-mod claim;
-pub mod collect;
-mod gate;
+mod events;
+pub mod gc;
+mod gc_lock;
 mod http;
 pub mod manifest;
-mod news;
 mod outbox;
 pub mod problem;
 mod range;
@@ -39,18 +39,18 @@ mod storage;
 pub mod tls;
 pub mod upload;
 
-pub use access::{Access, Tokens, Users, Way};
+pub use access::{Access, AuthMethod, Tokens, Users};
+use blob_lease::BlobLeases;
 use cache::Cache;
-use claim::Claims;
-pub use collect::{Collected, Retention, Waste};
-use gate::Gate;
-pub use news::News;
+pub use events::RegistryEvent;
+pub use gc::{GcReport, Reclaimable, Retention};
+use gc_lock::GcLock;
 use outbox::Outbox;
 use problem::Problem;
-use remote::{Link, Relation};
-pub use remote::{Reach, Remote};
+use remote::{Relation, RemoteClient};
+pub use remote::{Remote, RemoteConfig};
 use repository::Repositories;
-use storage::{InBucket, InFolder, Storage};
+use storage::{BucketStorage, DirStorage, Storage};
 pub use tls::Tls;
 use upload::Uploads;
 
@@ -99,7 +99,7 @@ impl Default for Role {
 
 /// All that a registry is opened with.
 #[derive(Clone, Debug, Default)]
-pub struct Setup {
+pub struct RegistryConfig {
     /// How it looks after itself.
     pub options: Options,
     /// Where its images are, if not in its folder.
@@ -107,15 +107,15 @@ pub struct Setup {
     /// What it is for.
     pub role: Role,
     /// How it reaches other registries.
-    pub reach: Reach,
+    pub remote_config: RemoteConfig,
 }
 
 /// How long open answers may take when the registry stops.
-pub const FAREWELL: Duration = Duration::from_secs(5);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The side of a registry that clients see. By default it has no TLS and is open to everybody.
 #[derive(Debug, Default)]
-pub struct Front {
+pub struct ServeOptions {
     /// Its certificate.
     pub tls: Option<Tls>,
     /// Who may do what.
@@ -140,9 +140,9 @@ pub struct Registry {
     pub(crate) repositories: Repositories,
     pub(crate) uploads: Uploads,
     /// Keeps blobs and manifests while references to them are checked and made.
-    pub(crate) gate: Gate<Digest>,
+    pub(crate) gc_lock: GcLock<Digest>,
     /// What pushes under way rely on.
-    pub(crate) claims: Claims,
+    pub(crate) blob_leases: BlobLeases,
     /// Held by a collection: two at the same time would only disturb each other.
     pub(crate) collecting: Mutex<()>,
     pub(crate) options: Options,
@@ -151,7 +151,7 @@ pub struct Registry {
     pub(crate) cache: Option<Arc<Cache>>,
     pub(crate) outboxes: Vec<Arc<Outbox>>,
     pub(crate) is_read_only: bool,
-    news: tokio::sync::broadcast::Sender<News>,
+    events: tokio::sync::broadcast::Sender<RegistryEvent>,
     /// Whether the storage may still have the outboxes of former replicas.
     has_former_outboxes: AtomicBool,
 }
@@ -159,17 +159,17 @@ pub struct Registry {
 impl Registry {
     /// Opens or creates a registry in `dir` with default options.
     pub fn open(dir: impl AsRef<Path>) -> Result<Arc<Registry>, Problem> {
-        Registry::open_with(dir, Setup::default())
+        Registry::open_with(dir, RegistryConfig::default())
     }
 
     /// Opens or creates a registry. With a bucket, `dir` holds only temporary files, and the caller must be a blocking task
     /// of a runtime. A bucket that has an outage is waited for later. Uploads of an earlier process are gone, so clients
     /// start them again. Blocks.
-    pub fn open_with(dir: impl AsRef<Path>, setup: Setup) -> Result<Arc<Registry>, Problem> {
-        let (dir, Setup { options, bucket, role, reach }) = (dir.as_ref(), setup);
+    pub fn open_with(dir: impl AsRef<Path>, setup: RegistryConfig) -> Result<Arc<Registry>, Problem> {
+        let (dir, RegistryConfig { options, bucket, role, remote_config }) = (dir.as_ref(), setup);
         let content = ContentStore::open(dir)?;
         let (spool, is_read_only) = (content.tmp().to_owned(), role == Role::ReadOnly);
-        let link = |remote, relation| Link::new(remote, relation, reach.clone());
+        let link = |remote, relation| RemoteClient::new(remote, relation, remote_config.clone());
         let (replicas, cache) = match role {
             Role::Origin(replicas) => {
                 (replicas.into_iter().map(|it| link(it, Relation::Replica)).collect(), None)
@@ -179,11 +179,11 @@ impl Registry {
             }
             Role::ReadOnly => (Ok(Vec::new()), None),
         };
-        let replicas: Vec<Link> = replicas?;
+        let replicas: Vec<RemoteClient> = replicas?;
         let storage: Arc<dyn Storage> = match &bucket {
-            None => Arc::new(InFolder::open(dir, content)?),
+            None => Arc::new(DirStorage::open(dir, content)?),
             Some(address) => {
-                let bucket = InBucket::open(address, dir, &spool)?;
+                let bucket = BucketStorage::open(address, dir, &spool)?;
                 let enter = |()| if is_read_only { bucket.is_new().map(drop) } else { bucket.hold() };
                 match bucket.answers().and_then(enter) {
                     Err(problem) if problem.may_pass() => {
@@ -202,14 +202,14 @@ impl Registry {
                 .collect(),
             storage,
             uploads: Uploads::default(),
-            gate: Gate::new(),
-            claims: Claims::new(),
+            gc_lock: GcLock::new(),
+            blob_leases: BlobLeases::new(),
             collecting: Mutex::default(),
             options,
             spool,
             cache,
             is_read_only,
-            news: tokio::sync::broadcast::Sender::new(news::KEPT),
+            events: tokio::sync::broadcast::Sender::new(events::CHANNEL_CAPACITY),
             has_former_outboxes: AtomicBool::new(true),
         }))
     }

@@ -13,8 +13,8 @@ use gantry_model::json;
 use gantry_model::reference::valid_tag;
 
 use crate::Registry;
-use crate::news::News;
-use crate::outbox::{Act, Change, Note};
+use crate::events::RegistryEvent;
+use crate::outbox::{Change, ChangeKind, PendingChange};
 use crate::problem::Problem;
 use crate::repository::Name;
 
@@ -54,7 +54,7 @@ impl fmt::Display for Selector {
 
 /// Who makes a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Author {
+pub enum ChangeSource {
     /// A client. The replicas hear of it.
     Client,
     /// Another registry, whose change is not passed on.
@@ -81,7 +81,7 @@ impl References {
 
 /// A manifest as it is served.
 #[derive(Clone, Debug)]
-pub struct Served {
+pub struct ServedManifest {
     /// Its digest.
     pub digest: Digest,
     /// Its media type.
@@ -94,7 +94,7 @@ pub struct Served {
 
 /// A manifest that was stored.
 #[derive(Clone, Debug)]
-pub struct Accepted {
+pub struct StoredManifest {
     /// Its digest.
     pub digest: Digest,
     /// The manifest that it is about.
@@ -109,7 +109,11 @@ pub fn references(media_type: &str, content: &[u8]) -> Result<References> {
             let manifest: Manifest = oci::read(content).map_err(invalid)?;
             check_head(manifest.schema_version, manifest.media_type.as_deref(), media_type)?;
             // Foreign layers are never in registries.
-            let layers = manifest.layers.iter().filter(|layer| !layer.is_foreign()).map(|layer| layer.digest);
+            let layers = manifest
+                .layers
+                .iter()
+                .filter(|layer| !layer.is_non_distributable())
+                .map(|layer| layer.digest);
             let blobs = [manifest.config.digest].into_iter().chain(layers).collect();
             let subject = manifest.subject.map(|subject| subject.digest);
             Ok(References { blobs, manifests: Vec::new(), subject })
@@ -151,7 +155,11 @@ fn reference(name: &Name, selector: &Selector) -> String {
 
 impl Registry {
     /// Finds a manifest.
-    pub(crate) async fn find(self: &Arc<Self>, name: &Name, selector: &Selector) -> Result<Option<Served>> {
+    pub(crate) async fn find(
+        self: &Arc<Self>,
+        name: &Name,
+        selector: &Selector,
+    ) -> Result<Option<ServedManifest>> {
         let (name, selector) = (name.clone(), selector.clone());
         self.blocking(move |registry| {
             let digest = match selector {
@@ -162,7 +170,7 @@ impl Registry {
             let Some((media_type, time)) = registry.repositories.manifest(&name, &digest)? else {
                 return Ok(None);
             };
-            Ok(registry.storage.stat(&digest)?.map(|stat| Served {
+            Ok(registry.storage.stat(&digest)?.map(|stat| ServedManifest {
                 digest,
                 media_type,
                 size: stat.size,
@@ -201,9 +209,9 @@ impl Registry {
         selector: &Selector,
         media_type: &str,
         content: &[u8],
-        author: Author,
-    ) -> Result<Accepted> {
-        let digest = Digest::of(content);
+        author: ChangeSource,
+    ) -> Result<StoredManifest> {
+        let digest = Digest::from_content(content);
         if let Selector::Digest(expected) = selector
             && *expected != digest
         {
@@ -212,7 +220,7 @@ impl Registry {
         }
         let references = references(media_type, content)?;
         // Between the check and the record, none of them is removed.
-        let _pass = self.gate.keep(references.all().copied().chain([digest]));
+        let _pass = self.gc_lock.keep(references.all().copied().chain([digest]));
         for blob in &references.blobs {
             if !self.repositories.has_blob(name, blob)? || !self.storage.touch(blob)? {
                 return Err(Problem::ManifestBlobUnknown(blob.to_string()));
@@ -224,14 +232,14 @@ impl Registry {
             }
         }
         let tags = if let Selector::Tag(tag) = selector { vec![tag.clone()] } else { Vec::new() };
-        let _notes = self.note(name, Act::Push, Some(digest), tags, author)?;
+        let _notes = self.record_change(name, ChangeKind::Push, Some(digest), tags, author)?;
         self.store_manifest(name, selector, media_type, content, &references)?;
         if matches!(selector, Selector::Digest(_)) && references.subject.is_none() {
             // It may belong to an index that has not arrived yet.
-            self.claims.make(name, &digest);
+            self.blob_leases.make(name, &digest);
         }
-        self.tell(News::Pushed(reference(name, selector)));
-        Ok(Accepted { digest, subject: references.subject })
+        self.notify(RegistryEvent::Pushed(reference(name, selector)));
+        Ok(StoredManifest { digest, subject: references.subject })
     }
 
     /// Stores a manifest of the upstream, without what it refers to. Blocks.
@@ -253,9 +261,9 @@ impl Registry {
         content: &[u8],
         references: &References,
     ) -> Result<()> {
-        let digest = Digest::of(content);
-        let _pass = self.gate.keep([digest]);
-        let mut intake = self.storage.intake()?;
+        let digest = Digest::from_content(content);
+        let _pass = self.gc_lock.keep([digest]);
+        let mut intake = self.storage.blob_writer()?;
         intake.append(content)?;
         intake.commit(&digest)?;
         if let Some(subject) = &references.subject {
@@ -272,16 +280,16 @@ impl Registry {
         let relied = references.all().chain([&digest]);
         match recorded {
             // Only now: a collection that starts to mark sees either the manifest or the claims.
-            Ok(()) => self.claims.fulfil(name, relied),
+            Ok(()) => self.blob_leases.fulfil(name, relied),
             // A write that has failed may have happened, or may still happen.
-            Err(_) => relied.for_each(|digest| self.claims.make(name, digest)),
+            Err(_) => relied.for_each(|digest| self.blob_leases.make(name, digest)),
         }
         recorded
     }
 
     /// Gives a manifest the current time, as if it was just stored. Does nothing if it is missing. Blocks.
     pub(crate) fn touch_manifest(&self, name: &Name, digest: &Digest) -> Result<()> {
-        let _pass = self.gate.keep([*digest]);
+        let _pass = self.gc_lock.keep([*digest]);
         match self.repositories.manifest(name, digest)? {
             Some((media_type, _)) => self.repositories.put_manifest(name, digest, &media_type),
             None => Ok(()),
@@ -289,26 +297,30 @@ impl Registry {
     }
 
     /// Tells the outboxes of a change that is about to be made.
-    fn note(
+    fn record_change(
         &self,
         name: &Name,
-        act: Act,
+        operation: ChangeKind,
         digest: Option<Digest>,
         tags: Vec<String>,
-        author: Author,
-    ) -> Result<Vec<Note<'_>>> {
+        author: ChangeSource,
+    ) -> Result<Vec<PendingChange<'_>>> {
         self.forget_former_replicas()?;
-        let change = Change { repository: name.as_str().to_owned(), act, digest, tags };
-        self.outboxes.iter().filter(|_| author == Author::Client).map(|outbox| outbox.note(&change)).collect()
+        let change = Change { repository: name.as_str().to_owned(), act: operation, digest, tags };
+        self.outboxes
+            .iter()
+            .filter(|_| author == ChangeSource::Client)
+            .map(|outbox| outbox.record(&change))
+            .collect()
     }
 
     /// Takes a tag or a manifest away. Blocks.
-    pub fn delete_manifest(&self, name: &Name, selector: &Selector, author: Author) -> Result<()> {
+    pub fn delete_manifest(&self, name: &Name, selector: &Selector, author: ChangeSource) -> Result<()> {
         match selector {
             Selector::Tag(tag) => {
                 let former = self.repositories.tag(name, tag)?;
                 let former = former.ok_or_else(|| Problem::ManifestUnknown(format!("tag {tag}")))?;
-                let _notes = self.note(name, Act::Delete, None, vec![tag.clone()], author)?;
+                let _notes = self.record_change(name, ChangeKind::Delete, None, vec![tag.clone()], author)?;
                 self.touch_manifest(name, &former)?;
                 self.repositories.remove_tag(name, tag)?;
             }
@@ -317,11 +329,12 @@ impl Registry {
                 let (media_type, _) = known.ok_or_else(|| Problem::ManifestUnknown(digest.to_string()))?;
                 let subject = self.references_of(digest, &media_type)?.subject;
                 let tags = self.repositories.tagged(name)?.remove(digest).unwrap_or_default();
-                let _notes = self.note(name, Act::Delete, Some(*digest), tags.clone(), author)?;
+                let _notes =
+                    self.record_change(name, ChangeKind::Delete, Some(*digest), tags.clone(), author)?;
                 self.forget_manifest(name, digest, &tags, subject)?;
             }
         }
-        self.tell(News::Deleted(reference(name, selector)));
+        self.notify(RegistryEvent::Deleted(reference(name, selector)));
         Ok(())
     }
 

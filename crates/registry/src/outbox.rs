@@ -15,21 +15,21 @@ use gantry_model::digest::Digest;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::gate::{Gate, Pass};
+use crate::gc_lock::{GcGuard, GcLock};
 use crate::problem::Problem;
-use crate::remote::Link;
+use crate::remote::RemoteClient;
 use crate::storage::{Storage, random_name};
 
 type Result<T> = std::result::Result<T, Problem>;
 
-const FOLDER: &str = "replication";
-const BEGUN: &str = "_begun";
+const DIR: &str = "replication";
+const STARTED_MARKER: &str = "_begun";
 
 /// What has happened to a manifest, to tags, or to both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub repository: String,
-    pub act: Act,
+    pub act: ChangeKind,
     pub digest: Option<Digest>,
     pub tags: Vec<String>,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Change {
 /// What a client has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Act {
+pub(crate) enum ChangeKind {
     Push,
     Delete,
 }
@@ -45,23 +45,23 @@ pub(crate) enum Act {
 /// The outbox of one replica. Its methods block.
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    pub link: Link,
+    pub link: RemoteClient,
     /// Told when there is a change to send.
     pub wake: Notify,
-    folder: String,
+    dir: String,
     storage: Arc<dyn Storage>,
     /// The notes whose change is being made.
-    making: Gate<String>,
+    making: GcLock<String>,
 }
 
 /// A change is not sent until its note is dropped.
 #[derive(Debug)]
-pub(crate) struct Note<'a> {
-    pass: Option<Pass<String>>,
+pub(crate) struct PendingChange<'a> {
+    pass: Option<GcGuard<String>>,
     wake: &'a Notify,
 }
 
-impl Drop for Note<'_> {
+impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
         self.pass = None;
         self.wake.notify_one();
@@ -69,28 +69,28 @@ impl Drop for Note<'_> {
 }
 
 impl Outbox {
-    pub fn new(link: Link, storage: Arc<dyn Storage>) -> Outbox {
-        let folder = format!("{FOLDER}/{}", Digest::of(link.remote.to_string().as_bytes()).short());
-        Outbox { link, wake: Notify::new(), folder, storage, making: Gate::new() }
+    pub fn new(link: RemoteClient, storage: Arc<dyn Storage>) -> Outbox {
+        let dir = format!("{DIR}/{}", Digest::from_content(link.remote.to_string().as_bytes()).short());
+        Outbox { link, wake: Notify::new(), dir, storage, making: GcLock::new() }
     }
 
     fn path(&self, entry: &str) -> String {
-        format!("{}/{entry}", self.folder)
+        format!("{}/{entry}", self.dir)
     }
 
     /// Notes a change that is about to be made.
-    pub fn note(&self, change: &Change) -> Result<Note<'_>> {
+    pub fn record(&self, change: &Change) -> Result<PendingChange<'_>> {
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         let entry = format!("{time:016}-{}", random_name()?);
-        let note = Note { pass: Some(self.making.keep([entry.clone()])), wake: &self.wake };
+        let note = PendingChange { pass: Some(self.making.keep([entry.clone()])), wake: &self.wake };
         self.storage.put_record(&self.path(&entry), &serde_json::to_string(change).unwrap_or_default())?;
         Ok(note)
     }
 
     /// The entries that wait, the oldest first.
     pub fn entries(&self) -> Result<Vec<String>> {
-        let mut entries = self.storage.list(&self.folder)?;
-        entries.retain(|entry| entry != BEGUN && !self.making.is_held(entry));
+        let mut entries = self.storage.list(&self.dir)?;
+        entries.retain(|entry| entry != STARTED_MARKER && !self.making.is_held(entry));
         Ok(entries)
     }
 
@@ -106,24 +106,24 @@ impl Outbox {
 
     /// Whether all that is older than the outbox has been noted.
     pub fn has_begun(&self) -> Result<bool> {
-        Ok(self.storage.record(&self.path(BEGUN))?.is_some())
+        Ok(self.storage.record(&self.path(STARTED_MARKER))?.is_some())
     }
 
     /// Says that it has.
     pub fn begin(&self) -> Result<()> {
-        self.storage.put_record(&self.path(BEGUN), &self.link.remote.to_string())
+        self.storage.put_record(&self.path(STARTED_MARKER), &self.link.remote.to_string())
     }
 }
 
 /// Removes the outboxes of former replicas. They miss changes from now on, so they begin anew if they come back.
 pub(crate) fn forget_others(storage: &dyn Storage, own: &[Arc<Outbox>]) -> Result<()> {
-    let folders = storage.list(FOLDER)?.into_iter().map(|name| format!("{FOLDER}/{name}"));
-    for folder in folders.filter(|folder| own.iter().all(|outbox| outbox.folder != *folder)) {
+    let dirs = storage.list(DIR)?.into_iter().map(|name| format!("{DIR}/{name}"));
+    for dir in dirs.filter(|dir| own.iter().all(|outbox| outbox.dir != *dir)) {
         // The mark is sorted last, and goes first.
-        for entry in storage.list(&folder)?.into_iter().rev() {
-            storage.remove_record(&format!("{folder}/{entry}"))?;
+        for entry in storage.list(&dir)?.into_iter().rev() {
+            storage.remove_record(&format!("{dir}/{entry}"))?;
         }
-        storage.remove_folder(&folder)?;
+        storage.remove_dir(&dir)?;
     }
     Ok(())
 }

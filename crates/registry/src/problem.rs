@@ -10,7 +10,7 @@ use http::{HeaderValue, StatusCode};
 use serde_json::json;
 
 /// The challenge that asks for a name and a password.
-pub(crate) const BASIC: &str = "Basic realm=\"Gantry registry\"";
+pub(crate) const BASIC_CHALLENGE: &str = "Basic realm=\"Gantry registry\"";
 
 /// Why a request is refused. The message is for the client.
 #[derive(Debug, thiserror::Error)]
@@ -193,7 +193,7 @@ impl IntoResponse for Problem {
         let mut response = (self.status(), Json(body)).into_response();
         let challenge = match &self {
             Problem::Unauthorized(challenge) => Some(challenge.as_str()),
-            Problem::Stranger(_) => Some(BASIC),
+            Problem::Stranger(_) => Some(BASIC_CHALLENGE),
             _ => None,
         };
         if let Some(Ok(value)) = challenge.map(HeaderValue::from_str) {

@@ -12,17 +12,17 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use gantry_images::client::Pieces;
+use gantry_images::client::ChunkStream;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, StatusCode};
 
 /// Gives any bytes of one blob.
-pub(crate) type Source = Arc<dyn Fn(Range<u64>) -> Pieces + Send + Sync>;
+pub(crate) type Source = Arc<dyn Fn(Range<u64>) -> ChunkStream + Send + Sync>;
 
 /// The media type of every blob, whatever it contains.
-const BYTES: &str = "application/octet-stream";
+const OCTET_STREAM: &str = "application/octet-stream";
 /// The largest piece that is read at a time.
-const PIECE: u64 = 512 * 1024;
+const MAX_CHUNK_SIZE: u64 = 512 * 1024;
 
 /// A part of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Part {
 
 /// What an answer is to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum RequestedRange {
     /// All of it: the request has no range, or none that counts.
     Whole,
     /// These parts, in the order of the request.
@@ -49,20 +49,20 @@ pub(crate) enum Asked {
     Nothing,
 }
 
-impl Asked {
+impl RequestedRange {
     /// Reads a `Range` header for a blob of this size and tag. With `If-Range` it counts only for this same
     /// blob (RFC 9110, 13.1.5).
-    pub fn of(headers: &HeaderMap, size: u64, tag: &HeaderValue) -> Asked {
+    pub fn from_headers(headers: &HeaderMap, size: u64, tag: &HeaderValue) -> RequestedRange {
         if headers.get(http::header::IF_RANGE).is_some_and(|wanted| wanted != tag) {
-            return Asked::Whole;
+            return RequestedRange::Whole;
         }
         let text = headers.get(http::header::RANGE).and_then(|value| value.to_str().ok());
-        text.and_then(|text| parse(text, size)).unwrap_or(Asked::Whole)
+        text.and_then(|text| parse(text, size)).unwrap_or(RequestedRange::Whole)
     }
 }
 
 /// `None` is a header that does not count.
-fn parse(text: &str, size: u64) -> Option<Asked> {
+fn parse(text: &str, size: u64) -> Option<RequestedRange> {
     let mut parts = Vec::new();
     for range in text.strip_prefix("bytes=")?.split(',').map(str::trim).filter(|range| !range.is_empty()) {
         parts.push(part(range, size)?);
@@ -76,7 +76,7 @@ fn parse(text: &str, size: u64) -> Option<Asked> {
     if parts.len() > 1 && sum > size {
         return None;
     }
-    Some(if parts.is_empty() { Asked::Nothing } else { Asked::Parts(parts) })
+    Some(if parts.is_empty() { RequestedRange::Nothing } else { RequestedRange::Parts(parts) })
 }
 
 /// One range. `None` means malformed, `Some(None)` outside the blob.
@@ -100,25 +100,26 @@ fn part(range: &str, size: u64) -> Option<Option<Part>> {
 /// 14.6). Without a source, only the head is made.
 pub(crate) fn partial(source: Option<Source>, parts: &[Part], size: u64) -> Response {
     let mut pieces = Vec::new();
-    let mut kind = BYTES.to_owned();
+    let mut kind = OCTET_STREAM.to_owned();
     if let [part] = parts {
-        pieces.push(Piece::Blob(*part));
+        pieces.push(BodySegment::Blob(*part));
     } else {
         let boundary = boundary();
         for part in parts {
             let shown = part.shown(size);
-            let head = format!("\r\n--{boundary}\r\nContent-Type: {BYTES}\r\nContent-Range: {shown}\r\n\r\n");
-            pieces.extend([Piece::Text(head), Piece::Blob(*part)]);
+            let head =
+                format!("\r\n--{boundary}\r\nContent-Type: {OCTET_STREAM}\r\nContent-Range: {shown}\r\n\r\n");
+            pieces.extend([BodySegment::Text(head), BodySegment::Blob(*part)]);
         }
-        pieces.push(Piece::Text(format!("\r\n--{boundary}--\r\n")));
+        pieces.push(BodySegment::Text(format!("\r\n--{boundary}--\r\n")));
         kind = format!("multipart/byteranges; boundary={boundary}");
     }
-    let length: u64 = pieces.iter().map(Piece::length).sum();
+    let length: u64 = pieces.iter().map(BodySegment::length).sum();
     let body = source.map_or_else(Body::empty, |source| send(source, pieces));
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     let headers = response.headers_mut();
-    let value = |text: &str| HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(BYTES));
+    let value = |text: &str| HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(OCTET_STREAM));
     headers.insert(CONTENT_TYPE, value(&kind));
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
     if let [part] = parts {
@@ -129,10 +130,10 @@ pub(crate) fn partial(source: Option<Source>, parts: &[Part], size: u64) -> Resp
 
 /// A whole blob.
 pub(crate) fn whole(source: Option<Source>, size: u64) -> Response {
-    let pieces = vec![Piece::Blob(Part { start: 0, length: size })];
+    let pieces = vec![BodySegment::Blob(Part { start: 0, length: size })];
     let body = source.map_or_else(Body::empty, |source| send(source, pieces));
     let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));
     response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(size));
     response
 }
@@ -146,24 +147,24 @@ fn boundary() -> String {
 }
 
 /// A piece of an answer's body.
-enum Piece {
+enum BodySegment {
     Text(String),
     Blob(Part),
 }
 
-impl Piece {
+impl BodySegment {
     fn length(&self) -> u64 {
         match self {
-            Piece::Text(text) => text.len() as u64,
-            Piece::Blob(part) => part.length,
+            BodySegment::Text(text) => text.len() as u64,
+            BodySegment::Blob(part) => part.length,
         }
     }
 }
 
-fn send(source: Source, pieces: Vec<Piece>) -> Body {
+fn send(source: Source, pieces: Vec<BodySegment>) -> Body {
     let bytes = stream::iter(pieces).flat_map(move |piece| match piece {
-        Piece::Text(text) => stream::iter([Ok(Bytes::from(text))]).boxed(),
-        Piece::Blob(part) => source(part.start..part.start + part.length),
+        BodySegment::Text(text) => stream::iter([Ok(Bytes::from(text))]).boxed(),
+        BodySegment::Blob(part) => source(part.start..part.start + part.length),
     });
     // The client only sees that the connection breaks.
     Body::from_stream(bytes.inspect_err(|error| {
@@ -172,25 +173,25 @@ fn send(source: Source, pieces: Vec<Piece>) -> Body {
 }
 
 /// Streams bytes of a file.
-pub(crate) fn of_file(file: Arc<File>, range: Range<u64>) -> Pieces {
+pub(crate) fn of_file(file: Arc<File>, range: Range<u64>) -> ChunkStream {
     let end = range.end;
     let read = move |start: u64| {
         let file = Arc::clone(&file);
         let read = gantry_task::spawn_blocking(move || {
-            let mut piece = vec![0; PIECE.min(end - start) as usize];
+            let mut piece = vec![0; MAX_CHUNK_SIZE.min(end - start) as usize];
             file.read_exact_at(&mut piece, start).map(|()| Bytes::from(piece))
         });
         async move { read.await.map_err(io::Error::other)? }
     };
-    stream::iter(range.step_by(PIECE as usize)).then(read).boxed()
+    stream::iter(range.step_by(MAX_CHUNK_SIZE as usize)).then(read).boxed()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parts(list: &[(u64, u64)]) -> Option<Asked> {
-        Some(Asked::Parts(
+    fn parts(list: &[(u64, u64)]) -> Option<RequestedRange> {
+        Some(RequestedRange::Parts(
             list.iter().map(|(start, length)| Part { start: *start, length: *length }).collect(),
         ))
     }
@@ -203,8 +204,8 @@ mod tests {
         assert_eq!(parse("bytes=5-99", 10), parts(&[(5, 5)]));
         assert_eq!(parse("bytes=0-1, 8-9,3-4", 10), parts(&[(0, 2), (8, 2), (3, 2)]));
         assert_eq!(parse("bytes=0-1,10-", 10), parts(&[(0, 2)]));
-        assert_eq!(parse("bytes=10-", 10), Some(Asked::Nothing));
-        assert_eq!(parse("bytes=-0,12-", 10), Some(Asked::Nothing));
+        assert_eq!(parse("bytes=10-", 10), Some(RequestedRange::Nothing));
+        assert_eq!(parse("bytes=-0,12-", 10), Some(RequestedRange::Nothing));
         for ignored in ["bytes=3-2", "bytes=0-1,x", "bytes=", "bytes=+1-2", "lines=0-1", "bytes=0-,0-"] {
             assert_eq!(parse(ignored, 10), None, "{ignored}");
         }

@@ -17,7 +17,7 @@ use crate::repository::Name;
 type Result<T> = std::result::Result<T, Problem>;
 
 /// How long the connections and the token for a repository are used. Changed credentials count after that.
-const REUSE: Duration = Duration::from_secs(60);
+const PEER_TTL: Duration = Duration::from_secs(60);
 
 /// The address of another registry, and a path that its names of repositories begin with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl fmt::Display for Remote {
 
 /// How other registries are reached.
 #[derive(Clone, Debug, Default)]
-pub struct Reach {
+pub struct RemoteConfig {
     /// Authorities, proxies, and registries without TLS.
     pub registries: Arc<Registries>,
     /// A file with credentials, as `docker login` writes it.
@@ -57,19 +57,19 @@ pub struct Reach {
 
 /// What `docker login` writes.
 #[derive(serde::Deserialize)]
-struct Logins {
+struct DockerConfigFile {
     auths: HashMap<String, RegistryAuth>,
 }
 
-impl Reach {
+impl RemoteConfig {
     /// The credentials for a registry, if the file has some.
     pub(crate) fn auth(&self, remote: &Remote) -> Result<Option<RegistryAuth>> {
         let Some(path) = &self.credentials else { return Ok(None) };
         let failed =
-            |why| Problem::Storage(format!("read the credentials in {}: {why}", path.display()).into());
+            |reason| Problem::Storage(format!("read the credentials in {}: {reason}", path.display()).into());
         let text = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
         // The parser's message could repeat a password.
-        let logins: Logins = serde_json::from_slice(&text).map_err(|_| {
+        let logins: DockerConfigFile = serde_json::from_slice(&text).map_err(|_| {
             failed("JSON with the member `auths` is expected, as in Docker's config.json".to_owned())
         })?;
         let mut logins = logins.auths.into_iter();
@@ -88,23 +88,23 @@ pub(crate) enum Relation {
 
 /// The way to the repositories of a remote.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct RemoteClient {
     pub remote: Remote,
     relation: Relation,
-    reach: Reach,
+    config: RemoteConfig,
     peers: Mutex<HashMap<Name, (Peer, Instant)>>,
 }
 
-impl Link {
+impl RemoteClient {
     /// Refuses credentials that can't be read.
-    pub fn new(remote: Remote, relation: Relation, reach: Reach) -> Result<Link> {
-        reach.auth(&remote)?;
-        Ok(Link { remote, relation, reach, peers: Mutex::default() })
+    pub fn new(remote: Remote, relation: Relation, config: RemoteConfig) -> Result<RemoteClient> {
+        config.auth(&remote)?;
+        Ok(RemoteClient { remote, relation, config, peers: Mutex::default() })
     }
 
     fn peers(&self) -> MutexGuard<'_, HashMap<Name, (Peer, Instant)>> {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        peers.retain(|_, (_, opened)| opened.elapsed() < REUSE);
+        peers.retain(|_, (_, opened)| opened.elapsed() < PEER_TTL);
         peers
     }
 
@@ -115,10 +115,10 @@ impl Link {
         }
         let reference = Reference::parse(&format!("{}/{}", self.remote, name.as_str()));
         let (reference, auth) =
-            (reference.map_err(|_| Problem::NameInvalid)?, self.reach.auth(&self.remote)?);
+            (reference.map_err(|_| Problem::NameInvalid)?, self.config.auth(&self.remote)?);
         let peer = match self.relation {
-            Relation::Upstream => Peer::source(&reference, auth, &self.reach.registries).await,
-            Relation::Replica => Peer::target(&reference, auth, &self.reach.registries).await,
+            Relation::Upstream => Peer::source(&reference, auth, &self.config.registries).await,
+            Relation::Replica => Peer::target(&reference, auth, &self.config.registries).await,
         };
         let peer = peer.map_err(|error| self.failed(error))?;
         self.peers().insert(name.clone(), (peer.clone(), Instant::now()));

@@ -12,17 +12,17 @@ use gantry_model::digest::Digest;
 use gantry_model::error::chain;
 
 use crate::Registry;
-use crate::manifest::{Selector, Served, references};
-use crate::outbox::{Act, Change, Outbox};
+use crate::manifest::{Selector, ServedManifest, references};
+use crate::outbox::{Change, ChangeKind, Outbox};
 use crate::problem::Problem;
 use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
 /// The first pause after a failure. It doubles.
-const SOON: Duration = Duration::from_millis(250);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 /// The longest pause. It holds without a failure too, because a late list may show more entries then.
-const LATEST: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The task for one replica.
 #[derive(Debug)]
@@ -43,12 +43,13 @@ impl Sender {
                 Err(problem) => {
                     let waiting = self.blocking(Outbox::entries).await.map(|entries| entries.len()).ok();
                     tracing::warn!(%replica, waiting, reason = chain(&problem), "changes wait for the replica");
-                    pause = Some(pause.map_or(SOON, |last: Duration| (2 * last).min(LATEST)));
+                    pause = Some(pause.map_or(INITIAL_BACKOFF, |last: Duration| (2 * last).min(MAX_BACKOFF)));
                     // However many pushes come, a replica that fails is not asked without a pause.
-                    tokio::time::sleep(SOON).await;
+                    tokio::time::sleep(INITIAL_BACKOFF).await;
                 }
             }
-            let _timed_out = tokio::time::timeout(pause.unwrap_or(LATEST), self.outbox.wake.notified()).await;
+            let _timed_out =
+                tokio::time::timeout(pause.unwrap_or(MAX_BACKOFF), self.outbox.wake.notified()).await;
         }
     }
 
@@ -89,10 +90,10 @@ impl Sender {
             let tags = change.tags.into_iter().map(Selector::Tag);
             for selector in change.digest.map(Selector::Digest).into_iter().chain(tags) {
                 match (change.act, self.registry.find(&name, &selector).await?) {
-                    (Act::Push, Some(found)) => self.push(&peer, &name, &selector, found).await?,
-                    (Act::Delete, None) => self.delete(&peer, &name, &selector).await?,
+                    (ChangeKind::Push, Some(found)) => self.push(&peer, &name, &selector, found).await?,
+                    (ChangeKind::Delete, None) => self.delete(&peer, &name, &selector).await?,
                     // A later change has undone it, or it has failed.
-                    (Act::Push, None) | (Act::Delete, Some(_)) => {}
+                    (ChangeKind::Push, None) | (ChangeKind::Delete, Some(_)) => {}
                 }
             }
         }
@@ -108,7 +109,7 @@ impl Sender {
     }
 
     /// Sends a manifest after all that it refers to. Indexes may be nested to any depth, so this is a loop.
-    async fn push(&self, peer: &Peer, name: &Name, selector: &Selector, top: Served) -> Result<()> {
+    async fn push(&self, peer: &Peer, name: &Name, selector: &Selector, top: ServedManifest) -> Result<()> {
         let failed = |error| self.outbox.link.failed(error);
         let (mut open, mut entered) = (vec![(selector.clone(), top)], HashSet::new());
         while let Some((selector, found)) = open.pop() {
@@ -155,7 +156,7 @@ fn begin(registry: &Registry, outbox: &Outbox) -> Result<()> {
         let mut tags = registry.repositories.tagged(&name)?;
         for digest in registry.repositories.manifests(&name)? {
             let (repository, tags) = (name.as_str().to_owned(), tags.remove(&digest).unwrap_or_default());
-            outbox.note(&Change { repository, act: Act::Push, digest: Some(digest), tags })?;
+            outbox.record(&Change { repository, act: ChangeKind::Push, digest: Some(digest), tags })?;
         }
     }
     outbox.begin()

@@ -47,21 +47,21 @@ fn path(name: &Name, rest: &str) -> String {
     format!("{ROOT}/{}/{rest}", name.0)
 }
 
-fn of(name: &Name, kind: &str, digest: &Digest) -> String {
+fn digest_path(name: &Name, kind: &str, digest: &Digest) -> String {
     path(name, &format!("{kind}/{}", digest.hex()))
 }
 
-fn of_tag(name: &Name, tag: &str) -> String {
+fn tag_path(name: &Name, tag: &str) -> String {
     path(name, &format!("_tags/{tag}"))
 }
 
-fn of_referrer(name: &Name, subject: &Digest, digest: &Digest) -> String {
-    format!("{}/{}", of(name, "_referrers", subject), digest.hex())
+fn referrer_path(name: &Name, subject: &Digest, digest: &Digest) -> String {
+    format!("{}/{}", digest_path(name, "_referrers", subject), digest.hex())
 }
 
 impl Repositories {
-    fn digests(&self, folder: &str) -> Result<Vec<Digest>> {
-        Ok(self.0.list(folder)?.iter().filter_map(|name| Digest::parse_hex(name)).collect())
+    fn digests(&self, dir: &str) -> Result<Vec<Digest>> {
+        Ok(self.0.list(dir)?.iter().filter_map(|name| Digest::parse_hex(name)).collect())
     }
 
     /// Whether a manifest was pushed to the repository.
@@ -71,17 +71,17 @@ impl Repositories {
 
     /// Puts a blob into the repository.
     pub fn link_blob(&self, name: &Name, digest: &Digest) -> Result<()> {
-        self.0.put_record(&of(name, "_blobs", digest), "")
+        self.0.put_record(&digest_path(name, "_blobs", digest), "")
     }
 
     /// Whether the repository has the blob.
     pub fn has_blob(&self, name: &Name, digest: &Digest) -> Result<bool> {
-        Ok(self.0.record(&of(name, "_blobs", digest))?.is_some())
+        Ok(self.0.record(&digest_path(name, "_blobs", digest))?.is_some())
     }
 
     /// Removes a blob from the repository.
     pub fn unlink_blob(&self, name: &Name, digest: &Digest) -> Result<()> {
-        self.0.remove_record(&of(name, "_blobs", digest))
+        self.0.remove_record(&digest_path(name, "_blobs", digest))
     }
 
     /// The blobs in the repository.
@@ -91,17 +91,17 @@ impl Repositories {
 
     /// Puts a manifest into the repository.
     pub fn put_manifest(&self, name: &Name, digest: &Digest, media_type: &str) -> Result<()> {
-        self.0.put_record(&of(name, "_manifests", digest), media_type)
+        self.0.put_record(&digest_path(name, "_manifests", digest), media_type)
     }
 
     /// The media type of a manifest in the repository, and the time when it was stored.
     pub fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<(String, SystemTime)>> {
-        self.0.record(&of(name, "_manifests", digest))
+        self.0.record(&digest_path(name, "_manifests", digest))
     }
 
     /// Removes a manifest from the repository.
     pub fn remove_manifest(&self, name: &Name, digest: &Digest) -> Result<()> {
-        self.0.remove_record(&of(name, "_manifests", digest))
+        self.0.remove_record(&digest_path(name, "_manifests", digest))
     }
 
     /// The manifests in the repository.
@@ -111,17 +111,17 @@ impl Repositories {
 
     /// Sets a tag.
     pub fn put_tag(&self, name: &Name, tag: &str, digest: &Digest) -> Result<()> {
-        self.0.put_record(&of_tag(name, tag), &digest.to_string())
+        self.0.put_record(&tag_path(name, tag), &digest.to_string())
     }
 
     /// Where a tag leads. The tag must be valid.
     pub fn tag(&self, name: &Name, tag: &str) -> Result<Option<Digest>> {
-        Ok(self.0.record(&of_tag(name, tag))?.and_then(|(text, _)| Digest::parse(&text).ok()))
+        Ok(self.0.record(&tag_path(name, tag))?.and_then(|(text, _)| Digest::parse(&text).ok()))
     }
 
     /// Removes a tag.
     pub fn remove_tag(&self, name: &Name, tag: &str) -> Result<()> {
-        self.0.remove_record(&of_tag(name, tag))
+        self.0.remove_record(&tag_path(name, tag))
     }
 
     /// All tags, sorted.
@@ -142,17 +142,17 @@ impl Repositories {
 
     /// Records that a manifest has another one as its subject.
     pub fn put_referrer(&self, name: &Name, subject: &Digest, digest: &Digest) -> Result<()> {
-        self.0.put_record(&of_referrer(name, subject, digest), "")
+        self.0.put_record(&referrer_path(name, subject, digest), "")
     }
 
     /// Forgets such a reference.
     pub fn remove_referrer(&self, name: &Name, subject: &Digest, digest: &Digest) -> Result<()> {
-        self.0.remove_record(&of_referrer(name, subject, digest))
+        self.0.remove_record(&referrer_path(name, subject, digest))
     }
 
     /// The manifests that refer to a subject.
     pub fn referrers(&self, name: &Name, subject: &Digest) -> Result<Vec<Digest>> {
-        self.digests(&of(name, "_referrers", subject))
+        self.digests(&digest_path(name, "_referrers", subject))
     }
 
     /// Removes the repository's name if the repository is empty.
@@ -164,14 +164,14 @@ impl Repositories {
         }
         // References to subjects that never arrived, or are gone.
         for subject in self.digests(&path(name, "_referrers"))? {
-            self.0.remove_folder(&of(name, "_referrers", &subject))?;
+            self.0.remove_dir(&digest_path(name, "_referrers", &subject))?;
         }
         for kind in ["_referrers", "_tags", "_blobs", "_manifests"] {
-            self.0.remove_folder(&path(name, kind))?;
+            self.0.remove_dir(&path(name, kind))?;
         }
         // The folders above may belong to other repositories too. Only empty ones are removed.
         for above in std::iter::successors(Some(name.as_str()), |path| Some(path.rsplit_once('/')?.0)) {
-            self.0.remove_folder(&format!("{ROOT}/{above}"))?;
+            self.0.remove_dir(&format!("{ROOT}/{above}"))?;
         }
         Ok(true)
     }
@@ -201,8 +201,8 @@ mod tests {
 
     #[test]
     fn the_records_of_0_1_are_read_and_those_of_a_newer_program_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (records, digest) = (folder.path().join("repositories"), Digest::of(b"manifest"));
+        let dir = tempfile::tempdir().expect("a folder");
+        let (records, digest) = (dir.path().join("repositories"), Digest::from_content(b"manifest"));
         // As 0.1 left them.
         for (file, text) in [
             (
@@ -217,7 +217,7 @@ mod tests {
             fs::write(path, text).expect("written");
         }
         for _ in 0..2 {
-            let read = &Registry::open(folder.path()).expect("opened").repositories;
+            let read = &Registry::open(dir.path()).expect("opened").repositories;
             let name = Name::parse("team/app").expect("a name");
             assert_eq!(read.names().expect("names"), std::slice::from_ref(&name));
             assert_eq!(
@@ -231,7 +231,7 @@ mod tests {
             );
         }
         fs::write(records.join("_format"), "2").expect("written");
-        let refusal = Registry::open(folder.path()).expect_err("refused");
+        let refusal = Registry::open(dir.path()).expect_err("refused");
         let cause = std::error::Error::source(&refusal).expect("a cause").to_string();
         assert_eq!(cause, "format 2 is newer than this program, which reads up to 1");
     }

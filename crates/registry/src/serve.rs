@@ -14,22 +14,22 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::collect::Collected;
+use crate::gc::GcReport;
 use crate::replication::Sender;
-use crate::{Front, Registry};
+use crate::{Registry, ServeOptions};
 
 /// The most that is read from a connection at a time. A few such pieces are all the memory that a push takes.
-const BUFFER: usize = 64 << 10;
+const READ_BUFFER_SIZE: usize = 64 << 10;
 /// Between two renewals of the lease on a bucket.
-const RENEWAL: Duration = Duration::from_secs(20);
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(20);
 
 impl Registry {
     /// Serves on a listener, collects garbage by the timer, and replicates, until `stop` is cancelled. Open answers then
-    /// have [`FAREWELL`](crate::FAREWELL) to finish.
+    /// have [`SHUTDOWN_TIMEOUT`](crate::SHUTDOWN_TIMEOUT) to finish.
     pub async fn serve(
         self: &Arc<Self>,
         listener: TcpListener,
-        front: Front,
+        front: ServeOptions,
         stop: CancellationToken,
     ) -> std::io::Result<()> {
         let router = self.router(Arc::new(front.access));
@@ -55,7 +55,7 @@ impl Registry {
 
     async fn hold_storage(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(RENEWAL).await;
+            tokio::time::sleep(LEASE_RENEW_INTERVAL).await;
             if let Err(problem) = self.blocking(|registry| registry.storage.hold()).await {
                 tracing::warn!(problem = chain(&problem), "renew the lease on the storage");
             }
@@ -67,7 +67,7 @@ impl Registry {
             // A registry that has just started has other work.
             tokio::time::sleep(self.options.collect_every).await;
             match self.blocking(|registry| registry.collect(registry.options.blob_grace)).await {
-                Ok(Collected { manifests, blobs, bytes, uploads, .. }) => {
+                Ok(GcReport { manifests, blobs, bytes, uploads, .. }) => {
                     tracing::info!(manifests, blobs, bytes, uploads, "registry collected");
                 }
                 Err(problem) => tracing::error!(error = chain(&problem), "collection of the registry"),
@@ -82,7 +82,7 @@ async fn serve_until(
     stop: CancellationToken,
 ) {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().max_buf_size(BUFFER);
+    builder.http1().max_buf_size(READ_BUFFER_SIZE);
     let open = GracefulShutdown::new();
     while let Some((stream, peer)) = stop.run_until_cancelled(listener.accept()).await {
         let router = router.clone().layer(axum::Extension(peer.ip()));

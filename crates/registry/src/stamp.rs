@@ -6,18 +6,18 @@ use std::path::Path;
 
 /// These values change when a file is written or replaced. Programs can't set the change time back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct FileStamp {
     device: u64,
     inode: u64,
     size: u64,
     changed: (i64, i64),
 }
 
-impl Stamp {
+impl FileStamp {
     /// Taken before the file is read, so a change during the reading is noticed next time.
-    pub fn of(path: &Path) -> io::Result<Stamp> {
+    pub fn from_path(path: &Path) -> io::Result<FileStamp> {
         let meta = std::fs::metadata(path)?;
-        Ok(Stamp {
+        Ok(FileStamp {
             device: meta.dev(),
             inode: meta.ino(),
             size: meta.len(),

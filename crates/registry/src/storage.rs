@@ -7,18 +7,18 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::SystemTime;
 
-pub(crate) use gantry_images::client::Pieces;
+pub(crate) use gantry_images::client::ChunkStream;
 use gantry_model::digest::Digest;
 
 use crate::problem::Problem;
 
+mod blob_writer;
 mod bucket;
-mod folder;
-mod intake;
+mod dir;
 mod lease;
 
-pub(crate) use bucket::InBucket;
-pub(crate) use folder::InFolder;
+pub(crate) use bucket::BucketStorage;
+pub(crate) use dir::DirStorage;
 
 type Result<T> = std::result::Result<T, Problem>;
 
@@ -47,10 +47,10 @@ pub(crate) trait Storage: Debug + Send + Sync {
     fn remove_record(&self, path: &str) -> Result<()>;
 
     /// The names of the records and folders in a folder, sorted.
-    fn list(&self, folder: &str) -> Result<Vec<String>>;
+    fn list(&self, dir: &str) -> Result<Vec<String>>;
 
     /// Removes a folder if it is empty.
-    fn remove_folder(&self, _folder: &str) -> Result<()> {
+    fn remove_dir(&self, _dir: &str) -> Result<()> {
         Ok(())
     }
 
@@ -67,13 +67,13 @@ pub(crate) trait Storage: Debug + Send + Sync {
     fn remove_blob(&self, digest: &Digest) -> Result<()>;
 
     /// Begins a blob.
-    fn intake(&self) -> Result<Box<dyn Intake>>;
+    fn blob_writer(&self) -> Result<Box<dyn BlobWriter>>;
 
     /// A whole small blob, verified.
     fn document(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>>;
 
     /// Streams bytes of a blob.
-    fn read(&self, digest: &Digest, range: Range<u64>) -> Pieces;
+    fn read(&self, digest: &Digest, range: Range<u64>) -> ChunkStream;
 
     /// An address at which a client can fetch a blob by itself.
     fn address(&self, _digest: &Digest) -> Option<String> {
@@ -103,12 +103,12 @@ pub(crate) trait Storage: Debug + Send + Sync {
 
 /// A blob on its way into a storage. Dropping it gives the blob up. After an error that [may pass](Problem::may_pass), it
 /// can be used on.
-pub(crate) trait Intake: Debug + Send {
+pub(crate) trait BlobWriter: Debug + Send {
     /// How many bytes it has.
     fn length(&self) -> u64;
 
     /// Tells early which digest the blob will have, which may save a copy.
-    fn foresee(&mut self, _digest: &Digest) {}
+    fn hint_digest(&mut self, _digest: &Digest) {}
 
     /// Appends bytes; after an error, maybe some of them.
     fn append(&mut self, bytes: &[u8]) -> Result<()>;

@@ -18,12 +18,12 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::stamp::Stamp;
+use crate::stamp::FileStamp;
 
 /// How long a handshake may take.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many may be under way.
-const HANDSHAKES: usize = 128;
+const HANDSHAKE_CONCURRENCY: usize = 128;
 
 /// A certificate that can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -75,12 +75,12 @@ impl Tls {
     pub fn open(certificate: &Path, key: &Path) -> Result<Tls, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
-        let loaded = Loaded { stamps: files.stamps()?, key: files.load()? };
+        let loaded = LoadedCertificate { stamps: files.stamps()?, key: files.load()? };
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(TlsError::Setup)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(Renewed { files, loaded: Mutex::new(loaded) }));
+            .with_cert_resolver(Arc::new(ReloadingResolver { files, loaded: Mutex::new(loaded) }));
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Tls { config: Arc::new(config) })
     }
@@ -90,7 +90,7 @@ impl Tls {
         let address = listener.local_addr()?;
         let (done, incoming) = mpsc::channel(16);
         let acceptor = TlsAcceptor::from(Arc::clone(&self.config));
-        let task = gantry_task::spawn(shake_hands(listener, acceptor, done)).abort_handle();
+        let task = gantry_task::spawn(accept_handshakes(listener, acceptor, done)).abort_handle();
         Ok(TlsListener { incoming, address, task })
     }
 }
@@ -102,9 +102,10 @@ struct Files {
 }
 
 impl Files {
-    fn stamps(&self) -> Result<[Stamp; 2], TlsError> {
-        let stamp =
-            |path: &Path| Stamp::of(path).map_err(|source| TlsError::File { path: path.to_owned(), source });
+    fn stamps(&self) -> Result<[FileStamp; 2], TlsError> {
+        let stamp = |path: &Path| {
+            FileStamp::from_path(path).map_err(|source| TlsError::File { path: path.to_owned(), source })
+        };
         Ok([stamp(&self.certificate)?, stamp(&self.key)?])
     }
 
@@ -125,19 +126,19 @@ impl Files {
 }
 
 #[derive(Debug)]
-struct Loaded {
-    stamps: [Stamp; 2],
+struct LoadedCertificate {
+    stamps: [FileStamp; 2],
     key: Arc<CertifiedKey>,
 }
 
 /// Returns the certificate that is in the files now, or the last good one if that can't be used.
 #[derive(Debug)]
-struct Renewed {
+struct ReloadingResolver {
     files: Files,
-    loaded: Mutex<Loaded>,
+    loaded: Mutex<LoadedCertificate>,
 }
 
-impl ResolvesServerCert for Renewed {
+impl ResolvesServerCert for ReloadingResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         // A file that is missing for a moment is about to be replaced.
@@ -191,14 +192,14 @@ impl axum::serve::Listener for TlsListener {
     }
 }
 
-async fn shake_hands(
+async fn accept_handshakes(
     listener: TcpListener,
     acceptor: TlsAcceptor,
     done: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
 ) {
     let mut under_way = JoinSet::new();
     loop {
-        while under_way.len() >= HANDSHAKES {
+        while under_way.len() >= HANDSHAKE_CONCURRENCY {
             under_way.join_next().await;
         }
         let (stream, peer) = tokio::select! {
@@ -219,7 +220,7 @@ async fn shake_hands(
         }
         let (acceptor, done) = (acceptor.clone(), done.clone());
         under_way.spawn(async move {
-            match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+            match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) => drop(done.send((stream, peer)).await),
                 Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake with a client"),
                 Err(_) => tracing::debug!(%peer, "TLS handshake with a client took too long"),

@@ -14,16 +14,16 @@ use tokio::sync::mpsc;
 use crate::Registry;
 use crate::problem::Problem;
 use crate::repository::Name;
-use crate::storage::Intake;
+use crate::storage::BlobWriter;
 
 type Result<T> = std::result::Result<T, Problem>;
 
 /// Pieces between the network and the disk. More would cost memory for each push.
-const PIECES: usize = 2;
+const CHUNK_QUEUE_LEN: usize = 2;
 /// How long a client may be silent within a request.
-const STALL: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The most uploads that may be open at a time. Each holds a descriptor and a file.
-const MAX_OPEN: usize = 4096;
+const MAX_OPEN_UPLOADS: usize = 4096;
 
 /// The uploads that are open.
 #[derive(Debug, Default)]
@@ -33,22 +33,22 @@ pub struct Uploads(Mutex<HashMap<String, Session>>);
 struct Session {
     name: Name,
     /// Empty once the upload is finished or cancelled.
-    intake: Arc<tokio::sync::Mutex<Option<Box<dyn Intake>>>>,
+    blob_writer: Arc<tokio::sync::Mutex<Option<Box<dyn BlobWriter>>>>,
     used: Instant,
 }
 
 /// An open upload as a request sees it.
 #[derive(Debug)]
-pub struct Open {
+pub struct OpenUpload {
     /// Its id, part of its address.
     pub id: String,
-    intake: tokio::sync::OwnedMutexGuard<Option<Box<dyn Intake>>>,
+    blob_writer: tokio::sync::OwnedMutexGuard<Option<Box<dyn BlobWriter>>>,
 }
 
-impl Open {
+impl OpenUpload {
     /// How many bytes are there.
     pub fn offset(&self) -> u64 {
-        self.intake.as_ref().map_or(0, |intake| intake.length())
+        self.blob_writer.as_ref().map_or(0, |intake| intake.length())
     }
 }
 
@@ -70,40 +70,40 @@ impl Registry {
         let mut random = [0u8; 16];
         getrandom::fill(&mut random).map_err(|error| Problem::Storage(Box::new(error)))?;
         let id = uuid(random);
-        let intake = Arc::new(tokio::sync::Mutex::new(Some(self.storage.intake()?)));
+        let blob_writer = Arc::new(tokio::sync::Mutex::new(Some(self.storage.blob_writer()?)));
         let mut sessions = self.uploads.sessions();
-        if sessions.len() >= MAX_OPEN {
+        if sessions.len() >= MAX_OPEN_UPLOADS {
             return Err(Problem::UploadInvalid("too many uploads are open".to_owned()));
         }
-        sessions.insert(id.clone(), Session { name: name.clone(), intake, used: Instant::now() });
+        sessions.insert(id.clone(), Session { name: name.clone(), blob_writer, used: Instant::now() });
         Ok(id)
     }
 
     /// Takes an upload for one request; a second request on the same upload is refused while the first runs.
-    pub fn open_upload(&self, name: &Name, id: &str) -> Result<Open> {
+    pub fn open_upload(&self, name: &Name, id: &str) -> Result<OpenUpload> {
         let mut sessions = self.uploads.sessions();
         let session =
             sessions.get_mut(id).filter(|session| session.name == *name).ok_or(Problem::UploadUnknown)?;
         session.used = Instant::now();
-        let intake = Arc::clone(&session.intake).try_lock_owned();
-        let intake =
-            intake.map_err(|_| Problem::UploadInvalid("another request is writing to it".to_owned()))?;
-        if intake.is_none() {
+        let blob_writer = Arc::clone(&session.blob_writer).try_lock_owned();
+        let blob_writer =
+            blob_writer.map_err(|_| Problem::UploadInvalid("another request is writing to it".to_owned()))?;
+        if blob_writer.is_none() {
             return Err(Problem::UploadUnknown);
         }
-        Ok(Open { id: id.to_owned(), intake })
+        Ok(OpenUpload { id: id.to_owned(), blob_writer })
     }
 
     /// Appends a request's body, which may name the digest of the whole blob. What has arrived before a client disconnected,
     /// or before the storage had an outage, stays and counts.
-    pub async fn append(&self, open: &mut Open, digest: Option<Digest>, body: Body) -> Result<()> {
-        let Some(intake) = open.intake.take() else { return Err(Problem::UploadUnknown) };
+    pub async fn append(&self, open: &mut OpenUpload, digest: Option<Digest>, body: Body) -> Result<()> {
+        let Some(intake) = open.blob_writer.take() else { return Err(Problem::UploadUnknown) };
         let received = receive(intake, digest, body).await;
         let (intake, result) = received.inspect_err(|_| {
             // The storage failed and the pieces are lost, so the upload cannot continue.
             self.uploads.sessions().remove(&open.id);
         })?;
-        *open.intake = Some(intake);
+        *open.blob_writer = Some(intake);
         if let Some(session) = self.uploads.sessions().get_mut(&open.id) {
             session.used = Instant::now();
         }
@@ -112,10 +112,15 @@ impl Registry {
 
     /// Finishes an upload: verifies the digest, stores the blob and puts it into the repository. After an outage of the
     /// storage, the upload stays open.
-    pub async fn finish_upload(self: &Arc<Self>, name: &Name, mut open: Open, digest: Digest) -> Result<()> {
+    pub async fn finish_upload(
+        self: &Arc<Self>,
+        name: &Name,
+        mut open: OpenUpload,
+        digest: Digest,
+    ) -> Result<()> {
         let name = name.clone();
         self.blocking(move |registry| {
-            let intake = open.intake.as_mut().ok_or(Problem::UploadUnknown)?;
+            let intake = open.blob_writer.as_mut().ok_or(Problem::UploadUnknown)?;
             let done = registry.commit(&name, intake.as_mut(), &digest);
             if !done.as_ref().is_err_and(Problem::may_pass) {
                 registry.cancel_upload(open);
@@ -126,8 +131,8 @@ impl Registry {
     }
 
     /// Ends an upload without a blob.
-    pub fn cancel_upload(&self, mut open: Open) {
-        drop(open.intake.take());
+    pub fn cancel_upload(&self, mut open: OpenUpload) {
+        drop(open.blob_writer.take());
         self.uploads.sessions().remove(&open.id);
     }
 
@@ -137,11 +142,11 @@ impl Registry {
     }
 
     /// Stores a blob, and puts it into the repository. Blocks.
-    pub(crate) fn commit(&self, name: &Name, intake: &mut dyn Intake, digest: &Digest) -> Result<()> {
+    pub(crate) fn commit(&self, name: &Name, intake: &mut dyn BlobWriter, digest: &Digest) -> Result<()> {
         // The collector must not come between storing the blob and recording its place in the repository.
-        let _pass = self.gate.keep([*digest]);
+        let _pass = self.gc_lock.keep([*digest]);
         intake.commit(digest)?;
-        self.claims.make(name, digest);
+        self.blob_leases.make(name, digest);
         self.repositories.link_blob(name, digest)
     }
 
@@ -154,13 +159,13 @@ impl Registry {
     }
 
     /// The same for a client that will not send the blob if it is here. From now on the collector spares it for a while.
-    pub fn promise(&self, name: &Name, digest: &Digest) -> Result<Option<u64>> {
-        let _pass = self.gate.keep([*digest]);
+    pub fn lease_blob(&self, name: &Name, digest: &Digest) -> Result<Option<u64>> {
+        let _pass = self.gc_lock.keep([*digest]);
         let size = self.blob_size(name, digest)?;
         if size.is_none() || !self.storage.touch(digest)? {
             return Ok(None);
         }
-        self.claims.make(name, digest);
+        self.blob_leases.make(name, digest);
         Ok(size)
     }
 
@@ -172,24 +177,24 @@ impl Registry {
 
     /// Adds a blob of the storage to a repository; `false` if it is not there. Blocks.
     pub(crate) fn adopt(&self, name: &Name, digest: &Digest) -> Result<bool> {
-        let _pass = self.gate.keep([*digest]);
+        let _pass = self.gc_lock.keep([*digest]);
         if !self.storage.touch(digest)? {
             return Ok(false);
         }
-        self.claims.make(name, digest);
+        self.blob_leases.make(name, digest);
         self.repositories.link_blob(name, digest).map(|()| true)
     }
 }
 
 /// Writes a body to a blob on a thread that may block. Returns the blob whenever it is still usable.
 pub(crate) async fn receive(
-    mut intake: Box<dyn Intake>,
+    mut intake: Box<dyn BlobWriter>,
     digest: Option<Digest>,
     mut body: Body,
-) -> Result<(Box<dyn Intake>, Result<()>)> {
-    let (pieces, mut incoming) = mpsc::channel::<Bytes>(PIECES);
+) -> Result<(Box<dyn BlobWriter>, Result<()>)> {
+    let (pieces, mut incoming) = mpsc::channel::<Bytes>(CHUNK_QUEUE_LEN);
     let writer = gantry_task::spawn_blocking(move || {
-        digest.inspect(|digest| intake.foresee(digest));
+        digest.inspect(|digest| intake.hint_digest(digest));
         while let Some(piece) = incoming.blocking_recv() {
             match intake.append(&piece) {
                 Ok(()) => {}
@@ -201,7 +206,7 @@ pub(crate) async fn receive(
     });
     let mut result = Ok(());
     loop {
-        let Ok(frame) = tokio::time::timeout(STALL, body.frame()).await else {
+        let Ok(frame) = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await else {
             result = Err(Problem::Body(io::ErrorKind::TimedOut.into()));
             break;
         };

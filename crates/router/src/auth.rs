@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// How many proofs are remembered. Each check of a password takes long on purpose, and browsers send it with every
 /// request.
-const REMEMBERED: usize = 1024;
+const MAX_CACHED_LOGINS: usize = 1024;
 
 /// The users of a route.
 pub struct Users {
@@ -78,7 +78,7 @@ impl Users {
         let fits = tokio::task::spawn_blocking(move || hash.fits(&password)).await.unwrap_or(false);
         if fits {
             let mut proven = self.proven.lock().unwrap_or_else(PoisonError::into_inner);
-            if proven.len() >= REMEMBERED {
+            if proven.len() >= MAX_CACHED_LOGINS {
                 proven.clear();
             }
             proven.push(proof);
@@ -181,7 +181,7 @@ mod tests {
         }
         assert!(!knows("nobody", "test").await);
         assert_eq!(users.who(&HeaderMap::new()).await, None);
-        let why = Users::parse(std::iter::once("anna:geheim"), "x").expect_err("no hash");
-        assert!(!why.contains("geheim"), "{why}");
+        let reason = Users::parse(std::iter::once("anna:geheim"), "x").expect_err("no hash");
+        assert!(!reason.contains("geheim"), "{reason}");
     }
 }

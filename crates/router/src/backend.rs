@@ -1,8 +1,8 @@
 //! The tasks behind a service, and the choice of one for a request.
 
 use crate::labels::{Scheme, Target};
-use crate::protocol::{Figures, Place, RELAY_PORT};
-use gantry_model::front::FrontService;
+use crate::protocol::{Metrics, NodeConfig, RELAY_PORT};
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{ServiceId, TaskId};
 use ring::digest::{SHA256, digest};
 use std::borrow::Borrow;
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// For how long a task that refused a connection gets requests only if there is no other.
-const DISTRUST: Duration = Duration::from_secs(1);
+const FAIL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A service with its tasks.
 #[derive(Debug)]
@@ -78,10 +78,10 @@ pub struct Address {
 
 impl Service {
     /// A service as it is now. What was counted before goes on.
-    pub fn new(service: &FrontService, place: &Place, before: Option<&Self>) -> Self {
+    pub fn new(service: &HttpIngressService, place: &NodeConfig, before: Option<&Self>) -> Self {
         let known: HashMap<&TaskId, &Arc<Load>> =
             before.iter().flat_map(|before| &before.tasks).map(|task| (&task.id, &task.load)).collect();
-        let task = |task: &gantry_model::front::FrontTask| {
+        let task = |task: &gantry_model::http_ingress::HttpIngressTask| {
             // Containers have an IPv4 address unless their network has none.
             let ip = *task.addresses.first()?;
             let relay = match task.node == place.node {
@@ -114,11 +114,11 @@ impl Service {
         let is_new = |task: &&Task| !tried.contains(&task.id);
         if let Some(seat) = seat
             && let Some(task) =
-                self.tasks.iter().find(|task| task.seat == seat && is_new(task) && task.load.is_trusted())
+                self.tasks.iter().find(|task| task.seat == seat && is_new(task) && task.load.is_available())
         {
             return Some(task);
         }
-        let is_good = |task: &&Task| is_new(task) && task.load.is_trusted();
+        let is_good = |task: &&Task| is_new(task) && task.load.is_available();
         // Nearly always all are good. Then the time does not grow with the number of tasks.
         if let Some(task) = better_of_two(&self.tasks, draw).filter(is_good) {
             return Some(task);
@@ -129,9 +129,9 @@ impl Service {
     }
 
     /// What was counted.
-    pub fn figures(&self) -> Figures {
+    pub fn metrics(&self) -> Metrics {
         let counts = &self.counts;
-        Figures {
+        Metrics {
             service: self.id.clone(),
             at_once: counts.at_once.load(Ordering::Relaxed),
             answers: std::array::from_fn(|digit| counts.answers[digit].load(Ordering::Relaxed)),
@@ -170,21 +170,21 @@ impl Load {
     }
 
     /// Notes that a connection failed.
-    pub fn distrust(&self) {
+    pub fn mark_failed(&self) {
         self.failed.store(self.now(), Ordering::Relaxed);
     }
 
-    fn is_trusted(&self) -> bool {
+    fn is_available(&self) -> bool {
         let failed = self.failed.load(Ordering::Relaxed);
-        failed == 0 || u128::from(self.now().saturating_sub(failed)) > DISTRUST.as_millis()
+        failed == 0 || u128::from(self.now().saturating_sub(failed)) > FAIL_TIMEOUT.as_millis()
     }
 }
 
 /// A request that waits for a task, or for one that takes it. Dropping it ends the count, also when the client has gone.
 #[derive(Debug)]
-pub struct Waiting(Arc<Counts>);
+pub struct WaitingGuard(Arc<Counts>);
 
-impl Waiting {
+impl WaitingGuard {
     /// Counts one.
     pub fn new(counts: &Arc<Counts>) -> Self {
         counts.waiting.fetch_add(1, Ordering::Relaxed);
@@ -192,7 +192,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitingGuard {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }
@@ -200,12 +200,12 @@ impl Drop for Waiting {
 
 /// A request that is being answered. Dropping it ends the count.
 #[derive(Debug)]
-pub struct Counted {
+pub struct InFlightGuard {
     load: Arc<Load>,
     counts: Arc<Counts>,
 }
 
-impl Counted {
+impl InFlightGuard {
     /// Counts a request.
     pub fn new(service: &Service, task: &Task) -> Self {
         task.load.at_once.fetch_add(1, Ordering::Relaxed);
@@ -214,7 +214,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.load.at_once.fetch_sub(1, Ordering::Relaxed);
         self.counts.at_once.fetch_sub(1, Ordering::Relaxed);
@@ -224,26 +224,26 @@ impl Drop for Counted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::front::FrontTask;
+    use gantry_model::http_ingress::HttpIngressTask;
     use gantry_model::id::NodeId;
 
     fn id<T>(parse: fn(&str) -> Result<T, gantry_model::id::InvalidId>, text: &str) -> T {
         parse(text).unwrap_or_else(|_| panic!("{text} is no id"))
     }
 
-    fn service(tasks: &[(&str, &str)]) -> FrontService {
-        let task = |(n, (task, node)): (usize, &(&str, &str))| FrontTask {
+    fn service(tasks: &[(&str, &str)]) -> HttpIngressService {
+        let task = |(n, (task, node)): (usize, &(&str, &str))| HttpIngressTask {
             id: id(TaskId::parse, task),
             node: id(NodeId::parse, node),
             addresses: vec![IpAddr::from([10, 0, 1, u8::try_from(n).expect("few tasks") + 2])],
         };
         let tasks = tasks.iter().enumerate().map(task).collect();
-        FrontService { name: "web".into(), ports: vec![8080], tasks, ..FrontService::default() }
+        HttpIngressService { name: "web".into(), ports: vec![8080], tasks, ..HttpIngressService::default() }
     }
 
-    fn place() -> Place {
+    fn place() -> NodeConfig {
         let relay = IpAddr::from([198, 18, 2, 2]);
-        Place {
+        NodeConfig {
             node: id(NodeId::parse, "n1"),
             others: [(id(NodeId::parse, "n2"), relay)].into(),
             access_log: None,
@@ -267,7 +267,7 @@ mod tests {
     fn the_less_busy_task_gets_the_request_and_a_client_returns_to_its_own() {
         let wanted = service(&[("t1", "n1"), ("t2", "n1")]);
         let service = Service::new(&wanted, &place(), None);
-        let _busy = Counted::new(&service, &service.tasks[0]);
+        let _busy = InFlightGuard::new(&service, &service.tasks[0]);
         for draw in 0..8 {
             assert_eq!(service.choose(None, &[], draw).map(|task| task.id().as_str()), Some("t2"));
         }
@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(service.choose(Some(&seat), &[], 0).map(|task| task.id().as_str()), Some("t1"));
         // What was counted stays when the service changes.
         let next = Service::new(&wanted, &place(), Some(&service));
-        assert_eq!(next.figures().at_once, 1);
+        assert_eq!(next.metrics().at_once, 1);
         let tried = [id(TaskId::parse, "t1"), id(TaskId::parse, "t2")];
         assert!(next.choose(None, &tried, 5).is_none());
         assert_eq!(next.choose(None, &tried[1..], 5).map(|task| task.id().as_str()), Some("t1"));
@@ -284,11 +284,11 @@ mod tests {
     #[test]
     fn a_task_that_refused_a_connection_is_the_last_choice() {
         let service = Service::new(&service(&[("t1", "n1"), ("t2", "n1")]), &place(), None);
-        service.tasks[0].load.distrust();
+        service.tasks[0].load.mark_failed();
         for draw in 0..8 {
             assert_eq!(service.choose(None, &[], draw).map(|task| task.id().as_str()), Some("t2"));
         }
-        service.tasks[1].load.distrust();
+        service.tasks[1].load.mark_failed();
         assert!(service.choose(None, &[], 0).is_some(), "there is no other");
     }
 }

@@ -1,6 +1,6 @@
 //! The bodies of requests and answers on their way through the router.
 
-use crate::backend::{Address, Counted};
+use crate::backend::{Address, InFlightGuard};
 use crate::log::Line;
 use crate::pool::{Pool, Sender};
 use bytes::Bytes;
@@ -16,14 +16,14 @@ use tokio::time::Sleep;
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How long a client may be silent in the middle of a request.
-const SILENCE: Duration = Duration::from_secs(60);
+const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request to a container.
 #[derive(Debug, Default)]
 pub struct RequestBody {
     content: Content,
     /// Ends the request of a client that has become silent; `None`: it may be.
-    patience: Option<Pin<Box<Sleep>>>,
+    timeout: Option<Pin<Box<Sleep>>>,
     may_pause: bool,
 }
 
@@ -42,7 +42,7 @@ pub enum Content {
 impl RequestBody {
     /// A body. Streams of HTTP/2 may pause as long as they like, because their connection is watched.
     pub fn new(content: Content, may_pause: bool) -> Self {
-        Self { content, patience: None, may_pause }
+        Self { content, timeout: None, may_pause }
     }
 }
 
@@ -61,11 +61,11 @@ impl Body for RequestBody {
             Content::Limited(body) => Pin::new(body).poll_frame(cx),
         };
         if frame.is_ready() || this.may_pause {
-            this.patience = None;
+            this.timeout = None;
             return frame;
         }
-        let patience = this.patience.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE)));
-        patience.as_mut().poll(cx).map(|()| Some(Err("the client has sent nothing for too long".into())))
+        let timeout = this.timeout.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_IDLE_TIMEOUT)));
+        timeout.as_mut().poll(cx).map(|()| Some(Err("the client has sent nothing for too long".into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -110,7 +110,7 @@ pub struct Lease {
     /// The connection; `None` if others use it, too.
     pub sender: Option<Sender>,
     /// Counts the request as long as it lives.
-    pub counted: Counted,
+    pub counted: InFlightGuard,
 }
 
 impl ResponseBody {

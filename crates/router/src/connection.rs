@@ -1,12 +1,12 @@
 //! Connections of clients: plain ones, those with TLS, and those of other nodes' routers.
 
-use crate::desk::Ticket;
 use crate::headers::Origin;
-use crate::pool::Here;
-use crate::protocol::Door;
+use crate::pool::LocalExecutor;
+use crate::protocol::EntryPoint;
 use crate::proxy::{self, Client};
-use crate::rate::household;
+use crate::rate::client_key;
 use crate::worker::Worker;
+use crate::worker_load::LoadGuard;
 use crate::{dial, sni, tcp};
 use hyper::rt::{Read, Write};
 use hyper::server::conn::{http1, http2};
@@ -23,16 +23,21 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long a client may take for a request's head, and how long it may be silent between two.
-const SILENCE: Duration = Duration::from_secs(60);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the TLS greeting may take.
-const GREETING: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time without an acknowledgement, a client has vanished.
-const VANISHED_MS: u32 = 60_000;
+const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 /// The longest head of a request.
-const HEAD: usize = 64 << 10;
+const MAX_HEADER_BYTES: usize = 64 << 10;
 
 /// Accepts connections until the socket is replaced.
-pub async fn accept(worker: Rc<Worker>, listener: TcpListener, door: Door, replaced: CancellationToken) {
+pub async fn accept(
+    worker: Rc<Worker>,
+    listener: TcpListener,
+    entry_point: EntryPoint,
+    replaced: CancellationToken,
+) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -40,17 +45,19 @@ pub async fn accept(worker: Rc<Worker>, listener: TcpListener, door: Door, repla
         };
         match accepted {
             Ok((stream, address)) => {
-                let client =
-                    Client { address: SocketAddr::new(address.ip().to_canonical(), address.port()), door };
-                let guests = &worker.shared.guests;
-                let Some(open) = guests.let_in(Some(household(client.address.ip()))) else {
+                let client = Client {
+                    address: SocketAddr::new(address.ip().to_canonical(), address.port()),
+                    entry_point,
+                };
+                let guests = &worker.shared.connection_limiter;
+                let Some(open) = guests.try_acquire(Some(client_key(client.address.ip()))) else {
                     tracing::debug!(client = %client.address, "a client has too many connections");
                     continue;
                 };
-                match worker.desks() {
-                    (own, None) => begin(Rc::clone(&worker), Ok(stream), own.ticket(client, open)),
+                match worker.worker_loads() {
+                    (own, None) => begin(Rc::clone(&worker), Ok(stream), own.track(client, open)),
                     (_, Some(other)) => match stream.into_std() {
-                        Ok(stream) => other.hand(stream, other.ticket(client, open)),
+                        Ok(stream) => other.hand(stream, other.track(client, open)),
                         Err(error) => tracing::warn!(%error, "hand a connection to another worker"),
                     },
                 }
@@ -65,7 +72,7 @@ pub async fn accept(worker: Rc<Worker>, listener: TcpListener, door: Door, repla
 }
 
 /// Begins to serve a connection in this thread.
-pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: Ticket) {
+pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: LoadGuard) {
     tokio::task::spawn_local(async move {
         if let Err(error) = async { serve(worker, stream?, ticket.client).await }.await {
             tracing::trace!(client = %ticket.client.address, %error, "a connection broke");
@@ -76,17 +83,17 @@ pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: Ticket) 
 
 async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    sockopt::set_tcp_user_timeout(&stream, VANISHED_MS)?;
-    match client.door {
-        Door::Relay => dial::relay(stream, |ip| worker.shared.table().local.contains(&ip)).await,
-        Door::Wake => tcp::wake(&worker, stream, client.address).await,
-        Door::Plain => {
-            let is_http2 = timeout(SILENCE, speaks_http2(&stream)).await??;
+    sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
+    match client.entry_point {
+        EntryPoint::Relay => dial::relay(stream, |ip| worker.shared.table().local.contains(&ip)).await,
+        EntryPoint::Wake => tcp::wake(&worker, stream, client.address).await,
+        EntryPoint::Plain => {
+            let is_http2 = timeout(HEADER_READ_TIMEOUT, speaks_http2(&stream)).await??;
             serve_http(worker, TokioIo::new(stream), client, is_http2).await
         }
-        Door::Secure if worker.shared.table().has_tcp() => sni::serve(worker, stream, client).await,
-        Door::Secure => {
-            let stream = timeout(GREETING, worker.tls.0.accept(stream)).await??;
+        EntryPoint::Secure if worker.shared.table().has_tcp() => sni::serve(worker, stream, client).await,
+        EntryPoint::Secure => {
+            let stream = timeout(TLS_HANDSHAKE_TIMEOUT, worker.tls.0.accept(stream)).await??;
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
             serve_http(worker, TokioIo::new(stream), client, is_http2).await
         }
@@ -95,12 +102,12 @@ async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Res
 
 /// Looks at the first bytes without taking them. HTTP/2 begins with these (RFC 9113, 3.4), as no other request does.
 async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
-    const BEGIN: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-    let mut seen = [0; BEGIN.len()];
+    const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    let mut seen = [0; HTTP2_PREFACE.len()];
     loop {
         let count = stream.peek(&mut seen).await?;
-        if count == BEGIN.len() || count == 0 || seen[..count] != BEGIN[..count] {
-            return Ok(seen == BEGIN);
+        if count == HTTP2_PREFACE.len() || count == 0 || seen[..count] != HTTP2_PREFACE[..count] {
+            return Ok(seen == HTTP2_PREFACE);
         }
         // The kernel says that there is something to read, but not that there is more than before.
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -118,9 +125,12 @@ where
     let origin = Rc::new(Origin::from(client));
     let service = service_fn(move |request| proxy::answer(Rc::clone(&worker), Rc::clone(&origin), request));
     if is_http2 {
-        let mut builder = http2::Builder::new(Here);
-        builder.timer(TokioTimer::new()).max_header_list_size(HEAD as u32).max_concurrent_streams(256);
-        builder.keep_alive_interval(SILENCE / 2);
+        let mut builder = http2::Builder::new(LocalExecutor);
+        builder
+            .timer(TokioTimer::new())
+            .max_header_list_size(MAX_HEADER_BYTES as u32)
+            .max_concurrent_streams(256);
+        builder.keep_alive_interval(HEADER_READ_TIMEOUT / 2);
         let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
         tokio::select! {
             ended = connection.as_mut() => return ended.map_err(io::Error::other),
@@ -129,7 +139,7 @@ where
         return connection.await.map_err(io::Error::other);
     }
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(SILENCE).max_buf_size(HEAD);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(MAX_HEADER_BYTES);
     // To copy a short answer costs less than writev(2) does beyond send(2).
     builder.writev(false);
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service).with_upgrades());

@@ -18,33 +18,33 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How long a container may take to accept a connection. Then another one is tried.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The other node needs a moment more than its container.
-const RELAY_PATIENCE: Duration = Duration::from_millis(1500);
+const RELAY_CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How often the kernel asks a node that says nothing.
-const LOOK: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time without an answer of its kernel, the other side is dead. A program that reads nothing of a request for so long
 /// counts as dead, too (tcp(7), TCP_USER_TIMEOUT). Dead nodes are known much sooner, from the managers.
-const DEAD_MS: u32 = 60_000;
-const GREETING: &[u8; 7] = b"gantry\x01";
-const LENGTH: usize = GREETING.len() + 18;
+const TCP_USER_TIMEOUT_MS: u32 = 60_000;
+const RELAY_MAGIC: &[u8; 7] = b"gantry\x01";
+const RELAY_HEADER_LEN: usize = RELAY_MAGIC.len() + 18;
 /// Buffer for each direction.
-pub const BUFFER: usize = 32 << 10;
+pub const BUFFER_SIZE: usize = 32 << 10;
 
 async fn open(to: SocketAddr) -> io::Result<TcpStream> {
-    let stream = timeout(PATIENCE, TcpStream::connect(to)).await??;
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await??;
     stream.set_nodelay(true)?;
-    notice_death(&stream)?;
+    enable_keepalive(&stream)?;
     Ok(stream)
 }
 
 /// Lets a connection break after the end of the other node, or of the container's network. Otherwise a request that was
 /// sent would wait for an answer that never comes.
-fn notice_death(stream: &TcpStream) -> io::Result<()> {
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, LOOK)?;
-    sockopt::set_tcp_keepintvl(stream, LOOK)?;
-    sockopt::set_tcp_user_timeout(stream, DEAD_MS)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_user_timeout(stream, TCP_USER_TIMEOUT_MS)?;
     Ok(())
 }
 
@@ -53,9 +53,9 @@ pub async fn connect(address: Address) -> io::Result<TcpStream> {
     let Some(relay) = address.relay else { return open(address.to).await };
     let mut stream = open(relay).await?;
     let ip = to_bits(address.to.ip()).to_be_bytes();
-    let request = [GREETING.as_slice(), &ip, &address.to.port().to_be_bytes()].concat();
+    let request = [RELAY_MAGIC.as_slice(), &ip, &address.to.port().to_be_bytes()].concat();
     stream.write_all(&request).await?;
-    match timeout(RELAY_PATIENCE, stream.read_u8()).await?? {
+    match timeout(RELAY_CONNECT_TIMEOUT, stream.read_u8()).await?? {
         0 => Ok(stream),
         _ => Err(io::ErrorKind::ConnectionRefused.into()),
     }
@@ -63,14 +63,14 @@ pub async fn connect(address: Address) -> io::Result<TcpStream> {
 
 /// Passes a connection of another node's router on to a container of this node, if that address `is_allowed`.
 pub async fn relay(mut client: TcpStream, is_allowed: impl FnOnce(IpAddr) -> bool) -> io::Result<()> {
-    let mut request = [0; LENGTH];
-    timeout(RELAY_PATIENCE, client.read_exact(&mut request)).await??;
-    let (greeting, rest) = request.split_at(GREETING.len());
+    let mut request = [0; RELAY_HEADER_LEN];
+    timeout(RELAY_CONNECT_TIMEOUT, client.read_exact(&mut request)).await??;
+    let (greeting, rest) = request.split_at(RELAY_MAGIC.len());
     let (ip, port) = rest.split_at(16);
     let ip: [u8; 16] = ip.try_into().map_err(io::Error::other)?;
     let ip = Ipv6Addr::from(ip).to_canonical();
     let port = u16::from_be_bytes(port.try_into().map_err(io::Error::other)?);
-    if greeting != GREETING || !is_allowed(ip) {
+    if greeting != RELAY_MAGIC || !is_allowed(ip) {
         return client.write_all(&[1]).await;
     }
     let Ok(mut container) = open(SocketAddr::new(ip, port)).await else {
@@ -78,5 +78,5 @@ pub async fn relay(mut client: TcpStream, is_allowed: impl FnOnce(IpAddr) -> boo
     };
     client.set_nodelay(true)?;
     client.write_all(&[0]).await?;
-    copy_bidirectional_with_sizes(&mut client, &mut container, BUFFER, BUFFER).await.map(drop)
+    copy_bidirectional_with_sizes(&mut client, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! Headers that a router takes off, and those that it adds (RFC 9110, 7.6).
 
 use crate::body::RequestBody;
-use crate::protocol::Door;
+use crate::protocol::EntryPoint;
 use crate::proxy::Client;
 use http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
@@ -13,9 +13,10 @@ use http::{HeaderMap, Request, Uri, Version};
 use hyper::upgrade::OnUpgrade;
 
 /// Headers that nobody may call their connection's own.
-const OF_MESSAGE: [HeaderName; 6] = [HOST, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, SET_COOKIE];
+const END_TO_END_HEADERS: [HeaderName; 6] =
+    [HOST, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, SET_COOKIE];
 /// How many headers a request gets on its way.
-const ADDED: usize = 5;
+const ADDED_HEADER_COUNT: usize = 5;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -71,7 +72,7 @@ pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool)
         // The router has answered `Expect` already.
         is_forged || matches!(name, "forwarded" | "front-end-https" | "expect")
     });
-    head.headers.reserve(ADDED);
+    head.headers.reserve(ADDED_HEADER_COUNT);
     if takes_trailers {
         head.headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -80,7 +81,7 @@ pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool)
         None => head.headers.get(HOST).cloned(),
     };
     let asked = asked.unwrap_or_else(|| HeaderValue::from_static(""));
-    let is_secure = client.door == Door::Secure;
+    let is_secure = client.entry_point == EntryPoint::Secure;
     let port = asked.to_str().ok().and_then(|text| text.rsplit_once(':')?.1.parse::<u16>().ok());
     let usual = HeaderValue::from_static(if is_secure { "443" } else { "80" });
     head.headers.insert(FORWARDED_FOR, address.clone());
@@ -142,7 +143,7 @@ pub fn take_off(headers: &mut HeaderMap) {
         .filter_map(|value| value.to_str().ok())
         .flat_map(|text| text.split(','))
         .filter_map(|name| name.trim().parse().ok())
-        .filter(|name| !OF_MESSAGE.contains(name))
+        .filter(|name| !END_TO_END_HEADERS.contains(name))
         .collect();
     for name in named {
         headers.remove(name);
@@ -167,9 +168,9 @@ mod tests {
     use super::*;
     use std::net::SocketAddr;
 
-    fn forwarded(request: Request<()>, door: Door) -> Parts {
+    fn forwarded(request: Request<()>, entry_point: EntryPoint) -> Parts {
         let (mut head, ()) = request.into_parts();
-        let client = Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), door };
+        let client = Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), entry_point };
         let _upgrade = forward(&mut head, &client.into(), "a.example", true);
         head
     }
@@ -186,7 +187,7 @@ mod tests {
             .header("connection", "close, X-Secret, Host")
             .header("x-secret", "1")
             .header("te", "gzip");
-        let head = forwarded(request.body(()).expect("a request"), Door::Plain);
+        let head = forwarded(request.body(()).expect("a request"), EntryPoint::Plain);
         let mut seen: Vec<String> = head
             .headers
             .iter()
@@ -211,7 +212,7 @@ mod tests {
     fn a_request_of_http2_gets_its_host_back() {
         let request =
             Request::get("https://a.example/x").header("te", "trailers").body(()).expect("a request");
-        let head = forwarded(request, Door::Secure);
+        let head = forwarded(request, EntryPoint::Secure);
         assert_eq!(
             (head.uri.to_string().as_str(), &head.headers["host"]),
             ("/x", &"a.example".parse::<HeaderValue>().expect("a value"))

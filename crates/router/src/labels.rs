@@ -5,15 +5,15 @@
 
 mod links;
 mod middleware;
-mod own;
+mod native;
 mod traefik;
 mod tree;
 
 pub use links::Links;
 
+use crate::middleware::Middleware;
 use crate::rule::Rule;
-use crate::step::Step;
-use gantry_model::front::FrontService;
+use gantry_model::http_ingress::HttpIngressService;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tree::Tree;
@@ -30,9 +30,9 @@ pub struct Route {
     /// Routes with a higher one go first.
     pub priority: u64,
     /// The listeners that it belongs to.
-    pub doors: Doors,
+    pub entry_points: EntryPoints,
     /// What happens to requests on the way, in this order.
-    pub steps: Vec<Arc<Step>>,
+    pub middlewares: Vec<Arc<Middleware>>,
     /// How tasks are reached.
     pub target: Target,
     /// What it takes, in the words of the labels.
@@ -43,7 +43,7 @@ pub struct Route {
 
 /// The listeners that a route belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Doors {
+pub enum EntryPoints {
     /// The one without TLS.
     Plain,
     /// The one with TLS.
@@ -97,18 +97,18 @@ pub struct TcpRoute {
 
 /// What one service wants.
 #[derive(Debug, Clone, Default)]
-pub struct Wishes {
+pub struct ServiceRoutes {
     /// Its routes.
     pub routes: Vec<Route>,
     /// Its routes for TCP.
     pub tcp: Vec<TcpRoute>,
     /// What can't be done, in sentences.
-    pub complaints: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// What has a name that routes of all services may use.
 #[derive(Debug, Default)]
-pub struct Named {
+pub struct NamedMiddlewares {
     middlewares: BTreeMap<String, Vec<Definition>>,
 }
 
@@ -117,17 +117,20 @@ pub struct Named {
 struct Definition {
     service: String,
     labels: Tree,
-    steps: Result<Vec<Arc<Step>>, String>,
+    middlewares: Result<Vec<Arc<Middleware>>, String>,
 }
 
-impl Named {
+impl NamedMiddlewares {
     /// Collects it from the labels of all services.
-    pub fn of<'s>(services: impl Iterator<Item = &'s FrontService>) -> Self {
+    pub fn from_services<'s>(services: impl Iterator<Item = &'s HttpIngressService>) -> Self {
         let mut middlewares: BTreeMap<String, Vec<Definition>> = BTreeMap::new();
         for service in services {
-            for (name, labels) in Tree::of(&service.labels, "traefik").at("http.middlewares").branches() {
+            for (name, labels) in
+                Tree::from_labels(&service.labels, "traefik").at("http.middlewares").branches()
+            {
                 let steps = middleware::read(name, labels, &service.name);
-                let definition = Definition { service: service.name.clone(), labels: labels.clone(), steps };
+                let definition =
+                    Definition { service: service.name.clone(), labels: labels.clone(), middlewares: steps };
                 middlewares.entry(name.to_owned()).or_default().push(definition);
             }
         }
@@ -135,7 +138,7 @@ impl Named {
     }
 
     /// The steps of a middleware, for a route of this service. Its own definition goes first, and those of others must agree.
-    fn steps(&self, name: &str, service: &str) -> Result<&[Arc<Step>], String> {
+    fn resolve(&self, name: &str, service: &str) -> Result<&[Arc<Middleware>], String> {
         let all = self.middlewares.get(name).map_or(&[][..], Vec::as_slice);
         let chosen = match (all.iter().rfind(|one| one.service == service), all) {
             (Some(own), _) => own,
@@ -150,7 +153,7 @@ impl Named {
                 None => first,
             },
         };
-        chosen.steps.as_deref().map_err(Clone::clone)
+        chosen.middlewares.as_deref().map_err(Clone::clone)
     }
 }
 
@@ -160,18 +163,21 @@ fn bare_name(reference: &str) -> String {
 }
 
 /// Reads the labels of one service.
-pub fn read(service: &FrontService, named: &Named) -> Wishes {
-    let mut wishes = Wishes::default();
-    own::read(service, &mut wishes);
-    traefik::read(service, named, &mut wishes);
-    wishes
+pub fn read(service: &HttpIngressService, named: &NamedMiddlewares) -> ServiceRoutes {
+    let mut options = ServiceRoutes::default();
+    native::read(service, &mut options);
+    traefik::read(service, named, &mut options);
+    options
 }
 
 /// The hosts of a service that need a certificate.
 pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String> {
-    let service = FrontService { name: name.to_owned(), labels, ..FrontService::default() };
-    let wishes = read(&service, &Named::of(std::iter::once(&service)));
-    let secure = wishes.routes.iter().filter(|route| matches!(route.doors, Doors::Secure | Doors::Best));
+    let service = HttpIngressService { name: name.to_owned(), labels, ..HttpIngressService::default() };
+    let options = read(&service, &NamedMiddlewares::from_services(std::iter::once(&service)));
+    let secure = options
+        .routes
+        .iter()
+        .filter(|route| matches!(route.entry_points, EntryPoints::Secure | EntryPoints::Best));
     let hosts = secure.flat_map(|route| route.rule.hosts().unwrap_or_default());
     // Nobody certifies a name without a domain.
     let is_public = |host: &&str| host.contains('.') && host.parse::<std::net::IpAddr>().is_err();
@@ -179,51 +185,64 @@ pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String>
 }
 
 /// What can't be done of a service's labels. The other services may define what it uses.
-pub fn complaints(service: &FrontService, others: &[FrontService]) -> Vec<String> {
-    read(service, &Named::of(others.iter().chain([service]))).complaints
+pub fn warnings(service: &HttpIngressService, others: &[HttpIngressService]) -> Vec<String> {
+    read(service, &NamedMiddlewares::from_services(others.iter().chain([service]))).warnings
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rule::Asked;
+    use crate::rule::MatchInput;
     use http::{HeaderMap, Method};
 
-    fn service(labels: &[(&str, &str)]) -> FrontService {
+    fn service(labels: &[(&str, &str)]) -> HttpIngressService {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        FrontService { name: "web".into(), labels, ..FrontService::default() }
+        HttpIngressService { name: "web".into(), labels, ..HttpIngressService::default() }
     }
 
-    fn wishes(labels: &[(&str, &str)]) -> Wishes {
+    fn service_routes(labels: &[(&str, &str)]) -> ServiceRoutes {
         let service = service(labels);
-        read(&service, &Named::of(std::iter::once(&service)))
+        read(&service, &NamedMiddlewares::from_services(std::iter::once(&service)))
     }
 
     fn takes(route: &Route, host: &str, path: &str) -> bool {
         let headers = HeaderMap::new();
         let client = std::net::IpAddr::from([10, 0, 0, 1]);
-        route.rule.takes(&Asked { host, path, query: None, method: &Method::GET, headers: &headers, client })
+        route.rule.takes(&MatchInput {
+            host,
+            path,
+            query: None,
+            method: &Method::GET,
+            headers: &headers,
+            client,
+        })
     }
 
     #[test]
     fn a_host_is_all_that_it_takes() {
-        let wishes =
-            wishes(&[("gantry.http.host", "shop.example, www.example/shop"), ("gantry.http.port", "8080")]);
-        assert_eq!(wishes.complaints, Vec::<String>::new());
-        assert_eq!(wishes.routes.len(), 2);
+        let options = service_routes(&[
+            ("gantry.http.host", "shop.example, www.example/shop"),
+            ("gantry.http.port", "8080"),
+        ]);
+        assert_eq!(options.warnings, Vec::<String>::new());
+        assert_eq!(options.routes.len(), 2);
         assert!(
-            takes(&wishes.routes[0], "shop.example", "/x") && !takes(&wishes.routes[0], "www.example", "/x")
+            takes(&options.routes[0], "shop.example", "/x")
+                && !takes(&options.routes[0], "www.example", "/x")
         );
         assert!(
-            takes(&wishes.routes[1], "www.example", "/shop/1")
-                && !takes(&wishes.routes[1], "www.example", "/shopping")
+            takes(&options.routes[1], "www.example", "/shop/1")
+                && !takes(&options.routes[1], "www.example", "/shopping")
         );
-        assert_eq!((wishes.routes[0].target.port, wishes.routes[0].doors), (Some(8080), Doors::Best));
+        assert_eq!(
+            (options.routes[0].target.port, options.routes[0].entry_points),
+            (Some(8080), EntryPoints::Best)
+        );
     }
 
     #[test]
     fn labels_for_traefik_mean_the_same() {
-        let wishes = wishes(&[
+        let options = service_routes(&[
             ("traefik.enable", "true"),
             ("traefik.http.routers.web.rule", "Host(`a.example`) && PathPrefix(`/api`)"),
             ("traefik.http.routers.web.entrypoints", "websecure"),
@@ -234,17 +253,20 @@ mod tests {
             ("traefik.http.services.web.loadbalancer.server.port", "3000"),
             ("traefik.http.services.web.loadbalancer.sticky.cookie.name", "seat"),
         ]);
-        assert_eq!(wishes.complaints, Vec::<String>::new());
-        let [route] = wishes.routes.as_slice() else { panic!("{wishes:?}") };
-        assert_eq!((route.doors, route.steps.len(), route.target.port), (Doors::Secure, 2, Some(3000)));
+        assert_eq!(options.warnings, Vec::<String>::new());
+        let [route] = options.routes.as_slice() else { panic!("{options:?}") };
+        assert_eq!(
+            (route.entry_points, route.middlewares.len(), route.target.port),
+            (EntryPoints::Secure, 2, Some(3000))
+        );
         assert_eq!(route.target.sticky.as_deref(), Some("seat"));
         assert!(takes(route, "a.example", "/api/x") && !takes(route, "a.example", "/"));
     }
 
     #[test]
     fn a_service_that_is_only_enabled_answers_to_its_name() {
-        let wishes = wishes(&[("traefik.enable", "true")]);
-        assert!(takes(&wishes.routes[0], "web", "/"), "{wishes:?}");
+        let options = service_routes(&[("traefik.enable", "true")]);
+        assert!(takes(&options.routes[0], "web", "/"), "{options:?}");
     }
 
     #[test]
@@ -308,29 +330,31 @@ mod tests {
             (vec![("gantry.http.host", "a.example"), ("gantry.http.hots", "x")], 0, "gantry.http.hots"),
             (vec![("gantry.http.host", "a.example"), ("gantry.http.port", "http")], 0, "gantry.http.port"),
         ] {
-            let wishes = wishes(&labels);
-            let open = wishes.routes.iter().filter(|route| route.closed.is_none()).count();
-            assert_eq!(open, routes, "{labels:?}: {wishes:?}");
+            let options = service_routes(&labels);
+            let open = options.routes.iter().filter(|route| route.closed.is_none()).count();
+            assert_eq!(open, routes, "{labels:?}: {options:?}");
             // The next shorter route must not answer in its place.
-            let is_there = !wishes.routes.is_empty() || part == "expected";
-            assert!(is_there, "{labels:?}: {wishes:?}");
+            let is_there = !options.routes.is_empty() || part == "expected";
+            assert!(is_there, "{labels:?}: {options:?}");
             assert!(
-                wishes.complaints.iter().any(|text| text.contains(part)),
+                options.warnings.iter().any(|text| text.contains(part)),
                 "{labels:?}: {:?}",
-                wishes.complaints
+                options.warnings
             );
         }
     }
 
     #[test]
     fn another_service_does_not_replace_a_middleware() {
-        let defines = |name: &str, range| FrontService {
+        let defines = |name: &str, range| HttpIngressService {
             name: name.to_owned(),
             ..service(&[("traefik.http.middlewares.m.ipallowlist.sourcerange", range)])
         };
         let user =
             service(&[("traefik.http.routers.r.middlewares", "m"), ("traefik.http.routers.r.priority", "7")]);
-        let route = |all: &[FrontService]| read(&user, &Named::of(all.iter())).routes.remove(0);
+        let route = |all: &[HttpIngressService]| {
+            read(&user, &NamedMiddlewares::from_services(all.iter())).routes.remove(0)
+        };
         assert_eq!(route(&[defines("a", "10.0.0.0/8"), defines("b", "10.0.0.0/8")]).closed, None);
         let closed = route(&[defines("a", "10.0.0.0/8"), defines("b", "0.0.0.0/0")]);
         assert_eq!(
@@ -338,18 +362,18 @@ mod tests {
             (Some("a and b define middleware m differently"), 7)
         );
         let own = route(&[defines("web", "10.0.0.0/8"), defines("b", "0.0.0.0/0")]);
-        assert!(format!("{:?}", own.steps).contains("10.0.0.0"), "{own:?}");
+        assert!(format!("{:?}", own.middlewares).contains("10.0.0.0"), "{own:?}");
     }
 
     #[test]
     fn tcp_is_told_apart_by_the_name_in_its_greeting() {
-        let wishes = wishes(&[
+        let options = service_routes(&[
             ("traefik.tcp.routers.db.rule", "HostSNI(`db.example`) || HostSNI(`data.example`)"),
             ("traefik.tcp.routers.db.tls.passthrough", "true"),
             ("traefik.tcp.services.db.loadbalancer.server.port", "5432"),
         ]);
-        assert_eq!(wishes.complaints, Vec::<String>::new());
-        let [route] = wishes.tcp.as_slice() else { panic!("{wishes:?}") };
+        assert_eq!(options.warnings, Vec::<String>::new());
+        let [route] = options.tcp.as_slice() else { panic!("{options:?}") };
         assert_eq!(route.names, ["db.example", "data.example"]);
         assert_eq!((route.ends_tls, route.target.port), (false, Some(5432)));
     }

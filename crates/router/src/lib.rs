@@ -3,27 +3,27 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | [`front`] | the daemon's side: starts the process, gives it its sockets, and tells it what changes |
+//! | [`http_ingress`] | the daemon's side: starts the process, gives it its sockets, and tells it what changes |
 //! | [`protocol`] | the requests between both |
-//! | [`labels`], [`rule`], [`step`] | what services want, read from their labels |
+//! | [`labels`], [`rule`], [`middleware`] | what services want, read from their labels |
 //! | [`table`], [`backend`] | the routes that result, and the tasks behind them |
 //! | [`worker`], [`connection`], [`proxy`] | threads, connections of clients, requests |
 //! | [`pool`], [`dial`] | connections to containers |
 
-mod answer;
 mod auth;
 mod backend;
 mod body;
 mod connection;
+pub mod connection_limit;
 mod cors;
-mod desk;
 mod dial;
-mod doorkeeper;
-pub mod front;
-pub mod guests;
+mod forward_auth;
 mod headers;
+pub mod http_ingress;
 pub mod labels;
+mod local_response;
 mod log;
+pub mod middleware;
 mod path;
 mod pool;
 pub mod protocol;
@@ -32,15 +32,15 @@ mod rate;
 pub mod rule;
 mod server;
 mod sni;
-pub mod step;
 mod table;
 mod tcp;
 mod tls;
 mod worker;
+mod worker_load;
 
 #[cfg(test)]
 mod tests;
 
-pub use front::{Front, FrontConfig};
+pub use http_ingress::{HttpIngress, HttpIngressConfig};
 pub use server::main;
 pub use tls::check as check_certificate;

@@ -18,11 +18,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How many lines wait for the disk.
-const WAITING: usize = 10_000;
+const MAX_QUEUED_LINES: usize = 10_000;
 /// How often lines are written, and how often the file is looked at: another program may have moved it away.
-const PAUSE: Duration = Duration::from_millis(500);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait after the file could not be opened.
-const AGAIN: Duration = Duration::from_secs(10);
+const REOPEN_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The access log.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub struct Log {
 
 impl Default for Log {
     fn default() -> Self {
-        let (lines, waiting) = sync_channel(WAITING);
+        let (lines, waiting) = sync_channel(MAX_QUEUED_LINES);
         let path = Arc::default();
         let place = Arc::clone(&path);
         std::thread::spawn(move || write(&waiting, &place));
@@ -124,12 +124,12 @@ fn write(lines: &Receiver<String>, path: &Mutex<Option<PathBuf>>) {
     let mut open: Option<(PathBuf, BufWriter<File>)> = None;
     let (mut looked, mut failed) = (Instant::now(), None::<Instant>);
     loop {
-        let line = match lines.recv_timeout(PAUSE) {
+        let line = match lines.recv_timeout(FLUSH_INTERVAL) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        if line.is_none() || looked.elapsed() > PAUSE {
+        if line.is_none() || looked.elapsed() > FLUSH_INTERVAL {
             looked = Instant::now();
             if let Some((_, file)) = &mut open {
                 report(file.flush());
@@ -139,7 +139,9 @@ fn write(lines: &Receiver<String>, path: &Mutex<Option<PathBuf>>) {
         let wanted = path.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if open.as_ref().map(|(path, _)| path) != wanted.as_ref() {
             open = None;
-            if let Some(path) = wanted.filter(|_| failed.is_none_or(|failed| failed.elapsed() > AGAIN)) {
+            if let Some(path) =
+                wanted.filter(|_| failed.is_none_or(|failed| failed.elapsed() > REOPEN_BACKOFF))
+            {
                 open = begin(&path).map(|file| (path, BufWriter::new(file)));
                 failed = open.is_none().then(Instant::now);
             }
@@ -170,18 +172,19 @@ fn begin(path: &Path) -> Option<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Door;
+    use crate::protocol::EntryPoint;
     use std::net::SocketAddr;
 
     #[test]
     fn clients_cannot_write_lines_of_their_own() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("access.log");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("access.log");
         let log = Log::default();
         let request =
             http::Request::get("/x?q=1").header("host", "a.example").header("user-agent", "evil\" 200\u{e9}");
         let (head, ()) = request.body(()).expect("a request").into_parts();
-        let client = Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), door: Door::Plain };
+        let client =
+            Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), entry_point: EntryPoint::Plain };
         assert!(log.line(client, &head).is_none(), "there is no log");
         log.follow(Some(&path));
         let mut line = log.line(client, &head).expect("a line");

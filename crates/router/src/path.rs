@@ -12,9 +12,9 @@ pub fn normal(path: &str) -> Option<Cow<'_, str>> {
     let text =
         decoded(path, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~'));
     let mut parts: Vec<&str> = Vec::new();
-    let mut is_folder = true;
+    let mut is_dir = true;
     for part in text.split('/') {
-        is_folder = matches!(part, "" | "." | "..");
+        is_dir = matches!(part, "" | "." | "..");
         match part {
             "." => {}
             ".." => drop(parts.pop()),
@@ -26,7 +26,7 @@ pub fn normal(path: &str) -> Option<Cow<'_, str>> {
     if parts.last() == Some(&"") {
         parts.pop();
     }
-    let end = if is_folder && !parts.is_empty() { "/" } else { "" };
+    let end = if is_dir && !parts.is_empty() { "/" } else { "" };
     Some(Cow::Owned(format!("/{}{end}", parts.join("/"))))
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_folder_has_one_spelling() {
+    fn one_directory_has_one_spelling() {
         for (path, forwarded, seen) in [
             ("/admin/x", "/admin/x", "/admin/x"),
             ("//admin/x", "/admin/x", "/admin/x"),

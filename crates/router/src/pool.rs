@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// How many connections to one address wait.
-const MOST: usize = 256;
+const MAX_IDLE_PER_ADDRESS: usize = 256;
 /// How long they wait.
-const LONGEST: Duration = Duration::from_secs(55);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(55);
 /// How long they wait if the service sleeps when nobody is connected to it.
-const SHORTEST: Duration = Duration::from_secs(1);
+const SCALE_TO_ZERO_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server may close a waiting connection at the moment when the next request is sent. One that can't be repeated
 /// takes only connections that were in use until now.
-const FRESH: Duration = Duration::from_millis(500);
+const MAX_IDLE_FOR_NON_RETRYABLE: Duration = Duration::from_millis(500);
 
 /// Sends requests over one connection.
 pub type Sender = http1::SendRequest<RequestBody>;
@@ -51,9 +51,9 @@ pub enum Connection {
 
 /// Runs the parts of HTTP/2 connections in this thread.
 #[derive(Debug, Clone, Copy)]
-pub struct Here;
+pub struct LocalExecutor;
 
-impl<F: Future + 'static> Executor<F> for Here {
+impl<F: Future + 'static> Executor<F> for LocalExecutor {
     fn execute(&self, future: F) {
         tokio::task::spawn_local(async move { drop(future.await) });
     }
@@ -70,7 +70,7 @@ impl Pool {
                         return Ok(Connection::Own(sender));
                     }
                 }
-                Ok(Connection::Own(Box::pin(open(address, self.death(address))).await?))
+                Ok(Connection::Own(Box::pin(open(address, self.dead_node_token(address))).await?))
             }
             Scheme::H2c => {
                 if let Some((sender, last)) = self.shared.borrow_mut().get_mut(&address)
@@ -79,7 +79,7 @@ impl Pool {
                     *last = Instant::now();
                     return Ok(Connection::Shared(sender.clone()));
                 }
-                let sender = Box::pin(open_shared(address, self.death(address))).await?;
+                let sender = Box::pin(open_shared(address, self.dead_node_token(address))).await?;
                 self.shared.borrow_mut().insert(address, (sender.clone(), Instant::now()));
                 Ok(Connection::Shared(sender))
             }
@@ -87,7 +87,7 @@ impl Pool {
     }
 
     /// Is cancelled when the node of an address is known to be dead; `None` for this node.
-    fn death(&self, address: Address) -> Option<CancellationToken> {
+    fn dead_node_token(&self, address: Address) -> Option<CancellationToken> {
         let mut relays = self.relays.borrow_mut();
         address.relay.map(|relay| relays.entry(relay.ip()).or_default().child_token())
     }
@@ -96,8 +96,9 @@ impl Pool {
         let mut waiting = self.waiting.borrow_mut();
         let here = waiting.get_mut(&address)?;
         // The last one was in use most recently.
-        let is_young =
-            |(_, since): &mut (Sender, Instant)| since.elapsed() <= if may_repeat { LONGEST } else { FRESH };
+        let is_young = |(_, since): &mut (Sender, Instant)| {
+            since.elapsed() <= if may_repeat { IDLE_TIMEOUT } else { MAX_IDLE_FOR_NON_RETRYABLE }
+        };
         here.pop_if(is_young).map(|(sender, _)| sender)
     }
 
@@ -108,20 +109,22 @@ impl Pool {
         }
         let mut waiting = self.waiting.borrow_mut();
         let here = waiting.entry(address).or_default();
-        if here.len() < MOST {
+        if here.len() < MAX_IDLE_PER_ADDRESS {
             here.push((sender, Instant::now()));
         }
     }
 
     /// Closes connections that have waited for too long, and those to containers that get no more requests. Those to dead nodes
     /// break, so that their requests can go elsewhere.
-    pub fn tidy(&self, Table { reached, dead, .. }: &Table) {
+    pub fn prune(&self, Table { reached, dead, .. }: &Table) {
         for death in dead.iter().filter_map(|relay| self.relays.borrow_mut().remove(relay)) {
             death.cancel();
         }
         let may_stay = |address: &Address, since: &Instant| {
             let may_sleep = reached.get(&address.to.ip());
-            may_sleep.is_some_and(|sleeps| since.elapsed() < if *sleeps { SHORTEST } else { LONGEST })
+            may_sleep.is_some_and(|sleeps| {
+                since.elapsed() < if *sleeps { SCALE_TO_ZERO_IDLE_TIMEOUT } else { IDLE_TIMEOUT }
+            })
         };
         self.waiting.borrow_mut().retain(|address, here| {
             here.retain(|(sender, since)| !sender.is_closed() && may_stay(address, since));
@@ -148,7 +151,7 @@ async fn open(address: Address, death: Option<CancellationToken>) -> io::Result<
 
 async fn open_shared(address: Address, death: Option<CancellationToken>) -> io::Result<SharedSender> {
     let stream = dial::connect(address).await?;
-    let mut builder = http2::Builder::new(Here);
+    let mut builder = http2::Builder::new(LocalExecutor);
     builder.timer(TokioTimer::new()).keep_alive_interval(Duration::from_secs(20));
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     drive(connection, death);
@@ -158,8 +161,8 @@ async fn open_shared(address: Address, death: Option<CancellationToken>) -> io::
 /// Runs a connection. Its errors reach whoever has sent a request.
 fn drive(connection: impl Future + 'static, death: Option<CancellationToken>) {
     match death {
-        Some(death) => Here.execute(death.run_until_cancelled_owned(connection)),
-        None => Here.execute(connection),
+        Some(death) => LocalExecutor.execute(death.run_until_cancelled_owned(connection)),
+        None => LocalExecutor.execute(connection),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The requests of the daemon to the router.
 
 use gantry_helper::Identity;
-use gantry_model::front::FrontService;
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{NodeId, ServiceId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,22 +17,23 @@ pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!(
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
     /// Gives the sockets for requests without TLS and with TLS, and the one for other routers. Each message has at most two.
-    Listen(Door),
+    Listen(EntryPoint),
     /// Closes a door.
-    Close(Door),
+    Close(EntryPoint),
     /// Asks for the numbers of the sockets in the router's process. The next version takes them over.
     Sockets,
     /// Changes what the router knows.
     Follow(Box<Update>),
     /// Asks what the router has counted.
-    Figures,
+    #[serde(rename = "Figures")]
+    Metrics,
     /// Asks for which services requests wait. The reply comes when these are others than the known ones, or after a second.
     Waiting(BTreeSet<ServiceId>),
 }
 
 /// What a socket is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Door {
+pub enum EntryPoint {
     /// Requests without TLS.
     Plain,
     /// Requests with TLS.
@@ -50,11 +51,11 @@ pub struct Update {
     /// Whether everything known before is forgotten.
     pub afresh: bool,
     /// New and changed services.
-    pub services: Vec<FrontService>,
+    pub services: Vec<HttpIngressService>,
     /// Removed ones.
     pub gone: Vec<ServiceId>,
     /// The node and its neighbours.
-    pub place: Option<Place>,
+    pub place: Option<NodeConfig>,
     /// Certificates with their keys, in PEM form.
     pub certificates: Option<Vec<String>>,
     /// Answers to ACME servers.
@@ -87,7 +88,7 @@ pub struct Challenge {
 /// Where a router is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Place {
+pub struct NodeConfig {
     /// Its node.
     pub node: NodeId,
     /// The other nodes, and where their routers take connections for their containers.
@@ -102,9 +103,10 @@ pub enum Reply {
     /// The request was carried out.
     Done,
     /// Answer to [`Request::Sockets`].
-    Sockets(BTreeMap<Door, i32>),
-    /// Answer to [`Request::Figures`].
-    Figures(Vec<Figures>),
+    Sockets(BTreeMap<EntryPoint, i32>),
+    /// Answer to [`Request::Metrics`].
+    #[serde(rename = "Figures")]
+    Metrics(Vec<Metrics>),
     /// Answer to [`Request::Waiting`].
     Waiting(BTreeSet<ServiceId>),
     /// The request failed, for this reason.
@@ -114,7 +116,7 @@ pub enum Reply {
 /// What a router has counted of one service since it was started.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub struct Metrics {
     /// Id of the service.
     pub service: ServiceId,
     /// Requests that are being answered.

@@ -4,17 +4,17 @@
 //!
 //! The future of each request is copied a few times. So what rarely happens in it is in a box.
 
-use crate::answer::Answer;
-use crate::backend::{Counted, Service, Task, Waiting};
+use crate::backend::{InFlightGuard, Service, Task, WaitingGuard};
 use crate::body::{BoxError, Content, Lease, RequestBody, ResponseBody};
 use crate::headers::{self, Origin};
+use crate::local_response::LocalResponse;
 use crate::log::Line;
+use crate::middleware::{Middleware, RequestContext, User, host_of, set_path};
 use crate::path;
 use crate::pool::Connection;
-use crate::protocol::Door;
-use crate::rule::Asked;
-use crate::step::{Step, User, Visit, host_of, set_path};
-use crate::table::{Share, Table, Wanted};
+use crate::protocol::EntryPoint;
+use crate::rule::MatchInput;
+use crate::table::{RouteEntry, Table, WeightedService};
 use crate::worker::Worker;
 use gantry_model::id::TaskId;
 use http::header::{COOKIE, HOST, HeaderValue, ORIGIN, SET_COOKIE, TRANSFER_ENCODING};
@@ -33,13 +33,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// How long a request waits for a service without tasks: it is being started, or replaced.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The shortest and the longest pause after no task has taken a connection. A program that was just started listens soon.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 /// How many connections may turn out to be closed before a request is sent.
-const UNSENT: u32 = 8;
+const MAX_UNSENT_RETRIES: u32 = 8;
 /// Where ACME servers look for their answers (RFC 8555, 8.3).
-const CHALLENGES: &str = "/.well-known/acme-challenge/";
+const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// The connection on which a request came.
 #[derive(Debug, Clone, Copy)]
@@ -47,7 +47,7 @@ pub struct Client {
     /// The client's address.
     pub address: SocketAddr,
     /// The door through which it came.
-    pub door: Door,
+    pub entry_point: EntryPoint,
 }
 
 /// Why a request gets no answer of a container.
@@ -68,7 +68,7 @@ pub async fn answer(
     let (mut head, body) = request.into_parts();
     headers::join_cookies(&mut head.headers);
     let mut line = worker.shared.log.line(client, &head).map(Box::new);
-    let passage = Passage { worker, client, begun };
+    let passage = ProxyRequest { worker, client, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
     let mut response = passed.unwrap_or_else(|answer| answer.into_response().map(ResponseBody::text));
     if let Some(line) = &mut line {
@@ -79,74 +79,75 @@ pub async fn answer(
 }
 
 /// One request on its way.
-struct Passage {
+struct ProxyRequest {
     worker: Rc<Worker>,
     client: Client,
     begun: Instant,
 }
 
-impl Passage {
+impl ProxyRequest {
     async fn pass(
         &self,
         from: &Origin,
         mut head: Parts,
         body: Incoming,
         line: &mut Option<Box<Line>>,
-    ) -> Result<Response<ResponseBody>, Answer> {
+    ) -> Result<Response<ResponseBody>, LocalResponse> {
         let host = checked(&mut head)?;
         let table = self.worker.shared.table();
-        if let Some(token) = head.uri.path().strip_prefix(CHALLENGES)
+        if let Some(token) = head.uri.path().strip_prefix(ACME_CHALLENGE_PATH)
             && let Some(answer) = table.challenges.iter().find(|challenge| challenge.token == token)
         {
-            return Err(Answer::new(StatusCode::OK, &answer.answer));
+            return Err(LocalResponse::new(StatusCode::OK, &answer.answer));
         }
         let wanted = self.find(&table, &head, &host)?;
-        if let Some(why) = wanted.closed() {
-            tracing::debug!(host, why, "a closed route was asked for");
+        if let Some(reason) = wanted.closed() {
+            tracing::debug!(host, reason, "a closed route was asked for");
             let text = "this page is closed, because the labels of its service have a mistake (see: gantry service hosts)";
-            return Err(Answer::new(StatusCode::SERVICE_UNAVAILABLE, text));
+            return Err(LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
-        let is_secure = self.client.door == Door::Secure;
+        let is_secure = self.client.entry_point == EntryPoint::Secure;
         if wanted.prefers_tls() && !is_secure && self.worker.shared.certificates.covers(&host) {
             let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-            return Err(Answer::redirect(&format!("https://{host}{path}"), true));
+            return Err(LocalResponse::redirect(&format!("https://{host}{path}"), true));
         }
         let seat =
             wanted.shares.iter().find_map(|share| cookie(&head.headers, share.target.sticky.as_deref()?));
         let share = wanted.share(seat.as_deref(), self.worker.draw());
-        let share = share
-            .ok_or_else(|| Answer::new(StatusCode::SERVICE_UNAVAILABLE, "no service takes this request"))?;
+        let share = share.ok_or_else(|| {
+            LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, "no service takes this request")
+        })?;
         if let Some(line) = line {
             line.service.clone_from(&share.service.name);
         }
         let at_once =
             usize::try_from(share.service.counts.at_once.load(Ordering::Relaxed)).unwrap_or(usize::MAX);
         let (client, services) = (self.client.address.ip(), &table.services);
-        let visit = Visit { client, host: &host, is_secure, at_once: at_once + 1, services };
+        let context = RequestContext { client, host: &host, is_secure, at_once: at_once + 1, services };
         let others = wanted.shares.iter().filter(|other| !std::ptr::eq(*other, share));
-        let guards = others.flat_map(|other| &other.steps).filter(|step| step.is_guard());
+        let guards = others.flat_map(|other| &other.middlewares).filter(|step| step.is_guard());
         let may_pause = head.version == Version::HTTP_2;
         // Steps come later. What they set is not the client's to take off.
         let upgrade = headers::forward(&mut head, from, &host, share.target.passes_host);
-        for step in guards.chain(&share.steps) {
-            Box::pin(step.before(&mut head, visit, &self.worker.shared.limits)).await?;
+        for step in guards.chain(&share.middlewares) {
+            Box::pin(step.before(&mut head, context, &self.worker.shared.limits)).await?;
         }
         if let Some(line) = line
             && let Some(User(user)) = head.extensions.remove()
         {
             line.user = user;
         }
-        let origin = if share.steps.is_empty() { None } else { head.headers.get(ORIGIN).cloned() };
+        let origin = if share.middlewares.is_empty() { None } else { head.headers.get(ORIGIN).cloned() };
         let body = self.body(body, share, may_pause);
         let mut response = self.ask(head, body, share, seat, upgrade).await?;
-        for step in share.steps.iter().rev() {
+        for step in share.middlewares.iter().rev() {
             step.after(response.headers_mut(), origin.as_ref());
         }
         Ok(response)
     }
 
-    fn find<'t>(&self, table: &'t Table, head: &Parts, host: &str) -> Result<&'t Wanted, Answer> {
-        let asked = Asked {
+    fn find<'t>(&self, table: &'t Table, head: &Parts, host: &str) -> Result<&'t RouteEntry, LocalResponse> {
+        let asked = MatchInput {
             host,
             path: &path::plain(head.uri.path()),
             query: head.uri.query(),
@@ -154,14 +155,14 @@ impl Passage {
             headers: &head.headers,
             client: self.client.address.ip(),
         };
-        table
-            .find(&asked, self.client.door)
-            .ok_or_else(|| Answer::new(StatusCode::NOT_FOUND, &format!("no service answers for {host} here")))
+        table.find(&asked, self.client.entry_point).ok_or_else(|| {
+            LocalResponse::new(StatusCode::NOT_FOUND, &format!("no service answers for {host} here"))
+        })
     }
 
-    fn body(&self, body: Incoming, share: &Share, may_pause: bool) -> RequestBody {
-        let most = share.steps.iter().find_map(|step| match &**step {
-            Step::MaxBody(most) => usize::try_from(*most).ok(),
+    fn body(&self, body: Incoming, share: &WeightedService, may_pause: bool) -> RequestBody {
+        let most = share.middlewares.iter().find_map(|step| match &**step {
+            Middleware::MaxBody(most) => usize::try_from(*most).ok(),
             _ => None,
         });
         let content = match most {
@@ -177,10 +178,10 @@ impl Passage {
         &self,
         head: Parts,
         body: RequestBody,
-        share: &Share,
+        share: &WeightedService,
         seat: Option<String>,
         upgrade: Option<OnUpgrade>,
-    ) -> Result<Response<ResponseBody>, Answer> {
+    ) -> Result<Response<ResponseBody>, LocalResponse> {
         let counts = &share.service.counts;
         let asked = self.ask_tasks(Request::from_parts(head, body), share, seat.as_deref()).await;
         let (mut response, new_seat, lease) = asked.map_err(|failure| {
@@ -193,13 +194,13 @@ impl Passage {
                         None => format!("service {name} has no task that answers"),
                     };
                     tracing::warn!(service = name, "{text}");
-                    Answer::new(StatusCode::SERVICE_UNAVAILABLE, &text).with(http::header::RETRY_AFTER, "5")
+                    LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, &text).with(http::header::RETRY_AFTER, "5")
                 }
-                Failure::Broken(error) if is_too_large(&*error) => Answer::too_large(),
+                Failure::Broken(error) if is_too_large(&*error) => LocalResponse::too_large(),
                 Failure::Broken(error) => {
                     tracing::debug!(service = share.service.name, error, "a container broke off");
                     let text = format!("service {} broke off while it answered", share.service.name);
-                    Answer::new(StatusCode::BAD_GATEWAY, &text)
+                    LocalResponse::new(StatusCode::BAD_GATEWAY, &text)
                 }
             }
         })?;
@@ -208,7 +209,7 @@ impl Passage {
         let micros = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         counts.micros.fetch_add(micros, Ordering::Relaxed);
         if let Some((name, seat)) = share.target.sticky.as_deref().zip(new_seat) {
-            let secure = if self.client.door == Door::Secure { "; Secure" } else { "" };
+            let secure = if self.client.entry_point == EntryPoint::Secure { "; Secure" } else { "" };
             let cookie = format!("{name}={seat}; Path=/; HttpOnly; SameSite=Lax{secure}");
             if let Ok(cookie) = HeaderValue::from_str(&cookie) {
                 response.headers_mut().append(SET_COOKIE, cookie);
@@ -225,13 +226,13 @@ impl Passage {
     async fn ask_tasks(
         &self,
         mut request: Request<RequestBody>,
-        share: &Share,
+        share: &WeightedService,
         seat: Option<&str>,
     ) -> Result<(Response<Incoming>, Option<String>, Lease), Failure> {
         let may_repeat = request.body().is_end_stream()
             && matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
         let mut tried: Vec<TaskId> = Vec::new();
-        let mut pause = PAUSE.0;
+        let mut pause = BACKOFF_RANGE.0;
         let (mut later, mut port, mut was_repeated, mut unsent) = (None, None, false, 0);
         // Counts as long as no task takes the request. So the service is not put to sleep meanwhile.
         let mut waiting = None;
@@ -239,19 +240,19 @@ impl Passage {
             // The service may have got other tasks while this request waited.
             let service: &Service = later.as_deref().unwrap_or(&share.service);
             let Some(task) = service.choose(seat, &tried, self.worker.draw()) else {
-                waiting.get_or_insert_with(|| Waiting::new(&service.counts));
+                waiting.get_or_insert_with(|| WaitingGuard::new(&service.counts));
                 if !tried.is_empty() {
                     // None of them answers. Perhaps the managers know of a new one soon.
                     tried.clear();
-                    if self.begun.elapsed() > PATIENCE {
+                    if self.begun.elapsed() > TASK_WAIT_TIMEOUT {
                         return Err(Failure::NoTask(port));
                     }
                     Box::pin(tokio::time::sleep(pause)).await;
-                    pause = (pause * 2).min(PAUSE.1);
+                    pause = (pause * 2).min(BACKOFF_RANGE.1);
                     later = self.present(service);
                     continue;
                 }
-                let left = PATIENCE.saturating_sub(self.begun.elapsed());
+                let left = TASK_WAIT_TIMEOUT.saturating_sub(self.begun.elapsed());
                 later = Some(Box::pin(self.worker.wait(service, left)).await.ok_or(Failure::NoTask(None))?);
                 continue;
             };
@@ -260,7 +261,7 @@ impl Passage {
                 Ok(connection) => connection,
                 Err(error) => {
                     tracing::debug!(service = service.name, to = %address.to, %error, "a task takes no connection");
-                    task.load.distrust();
+                    task.load.mark_failed();
                     tried.push(task.id().clone());
                     port = Some(address.to.port());
                     later = self.present(service);
@@ -275,7 +276,7 @@ impl Passage {
                     return Ok((response, is_new.then(|| task.seat.clone()), lease));
                 }
                 // It was not sent, because the container has closed a connection that waited.
-                Err((Some(back), _)) if unsent < UNSENT => {
+                Err((Some(back), _)) if unsent < MAX_UNSENT_RETRIES => {
                     unsent += 1;
                     request = *back;
                 }
@@ -284,7 +285,7 @@ impl Passage {
                     // A request that breaks its server must not break all of them.
                     Some(same) if !was_repeated => {
                         was_repeated = true;
-                        task.load.distrust();
+                        task.load.mark_failed();
                         tried.push(task.id().clone());
                         request = same;
                         later = self.present(service);
@@ -309,7 +310,7 @@ impl Passage {
         task: &Task,
         address: crate::backend::Address,
     ) -> Result<(Response<Incoming>, Lease), (Option<Box<Request<RequestBody>>>, BoxError)> {
-        let counted = Counted::new(service, task);
+        let counted = InFlightGuard::new(service, task);
         let pool = Rc::clone(&self.worker.pool);
         let (sent, sender) = match connection {
             Connection::Own(mut sender) => {
@@ -351,8 +352,8 @@ impl Passage {
 }
 
 /// Refuses what programs could read in two ways, and gives the path its one spelling. Returns the host.
-fn checked(head: &mut Parts) -> Result<String, Answer> {
-    let refused = |text: &str| Answer::new(StatusCode::BAD_REQUEST, text);
+fn checked(head: &mut Parts) -> Result<String, LocalResponse> {
+    let refused = |text: &str| LocalResponse::new(StatusCode::BAD_REQUEST, text);
     let host = host_of(head).ok_or_else(|| refused("the request names no host"))?;
     for name in [HOST, TRANSFER_ENCODING] {
         if head.headers.get_all(&name).iter().nth(1).is_some() {
@@ -361,10 +362,10 @@ fn checked(head: &mut Parts) -> Result<String, Answer> {
     }
     let coding = head.headers.get(TRANSFER_ENCODING);
     if coding.is_some_and(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
-        return Err(Answer::new(StatusCode::NOT_IMPLEMENTED, "the only transfer coding is chunked"));
+        return Err(LocalResponse::new(StatusCode::NOT_IMPLEMENTED, "the only transfer coding is chunked"));
     }
     if head.method == Method::CONNECT {
-        return Err(Answer::new(StatusCode::METHOD_NOT_ALLOWED, "this is no proxy for clients"));
+        return Err(LocalResponse::new(StatusCode::METHOD_NOT_ALLOWED, "this is no proxy for clients"));
     }
     let path = path::normal(head.uri.path());
     if let Cow::Owned(path) = path.ok_or_else(|| refused("the path can be read in two ways"))? {

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How many clients are remembered. If there are more, those that have sent nothing for longest are forgotten.
-const CLIENTS: usize = 100_000;
+const MAX_CLIENTS: usize = 100_000;
 
 /// A limit.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rate {
+pub struct RateLimit {
     name: Arc<str>,
     /// Requests in a second.
     average: f64,
@@ -18,7 +18,7 @@ pub struct Rate {
     burst: f64,
 }
 
-impl Rate {
+impl RateLimit {
     /// A limit with a name, under which its clients are remembered.
     pub fn new(name: &str, average: f64, burst: f64) -> Result<Self, String> {
         let is_right = |number: f64| number.is_finite() && number > 0.0;
@@ -31,29 +31,29 @@ impl Rate {
 
 /// What clients have used of their limits.
 #[derive(Debug, Default)]
-pub struct Limits {
-    clients: Mutex<HashMap<(Arc<str>, IpAddr), Used>>,
+pub struct RateLimiter {
+    clients: Mutex<HashMap<(Arc<str>, IpAddr), TokenBucket>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Used {
+struct TokenBucket {
     left: f64,
     at: Instant,
 }
 
-impl Limits {
+impl RateLimiter {
     /// Counts a request. `Err` says how long the client has to wait.
-    pub fn take(&self, rate: &Rate, client: IpAddr, now: Instant) -> Result<(), Duration> {
+    pub fn take(&self, rate: &RateLimit, client: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if clients.len() >= CLIENTS {
+        if clients.len() >= MAX_CLIENTS {
             let old = now.checked_sub(Duration::from_secs(60)).unwrap_or(now);
             clients.retain(|_, used| used.at > old);
-            if clients.len() >= CLIENTS {
+            if clients.len() >= MAX_CLIENTS {
                 clients.clear();
             }
         }
-        let used = clients.entry((Arc::clone(&rate.name), household(client)));
-        let used = used.or_insert(Used { left: rate.burst, at: now });
+        let used = clients.entry((Arc::clone(&rate.name), client_key(client)));
+        let used = used.or_insert(TokenBucket { left: rate.burst, at: now });
         let since = now.saturating_duration_since(used.at).as_secs_f64();
         used.left = (used.left + since * rate.average).min(rate.burst);
         used.at = now;
@@ -66,7 +66,7 @@ impl Limits {
 }
 
 /// A single client with IPv6 may have all addresses of a /64 network.
-pub fn household(client: IpAddr) -> IpAddr {
+pub fn client_key(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V4(_) => client,
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
@@ -79,8 +79,8 @@ mod tests {
 
     #[test]
     fn a_burst_is_allowed_and_then_the_average() {
-        let (limits, begun) = (Limits::default(), Instant::now());
-        let rate = Rate::new("x", 2.0, 3.0).expect("a rate");
+        let (limits, begun) = (RateLimiter::default(), Instant::now());
+        let rate = RateLimit::new("x", 2.0, 3.0).expect("a rate");
         let client = |text: &str| text.parse::<IpAddr>().expect("an address");
         let (one, neighbour) = (client("2001:db8::1"), client("2001:db8::2"));
         for _ in 0..3 {
@@ -91,6 +91,6 @@ mod tests {
         let later = begun + Duration::from_millis(500);
         assert_eq!(limits.take(&rate, one, later), Ok(()));
         assert!(limits.take(&rate, one, later).is_err());
-        assert!(Rate::new("x", 0.0, 1.0).is_err() && Rate::new("x", f64::NAN, 1.0).is_err());
+        assert!(RateLimit::new("x", 0.0, 1.0).is_err() && RateLimit::new("x", f64::NAN, 1.0).is_err());
     }
 }

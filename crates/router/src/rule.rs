@@ -7,9 +7,9 @@ use regex::{Regex, RegexBuilder};
 use std::net::IpAddr;
 
 /// How deep parentheses and negations may be nested.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 /// The memory that a compiled pattern may take.
-const PATTERN_SIZE: usize = 1 << 20;
+const MAX_REGEX_SIZE: usize = 1 << 20;
 
 /// A rule.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ pub enum Rule {
 
 /// What rules look at.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'r> {
+pub struct MatchInput<'r> {
     /// The host in lower case, without its port.
     pub host: &'r str,
     /// The path.
@@ -65,7 +65,7 @@ pub struct Asked<'r> {
 
 impl Rule {
     /// Whether a request is meant.
-    pub fn takes(&self, asked: &Asked<'_>) -> bool {
+    pub fn takes(&self, asked: &MatchInput<'_>) -> bool {
         match self {
             Self::All(rules) => rules.iter().all(|rule| rule.takes(asked)),
             Self::Any(rules) => rules.iter().any(|rule| rule.takes(asked)),
@@ -74,7 +74,7 @@ impl Rule {
             Self::HostPattern(pattern) => pattern.is_match(asked.host),
             Self::Path(path) => path == asked.path,
             Self::PathPrefix(prefix) => asked.path.starts_with(prefix.as_str()),
-            Self::Below(folder) => is_below(asked.path, folder),
+            Self::Below(dir) => is_below(asked.path, dir),
             Self::PathPattern(pattern) => pattern.is_match(asked.path),
             Self::Method(method) => method == asked.method,
             Self::Header(name, value) => {
@@ -129,9 +129,9 @@ impl Rule {
 }
 
 /// Whether a path is a folder, or something in it.
-pub fn is_below(path: &str, folder: &str) -> bool {
-    let folder = folder.trim_end_matches('/');
-    path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+pub fn is_below(path: &str, dir: &str) -> bool {
+    let dir = dir.trim_end_matches('/');
+    path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
@@ -141,7 +141,7 @@ fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 /// A pattern whose search takes time in proportion to the text only.
 pub fn pattern(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text)
-        .size_limit(PATTERN_SIZE)
+        .size_limit(MAX_REGEX_SIZE)
         .build()
         .map_err(|_| format!("{text:?} is not a regular expression, or too large"))
 }
@@ -181,8 +181,8 @@ impl<'t> Reader<'t> {
 
     fn one(&mut self) -> Result<Rule, String> {
         self.depth += 1;
-        if self.depth > DEPTH {
-            return Err(format!("it is nested more than {DEPTH} times"));
+        if self.depth > MAX_DEPTH {
+            return Err(format!("it is nested more than {MAX_DEPTH} times"));
         }
         let rule = if self.eat("!") {
             Rule::Not(Box::new(self.one()?))
@@ -338,13 +338,13 @@ mod tests {
     use super::*;
 
     fn takes(rule: &str, url: &str) -> bool {
-        let rule = Rule::parse(rule).unwrap_or_else(|why| panic!("{rule}: {why}"));
+        let rule = Rule::parse(rule).unwrap_or_else(|reason| panic!("{rule}: {reason}"));
         let (host, path) = url.split_at(url.find('/').expect("a path"));
         let (path, query) = path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)));
         let mut headers = HeaderMap::new();
         headers.insert("x-canary", "yes".parse().expect("a value"));
         let client = IpAddr::from([10, 1, 2, 3]);
-        rule.takes(&Asked { host, path, query, method: &Method::GET, headers: &headers, client })
+        rule.takes(&MatchInput { host, path, query, method: &Method::GET, headers: &headers, client })
     }
 
     #[test]
@@ -393,8 +393,8 @@ mod tests {
             (&"!".repeat(100_000), "nested"),
             (&"(".repeat(100_000), "nested"),
         ] {
-            let why = Rule::parse(rule).expect_err("it is wrong");
-            assert!(why.contains(part), "{why}");
+            let reason = Rule::parse(rule).expect_err("it is wrong");
+            assert!(reason.contains(part), "{reason}");
         }
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long open requests may take to end after another process has taken the new ones.
-const GRACE: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why the router could not start.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ fn run(args: impl Iterator<Item = OsString>) -> Result<(), StartError> {
     shared.leaving.cancel();
     router.workers.close();
     let begun = Instant::now();
-    while shared.guests.count() > 0 && begun.elapsed() < GRACE {
+    while shared.connection_limiter.count() > 0 && begun.elapsed() < DRAIN_TIMEOUT {
         std::thread::sleep(Duration::from_millis(50));
     }
     Ok(())
@@ -73,20 +73,20 @@ impl Service for Router {
 
     fn answer(&self, request: Request, fds: Vec<OwnedFd>) -> Reply {
         match request {
-            Request::Listen(door) => {
+            Request::Listen(entry_point) => {
                 for socket in fds {
-                    if let Err(error) = self.workers.listen(door, TcpListener::from(socket)) {
+                    if let Err(error) = self.workers.listen(entry_point, TcpListener::from(socket)) {
                         return Reply::Failed(error.to_string());
                     }
                 }
             }
-            Request::Close(door) => self.workers.shut(door),
+            Request::Close(entry_point) => self.workers.shut(entry_point),
             Request::Sockets => return Reply::Sockets(self.workers.sockets()),
             Request::Follow(update) => self.shared.follow(*update),
             Request::Waiting(known) => return Reply::Waiting(self.shared.waiting(&known)),
-            Request::Figures => {
-                return Reply::Figures(
-                    self.shared.table().services.values().map(|one| one.figures()).collect(),
+            Request::Metrics => {
+                return Reply::Metrics(
+                    self.shared.table().services.values().map(|one| one.metrics()).collect(),
                 );
             }
         }

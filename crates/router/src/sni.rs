@@ -13,13 +13,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// How long the greeting may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest greeting: the largest TLS record, twice.
-const LONGEST: usize = 32 << 10;
+const MAX_CLIENT_HELLO_LEN: usize = 32 << 10;
 
 /// Serves a connection as its name says.
 pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) -> io::Result<()> {
-    let (greeting, name) = timeout(PATIENCE, greeting(&mut stream)).await??;
+    let (greeting, name) = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(&mut stream)).await??;
     let table = worker.shared.table();
     let wanted = table.tcp(name.as_deref()).cloned();
     drop(table);
@@ -28,7 +28,7 @@ pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) ->
     if let Some(wanted) = wanted.as_ref().filter(|wanted| !wanted.route.ends_tls) {
         return tcp::pass(&worker, &mut whole, &wanted.service, &wanted.route.target).await;
     }
-    let mut stream = timeout(PATIENCE, worker.tls.0.accept(whole)).await??;
+    let mut stream = timeout(CLIENT_HELLO_TIMEOUT, worker.tls.0.accept(whole)).await??;
     if let Some(wanted) = wanted {
         return tcp::pass(&worker, &mut stream, &wanted.service, &wanted.route.target).await;
     }
@@ -37,12 +37,12 @@ pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) ->
 }
 
 /// Reads until the greeting is complete. Returns its bytes and the name in it.
-async fn greeting(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Option<String>)> {
+async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Option<String>)> {
     let mut bytes = Vec::with_capacity(1024);
     let mut acceptor = rustls::server::Acceptor::default();
     loop {
         let before = bytes.len();
-        if before >= LONGEST || stream.read_buf(&mut bytes).await? == 0 {
+        if before >= MAX_CLIENT_HELLO_LEN || stream.read_buf(&mut bytes).await? == 0 {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let mut new = &bytes[before..];

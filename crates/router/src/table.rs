@@ -1,11 +1,11 @@
 //! The table of all routes: which services a request may go to. It is made anew at every change, and never changed.
 
 use crate::backend::Service;
-use crate::labels::{self, Doors, Named, Route, Target, TcpRoute};
-use crate::protocol::{Challenge, Door, Place, Update};
-use crate::rule::Asked;
-use crate::step::Step;
-use gantry_model::front::FrontService;
+use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, Target, TcpRoute};
+use crate::middleware::Middleware;
+use crate::protocol::{Challenge, EntryPoint, NodeConfig, Update};
+use crate::rule::MatchInput;
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::ServiceId;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,15 +13,15 @@ use std::sync::Arc;
 
 /// What the daemon has told.
 #[derive(Debug, Default)]
-pub struct Known {
-    services: BTreeMap<ServiceId, FrontService>,
+pub struct RouterState {
+    services: BTreeMap<ServiceId, HttpIngressService>,
     /// The node and its neighbours.
-    pub place: Place,
+    pub place: NodeConfig,
     /// Answers to ACME servers.
     pub challenges: Vec<Challenge>,
 }
 
-impl Known {
+impl RouterState {
     /// Takes a change. Returns the certificates, if they have changed.
     pub fn follow(&mut self, update: Update) -> Option<Vec<String>> {
         let Update { afresh, services, gone, place, certificates, challenges } = update;
@@ -47,12 +47,12 @@ impl Known {
 #[derive(Debug, Default)]
 pub struct Table {
     /// Those with a higher priority come first.
-    places: Vec<Wanted>,
+    routes: Vec<RouteEntry>,
     /// The routes that need one of these hosts, by their places.
     by_host: HashMap<String, Vec<usize>>,
     /// The other routes.
     of_any: Vec<usize>,
-    tcp: HashMap<String, Arc<TcpWanted>>,
+    tcp: HashMap<String, Arc<TcpRouteEntry>>,
     /// Those that are woken by a connection to one of these addresses.
     by_vip: HashMap<IpAddr, Arc<Service>>,
     /// The same for ports of the routing mesh, each with the port of the containers.
@@ -71,26 +71,26 @@ pub struct Table {
 
 /// Requests that one or more services want.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct RouteEntry {
     route: Route,
     /// The services that want them.
-    pub shares: Vec<Share>,
+    pub shares: Vec<WeightedService>,
 }
 
 /// One service that wants these requests.
 #[derive(Debug)]
-pub struct Share {
+pub struct WeightedService {
     /// The service.
     pub service: Arc<Service>,
     /// How its tasks are reached.
     pub target: Target,
     /// What happens on the way.
-    pub steps: Vec<Arc<Step>>,
+    pub middlewares: Vec<Arc<Middleware>>,
 }
 
 /// TCP connections that a service wants.
 #[derive(Debug)]
-pub struct TcpWanted {
+pub struct TcpRouteEntry {
     /// The service.
     pub service: Arc<Service>,
     /// The route.
@@ -99,8 +99,8 @@ pub struct TcpWanted {
 
 impl Table {
     /// Makes the table. What the one before has counted goes on.
-    pub fn new(known: &Known, before: &Self) -> Self {
-        let named = Named::of(known.services.values());
+    pub fn new(known: &RouterState, before: &Self) -> Self {
+        let named = NamedMiddlewares::from_services(known.services.values());
         let mut table = Self { challenges: known.challenges.clone(), ..Self::default() };
         let mut routes: Vec<(Route, Arc<Service>)> = Vec::new();
         for wanted in known.services.values() {
@@ -116,14 +116,14 @@ impl Table {
                 let ports = wanted.published.iter();
                 table.by_port.extend(ports.map(|(port, target)| (*port, (Arc::clone(&service), *target))));
             }
-            let wishes = labels::read(wanted, &named);
-            for complaint in wishes.complaints {
-                tracing::warn!(service = wanted.name, complaint, "a label has no effect");
+            let options = labels::read(wanted, &named);
+            for warning in options.warnings {
+                tracing::warn!(service = wanted.name, warning, "a label has no effect");
             }
-            routes.extend(wishes.routes.into_iter().map(|route| (route, Arc::clone(&service))));
-            for route in wishes.tcp {
+            routes.extend(options.routes.into_iter().map(|route| (route, Arc::clone(&service))));
+            for route in options.tcp {
                 let (service, names) = (Arc::clone(&service), route.names.clone());
-                let wanted = Arc::new(TcpWanted { service, route });
+                let wanted = Arc::new(TcpRouteEntry { service, route });
                 table.tcp.extend(names.into_iter().map(|name| (name, Arc::clone(&wanted))));
             }
             table.services.insert(wanted.id.clone(), service);
@@ -132,24 +132,28 @@ impl Table {
         routes.sort_by(|(a, _), (b, _)| b.priority.cmp(&a.priority).then_with(|| a.name.cmp(&b.name)));
         let mut same: HashMap<String, usize> = HashMap::new();
         for (route, service) in routes {
-            let key = format!("{} {:?} {:?}", route.priority, route.doors, route.rule);
-            let share = Share { service, target: route.target.clone(), steps: route.steps.clone() };
-            let place = *same.entry(key).or_insert(table.places.len());
-            match table.places.get_mut(place) {
+            let key = format!("{} {:?} {:?}", route.priority, route.entry_points, route.rule);
+            let share = WeightedService {
+                service,
+                target: route.target.clone(),
+                middlewares: route.middlewares.clone(),
+            };
+            let place = *same.entry(key).or_insert(table.routes.len());
+            match table.routes.get_mut(place) {
                 // Others go on when the labels of one have a mistake.
                 Some(_) if route.closed.is_some() => {}
                 Some(wanted) if wanted.route.closed.is_some() => {
-                    *wanted = Wanted { route, shares: vec![share] }
+                    *wanted = RouteEntry { route, shares: vec![share] }
                 }
                 Some(wanted) => wanted.shares.push(share),
-                None => table.add(Wanted { route, shares: vec![share] }),
+                None => table.add(RouteEntry { route, shares: vec![share] }),
             }
         }
         table
     }
 
-    fn add(&mut self, wanted: Wanted) {
-        let place = self.places.len();
+    fn add(&mut self, wanted: RouteEntry) {
+        let place = self.routes.len();
         match wanted.route.rule.hosts() {
             Some(hosts) => {
                 for host in hosts {
@@ -158,28 +162,28 @@ impl Table {
             }
             None => self.of_any.push(place),
         }
-        self.places.push(wanted);
+        self.routes.push(wanted);
     }
 
     /// The services that want a request which came through a door.
-    pub fn find(&self, asked: &Asked<'_>, door: Door) -> Option<&Wanted> {
+    pub fn find(&self, asked: &MatchInput<'_>, entry_point: EntryPoint) -> Option<&RouteEntry> {
         let takes = |place: &&usize| {
-            let route = &self.places[**place].route;
-            let is_open = match route.doors {
-                Doors::Both | Doors::Best => true,
-                Doors::Plain => door == Door::Plain,
-                Doors::Secure => door == Door::Secure,
+            let route = &self.routes[**place].route;
+            let is_open = match route.entry_points {
+                EntryPoints::Both | EntryPoints::Best => true,
+                EntryPoints::Plain => entry_point == EntryPoint::Plain,
+                EntryPoints::Secure => entry_point == EntryPoint::Secure,
             };
             is_open && route.rule.takes(asked)
         };
         let of_host = self.by_host.get(asked.host).and_then(|places| places.iter().find(takes));
         let of_any =
             self.of_any.iter().find(|place| of_host.is_none_or(|other| *place < other) && takes(place));
-        of_any.or(of_host).map(|place| &self.places[*place])
+        of_any.or(of_host).map(|place| &self.routes[*place])
     }
 
     /// The service that wants TLS connections with this name.
-    pub fn tcp(&self, name: Option<&str>) -> Option<&Arc<TcpWanted>> {
+    pub fn tcp(&self, name: Option<&str>) -> Option<&Arc<TcpRouteEntry>> {
         name.and_then(|name| self.tcp.get(name)).or_else(|| self.tcp.get("*"))
     }
 
@@ -195,7 +199,7 @@ impl Table {
     }
 }
 
-impl Wanted {
+impl RouteEntry {
     /// Why nobody gets an answer.
     pub fn closed(&self) -> Option<&str> {
         self.route.closed.as_deref()
@@ -203,23 +207,23 @@ impl Wanted {
 
     /// Whether clients without TLS are sent to the secure door, once there is a certificate for the host.
     pub fn prefers_tls(&self) -> bool {
-        self.route.doors == Doors::Best
+        self.route.entry_points == EntryPoints::Best
     }
 
     /// Chooses one of the services by their weights. One without tasks is left out, unless all are. `draw` is random.
-    pub fn share(&self, seat: Option<&str>, draw: u64) -> Option<&Share> {
+    pub fn share(&self, seat: Option<&str>, draw: u64) -> Option<&WeightedService> {
         if let [only] = self.shares.as_slice() {
             return Some(only);
         }
         if let Some(seat) = seat {
-            let sits = |share: &&Share| share.service.tasks.iter().any(|task| task.seat == seat);
+            let sits = |share: &&WeightedService| share.service.tasks.iter().any(|task| task.seat == seat);
             if let Some(share) = self.shares.iter().find(sits) {
                 return Some(share);
             }
         }
         let has_tasks =
             self.shares.iter().any(|share| share.target.weight > 0 && !share.service.tasks.is_empty());
-        let weight = |share: &Share| match has_tasks && share.service.tasks.is_empty() {
+        let weight = |share: &WeightedService| match has_tasks && share.service.tasks.is_empty() {
             true => 0,
             false => u64::from(share.target.weight),
         };
@@ -240,23 +244,23 @@ mod tests {
     use super::*;
     use http::{HeaderMap, Method};
 
-    fn service(name: &str, labels: &[(&str, &str)]) -> FrontService {
+    fn service(name: &str, labels: &[(&str, &str)]) -> HttpIngressService {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let id = ServiceId::parse(name).unwrap_or_else(|_| panic!("{name} is no id"));
-        FrontService { id, name: name.to_owned(), labels, ..FrontService::default() }
+        HttpIngressService { id, name: name.to_owned(), labels, ..HttpIngressService::default() }
     }
 
-    fn table(services: Vec<FrontService>) -> Table {
-        let mut known = Known::default();
+    fn table(services: Vec<HttpIngressService>) -> Table {
+        let mut known = RouterState::default();
         known.follow(Update { services, ..Update::default() });
         Table::new(&known, &Table::default())
     }
 
-    fn asked(table: &Table, host: &str, path: &str, door: Door) -> String {
+    fn asked(table: &Table, host: &str, path: &str, entry_point: EntryPoint) -> String {
         let headers = HeaderMap::new();
         let client = IpAddr::from([10, 0, 0, 1]);
-        let asked = Asked { host, path, query: None, method: &Method::GET, headers: &headers, client };
-        let found = table.find(&asked, door).map(|wanted| &wanted.shares);
+        let asked = MatchInput { host, path, query: None, method: &Method::GET, headers: &headers, client };
+        let found = table.find(&asked, entry_point).map(|wanted| &wanted.shares);
         found.into_iter().flatten().map(|share| share.service.name.as_str()).collect::<Vec<_>>().join(" ")
     }
 
@@ -281,16 +285,16 @@ mod tests {
             ),
             service("safe", &[("gantry.http.host", "b.example"), ("gantry.http.tls", "only")]),
         ]);
-        for (host, path, door, expected) in [
-            ("a.example", "/", Door::Plain, "shop"),
-            ("a.example", "/api/1", Door::Plain, "api"),
-            ("a.example", "/apis", Door::Plain, "shop"),
-            ("a.example", "/status", Door::Plain, "status"),
-            ("b.example", "/", Door::Secure, "safe"),
-            ("b.example", "/", Door::Plain, "safe"),
-            ("c.example", "/", Door::Plain, "all"),
+        for (host, path, entry_point, expected) in [
+            ("a.example", "/", EntryPoint::Plain, "shop"),
+            ("a.example", "/api/1", EntryPoint::Plain, "api"),
+            ("a.example", "/apis", EntryPoint::Plain, "shop"),
+            ("a.example", "/status", EntryPoint::Plain, "status"),
+            ("b.example", "/", EntryPoint::Secure, "safe"),
+            ("b.example", "/", EntryPoint::Plain, "safe"),
+            ("c.example", "/", EntryPoint::Plain, "all"),
         ] {
-            assert_eq!(asked(&table, host, path, door), expected, "{host}{path}");
+            assert_eq!(asked(&table, host, path, entry_point), expected, "{host}{path}");
         }
     }
 
@@ -299,8 +303,8 @@ mod tests {
         let old = service("old", &[("gantry.http.host", "a.example"), ("gantry.http.weight", "90")]);
         let new = service("new", &[("gantry.http.host", "a.example"), ("gantry.http.weight", "10")]);
         let table = table(vec![old, new]);
-        assert_eq!(asked(&table, "a.example", "/", Door::Plain), "new old");
-        let wanted = &table.places[0];
+        assert_eq!(asked(&table, "a.example", "/", EntryPoint::Plain), "new old");
+        let wanted = &table.routes[0];
         let count = |name: &str| {
             (0..100).filter(|draw| wanted.share(None, *draw).is_some_and(|s| s.service.name == name)).count()
         };
@@ -309,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_change_replaces_only_what_it_names() {
-        let mut known = Known::default();
+        let mut known = RouterState::default();
         let (a, b) = (
             service("a", &[("gantry.http.host", "a.example")]),
             service("b", &[("gantry.http.host", "b.example")]),
@@ -317,7 +321,7 @@ mod tests {
         known.follow(Update { afresh: true, services: vec![a.clone(), b], ..Update::default() });
         known.follow(Update { gone: vec![a.id], ..Update::default() });
         let table = Table::new(&known, &Table::default());
-        assert_eq!(asked(&table, "a.example", "/", Door::Plain), "");
-        assert_eq!(asked(&table, "b.example", "/", Door::Plain), "b");
+        assert_eq!(asked(&table, "a.example", "/", EntryPoint::Plain), "");
+        assert_eq!(asked(&table, "b.example", "/", EntryPoint::Plain), "b");
     }
 }

@@ -3,11 +3,11 @@
 //! While a service has no task, the firewall leads connections to its addresses and ports here. The kernel knows where the
 //! client wanted to go.
 
-use crate::backend::{Counted, Service, Waiting};
-use crate::dial::{self, BUFFER};
+use crate::backend::{InFlightGuard, Service, WaitingGuard};
+use crate::dial::{self, BUFFER_SIZE};
 use crate::labels::Target;
 use crate::worker::Worker;
-use gantry_model::preface;
+use gantry_model::proxy_protocol;
 use rustix::net::sockopt;
 use std::io;
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_si
 use tokio::net::TcpStream;
 
 /// How long a connection waits for a task that takes it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first and the longest pause until the tasks are tried again.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 
 /// Passes a connection on to a task. Waits if there is none, or if none listens yet.
 pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(
@@ -29,7 +29,7 @@ pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(
     target: &Target,
 ) -> io::Result<()> {
     let (mut container, _counted) = connect(worker, service, target).await?;
-    copy_bidirectional_with_sizes(stream, &mut container, BUFFER, BUFFER).await.map(drop)
+    copy_bidirectional_with_sizes(stream, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }
 
 /// Connects to a task, and counts the connection.
@@ -37,30 +37,30 @@ async fn connect(
     worker: &Worker,
     service: &Arc<Service>,
     target: &Target,
-) -> io::Result<(TcpStream, Counted)> {
+) -> io::Result<(TcpStream, InFlightGuard)> {
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
-    let (begun, mut pause) = (Instant::now(), PAUSE.0);
+    let (begun, mut pause) = (Instant::now(), BACKOFF_RANGE.0);
     // Counts until a task takes the connection. So the service is not put to sleep meanwhile.
-    let _waiting = Waiting::new(&service.counts);
+    let _waiting = WaitingGuard::new(&service.counts);
     let (mut service, mut tried) = (Arc::clone(service), Vec::new());
     loop {
         let Some(task) = service.choose(None, &tried, worker.draw()) else {
-            let left = PATIENCE.saturating_sub(begun.elapsed());
+            let left = TASK_WAIT_TIMEOUT.saturating_sub(begun.elapsed());
             if left.is_zero() {
                 return Err(refused());
             }
             if !tried.is_empty() {
                 tried.clear();
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE.1);
+                pause = (pause * 2).min(BACKOFF_RANGE.1);
             }
             service = worker.wait(&service, left).await.ok_or_else(refused)?;
             continue;
         };
         match dial::connect(service.address(task, target)).await {
-            Ok(container) => return Ok((container, Counted::new(&service, task))),
+            Ok(container) => return Ok((container, InFlightGuard::new(&service, task))),
             Err(_) => {
-                task.load.distrust();
+                task.load.mark_failed();
                 tried.push(task.id().clone());
             }
         }
@@ -76,9 +76,9 @@ pub async fn wake(worker: &Worker, mut stream: TcpStream, client: SocketAddr) ->
     let (mut container, _counted) = connect(worker, &service, &target).await?;
     if service.is_function {
         // Otherwise it would take the client's headers for the router's own.
-        container.write_all(&preface::of(client, wanted)).await?;
+        container.write_all(&proxy_protocol::encode(client, wanted)).await?;
     }
-    copy_bidirectional_with_sizes(&mut stream, &mut container, BUFFER, BUFFER).await.map(drop)
+    copy_bidirectional_with_sizes(&mut stream, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }
 
 /// Where the client wanted to go before the firewall led it here.

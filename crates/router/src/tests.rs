@@ -1,10 +1,10 @@
 //! The router between real clients and servers, on loopback addresses.
 
-mod steps;
+mod middleware;
 
-use crate::protocol::{Door, Place, RELAY_PORT, Update};
+use crate::protocol::{EntryPoint, NodeConfig, RELAY_PORT, Update};
 use crate::worker::{Shared, Workers};
-use gantry_model::front::{FrontService, FrontTask};
+use gantry_model::http_ingress::{HttpIngressService, HttpIngressTask};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use http_body_util::BodyExt;
 use hyper::client::conn::http2;
@@ -29,17 +29,17 @@ impl Router {
     fn start() -> Self {
         let shared = Arc::new(Shared::default());
         let workers = Workers::start(&shared).expect("workers");
-        let open = |door| {
+        let open = |entry_point| {
             let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = socket.local_addr().expect("an address");
-            workers.listen(door, socket).expect("it listens");
+            workers.listen(entry_point, socket).expect("it listens");
             address
         };
-        let (plain, secure) = (open(Door::Plain), open(Door::Secure));
+        let (plain, secure) = (open(EntryPoint::Plain), open(EntryPoint::Secure));
         Self { shared, workers, plain, secure }
     }
 
-    fn follow(&self, services: Vec<FrontService>) {
+    fn follow(&self, services: Vec<HttpIngressService>) {
         self.shared.follow(Update { services, ..Update::default() });
     }
 
@@ -175,22 +175,22 @@ fn id<T>(parse: fn(&str) -> Result<T, gantry_model::id::InvalidId>, text: &str) 
 }
 
 /// A service with a host name and tasks at these addresses.
-fn service(name: &str, port: u16, tasks: &[(&str, IpAddr)]) -> FrontService {
+fn service(name: &str, port: u16, tasks: &[(&str, IpAddr)]) -> HttpIngressService {
     let task = |(node, ip): &(&str, IpAddr)| {
         let number = ip.to_string().replace('.', "x");
-        FrontTask {
+        HttpIngressTask {
             id: id(TaskId::parse, &format!("t{number}")),
             node: id(NodeId::parse, node),
             addresses: vec![*ip],
         }
     };
-    FrontService {
+    HttpIngressService {
         id: id(ServiceId::parse, name),
         name: name.to_owned(),
         labels: [("gantry.http.host".to_owned(), format!("{name}.example"))].into(),
         ports: vec![port],
         tasks: tasks.iter().map(task).collect(),
-        ..FrontService::default()
+        ..HttpIngressService::default()
     }
 }
 
@@ -234,7 +234,7 @@ fn requests_reach_the_service_whose_host_they_name() {
 }
 
 /// A service on this node, whose id is empty in these tests.
-fn here(name: &str, port: u16, tasks: &[IpAddr]) -> FrontService {
+fn here(name: &str, port: u16, tasks: &[IpAddr]) -> HttpIngressService {
     let tasks: Vec<(&str, IpAddr)> = tasks.iter().map(|ip| ("n1", *ip)).collect();
     let mut service = service(name, port, &tasks);
     service.tasks.iter_mut().for_each(|task| task.node = NodeId::default());
@@ -292,7 +292,7 @@ fn a_task_that_does_not_answer_is_passed_over_and_a_service_without_tasks_is_awa
     }
     router.follow(vec![here("web", port, &[])]);
     let waiting =
-        || router.shared.table().services.values().map(|service| service.figures().waiting).sum::<u64>();
+        || router.shared.table().services.values().map(|service| service.metrics().waiting).sum::<u64>();
     let until = |count: u64| {
         let begun = Instant::now();
         while waiting() != count {
@@ -466,7 +466,8 @@ fn a_request_on_its_way_to_a_dead_node_goes_elsewhere_when_the_managers_know_it(
     let relay = TcpListener::bind(("127.0.0.22", RELAY_PORT)).expect("the relay's port");
     let server = Server::start("127.0.0.11:0", "I live");
     let (port, far) = (server.address.port(), id(NodeId::parse, "n2"));
-    let place = Place { others: [(far.clone(), IpAddr::from([127, 0, 0, 22]))].into(), ..Place::default() };
+    let place =
+        NodeConfig { others: [(far.clone(), IpAddr::from([127, 0, 0, 22]))].into(), ..NodeConfig::default() };
     router.shared.follow(Update { place: Some(place), ..Update::default() });
     router.follow(vec![service("web", port, &[("n2", TWO)])]);
     std::thread::scope(|scope| {
@@ -475,7 +476,7 @@ fn a_request_on_its_way_to_a_dead_node_goes_elsewhere_when_the_managers_know_it(
         silent.write_all(&[0]).expect("it is accepted");
         // The greeting, and the beginning of the request.
         silent.read_exact(&mut [0; 30]).expect("the request");
-        router.follow(vec![FrontService { dead: [far].into(), ..here("web", port, &[ONE]) }]);
+        router.follow(vec![HttpIngressService { dead: [far].into(), ..here("web", port, &[ONE]) }]);
         assert!(client.join().expect("an answer").contains("I live"));
     });
 }
@@ -484,10 +485,10 @@ fn a_request_on_its_way_to_a_dead_node_goes_elsewhere_when_the_managers_know_it(
 fn containers_of_other_nodes_are_reached_through_their_routers() {
     let (here, there) = (Router::start(), Router::start());
     let relay = TcpListener::bind(("127.0.0.21", RELAY_PORT)).expect("the relay's port");
-    there.workers.listen(Door::Relay, relay).expect("it listens");
+    there.workers.listen(EntryPoint::Relay, relay).expect("it listens");
     let server = Server::start("127.0.0.11:0", "I am far");
     let wanted = service("web", server.address.port(), &[("n2", ONE)]);
-    let place = |node: &str, others: &[(&str, [u8; 4])]| Place {
+    let place = |node: &str, others: &[(&str, [u8; 4])]| NodeConfig {
         node: id(NodeId::parse, node),
         others: others.iter().map(|(node, ip)| (id(NodeId::parse, node), IpAddr::from(*ip))).collect(),
         access_log: None,

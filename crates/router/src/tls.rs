@@ -14,14 +14,14 @@ use std::sync::{Arc, PoisonError, RwLock};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// The protocol with which ACME servers look whether a host is answered for here (RFC 8737).
-const ACME: &[u8] = b"acme-tls/1";
+const ACME_ALPN: &[u8] = b"acme-tls/1";
 
 /// All certificates.
 #[derive(Debug, Default)]
 pub struct Certificates {
     by_name: RwLock<HashMap<String, Arc<CertifiedKey>>>,
     /// The proofs for ACME servers, by host.
-    proofs: RwLock<HashMap<String, Arc<CertifiedKey>>>,
+    challenges: RwLock<HashMap<String, Arc<CertifiedKey>>>,
     /// For hosts without a certificate. Browsers warn of it.
     own: Option<Arc<CertifiedKey>>,
 }
@@ -56,7 +56,7 @@ impl Certificates {
     }
 
     /// Replaces the proofs.
-    pub fn prove(&self, challenges: &[Challenge]) {
+    pub fn set_challenges(&self, challenges: &[Challenge]) {
         let proof = |challenge: &Challenge| {
             let hash = digest(&SHA256, challenge.answer.as_bytes());
             let extension = CustomExtension::new_acme_identifier(hash.as_ref());
@@ -64,7 +64,7 @@ impl Certificates {
             Some((challenge.host.clone(), key.map_err(|error| tracing::warn!(%error, "make a proof")).ok()?))
         };
         let proofs = challenges.iter().filter_map(proof).collect();
-        *self.proofs.write().unwrap_or_else(PoisonError::into_inner) = proofs;
+        *self.challenges.write().unwrap_or_else(PoisonError::into_inner) = proofs;
     }
 
     /// Whether there is a certificate for a host.
@@ -83,8 +83,8 @@ impl Certificates {
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let host = hello.server_name().map(str::to_ascii_lowercase);
-        if hello.alpn().is_some_and(|mut names| names.any(|name| name == ACME)) {
-            return self.proofs.read().unwrap_or_else(PoisonError::into_inner).get(&host?).cloned();
+        if hello.alpn().is_some_and(|mut names| names.any(|name| name == ACME_ALPN)) {
+            return self.challenges.read().unwrap_or_else(PoisonError::into_inner).get(&host?).cloned();
         }
         host.and_then(|host| self.find(&host)).or_else(|| self.own.clone())
     }
@@ -95,7 +95,7 @@ pub fn config(certificates: Arc<Certificates>) -> Result<ServerConfig, rustls::E
     let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
     let builder = builder.with_safe_default_protocol_versions()?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(certificates);
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ACME.to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ACME_ALPN.to_vec()];
     Ok(config)
 }
 
@@ -161,9 +161,9 @@ mod tests {
 
     /// A client that takes every certificate, and remembers it.
     #[derive(Debug, Default)]
-    struct Curious(std::sync::Mutex<Vec<u8>>);
+    struct RecordingVerifier(std::sync::Mutex<Vec<u8>>);
 
-    impl rustls::client::danger::ServerCertVerifier for Curious {
+    impl rustls::client::danger::ServerCertVerifier for RecordingVerifier {
         fn verify_server_cert(
             &self,
             end: &CertificateDer<'_>,
@@ -201,7 +201,7 @@ mod tests {
 
     /// The certificate that a client gets who speaks this protocol.
     fn shown(certificates: &Arc<Certificates>, host: &str, protocol: &[u8]) -> Vec<u8> {
-        let seen = Arc::new(Curious::default());
+        let seen = Arc::new(RecordingVerifier::default());
         let client = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()));
         let client = client.with_safe_default_protocol_versions().expect("versions").dangerous();
         let mut client =
@@ -235,14 +235,14 @@ mod tests {
         let certificates = Arc::new(Certificates::new());
         let challenge =
             |host: &str| Challenge { host: host.into(), token: "t".into(), answer: "t.key".into() };
-        certificates.prove(&[challenge("a.example")]);
+        certificates.set_challenges(&[challenge("a.example")]);
         // RFC 8737, 3: the extension 1.3.6.1.5.5.7.1.31 has the digest of the answer.
-        let proof = shown(&certificates, "a.example", ACME);
+        let proof = shown(&certificates, "a.example", ACME_ALPN);
         let hash = digest(&SHA256, b"t.key");
         assert!(proof.windows(32).any(|part| part == hash.as_ref()), "{proof:?}");
         let usual = shown(&certificates, "a.example", b"h2");
         assert!(!usual.is_empty() && !usual.windows(32).any(|part| part == hash.as_ref()));
-        assert!(shown(&certificates, "b.example", ACME).is_empty());
+        assert!(shown(&certificates, "b.example", ACME_ALPN).is_empty());
     }
 
     #[test]

@@ -3,14 +3,14 @@
 
 use crate::backend::Service;
 use crate::connection;
-use crate::desk::{Desk, Ticket};
-use crate::guests::Guests;
+use crate::connection_limit::ConnectionLimiter;
 use crate::log::Log;
 use crate::pool::{Pool, pool};
-use crate::protocol::{Door, Update};
-use crate::rate::Limits;
-use crate::table::{Known, Table};
+use crate::protocol::{EntryPoint, Update};
+use crate::rate::RateLimiter;
+use crate::table::{RouterState, Table};
 use crate::tls::{self, Certificates};
+use crate::worker_load::{LoadGuard, WorkerLoad};
 use gantry_model::id::ServiceId;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,26 +26,26 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 /// How often connections that wait are looked through.
-const TIDY: Duration = Duration::from_secs(1);
+const POOL_PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a question for requests that wait is held.
-const HOLD: Duration = Duration::from_secs(1);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What all workers share.
 #[derive(Debug)]
 pub struct Shared {
-    known: Mutex<Known>,
+    known: Mutex<RouterState>,
     table: RwLock<Arc<Table>>,
     changes: watch::Sender<u64>,
     /// Certificates.
     pub certificates: Arc<Certificates>,
     /// What clients have used of their limits.
-    pub limits: Limits,
+    pub limits: RateLimiter,
     /// The access log.
     pub log: Log,
     /// Cancelled when another process takes the new connections.
     pub leaving: CancellationToken,
     /// The open connections.
-    pub guests: Arc<Guests>,
+    pub connection_limiter: Arc<ConnectionLimiter>,
     /// Wakes whoever wants to know for which services requests wait.
     waits: (Mutex<()>, Condvar),
 }
@@ -59,11 +59,14 @@ impl Default for Shared {
             table: RwLock::default(),
             changes: watch::Sender::default(),
             certificates: Arc::new(Certificates::new()),
-            limits: Limits::default(),
+            limits: RateLimiter::default(),
             log: Log::default(),
             leaving: CancellationToken::new(),
             // Each request may need a connection to a container, too.
-            guests: Guests::new(usize::MAX, usize::try_from(descriptors).unwrap_or(usize::MAX) / 8),
+            connection_limiter: ConnectionLimiter::new(
+                usize::MAX,
+                usize::try_from(descriptors).unwrap_or(usize::MAX) / 8,
+            ),
             waits: Default::default(),
         }
     }
@@ -83,7 +86,7 @@ impl Shared {
             self.certificates.follow(&certificates);
         }
         if challenged {
-            self.certificates.prove(&known.challenges);
+            self.certificates.set_challenges(&known.challenges);
         }
         self.log.follow(known.place.access_log.as_deref());
         let next = Arc::new(Table::new(&known, &self.table()));
@@ -97,7 +100,7 @@ impl Shared {
     }
 
     /// A request begins to wait.
-    pub fn tell_waiting(&self) {
+    pub fn notify_waiting(&self) {
         let _locked = self.waits.0.lock().unwrap_or_else(PoisonError::into_inner);
         self.waits.1.notify_all();
     }
@@ -110,7 +113,7 @@ impl Shared {
             let table = self.table();
             let has_waiting = |service: &&Arc<Service>| service.counts.waiting.load(Ordering::Relaxed) > 0;
             let now = table.services.values().filter(has_waiting).map(|service| service.id.clone()).collect();
-            let left = HOLD.saturating_sub(begun.elapsed());
+            let left = LONG_POLL_TIMEOUT.saturating_sub(begun.elapsed());
             if now != *known || left.is_zero() {
                 return now;
             }
@@ -141,7 +144,7 @@ pub struct Worker {
     /// Ends TLS.
     pub tls: TlsAcceptorHolder,
     /// The desks of all workers, and the place of its own.
-    desks: (Arc<[Desk]>, usize),
+    worker_loads: (Arc<[WorkerLoad]>, usize),
     random: Cell<u64>,
 }
 
@@ -156,9 +159,9 @@ impl std::fmt::Debug for TlsAcceptorHolder {
 
 impl Worker {
     /// Its own desk, and that of a worker with clearly fewer connections.
-    pub fn desks(&self) -> (&Desk, Option<&Desk>) {
-        let (all, own) = &self.desks;
-        (&all[*own], all[*own].calmer(all))
+    pub fn worker_loads(&self) -> (&WorkerLoad, Option<&WorkerLoad>) {
+        let (all, own) = &self.worker_loads;
+        (&all[*own], all[*own].less_loaded(all))
     }
 
     /// A random number, for choices that nobody must be able to predict for long (xorshift).
@@ -172,17 +175,17 @@ impl Worker {
     }
 
     /// Waits until a service has tasks. The managers learn at once that somebody waits.
-    pub async fn wait(&self, service: &Service, patience: Duration) -> Option<Arc<Service>> {
-        self.shared.tell_waiting();
-        tokio::time::timeout(patience, self.shared.tasks_of(&service.id)).await.ok().flatten()
+    pub async fn wait(&self, service: &Service, timeout: Duration) -> Option<Arc<Service>> {
+        self.shared.notify_waiting();
+        tokio::time::timeout(timeout, self.shared.tasks_of(&service.id)).await.ok().flatten()
     }
 }
 
 /// The workers, as the control connection sees them.
 #[derive(Debug)]
 pub struct Workers {
-    listeners: Vec<mpsc::UnboundedSender<(Door, Option<TcpListener>)>>,
-    sockets: Mutex<BTreeMap<Door, TcpListener>>,
+    listeners: Vec<mpsc::UnboundedSender<(EntryPoint, Option<TcpListener>)>>,
+    sockets: Mutex<BTreeMap<EntryPoint, TcpListener>>,
 }
 
 impl Workers {
@@ -192,11 +195,11 @@ impl Workers {
         let tls = tls::config(Arc::clone(&shared.certificates)).map_err(io::Error::other)?;
         let tls = TlsAcceptor::from(Arc::new(tls));
         let mut listeners = Vec::new();
-        let (desks, inboxes): (Vec<_>, Vec<_>) = (0..count).map(|_| Desk::new()).unzip();
-        let desks: Arc<[Desk]> = desks.into();
+        let (worker_loads, inboxes): (Vec<_>, Vec<_>) = (0..count).map(|_| WorkerLoad::new()).unzip();
+        let worker_loads: Arc<[WorkerLoad]> = worker_loads.into();
         for (number, handed) in inboxes.into_iter().enumerate() {
             let (sender, receiver) = mpsc::unbounded_channel();
-            let parts = (Arc::clone(shared), tls.clone(), (Arc::clone(&desks), number));
+            let parts = (Arc::clone(shared), tls.clone(), (Arc::clone(&worker_loads), number));
             let (started, start) = std::sync::mpsc::channel();
             std::thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
                 match Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
@@ -214,22 +217,22 @@ impl Workers {
     }
 
     /// Gives a socket to all workers, in place of the one that the door had.
-    pub fn listen(&self, door: Door, socket: TcpListener) -> io::Result<()> {
+    pub fn listen(&self, entry_point: EntryPoint, socket: TcpListener) -> io::Result<()> {
         socket.set_nonblocking(true)?;
         for listener in &self.listeners {
             // A worker ends only with the process.
-            let _ = listener.send((door, Some(socket.try_clone()?)));
+            let _ = listener.send((entry_point, Some(socket.try_clone()?)));
         }
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).insert(door, socket);
+        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).insert(entry_point, socket);
         Ok(())
     }
 
     /// Leaves the port of one door to others.
-    pub fn shut(&self, door: Door) {
+    pub fn shut(&self, entry_point: EntryPoint) {
         for listener in &self.listeners {
-            let _ = listener.send((door, None));
+            let _ = listener.send((entry_point, None));
         }
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).remove(&door);
+        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry_point);
     }
 
     /// Leaves the ports to others.
@@ -238,32 +241,32 @@ impl Workers {
     }
 
     /// The numbers of the sockets.
-    pub fn sockets(&self) -> BTreeMap<Door, i32> {
+    pub fn sockets(&self) -> BTreeMap<EntryPoint, i32> {
         use std::os::fd::AsRawFd;
         let sockets = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
-        sockets.iter().map(|(door, socket)| (*door, socket.as_raw_fd())).collect()
+        sockets.iter().map(|(entry_point, socket)| (*entry_point, socket.as_raw_fd())).collect()
     }
 }
 
 async fn work(
-    (shared, tls, desks): (Arc<Shared>, TlsAcceptor, (Arc<[Desk]>, usize)),
-    mut listeners: mpsc::UnboundedReceiver<(Door, Option<TcpListener>)>,
-    mut handed: mpsc::UnboundedReceiver<(TcpStream, Ticket)>,
+    (shared, tls, worker_loads): (Arc<Shared>, TlsAcceptor, (Arc<[WorkerLoad]>, usize)),
+    mut listeners: mpsc::UnboundedReceiver<(EntryPoint, Option<TcpListener>)>,
+    mut handed: mpsc::UnboundedReceiver<(TcpStream, LoadGuard)>,
 ) {
     let mut seed = [0; 8];
     // Without random numbers, the choices are only less even.
     let _ = getrandom::fill(&mut seed);
     let random = Cell::new(u64::from_ne_bytes(seed) | 1);
-    let worker = Rc::new(Worker { pool: pool(), tls: TlsAcceptorHolder(tls), desks, random, shared });
+    let worker = Rc::new(Worker { pool: pool(), tls: TlsAcceptorHolder(tls), worker_loads, random, shared });
     let mut changes = worker.shared.changes.subscribe();
-    let mut tidy = tokio::time::interval(TIDY);
-    let mut open: BTreeMap<Door, CancellationToken> = BTreeMap::new();
+    let mut tidy = tokio::time::interval(POOL_PRUNE_INTERVAL);
+    let mut open: BTreeMap<EntryPoint, CancellationToken> = BTreeMap::new();
     loop {
         tokio::select! {
             listener = listeners.recv() => {
-                let Some((door, socket)) = listener else { return };
+                let Some((entry_point, socket)) = listener else { return };
                 let Some(socket) = socket else {
-                    if let Some(old) = open.remove(&door) {
+                    if let Some(old) = open.remove(&entry_point) {
                         old.cancel();
                     }
                     continue;
@@ -271,23 +274,23 @@ async fn work(
                 let replaced = worker.shared.leaving.child_token();
                 match tokio::net::TcpListener::from_std(socket) {
                     Ok(socket) => {
-                        tokio::task::spawn_local(connection::accept(Rc::clone(&worker), socket, door, replaced.clone()));
-                        if let Some(old) = open.insert(door, replaced) {
+                        tokio::task::spawn_local(connection::accept(Rc::clone(&worker), socket, entry_point, replaced.clone()));
+                        if let Some(old) = open.insert(entry_point, replaced) {
                             old.cancel();
                         }
                     }
-                    Err(error) => tracing::error!(?door, %error, "accept connections"),
+                    Err(error) => tracing::error!(?entry_point, %error, "accept connections"),
                 }
             }
             Some((stream, ticket)) = handed.recv() => {
                 connection::begin(Rc::clone(&worker), tokio::net::TcpStream::from_std(stream), ticket);
             }
             // Containers that are about to end must not hold connections on which requests could come.
-            _ = changes.changed() => worker.pool.tidy(&worker.shared.table()),
+            _ = changes.changed() => worker.pool.prune(&worker.shared.table()),
             // Two routers that leave would keep each other alive by the connections that wait.
             _ = tidy.tick() => match worker.shared.leaving.is_cancelled() {
-                true => worker.pool.tidy(&Table::default()),
-                false => worker.pool.tidy(&worker.shared.table()),
+                true => worker.pool.prune(&Table::default()),
+                false => worker.pool.prune(&worker.shared.table()),
             },
         }
     }

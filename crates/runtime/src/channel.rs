@@ -60,7 +60,7 @@ pub struct Channel {
 }
 
 /// Longest packet. A longer chain of causes is cut.
-const LONGEST: usize = 16 * 1024;
+const MAX_PACKET_LEN: usize = 16 * 1024;
 
 impl Channel {
     /// Both ends.
@@ -71,7 +71,7 @@ impl Channel {
     }
 
     /// Tells the first process.
-    pub fn tell(&self, message: ToInit) -> io::Result<()> {
+    pub fn notify(&self, message: ToInit) -> io::Result<()> {
         rustix::net::send(&self.fd, &[message as u8], SendFlags::NOSIGNAL)?;
         Ok(())
     }
@@ -104,7 +104,7 @@ impl Channel {
                 let errno = errno.and_then(|errno| u8::try_from(errno).ok());
                 let mut packet = errno.map_or(vec![b'f'], |errno| vec![b'e', errno]);
                 packet.push(u8::try_from(*exit_code).unwrap_or(125));
-                packet.extend(message.bytes().take(LONGEST - packet.len()));
+                packet.extend(message.bytes().take(MAX_PACKET_LEN - packet.len()));
                 send(self.fd.as_fd(), &packet, None)
             }
         }
@@ -198,7 +198,7 @@ pub fn receive(socket: BorrowedFd<'_>) -> io::Result<(Vec<u8>, Option<OwnedFd>)>
 }
 
 fn receive_once(socket: BorrowedFd<'_>) -> io::Result<(Vec<u8>, Option<OwnedFd>)> {
-    let mut bytes = vec![0_u8; LONGEST];
+    let mut bytes = vec![0_u8; MAX_PACKET_LEN];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = retry(|| {
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn messages_and_descriptors_cross() {
         let (runtime, init) = Channel::pair().unwrap();
-        runtime.tell(ToInit::Start).unwrap();
+        runtime.notify(ToInit::Start).unwrap();
         init.expect(ToInit::Start).unwrap();
         let file = std::fs::File::open("/dev/null").unwrap();
         init.report(&FromInit::Ready(Some(file.into()))).unwrap();
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn last_words_are_heard_although_the_speaker_did_not_listen() {
         let (runtime, init) = Channel::pair().unwrap();
-        runtime.tell(ToInit::CgroupsReady).unwrap();
+        runtime.notify(ToInit::CgroupsReady).unwrap();
         init.report(&FromInit::Failed(Failure::new("last", 126))).unwrap();
         drop(init);
         assert!(matches!(

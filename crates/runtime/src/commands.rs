@@ -26,10 +26,10 @@ use std::{ffi::OsString, io::Write, path::PathBuf};
 use lexopt::prelude::*;
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     log::{self, Format, Log},
     pid1,
-    plan::Manager,
+    plan::CgroupManager,
     privilege::Privilege,
     protect,
     state::{DEFAULT_ROOT, Store},
@@ -41,7 +41,7 @@ pub struct Global {
     /// Where state is kept.
     pub store: Store,
     /// Who makes cgroups.
-    pub manager: Manager,
+    pub manager: CgroupManager,
     /// The executable that checkpoints and restores.
     pub criu: PathBuf,
 }
@@ -103,8 +103,11 @@ pub fn main(all: Vec<OsString>) -> i32 {
 }
 
 fn dispatch(all: &[OsString], name: &mut String) -> Result<i32> {
-    let mut global =
-        Global { store: Store::new(default_root()), manager: Manager::Files, criu: PathBuf::from("criu") };
+    let mut global = Global {
+        store: Store::new(default_root()),
+        manager: CgroupManager::Files,
+        criu: PathBuf::from("criu"),
+    };
     let mut log = Log::default();
     let mut parser = lexopt::Parser::from_args(all.iter().skip(1).cloned());
     while let Some(argument) = next(&mut parser)? {
@@ -114,7 +117,7 @@ fn dispatch(all: &[OsString], name: &mut String) -> Result<i32> {
             Long("log-format") => log.format = Format::from_name(&text(&mut parser)?)?,
             Long("debug") => log.debug = true,
             Long("log-level") => log.debug = text(&mut parser)? == "debug",
-            Long("systemd-cgroup") => global.manager = Manager::Systemd,
+            Long("systemd-cgroup") => global.manager = CgroupManager::Systemd,
             Long("criu") => global.criu = path(&mut parser)?,
             Long("rootless") => check_rootless(&text(&mut parser)?)?,
             Short('h') | Long("help") => {
@@ -150,10 +153,10 @@ fn dispatch(all: &[OsString], name: &mut String) -> Result<i32> {
 /// has made him root of a user namespace. A user who is logged in as root of such a namespace, as in a
 /// container, has not.
 fn default_root() -> PathBuf {
-    let Some(own) = std::env::var_os("XDG_RUNTIME_DIR").filter(|folder| !folder.is_empty()) else {
+    let Some(own) = std::env::var_os("XDG_RUNTIME_DIR").filter(|dir| !dir.is_empty()) else {
         return PathBuf::from(DEFAULT_ROOT);
     };
-    let ordinary = match Privilege::own() {
+    let ordinary = match Privilege::current() {
         Privilege::Root => false,
         Privilege::NamespaceRoot => std::env::var_os("USER").is_none_or(|user| user != "root"),
         Privilege::User => true,
@@ -187,8 +190,8 @@ fn command_of(command: &str, all: &[OsString], global: &Global, parser: lexopt::
         "exec" => exec::run(global, parser),
         "list" => list::run(global, parser),
         "ps" => ps::run(global, parser),
-        "pause" => pause::run(global, parser, pause::Order::Pause),
-        "resume" => pause::run(global, parser, pause::Order::Resume),
+        "pause" => pause::run(global, parser, pause::Action::Pause),
+        "resume" => pause::run(global, parser, pause::Action::Resume),
         "update" => update::run(global, parser),
         "checkpoint" => checkpoint::run(global, parser),
         "restore" => restore::run(global, parser),
@@ -204,7 +207,9 @@ fn command_of(command: &str, all: &[OsString], global: &Global, parser: lexopt::
 /// Writes to standard output.
 pub(crate) fn print(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).act(|| "write to standard output".to_owned())
+    out.write_all(text.as_bytes())
+        .and_then(|()| out.flush())
+        .context(|| "write to standard output".to_owned())
 }
 
 /// The value of an option as text.

@@ -19,18 +19,18 @@ use std::{
 };
 
 use gantry_linux::{
-    cgroup::{Cgroup, Folder, Version},
+    cgroup::{Cgroup, CgroupDir, Version},
     process,
     root::{Links, Root},
 };
 use serde::{Deserialize, Serialize};
 
-use rpc::Conversation;
+use rpc::Session;
 
-pub use rpc::Answer;
+pub use rpc::Response;
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     null,
     oci::{Device, Namespace, NamespaceKind, Spec, defaults},
     plan,
@@ -64,7 +64,7 @@ const STREAMS_FILE: &str = "descriptors.json";
 
 impl Streams {
     /// Those of a process.
-    pub fn of(pid: i32) -> Streams {
+    pub fn for_pid(pid: i32) -> Streams {
         let link = |number: i32| fs::read_link(format!("/proc/{pid}/fd/{number}"));
         Streams(
             (0..3)
@@ -77,7 +77,7 @@ impl Streams {
     pub fn save(&self, images: &Path) -> Result<()> {
         let file = images.join(STREAMS_FILE);
         let bytes = serde_json::to_vec(self).map_err(io::Error::from);
-        bytes.and_then(|bytes| fs::write(&file, bytes)).act(|| format!("write {}", file.display()))
+        bytes.and_then(|bytes| fs::write(&file, bytes)).context(|| format!("write {}", file.display()))
     }
 
     /// Reads them. Images of other runtimes need not have them.
@@ -85,7 +85,7 @@ impl Streams {
         let file = images.join(STREAMS_FILE);
         match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Streams::default()),
-            Err(error) => Err(error).act(|| format!("read {}", file.display())),
+            Err(error) => Err(error).context(|| format!("read {}", file.display())),
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|source| Error::State { path: file, source }),
         }
     }
@@ -138,8 +138,8 @@ impl Settings {
             add(&mut list, "--external", format!("net[{}]:{NETWORK}", joined.ino()));
         }
         add(&mut list, "--tree", pid.to_string());
-        if let Some(folder) = freezer {
-            add(&mut list, "--freeze-cgroup", folder);
+        if let Some(dir) = freezer {
+            add(&mut list, "--freeze-cgroup", dir);
         }
         let outer = outer_mounts(spec, Path::new("")).chain(groups.iter().cloned());
         let binds = outer.map(|(destination, _)| destination);
@@ -183,23 +183,23 @@ impl Settings {
     pub fn run(&self, arguments: &[OsString]) -> Result<()> {
         let mut command = Command::new(&self.criu);
         command.args(arguments).stdin(std::process::Stdio::inherit());
-        let status = process::with_fresh_signals(&mut command).status().act(|| self.words())?;
+        let status = process::with_fresh_signals(&mut command).status().context(|| self.error_context())?;
         if status.success() { Ok(()) } else { Err(self.failure(arguments, status.to_string())) }
     }
 
     /// As [`Settings::run`], over criu's socket. `before` may use criu's process before the request is sent.
-    pub fn ask(&self, arguments: &[OsString], before: impl FnOnce(i32) -> Result<()>) -> Result<Answer> {
-        let conversation = Conversation::start(&self.criu).act(|| self.words())?;
+    pub fn ask(&self, arguments: &[OsString], before: impl FnOnce(i32) -> Result<()>) -> Result<Response> {
+        let conversation = Session::start(&self.criu).context(|| self.error_context())?;
         before(conversation.pid())?;
-        let answer = conversation.request(arguments).act(|| self.words())?;
+        let answer = conversation.request(arguments).context(|| self.error_context())?;
         if answer.success {
             return Ok(answer);
         }
-        let complaint = if answer.complaint.is_empty() { "it failed" } else { &answer.complaint };
-        Err(self.failure(arguments, complaint.to_owned()))
+        let warning = if answer.warning.is_empty() { "it failed" } else { &answer.warning };
+        Err(self.failure(arguments, warning.to_owned()))
     }
 
-    fn words(&self) -> String {
+    fn error_context(&self) -> String {
         let criu = self.criu.display();
         format!("run {criu} (checkpoint and restore need CRIU; --criu names the executable)")
     }
@@ -238,12 +238,12 @@ fn outer_mounts(spec: &Spec, bundle: &Path) -> impl Iterator<Item = (String, Pat
 /// host, which criu accepts only as an external mount.
 pub fn group_mounts(spec: &Spec, group: &Cgroup) -> Vec<(String, PathBuf)> {
     let shown = spec.mounts.iter().filter(|mount| mount.kind.as_deref() == Some("cgroup"));
-    let folders = || group.folders().iter().filter(|folder| folder.version == Version::V1);
-    let place = |mount: &crate::oci::Mount, folder: &Folder| {
-        let name = folder.mount.file_name().unwrap_or_default().to_string_lossy();
-        (format!("{}/{name}", mount.destination.trim_end_matches('/')), folder.path.clone())
+    let dirs = || group.dirs().iter().filter(|dir| dir.version == Version::V1);
+    let place = |mount: &crate::oci::Mount, dir: &CgroupDir| {
+        let name = dir.mount.file_name().unwrap_or_default().to_string_lossy();
+        (format!("{}/{name}", mount.destination.trim_end_matches('/')), dir.path.clone())
     };
-    shown.flat_map(|mount| folders().map(move |folder| place(mount, folder))).collect()
+    shown.flat_map(|mount| dirs().map(move |dir| place(mount, dir))).collect()
 }
 
 fn user_namespaces(spec: &Spec) -> impl Iterator<Item = &Namespace> {
@@ -305,17 +305,16 @@ const NETWORK: &str = "extRootNetNS";
 pub fn inherit_network(spec: &Spec) -> Result<Option<(OwnedFd, [OsString; 2])>> {
     let Some(path) = joined_network(spec) else { return Ok(None) };
     let open = rustix::fs::open(path, rustix::fs::OFlags::RDONLY, rustix::fs::Mode::empty());
-    let fd = open.act(|| format!("open network namespace {}", path.display()))?;
+    let fd = open.context(|| format!("open network namespace {}", path.display()))?;
     let arguments = ["--inherit-fd".into(), format!("fd[{}]:{NETWORK}", fd.as_raw_fd()).into()];
     Ok(Some((fd, arguments)))
 }
 
 /// The folder through which criu stops all processes at once.
 pub fn freezer(group: &Cgroup) -> Option<PathBuf> {
-    let has =
-        |folder: &&gantry_linux::cgroup::Folder| folder.controllers.iter().any(|name| name == "freezer");
-    let unified = || group.folders().first().filter(|_| group.folders().len() == 1);
-    group.folders().iter().find(has).or_else(unified).map(|folder| folder.path.clone())
+    let has = |dir: &&gantry_linux::cgroup::CgroupDir| dir.controllers.iter().any(|name| name == "freezer");
+    let unified = || group.dirs().first().filter(|_| group.dirs().len() == 1);
+    group.dirs().iter().find(has).or_else(unified).map(|dir| dir.path.clone())
 }
 
 #[cfg(test)]

@@ -15,37 +15,37 @@ use crate::oci::DocumentError;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The kernel refused something.
-    #[error("{act}")]
+    #[error("{operation}")]
     Io {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Why not.
         #[source]
         source: io::Error,
     },
     /// A mount failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Mount {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Why not.
         #[source]
         source: MountError,
     },
     /// A path inside the container's root failed.
-    #[error("{act}")]
+    #[error("{operation}")]
     Path {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Why not.
         #[source]
         source: RootError,
     },
     /// A network device could not be configured.
-    #[error("{act}")]
+    #[error("{operation}")]
     Network {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Why not.
         #[source]
         source: gantry_linux::netlink::Error,
@@ -131,20 +131,20 @@ pub enum Error {
     #[error("container {0} does not exist")]
     NoContainer(String),
     /// The state of the container forbids it.
-    #[error("cannot {act} container {id}: it is {status}")]
+    #[error("cannot {operation} container {id}: it is {status}")]
     WrongState {
         /// What was asked for.
-        act: &'static str,
+        operation: &'static str,
         /// The container.
         id: String,
         /// What it is.
         status: String,
     },
     /// The first process of the container is gone.
-    #[error("cannot {act} container {id}: container not running")]
+    #[error("cannot {operation} container {id}: container not running")]
     NotRunning {
         /// What was asked for.
-        act: &'static str,
+        operation: &'static str,
         /// The container.
         id: String,
     },
@@ -157,19 +157,19 @@ pub enum Error {
         status: String,
     },
     /// systemd cannot be asked, or refuses.
-    #[error("{act}")]
+    #[error("{operation}")]
     Systemd {
         /// What was tried, on what.
-        act: String,
+        operation: String,
         /// Why not.
         #[source]
         source: DbusError,
     },
     /// A job of systemd failed.
-    #[error("{act}: the job ended as {result}")]
+    #[error("{operation}: the job ended as {result}")]
     SystemdJob {
         /// What was waited for.
-        act: String,
+        operation: String,
         /// How it ended.
         result: String,
     },
@@ -296,38 +296,38 @@ fn exit_code_of_message(message: &str) -> i32 {
 }
 
 /// Adds what was tried to an error of the kernel.
-pub trait Act<T> {
+pub trait Context<T> {
     /// With these words.
-    fn act(self, words: impl FnOnce() -> String) -> Result<T>;
+    fn context(self, words: impl FnOnce() -> String) -> Result<T>;
 }
 
-impl<T> Act<T> for std::result::Result<T, io::Error> {
-    fn act(self, words: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::Io { act: words(), source })
+impl<T> Context<T> for std::result::Result<T, io::Error> {
+    fn context(self, words: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::Io { operation: words(), source })
     }
 }
 
-impl<T> Act<T> for std::result::Result<T, Errno> {
-    fn act(self, words: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::Io { act: words(), source: source.into() })
+impl<T> Context<T> for std::result::Result<T, Errno> {
+    fn context(self, words: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::Io { operation: words(), source: source.into() })
     }
 }
 
-impl<T> Act<T> for std::result::Result<T, MountError> {
-    fn act(self, words: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::Mount { act: words(), source })
+impl<T> Context<T> for std::result::Result<T, MountError> {
+    fn context(self, words: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::Mount { operation: words(), source })
     }
 }
 
-impl<T> Act<T> for std::result::Result<T, gantry_linux::netlink::Error> {
-    fn act(self, words: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::Network { act: words(), source })
+impl<T> Context<T> for std::result::Result<T, gantry_linux::netlink::Error> {
+    fn context(self, words: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::Network { operation: words(), source })
     }
 }
 
-impl<T> Act<T> for std::result::Result<T, RootError> {
-    fn act(self, words: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|source| Error::Path { act: words(), source })
+impl<T> Context<T> for std::result::Result<T, RootError> {
+    fn context(self, words: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|source| Error::Path { operation: words(), source })
     }
 }
 
@@ -346,7 +346,8 @@ mod tests {
 
     #[test]
     fn the_kernels_reason_does_not_depend_on_the_operands() {
-        let error = Err::<(), _>(Errno::NOENT).act(|| "chdir to /Permission denied".to_owned()).unwrap_err();
+        let error =
+            Err::<(), _>(Errno::NOENT).context(|| "chdir to /Permission denied".to_owned()).unwrap_err();
         assert_eq!(Failure::from(&error).errno, Some(libc::ENOENT));
         assert_eq!(errno_of_message("chdir to \"/permission denied\": not a directory"), Some(libc::ENOTDIR));
         assert_eq!(errno_of_message("bad config"), None);

@@ -12,26 +12,25 @@ use gantry_linux::{
 };
 
 use crate::{
-    agent,
     channel::{Channel, FromInit, ToInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     filter::{self, Filter},
-    inherited::Inherited,
+    inherited_fds::InheritedFds,
     init::{
-        identity::{self, Missing},
+        identity::{self, IfCwdMissing},
         priority::Priority,
     },
     launch, null,
     oci::{Process, Spec, State, Status},
     plan::{self, CapabilitySets, Keyring, Stdio},
     privilege::Privilege,
-    stage,
+    seccomp_agent, stage,
     state::Record,
 };
 
 /// A process that waits for its start.
 #[derive(Debug)]
-pub struct Entered {
+pub struct ExecProcess {
     /// The process.
     pub child: Child,
     /// The way to it.
@@ -41,7 +40,7 @@ pub struct Entered {
     /// The container's cgroup.
     pub group: Cgroup,
     /// The agent of its filter.
-    agent: Option<agent::Site>,
+    agent: Option<seccomp_agent::AgentConfig>,
     /// The container's state.
     state: State,
 }
@@ -59,7 +58,7 @@ pub struct Request<'a> {
     /// Size of the terminal if the process does not specify it.
     pub console_size: Option<(u16, u16)>,
     /// Descriptors after the third that the program keeps.
-    pub inherited: Inherited,
+    pub inherited: InheritedFds,
     /// Cgroups below those of the container.
     pub cgroups: SubGroups,
     /// What to do if the container is paused.
@@ -112,7 +111,7 @@ impl SubGroups {
     }
 
     /// The groups of a process of the container.
-    fn of(&self, group: &Cgroup, id: &str) -> Result<Cgroup> {
+    fn resolve(&self, group: &Cgroup, id: &str) -> Result<Cgroup> {
         let mut group = group.clone();
         for (controller, path) in &self.list {
             group = group
@@ -145,14 +144,14 @@ struct Job {
     group: Cgroup,
     stdio: Stdio,
     console_size: Option<(u16, u16)>,
-    inherited: Inherited,
+    inherited: InheritedFds,
     priority: Priority,
     keyring: Option<String>,
     proc: OwnedFd,
 }
 
 /// Enters the container, up to the point where only the start order is missing.
-pub fn enter(request: Request<'_>) -> Result<Entered> {
+pub fn enter(request: Request<'_>) -> Result<ExecProcess> {
     let Request { record, spec, mut process, stdio, console_size, inherited, cgroups, when_paused } = request;
     let id = record.id.as_str();
     let hierarchies = record.hierarchies()?;
@@ -162,14 +161,14 @@ pub fn enter(request: Request<'_>) -> Result<Entered> {
     let capabilities = CapabilitySets::from_oci(process.capabilities.as_ref().or(of_container));
     let seccomp = spec.linux.as_ref().and_then(|linux| linux.seccomp.as_ref());
     let filter = seccomp.map(filter::compile).transpose()?;
-    let agent = agent::Site::of(seccomp)?;
-    let join = foreign_namespaces(record.pid);
-    let group = cgroups.of(&group_of(record, &hierarchies)?, id)?;
+    let agent = seccomp_agent::AgentConfig::from_seccomp(seccomp)?;
+    let join = differing_namespaces(record.pid);
+    let group = cgroups.resolve(&group_of(record, &hierarchies)?, id)?;
     // The kernel does not let an ordinary user move a process into a scope from outside. The user's own
     // systemd may do it.
     let mover =
-        record.scope.as_ref().filter(|_| Privilege::own() != Privilege::Root && cgroups.list.is_empty());
-    let priority = Priority::of(&process, spec.linux.as_ref())?;
+        record.scope.as_ref().filter(|_| Privilege::current() != Privilege::Root && cgroups.list.is_empty());
+    let priority = Priority::new(&process, spec.linux.as_ref())?;
     let proc = plan::open_proc()?;
     let oom_score = process.oom_score_adj;
     let limits_of = join.contains(Namespaces::USER).then(|| process.clone());
@@ -195,18 +194,18 @@ pub fn enter(request: Request<'_>) -> Result<Entered> {
         entered.and_then(|()| oom_score.map_or(Ok(()), |score| crate::init::set_oom_score(child.pid, score)));
     let ready = entered.and_then(|()| await_ready(&child, &channel, id)).and_then(|terminal| {
         // As with a container's first process.
-        limits_of.map_or(Ok(()), |process| Priority::of(&process, None)?.limit_other(child.pid))?;
+        limits_of.map_or(Ok(()), |process| Priority::new(&process, None)?.limit_other(child.pid))?;
         Ok(terminal)
     });
     match ready {
         Ok(terminal) => {
             let state = record.state(status);
-            Ok(Entered { child, channel, terminal, group, agent, state })
+            Ok(ExecProcess { child, channel, terminal, group, agent, state })
         }
         Err(error) => {
             // It may have ended by itself; either way it is gone after the wait.
             let _ = process::signal(child.pidfd.as_fd(), libc::SIGKILL);
-            let _ = process::wait(child.pid, process::Waiting::Block);
+            let _ = process::wait(child.pid, process::WaitMode::Block);
             Err(error)
         }
     }
@@ -231,7 +230,7 @@ fn open_container(
         Ok(container) if may => Ok((container, status)),
         _ => {
             let status = format!("{status:?}").to_lowercase();
-            Err(Error::WrongState { act: "exec in", id: record.id.clone(), status })
+            Err(Error::WrongState { operation: "exec in", id: record.id.clone(), status })
         }
     }
 }
@@ -251,7 +250,7 @@ fn check(process: &mut Process) -> Result<()> {
 }
 
 /// The kinds of namespaces in which container and caller differ.
-fn foreign_namespaces(pid: i32) -> Namespaces {
+fn differing_namespaces(pid: i32) -> Namespaces {
     let own = std::process::id().cast_signed();
     let differs = |kind: &Namespaces| namespace::inode(pid, *kind).ok() != namespace::inode(own, *kind).ok();
     KINDS.into_iter().filter(differs).fold(Namespaces::EMPTY, |all, kind| all | kind)
@@ -269,29 +268,29 @@ fn group_of(record: &Record, hierarchies: &Hierarchies) -> Result<Cgroup> {
 
 fn launch(job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || "create a process in the container".to_owned();
-    let (ours, theirs) = Channel::pair().act(words)?;
+    let (ours, theirs) = Channel::pair().context(words)?;
     let mut back = None;
     if job.join.contains(Namespaces::PID) {
-        if Privilege::own() != Privilege::Root {
+        if Privilege::current() != Privilege::Root {
             // A caller who is not root of the host could not join it from here, or could not return.
             return launch_inside(job, cgroup);
         }
-        back = Some(namespace::open(std::path::Path::new("/proc/self/ns/pid")).act(words)?);
-        namespace::join(&job.container, Namespaces::PID).act(|| "join the pid namespace".to_owned())?;
+        back = Some(namespace::open(std::path::Path::new("/proc/self/ns/pid")).context(words)?);
+        namespace::join(&job.container, Namespaces::PID).context(|| "join the pid namespace".to_owned())?;
     }
     job.priority.set_initial_affinity()?;
     // The container sees the new process from its first moment, so nothing of it may be readable there
     // (CVE-2016-9962).
-    process::hide_from_ptrace().act(|| "hide from ptrace".to_owned())?;
+    process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
     let cloned = process::clone(Namespaces::EMPTY, cgroup);
     if let Ok(Cloned::Child) = cloned {
         drop(ours);
         run(job, &theirs);
     }
     if let Some(own) = back {
-        namespace::join(&own, Namespaces::PID).act(|| "return to the own pid namespace".to_owned())?;
+        namespace::join(&own, Namespaces::PID).context(|| "return to the own pid namespace".to_owned())?;
     }
-    match cloned.act(words)? {
+    match cloned.context(words)? {
         Cloned::Parent(child) => Ok((child, ours)),
         Cloned::Child => process::exit_now(1),
     }
@@ -301,14 +300,14 @@ fn launch(job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> 
 /// container's user namespace.
 fn launch_inside(mut job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || "create a process in the container".to_owned();
-    let (ours, theirs) = Channel::pair().act(words)?;
+    let (ours, theirs) = Channel::pair().context(words)?;
     job.priority.set_initial_affinity()?;
     let child = stage::enter(cgroup, || {
-        process::hide_from_ptrace().act(|| "hide from ptrace".to_owned())?;
+        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
         // While the host's paths are in sight.
         let group = std::mem::take(&mut job.group);
         group.join_v1().map_err(|source| Error::Cgroup { id: "the container".to_owned(), source })?;
-        namespace::join(&job.container, job.join).act(|| "join the container's namespaces".to_owned())?;
+        namespace::join(&job.container, job.join).context(|| "join the container's namespaces".to_owned())?;
         job.join = Namespaces::EMPTY;
         Ok(())
     })?;
@@ -322,7 +321,7 @@ fn launch_inside(mut job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child,
 }
 
 fn await_ready(child: &Child, channel: &Channel, id: &str) -> Result<Option<OwnedFd>> {
-    match channel.next().act(|| "listen to the process".to_owned())? {
+    match channel.next().context(|| "listen to the process".to_owned())? {
         Some(FromInit::Ready(terminal)) => Ok(terminal),
         Some(FromInit::Failed(failure)) => Err(Error::Child(failure)),
         _ => Err(Error::EntrantGone { id: id.to_owned(), how: launch::how_it_ended(child) }),
@@ -338,12 +337,12 @@ fn run(job: Job, channel: &Channel) -> ! {
 }
 
 fn become_program(job: Job, channel: &Channel) -> Result<()> {
-    process::reset_signals().act(|| "reset signals".to_owned())?;
-    rustix::process::setsid().act(|| "create a session".to_owned())?;
+    process::reset_signals().context(|| "reset signals".to_owned())?;
+    rustix::process::setsid().context(|| "create a session".to_owned())?;
     job.group.join_v1().map_err(|source| Error::Cgroup { id: "the container".to_owned(), source })?;
     let join = job.join.without(Namespaces::PID);
     if !join.is_empty() {
-        namespace::join(&job.container, join).act(|| "join the container's namespaces".to_owned())?;
+        namespace::join(&job.container, join).context(|| "join the container's namespaces".to_owned())?;
     }
     job.priority.set_final_affinity()?;
     if let Some(id) = &job.keyring {
@@ -353,12 +352,12 @@ fn become_program(job: Job, channel: &Channel) -> Result<()> {
         Stdio::Terminal => Some(open_terminal()?),
         _ => None,
     };
-    identity::enter_working_folder(&job.process.cwd, Missing::Refuse)?;
+    identity::enter_working_dir(&job.process.cwd, IfCwdMissing::Refuse)?;
     let program = identity::Program::prepare(&job.process, job.inherited)?;
     let (master, slave) =
         terminal.map_or((None, None), |terminal| (Some(terminal.master), Some(terminal.slave)));
-    channel.report(&FromInit::Ready(master)).act(|| "report that it is ready".to_owned())?;
-    channel.expect(ToInit::Start).act(|| "wait for the start".to_owned())?;
+    channel.report(&FromInit::Ready(master)).context(|| "report that it is ready".to_owned())?;
+    channel.expect(ToInit::Start).context(|| "wait for the start".to_owned())?;
     if !job.in_user_namespace {
         job.priority.limit()?;
     }
@@ -380,11 +379,11 @@ fn become_program(job: Job, channel: &Channel) -> Result<()> {
 
 fn open_terminal() -> Result<Terminal> {
     let words = || "open a terminal".to_owned();
-    let root = Root::open("/").act(words)?;
+    let root = Root::open("/").context(words)?;
     // DEVPTS_SUPER_MAGIC of linux/magic.h.
     let is_devpts = |fd: &OwnedFd| rustix::fs::fstatfs(fd).is_ok_and(|stat| stat.f_type == 0x1cd1);
     match root.open_path("/dev/pts", Links::Follow).ok().filter(is_devpts) {
-        Some(devpts) => Terminal::open_in(devpts.as_fd()).act(words),
+        Some(devpts) => Terminal::open_in(devpts.as_fd()).context(words),
         None => Err(Error::Config {
             field: "process.terminal".into(),
             problem: "the container has no /dev/pts".into(),
@@ -392,19 +391,19 @@ fn open_terminal() -> Result<Terminal> {
     }
 }
 
-impl Entered {
+impl ExecProcess {
     /// Ends a process whose program has not started.
     pub fn undo(&self) {
         // It may have ended by itself; either way it is gone after the wait.
         let _ = process::signal(self.child.pidfd.as_fd(), libc::SIGKILL);
-        let _ = process::wait(self.child.pid, process::Waiting::Block);
+        let _ = process::wait(self.child.pid, process::WaitMode::Block);
     }
 
     /// Lets the program run, and waits until it does.
     pub fn start(&self) -> Result<()> {
         let (pid, state) = (self.child.pid, self.state.clone());
         let agent = self.agent.as_ref().map(|site| site.connect(pid, state)).transpose()?;
-        self.channel.tell(ToInit::Start).act(|| format!("start process {pid}"))?;
+        self.channel.notify(ToInit::Start).context(|| format!("start process {pid}"))?;
         launch::outcome(&self.channel, agent.as_ref())
     }
 }

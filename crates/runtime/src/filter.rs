@@ -3,9 +3,9 @@
 use gantry_linux::seccomp::{Action, Architecture, Comparison, Condition, LoadFlags, Policy, Program, Rule};
 
 use crate::{
-    agent,
     error::{Error, Result},
     oci::{Seccomp, SeccompAction, SyscallArg, SyscallOperator, SyscallRule},
+    seccomp_agent,
 };
 
 /// The names of config-linux.md, seccomp.
@@ -31,7 +31,7 @@ pub struct Filter {
 /// Compiles a filter.
 pub fn compile(seccomp: &Seccomp) -> Result<Filter> {
     let policy = policy(seccomp)?;
-    let listens = agent::Site::of(Some(seccomp))?.is_some();
+    let listens = seccomp_agent::AgentConfig::from_seccomp(Some(seccomp))?.is_some();
     let flags = load_flags(seccomp, listens)?;
     let flags = if listens { flags.with_listener() } else { flags };
     Ok(Filter { program: policy.compile()?, flags, listens })

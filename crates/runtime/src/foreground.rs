@@ -7,7 +7,7 @@ use std::{
 };
 
 use gantry_linux::{
-    process::{self, Child, Ended, SignalFd, Waiting},
+    process::{self, Child, SignalFd, Termination, WaitMode},
     terminal,
 };
 use rustix::{
@@ -16,14 +16,14 @@ use rustix::{
 };
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     notify::Notify,
 };
 
 /// Signals that are not passed on: those that cannot be caught, those that the kernel sends because of a
 /// fault of this process itself, those of job control and of its own children and sockets, and the two of the
 /// C library.
-const OWN: [i32; 17] = [
+const UNFORWARDED_SIGNALS: [i32; 17] = [
     libc::SIGKILL,
     libc::SIGSTOP,
     libc::SIGSEGV,
@@ -45,8 +45,8 @@ const OWN: [i32; 17] = [
 
 /// Catches the signals. Call this before the process is started, so that none is lost.
 pub fn take_signals() -> Result<SignalFd> {
-    let passed_on: Vec<i32> = (1..=64).filter(|signal| !OWN.contains(signal)).collect();
-    SignalFd::new(&passed_on).act(|| "take signals over".to_owned())
+    let passed_on: Vec<i32> = (1..=64).filter(|signal| !UNFORWARDED_SIGNALS.contains(signal)).collect();
+    SignalFd::new(&passed_on).context(|| "take signals over".to_owned())
 }
 
 /// Keeps the container's terminal from turning each `\n` into `\r\n` when its output goes to a file or a
@@ -56,20 +56,20 @@ pub fn plain_lines(master: &OwnedFd) -> Result<()> {
         return Ok(());
     }
     let words = || "set the terminal up".to_owned();
-    let mut modes = termios::tcgetattr(master).act(words)?;
+    let mut modes = termios::tcgetattr(master).context(words)?;
     modes.output_modes.remove(OutputModes::ONLCR);
-    termios::tcsetattr(master, OptionalActions::Now, &modes).act(words)
+    termios::tcsetattr(master, OptionalActions::Now, &modes).context(words)
 }
 
 /// Stays until the process has ended.
-pub fn stay(
+pub fn supervise(
     child: &Child,
     signals: &SignalFd,
     master: Option<OwnedFd>,
     notify: Option<Notify>,
-) -> Result<Ended> {
-    let relay = master.map(Relay::new).transpose().act(|| "set the terminal up".to_owned())?;
-    let ended = watch(child, signals, relay, notify).act(|| format!("watch process {}", child.pid))?;
+) -> Result<Termination> {
+    let relay = master.map(Relay::new).transpose().context(|| "set the terminal up".to_owned())?;
+    let ended = watch(child, signals, relay, notify).context(|| format!("watch process {}", child.pid))?;
     ended.ok_or(Error::ChildGone { during: "its run", how: "it was reaped by another".into() })
 }
 
@@ -88,11 +88,11 @@ fn watch(
     signals: &SignalFd,
     mut relay: Option<Relay>,
     mut notify: Option<Notify>,
-) -> io::Result<Option<Ended>> {
+) -> io::Result<Option<Termination>> {
     let mut ended = false;
     loop {
         if ended && relay.as_ref().is_none_or(Relay::is_drained) {
-            return process::wait(child.pid, Waiting::Block);
+            return process::wait(child.pid, WaitMode::Block);
         }
         for event in wait(child, signals, ended, relay.as_ref(), notify.as_ref())? {
             match (event, &mut relay) {
@@ -107,7 +107,7 @@ fn watch(
                         relay.close_input();
                     }
                 }
-                (Event::Notified, _) => notify = notify.filter(|notify| !notify.hear().unwrap_or(true)),
+                (Event::Notified, _) => notify = notify.filter(|notify| !notify.forward().unwrap_or(true)),
                 (Event::Terminal, Some(relay)) => relay.go_on(),
                 (Event::Terminal, None) => {}
             }

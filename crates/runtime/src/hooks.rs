@@ -74,7 +74,7 @@ fn run_one(point: &'static str, hook: &Hook, state: &State, env: &[String]) -> R
     let mut child = process::with_fresh_signals(&mut command).spawn().map_err(failed)?;
     let deadline = hook.timeout.map(|seconds| Instant::now() + Duration::from_secs(u64::from(seconds)));
     let mut stderr = Vec::new();
-    let ended = attend(&mut child, deadline, &mut stderr);
+    let ended = supervise(&mut child, deadline, &mut stderr);
     if !matches!(ended, Ok(Some(_))) {
         // It is our child and not reaped yet, so the kill reaches the right process.
         let _ = child.kill();
@@ -105,11 +105,11 @@ fn state_file(state: &State) -> io::Result<Stdio> {
 }
 
 /// How much of a hook's standard error is shown.
-const SHOWN: usize = 4096;
+const MAX_STDERR_LEN: usize = 4096;
 
 /// Waits for the end, and collects what the hook writes meanwhile; none at the deadline. Does not wait for
 /// the output of processes that the hook leaves behind.
-fn attend(
+fn supervise(
     child: &mut Child,
     deadline: Option<Instant>,
     shown: &mut Vec<u8>,
@@ -135,7 +135,7 @@ fn attend(
             other => other?,
         };
         let ended = !fds[0].revents().is_empty();
-        let open = stderr.as_ref().is_some_and(|stderr| take_words(stderr, shown));
+        let open = stderr.as_ref().is_some_and(|stderr| read_stderr(stderr, shown));
         if !open {
             stderr = None;
         }
@@ -146,13 +146,13 @@ fn attend(
 }
 
 /// Reads what is there; false at the end.
-fn take_words(stderr: &OwnedFd, shown: &mut Vec<u8>) -> bool {
-    let mut buffer = [0_u8; SHOWN];
+fn read_stderr(stderr: &OwnedFd, shown: &mut Vec<u8>) -> bool {
+    let mut buffer = [0_u8; MAX_STDERR_LEN];
     loop {
         match rustix::io::read(stderr, &mut buffer) {
             Ok(0) => return false,
             // The rest is read and dropped, so that the hook is not blocked.
-            Ok(length) => shown.extend(&buffer[..length.min(SHOWN - shown.len())]),
+            Ok(length) => shown.extend(&buffer[..length.min(MAX_STDERR_LEN - shown.len())]),
             Err(rustix::io::Errno::INTR) => {}
             Err(rustix::io::Errno::AGAIN) => return true,
             Err(_) => return false,

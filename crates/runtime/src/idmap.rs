@@ -8,12 +8,12 @@ use std::{
 
 use gantry_linux::{
     namespace::{self, IdRange, Namespaces},
-    process::{self, Cloned, Waiting},
+    process::{self, Cloned, WaitMode},
 };
 
 use crate::{
     channel::{Channel, ToInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     plan::IdMaps,
     privilege::Privilege,
 };
@@ -21,15 +21,15 @@ use crate::{
 /// Writes the maps of the new user namespace of a process.
 pub fn write(pid: i32, maps: &IdMaps) -> Result<()> {
     let words = || "write the id mappings".to_owned();
-    if Privilege::own() != Privilege::User {
-        return namespace::write_id_maps(pid, &maps.uids, &maps.gids).act(words);
+    if Privilege::current() != Privilege::User {
+        return namespace::write_id_maps(pid, &maps.uids, &maps.gids).context(words);
     }
     // The kernel lets every user map exactly himself (user_namespaces(7)).
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let only = |ranges: &[IdRange], own: u32| matches!(ranges, [(_, outside, 1)] if *outside == own);
     if only(&maps.uids, uid) && only(&maps.gids, gid) {
-        namespace::deny_setgroups(pid).act(|| "forbid setgroups in the user namespace".to_owned())?;
-        return namespace::write_id_maps(pid, &maps.uids, &maps.gids).act(words);
+        namespace::deny_setgroups(pid).context(|| "forbid setgroups in the user namespace".to_owned())?;
+        return namespace::write_id_maps(pid, &maps.uids, &maps.gids).context(words);
     }
     by_program("newuidmap", pid, &maps.uids)?;
     by_program("newgidmap", pid, &maps.gids)
@@ -51,7 +51,7 @@ fn by_program(program: &'static str, pid: i32, ranges: &[IdRange]) -> Result<()>
                 ),
             });
         }
-        other => other.act(|| format!("run {program}"))?,
+        other => other.context(|| format!("run {program}"))?,
     };
     if output.status.success() {
         return Ok(());
@@ -87,8 +87,8 @@ impl Cache {
 /// A descriptor keeps a user namespace alive after the process for which it was made has ended.
 fn make(maps: &IdMaps) -> Result<OwnedFd> {
     let words = || "create a user namespace for an id-mapped mount".to_owned();
-    let (ours, theirs) = Channel::pair().act(words)?;
-    let child = match process::clone(Namespaces::USER, None).act(words)? {
+    let (ours, theirs) = Channel::pair().context(words)?;
+    let child = match process::clone(Namespaces::USER, None).context(words)? {
         Cloned::Child => {
             drop(ours);
             // The process only waits for the end of the connection, and ignores any data.
@@ -97,10 +97,10 @@ fn make(maps: &IdMaps) -> Result<OwnedFd> {
         }
         Cloned::Parent(child) => child,
     };
-    let made =
-        write(child.pid, maps).and_then(|()| namespace::of_process(child.pid, Namespaces::USER).act(words));
+    let made = write(child.pid, maps)
+        .and_then(|()| namespace::of_process(child.pid, Namespaces::USER).context(words));
     // It may have ended by itself; either way it is gone after the wait.
     let _ = process::signal(child.pidfd.as_fd(), libc::SIGKILL);
-    let _ = process::wait(child.pid, Waiting::Block);
+    let _ = process::wait(child.pid, WaitMode::Block);
     made
 }

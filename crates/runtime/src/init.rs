@@ -14,9 +14,9 @@
 mod cgroups;
 mod copy_up;
 pub mod devices;
-mod hiding;
 mod host_view;
 pub mod identity;
+mod masked_paths;
 pub mod priority;
 mod rootfs;
 
@@ -35,10 +35,10 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::{
     channel::{Channel, FromInit, ToInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     hooks, network_devices, null,
     oci::{self, Hooks, Spec, Status},
-    plan::{Gate, Joined, Keyring, Plan, Stdio},
+    plan::{JoinedNamespace, Keyring, Plan, StartTrigger, Stdio},
     privilege::Privilege,
 };
 use rootfs::Rootfs;
@@ -53,15 +53,15 @@ pub fn run(mut plan: Plan, channel: Channel) -> ! {
     // A filter that asks an agent is in force before the start, as with runc: the caller that creates the
     // container connects it to the agent.
     let early = plan.filter.as_ref().is_some_and(|filter| filter.listens);
-    if early && let Err(error) = settle(&plan, &ready, &channel) {
+    if early && let Err(error) = finalize_process(&plan, &ready, &channel) {
         fail(&channel, &error);
     }
     // Until the program runs, a signal to the container ends this process.
-    if let Err(error) = process::end_on_signals().act(|| "take signals over".to_owned()) {
+    if let Err(error) = process::end_on_signals().context(|| "take signals over".to_owned()) {
         fail(&channel, &error);
     }
     if let Err(error) =
-        channel.report(&FromInit::Ready(terminal)).act(|| "report that it is ready".to_owned())
+        channel.report(&FromInit::Ready(terminal)).context(|| "report that it is ready".to_owned())
     {
         fail(&channel, &error);
     }
@@ -81,30 +81,30 @@ fn fail(channel: &Channel, error: &Error) -> ! {
 }
 
 /// What is left to do at the start.
-struct Ready {
+struct PendingStart {
     program: identity::Program,
     slave: Option<OwnedFd>,
 }
 
-fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Ready)> {
-    process::reset_signals().act(|| "reset signals".to_owned())?;
+fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, PendingStart)> {
+    process::reset_signals().context(|| "reset signals".to_owned())?;
     let mapped_from_outside = plan.namespaces.new.contains(Namespaces::USER);
-    if !mapped_from_outside || Privilege::own() != Privilege::User {
-        process::hide_from_ptrace().act(|| "hide from ptrace".to_owned())?;
+    if !mapped_from_outside || Privilege::current() != Privilege::User {
+        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
     }
-    rustix::process::setsid().act(|| "create a session".to_owned())?;
+    rustix::process::setsid().context(|| "create a session".to_owned())?;
     rustix::process::umask(Mode::empty());
     if mapped_from_outside {
-        channel.expect(ToInit::IdsMapped).act(|| "wait for the id mappings".to_owned())?;
+        channel.expect(ToInit::IdsMapped).context(|| "wait for the id mappings".to_owned())?;
         become_root()?;
         // From now on it is hidden in an ordinary user's namespace too, because the runtime has written the
         // maps by now.
-        process::hide_from_ptrace().act(|| "hide from ptrace".to_owned())?;
+        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
     }
     // The stage has already joined the others, and the clone has joined the pid namespace.
-    for Joined { kind, fd, path } in std::mem::take(&mut plan.namespaces.join) {
+    for JoinedNamespace { kind, fd, path } in std::mem::take(&mut plan.namespaces.join) {
         if kind != Namespaces::PID {
-            namespace::join(&fd, kind).act(|| format!("join namespace {}", path.display()))?;
+            namespace::join(&fd, kind).context(|| format!("join namespace {}", path.display()))?;
         }
     }
     if plan.keyring == Keyring::New {
@@ -114,7 +114,7 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Ready
     if plan.namespaces.new.contains(Namespaces::NETWORK) {
         network_devices::start_loopback()?;
     }
-    let mut cgroups = cgroups::Joining::new(plan, channel);
+    let mut cgroups = cgroups::CgroupJoiner::new(plan, channel);
     let mut rootfs = Rootfs::attach(plan)?;
     rootfs.mount_all(plan, &mut cgroups)?;
     rootfs.devices(plan)?;
@@ -136,7 +136,7 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Ready
         // open.
         identity::place_stdio([slave.as_fd(); 3])?;
     }
-    Ok((master, Ready { program, slave }))
+    Ok((master, PendingStart { program, slave }))
 }
 
 /// Changes the root. The working folder is made before the root becomes read-only.
@@ -146,7 +146,7 @@ fn enter(plan: &Plan, rootfs: Rootfs, process: &oci::Process) -> Result<()> {
         let _ = rootfs.root.mkdir_all(&process.cwd, 0o755);
     }
     rootfs.enter(plan)?;
-    identity::enter_working_folder(&process.cwd, identity::Missing::Make)
+    identity::enter_working_dir(&process.cwd, identity::IfCwdMissing::Make)
 }
 
 fn process_of(spec: &Spec) -> Result<&oci::Process> {
@@ -159,17 +159,17 @@ fn process_of(spec: &Spec) -> Result<&oci::Process> {
 pub(crate) fn become_root() -> Result<()> {
     use rustix::fs::{Gid, Uid};
     rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)
-        .act(|| "become group 0 of the user namespace".to_owned())?;
+        .context(|| "become group 0 of the user namespace".to_owned())?;
     rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)
-        .act(|| "become user 0 of the user namespace".to_owned())
+        .context(|| "become user 0 of the user namespace".to_owned())
 }
 
 fn name_host(spec: &Spec) -> Result<()> {
     if let Some(name) = spec.hostname.as_deref().filter(|name| !name.is_empty()) {
-        rustix::system::sethostname(name.as_bytes()).act(|| format!("set host name {name}"))?;
+        rustix::system::sethostname(name.as_bytes()).context(|| format!("set host name {name}"))?;
     }
     if let Some(name) = spec.domainname.as_deref().filter(|name| !name.is_empty()) {
-        process::set_domain_name(name).act(|| format!("set domain name {name}"))?;
+        process::set_domain_name(name).context(|| format!("set domain name {name}"))?;
     }
     Ok(())
 }
@@ -184,8 +184,8 @@ fn open_terminal(plan: &Plan, rootfs: &Rootfs) -> Result<Option<Terminal>> {
     let is_devpts = |fd: &OwnedFd| rustix::fs::fstatfs(fd).is_ok_and(|stat| stat.f_type == 0x1cd1);
     let devpts = rootfs.root.open_path("/dev/pts", Links::Follow).ok().filter(is_devpts);
     let terminal = match devpts {
-        Some(devpts) => Terminal::open_in(devpts.as_fd()).act(words)?,
-        None => Terminal::open().act(words)?,
+        Some(devpts) => Terminal::open_in(devpts.as_fd()).context(words)?,
+        None => Terminal::open().context(words)?,
     };
     rootfs.console(terminal.slave.as_fd())?;
     Ok(Some(terminal))
@@ -203,8 +203,8 @@ fn write_sysctls(plan: &Plan) -> Result<()> {
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
         let file =
-            rustix::fs::openat2(&plan.proc, path.as_str(), flags, Mode::empty(), resolve).act(words)?;
-        rustix::io::write(&file, sysctl.value.as_bytes()).act(words)?;
+            rustix::fs::openat2(&plan.proc, path.as_str(), flags, Mode::empty(), resolve).context(words)?;
+        rustix::io::write(&file, sysctl.value.as_bytes()).context(words)?;
     }
     Ok(())
 }
@@ -214,8 +214,8 @@ fn run_create_hooks(plan: &Plan, channel: &Channel) -> Result<()> {
     if !has_create_hooks(hooks) {
         return Ok(());
     }
-    channel.report(&FromInit::AwaitHooks).act(|| "ask for hooks".to_owned())?;
-    channel.expect(ToInit::HooksDone).act(|| "wait for hooks".to_owned())?;
+    channel.report(&FromInit::AwaitHooks).context(|| "ask for hooks".to_owned())?;
+    channel.expect(ToInit::HooksDone).context(|| "wait for hooks".to_owned())?;
     hooks::run("createContainer", &hooks.create_container, &state(plan, Status::Creating))
 }
 
@@ -237,13 +237,13 @@ fn state(plan: &Plan, status: Status) -> oci::State {
 }
 
 /// Waits for the start order and returns where the outcome is to be reported.
-fn await_start(gate: &Gate, channel: Channel) -> std::io::Result<Channel> {
+fn await_start(gate: &StartTrigger, channel: Channel) -> std::io::Result<Channel> {
     match gate {
-        Gate::Channel => {
+        StartTrigger::Channel => {
             channel.expect(ToInit::Start)?;
             Ok(channel)
         }
-        Gate::Socket(listener) => {
+        StartTrigger::Socket(listener) => {
             drop(channel);
             loop {
                 let connection = rustix::net::accept_with(listener, rustix::net::SocketFlags::CLOEXEC);
@@ -261,7 +261,7 @@ fn await_start(gate: &Gate, channel: Channel) -> std::io::Result<Channel> {
     }
 }
 
-fn start(plan: &Plan, ready: &Ready, starter: &Channel) -> Error {
+fn start(plan: &Plan, ready: &PendingStart, starter: &Channel) -> Error {
     match start_program(plan, ready, starter) {
         Ok(never) => match never {},
         Err(error) => error,
@@ -270,11 +270,11 @@ fn start(plan: &Plan, ready: &Ready, starter: &Channel) -> Error {
 
 enum Never {}
 
-fn start_program(plan: &Plan, ready: &Ready, starter: &Channel) -> Result<Never> {
+fn start_program(plan: &Plan, ready: &PendingStart, starter: &Channel) -> Result<Never> {
     let process = process_of(&plan.spec)?;
     let listens = plan.filter.as_ref().is_some_and(|filter| filter.listens);
     if !listens {
-        settle(plan, ready, starter)?;
+        finalize_process(plan, ready, starter)?;
     }
     identity::close_others(plan.inherited.count(), starter.as_fd())?;
     if !listens {
@@ -283,7 +283,7 @@ fn start_program(plan: &Plan, ready: &Ready, starter: &Channel) -> Result<Never>
     if plan.dies_with_parent {
         // Only now, because a change of the user clears it (PR_SET_PDEATHSIG(2const)).
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-            .act(|| "tie the program to its monitor".to_owned())?;
+            .context(|| "tie the program to its monitor".to_owned())?;
     }
     // Their programs are files of the image, so they get only the rights of the image's own program, as with
     // runc.
@@ -295,7 +295,7 @@ fn start_program(plan: &Plan, ready: &Ready, starter: &Channel) -> Result<Never>
 }
 
 /// Everything about the process that start hooks need not see.
-fn settle(plan: &Plan, ready: &Ready, channel: &Channel) -> Result<()> {
+fn finalize_process(plan: &Plan, ready: &PendingStart, channel: &Channel) -> Result<()> {
     let process = process_of(&plan.spec)?;
     if !plan.namespaces.has_user() {
         // Otherwise the runtime has done it, because raising a limit needs a right over the host.
@@ -323,5 +323,5 @@ fn settle(plan: &Plan, ready: &Ready, channel: &Channel) -> Result<()> {
 /// Changes how readily the kernel kills a process when memory runs out.
 pub fn set_oom_score(pid: i32, score: i32) -> Result<()> {
     fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string())
-        .act(|| format!("set oom_score_adj of {pid} to {score}"))
+        .context(|| format!("set oom_score_adj of {pid} to {score}"))
 }

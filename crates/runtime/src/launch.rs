@@ -10,27 +10,28 @@ use std::{
 use gantry_linux::{
     cgroup::{Cgroup, Hierarchies, Layout, Limits},
     namespace::{self, Namespaces},
-    process::{self, Child, Cloned, Ended, Waiting},
+    process::{self, Child, Cloned, Termination, WaitMode},
 };
 
 use crate::{
-    agent::{self, Agent},
     channel::{Channel, FromInit, ToInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     hooks, idmap,
     init::{self, priority::Priority},
     limits, log,
-    network_devices::{self, Moved, Wanted},
+    network_devices::{self, MovedDevices, PlannedDevice},
     oci::{Hook, Spec, State, Status},
-    plan::{Choices, IdMaps, Manager, Plan},
-    resctrl, rootless, stage,
-    state::{Maker, Owner, Record, Store},
+    plan::{CgroupManager, IdMaps, LaunchOptions, Plan},
+    resctrl, rootless,
+    seccomp_agent::{self, Agent},
+    stage,
+    state::{Creator, Owner, Record, Store},
     systemd::{self, Scope},
 };
 
 /// A container that waits for its start.
 #[derive(Debug)]
-pub struct Created {
+pub struct CreatedContainer {
     /// Its first process.
     pub child: Child,
     /// The way to it.
@@ -56,15 +57,15 @@ pub struct Request<'a> {
     /// Who starts it.
     pub owner: Owner,
     /// What the caller decides, and not the configuration.
-    pub choices: Choices,
+    pub choices: LaunchOptions,
 }
 
 /// Makes a container, up to the point where only the start order is missing. Undoes everything if it fails.
 ///
 /// The caller must have reserved the id.
-pub fn create(request: Request<'_>) -> Result<Created> {
+pub fn create(request: Request<'_>) -> Result<CreatedContainer> {
     let (store, id) = (request.store, request.id);
-    create_reserved(request).map_err(|Undone { error, poststop }| {
+    create_reserved(request).map_err(|CreateFailure { error, poststop }| {
         // The first failure matters more than a failure of the clean-up.
         let _ = store.remove(id);
         if let Some((hooks, state)) = poststop.as_deref() {
@@ -75,21 +76,21 @@ pub fn create(request: Request<'_>) -> Result<Created> {
 }
 
 /// A creation that failed. Only its state is left.
-struct Undone {
+struct CreateFailure {
     error: Error,
     /// If its first hooks have run, these must run too (runtime.md, "Lifecycle", 3 to 5).
     poststop: Option<Box<(Vec<Hook>, State)>>,
 }
 
-impl From<Error> for Undone {
+impl From<Error> for CreateFailure {
     fn from(error: Error) -> Self {
         Self { error, poststop: None }
     }
 }
 
-fn create_reserved(request: Request<'_>) -> Result<Created, Undone> {
-    let Place { scope, path, hierarchies, named } =
-        Place::of(request.id, &request.spec, request.choices.manager)?;
+fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailure> {
+    let TargetCgroup { scope, path, hierarchies, named } =
+        TargetCgroup::new(request.id, &request.spec, request.choices.manager)?;
     log::debug(|| format!("making container {} of {}", request.id, request.bundle.display()));
     let mut record = begin_record(&request, path, scope)?;
     let Request { store, id, bundle, spec, owner, choices } = request;
@@ -107,7 +108,7 @@ fn create_reserved(request: Request<'_>) -> Result<Created, Undone> {
         Some(_) if hierarchies.layout() == Layout::Unified => named,
         _ => rootless::usable(named).map_err(cgroup_error)?,
     };
-    if group.folders().is_empty() {
+    if group.dirs().is_empty() {
         record.cgroup.clear();
         if resources.is_none_or(|resources| resources.devices.is_empty()) {
             // The configuration asks for nothing that a host without cgroups cannot do.
@@ -117,24 +118,25 @@ fn create_reserved(request: Request<'_>) -> Result<Created, Undone> {
     let decided = rootless::shown(&group, &hierarchies)
         .map_err(cgroup_error)
         .and_then(|shown| Plan::new(id, bundle, spec.clone(), shown, choices))
-        .and_then(|plan| Inside::of(&plan).map(|inside| (plan, inside)));
+        .and_then(|plan| ParentSetup::from_plan(&plan).map(|inside| (plan, inside)));
     // An ordinary user's cgroup already exists.
     let (mut plan, inside) = decided.inspect_err(|_| drop(group.remove()))?;
-    plan.joins_group = !group.folders().is_empty();
+    plan.joins_group = !group.dirs().is_empty();
     let (scope, resctrl) = (record.scope.clone(), record.resctrl.clone());
-    let launched = launch(plan, &group, scope.as_ref()).map_err(Undone::from).and_then(|(child, channel)| {
-        let made = Making {
-            store,
-            spec: &spec,
-            group: &group,
-            limits: &limits,
-            inside,
-            record,
-            moved: None,
-            has_run_hooks: false,
-        };
-        made.finish(child, channel)
-    });
+    let launched =
+        launch(plan, &group, scope.as_ref()).map_err(CreateFailure::from).and_then(|(child, channel)| {
+            let made = Creation {
+                store,
+                spec: &spec,
+                group: &group,
+                limits: &limits,
+                inside,
+                record,
+                moved: None,
+                has_run_hooks: false,
+            };
+            made.finish(child, channel)
+        });
     if launched.is_err() {
         // The first failure matters more than a failure of the clean-up.
         if let Some(scope) = &scope {
@@ -149,7 +151,7 @@ fn create_reserved(request: Request<'_>) -> Result<Created, Undone> {
 }
 
 /// Where the cgroup of a new container will be.
-struct Place {
+struct TargetCgroup {
     /// Its unit, when systemd makes it.
     scope: Option<Scope>,
     /// Path beneath each hierarchy.
@@ -158,9 +160,9 @@ struct Place {
     named: Cgroup,
 }
 
-impl Place {
+impl TargetCgroup {
     /// Finds it, and refuses one that is in use.
-    fn of(id: &str, spec: &Spec, manager: Manager) -> Result<Place> {
+    fn new(id: &str, spec: &Spec, manager: CgroupManager) -> Result<TargetCgroup> {
         let cgroup_error = |source| Error::Cgroup { id: id.to_owned(), source };
         let (path, scope) = cgroup_of(manager, id, spec)?;
         let hierarchies = Hierarchies::detect().map_err(cgroup_error)?;
@@ -175,7 +177,7 @@ impl Place {
             // Left over from a killed monitor, with the limits of another container.
             named.remove().map_err(cgroup_error)?;
         }
-        Ok(Place { scope, path, hierarchies, named })
+        Ok(TargetCgroup { scope, path, hierarchies, named })
     }
 }
 
@@ -187,7 +189,7 @@ fn begin_record(request: &Request<'_>, cgroup: String, scope: Option<Scope>) -> 
         id: (*id).to_owned(),
         pid: 0,
         start_time: 0,
-        maker: Some(Maker::own()),
+        maker: Some(Creator::current()),
         bundle: bundle.to_path_buf(),
         rootfs: spec.root.as_ref().map(|root| bundle.join(&root.path)).unwrap_or_default(),
         created: crate::clock::now(),
@@ -202,13 +204,13 @@ fn begin_record(request: &Request<'_>, cgroup: String, scope: Option<Scope>) -> 
 }
 
 /// The cgroup of a container, and its scope if systemd makes it.
-pub fn cgroup_of(manager: Manager, id: &str, spec: &Spec) -> Result<(String, Option<Scope>)> {
+pub fn cgroup_of(manager: CgroupManager, id: &str, spec: &Spec) -> Result<(String, Option<Scope>)> {
     Ok(match manager {
-        Manager::Systemd => {
-            let scope = Scope::of(id, spec)?;
+        CgroupManager::Systemd => {
+            let scope = Scope::from_spec(id, spec)?;
             (format!("{}{}/{}", systemd::base()?, slice_path(&scope.slice), scope.unit), Some(scope))
         }
-        Manager::Files => (cgroup_path(id, spec), None),
+        CgroupManager::Files => (cgroup_path(id, spec), None),
     })
 }
 
@@ -256,12 +258,12 @@ fn launch(plan: Plan, group: &Cgroup, scope: Option<&Scope>) -> Result<(Child, C
         return stage::launch(plan, unified.as_ref().map(AsFd::as_fd));
     }
     let words = || "create the container's first process".to_owned();
-    let (ours, theirs) = Channel::pair().act(words)?;
+    let (ours, theirs) = Channel::pair().context(words)?;
     let back = match plan.namespaces.joined(Namespaces::PID) {
         Some(joined) => {
-            let own = namespace::open(Path::new("/proc/self/ns/pid")).act(words)?;
+            let own = namespace::open(Path::new("/proc/self/ns/pid")).context(words)?;
             namespace::join(&joined.fd, Namespaces::PID)
-                .act(|| format!("join namespace {}", joined.path.display()))?;
+                .context(|| format!("join namespace {}", joined.path.display()))?;
             Some(own)
         }
         None => None,
@@ -272,59 +274,63 @@ fn launch(plan: Plan, group: &Cgroup, scope: Option<&Scope>) -> Result<(Child, C
         init::run(plan, theirs);
     }
     if let Some(own) = back {
-        namespace::join(&own, Namespaces::PID).act(|| "return to the own pid namespace".to_owned())?;
+        namespace::join(&own, Namespaces::PID).context(|| "return to the own pid namespace".to_owned())?;
     }
-    match cloned.act(|| format!("clone into new namespaces of {}", plan.id))? {
+    match cloned.context(|| format!("clone into new namespaces of {}", plan.id))? {
         Cloned::Parent(child) => Ok((child, ours)),
         Cloned::Child => process::exit_now(1),
     }
 }
 
-struct Making<'a> {
+struct Creation<'a> {
     store: &'a Store,
     spec: &'a Spec,
     group: &'a Cgroup,
     limits: &'a Limits,
-    inside: Inside,
+    inside: ParentSetup,
     record: Record,
     /// The network devices that are in the container.
-    moved: Option<Moved>,
+    moved: Option<MovedDevices>,
     has_run_hooks: bool,
 }
 
 /// Work that the runtime does for the first process, which has no right to do it.
-struct Inside {
+struct ParentSetup {
     /// It is in a user namespace and may not write to cgroups.
     user_namespace: bool,
     /// Maps of the user namespace that it was cloned into.
     maps: Option<IdMaps>,
     /// Network devices that move into it.
-    devices: Vec<Wanted>,
+    devices: Vec<PlannedDevice>,
     /// The network namespace, where it joins one.
     network: Option<OwnedFd>,
 }
 
-impl Inside {
-    fn of(plan: &Plan) -> Result<Inside> {
+impl ParentSetup {
+    fn from_plan(plan: &Plan) -> Result<ParentSetup> {
         let namespaces = &plan.namespaces;
         // The stage has seen to its maps.
         let maps = namespaces.maps.clone().filter(|_| !namespaces.needs_stage());
         let devices = plan.spec.linux.as_ref().map(network_devices::plan).transpose()?.unwrap_or_default();
         let joined = namespaces.joined(Namespaces::NETWORK).filter(|_| !devices.is_empty());
         let network = joined
-            .map(|joined| joined.fd.try_clone().act(|| "duplicate a namespace's descriptor".to_owned()))
+            .map(|joined| joined.fd.try_clone().context(|| "duplicate a namespace's descriptor".to_owned()))
             .transpose()?;
-        Ok(Inside { user_namespace: namespaces.has_user(), maps, devices, network })
+        Ok(ParentSetup { user_namespace: namespaces.has_user(), maps, devices, network })
     }
 }
 
-impl Making<'_> {
-    fn finish(mut self, child: Child, channel: Channel) -> Result<Created, Undone> {
+impl Creation<'_> {
+    fn finish(mut self, child: Child, channel: Channel) -> Result<CreatedContainer, CreateFailure> {
         log::debug(|| format!("process {} is the first of {}", child.pid, self.record.id));
         match self.steps(&child, &channel) {
-            Ok(terminal) => {
-                Ok(Created { child, channel, terminal, group: self.group.clone(), record: self.record })
-            }
+            Ok(terminal) => Ok(CreatedContainer {
+                child,
+                channel,
+                terminal,
+                group: self.group.clone(),
+                record: self.record,
+            }),
             Err(error) => {
                 // If the first process has failed by itself, it knows the cause better than this process
                 // does.
@@ -340,7 +346,7 @@ impl Making<'_> {
                 let hooks = self.spec.hooks.as_ref().filter(|_| self.has_run_hooks);
                 let poststop =
                     hooks.map(|hooks| Box::new((hooks.poststop.clone(), self.record.state(Status::Stopped))));
-                Err(Undone { error, poststop })
+                Err(CreateFailure { error, poststop })
             }
         }
     }
@@ -353,7 +359,7 @@ impl Making<'_> {
             init::set_oom_score(child.pid, score)?;
         }
         if self.inside.maps.is_some() {
-            channel.tell(ToInit::IdsMapped).act(|| "tell the first process of its ids".to_owned())?;
+            channel.notify(ToInit::IdsMapped).context(|| "tell the first process of its ids".to_owned())?;
         }
         if !self.inside.devices.is_empty() {
             self.moved = Some(self.move_devices(child)?);
@@ -372,10 +378,12 @@ impl Making<'_> {
         if self.inside.user_namespace {
             self.group.add_v1(child.pid).map_err(cgroup_error)?;
         }
-        for folder in self.group.folders() {
-            log::debug(|| format!("cgroup {}", folder.path.display()));
+        for dir in self.group.dirs() {
+            log::debug(|| format!("cgroup {}", dir.path.display()));
         }
-        channel.tell(ToInit::CgroupsReady).act(|| "tell the first process of its cgroups".to_owned())?;
+        channel
+            .notify(ToInit::CgroupsReady)
+            .context(|| "tell the first process of its cgroups".to_owned())?;
         self.record.pid = child.pid;
         self.record.start_time = process::start_time(child.pid).unwrap_or(0);
         self.store.save(&self.record)?;
@@ -386,27 +394,27 @@ impl Making<'_> {
             && let Some(process) = &self.spec.process
         {
             // Raising them needs a right over the host, which the first process does not have.
-            Priority::of(process, None)?.limit_other(child.pid)?;
+            Priority::new(process, None)?.limit_other(child.pid)?;
         }
         Ok(terminal)
     }
 
-    fn move_devices(&self, child: &Child) -> Result<Moved> {
+    fn move_devices(&self, child: &Child) -> Result<MovedDevices> {
         let own;
         let target = match &self.inside.network {
             Some(joined) => joined,
             None => {
                 own = namespace::of_process(child.pid, Namespaces::NETWORK)
-                    .act(|| "open the container's network namespace".to_owned())?;
+                    .context(|| "open the container's network namespace".to_owned())?;
                 &own
             }
         };
-        Moved::all(&self.inside.devices, target)
+        MovedDevices::all(&self.inside.devices, target)
     }
 
     fn await_ready(&mut self, child: &Child, channel: &Channel) -> Result<Option<OwnedFd>> {
         loop {
-            match channel.next().act(|| "listen to the first process".to_owned())? {
+            match channel.next().context(|| "listen to the first process".to_owned())? {
                 Some(FromInit::AwaitHooks) => {
                     self.has_run_hooks = true;
                     if let Some(hooks) = &self.spec.hooks {
@@ -415,12 +423,12 @@ impl Making<'_> {
                         hooks::run("createRuntime", &hooks.create_runtime, &state)?;
                     }
                     channel
-                        .tell(ToInit::HooksDone)
-                        .act(|| "tell the first process of its hooks".to_owned())?;
+                        .notify(ToInit::HooksDone)
+                        .context(|| "tell the first process of its hooks".to_owned())?;
                 }
                 Some(FromInit::Listener(listener)) => {
                     let seccomp = self.spec.linux.as_ref().and_then(|linux| linux.seccomp.as_ref());
-                    if let Some(site) = agent::Site::of(seccomp)? {
+                    if let Some(site) = seccomp_agent::AgentConfig::from_seccomp(seccomp)? {
                         site.connect(child.pid, self.record.state(Status::Creating))?.give(&listener)?;
                     }
                 }
@@ -462,9 +470,9 @@ fn channel_failure(error: &Error, channel: &Channel) -> Option<Error> {
 
 /// Waits for a process that has ended without a message.
 pub fn how_it_ended(child: &Child) -> String {
-    match process::wait(child.pid, Waiting::Block) {
-        Ok(Some(Ended::Exited(code))) => format!("exit code {code}"),
-        Ok(Some(Ended::Signaled(signal))) => format!("signal {signal}"),
+    match process::wait(child.pid, WaitMode::Block) {
+        Ok(Some(Termination::Exited(code))) => format!("exit code {code}"),
+        Ok(Some(Termination::Signaled(signal))) => format!("signal {signal}"),
         _ => "unknown".to_owned(),
     }
 }
@@ -472,13 +480,13 @@ pub fn how_it_ended(child: &Child) -> String {
 fn kill_and_reap(child: &Child) {
     // It may have ended by itself; either way it is gone after the wait.
     let _ = process::signal(child.pidfd.as_fd(), libc::SIGKILL);
-    let _ = process::wait(child.pid, Waiting::Block);
+    let _ = process::wait(child.pid, WaitMode::Block);
 }
 
 /// The outcome of a start order. Passes the filter's listener to its agent.
 pub fn outcome(channel: &Channel, agent: Option<&Agent>) -> Result<()> {
     loop {
-        match (channel.answer().act(|| "wait until the program runs".to_owned())?, agent) {
+        match (channel.answer().context(|| "wait until the program runs".to_owned())?, agent) {
             (None, _) => {
                 log::debug(|| "the program runs".to_owned());
                 return Ok(());
@@ -490,17 +498,17 @@ pub fn outcome(channel: &Channel, agent: Option<&Agent>) -> Result<()> {
     }
 }
 
-impl Created {
+impl CreatedContainer {
     /// Orders the start and waits until the program runs.
-    pub fn order_start(&self) -> Result<()> {
-        self.channel.tell(ToInit::Start).act(|| format!("start container {}", self.record.id))?;
+    pub fn request_start(&self) -> Result<()> {
+        self.channel.notify(ToInit::Start).context(|| format!("start container {}", self.record.id))?;
         outcome(&self.channel, None)
     }
 
     /// Orders the start and waits until the program runs.
     pub fn start(&mut self, store: &Store, spec: &Spec) -> Result<()> {
         self.mark_started(store)?;
-        self.order_start()?;
+        self.request_start()?;
         run_poststart(spec, &self.record.state(Status::Running))
     }
 
@@ -537,7 +545,7 @@ pub fn delete(store: &Store, record: &Record, group: &Cgroup) -> Result<()> {
     log::debug(|| format!("removing container {}", record.id));
     let cgroup_error = |source| Error::Cgroup { id: record.id.clone(), source };
     let hooks = match record.owner {
-        Owner::Caller => poststop_hooks(&store.folder(&record.id)),
+        Owner::Caller => poststop_hooks(&store.dir(&record.id)),
         Owner::Monitor => poststop_hooks(&record.bundle),
     };
     let ungrouped = record.resctrl.as_ref().map_or(Ok(()), resctrl::Group::remove);

@@ -17,8 +17,8 @@
 //! | [`state`], [`start_socket`] | what is remembered between two commands; how `start` reaches the first process |
 //! | [`commands`], [`foreground`] | the command line of runc |
 //! | [`pid1`] | the small first process for programs that do not reap |
-//! | [`agent`] | who decides the system calls that a filter asks about |
-//! | [`inherited`], [`notify`], [`log`] | descriptors beyond the standard ones; readiness passed on; the runtime's own words |
+//! | [`seccomp_agent`] | who decides the system calls that a filter asks about |
+//! | [`inherited_fds`], [`notify`], [`log`] | descriptors beyond the standard ones; readiness passed on; the runtime's own words |
 //! | [`null`] | the null device as containers may have it |
 //! | [`protect`] | keeping the runtime's own file from being overwritten |
 //! | [`error`], [`clock`] | chains of sentences and exit codes; the time of day |
@@ -27,7 +27,7 @@
 //! resolved with openat2 beneath the root's descriptor, and after that only the descriptor is used. If
 //! anything fails before the start, nothing is left behind.
 
-pub mod agent;
+mod atomic_file;
 pub mod channel;
 pub mod clock;
 pub mod commands;
@@ -38,7 +38,7 @@ pub mod filter;
 pub mod foreground;
 pub mod hooks;
 pub mod idmap;
-pub mod inherited;
+pub mod inherited_fds;
 pub mod init;
 pub mod launch;
 pub mod limits;
@@ -56,7 +56,7 @@ pub mod program;
 pub mod protect;
 pub mod resctrl;
 pub mod rootless;
-mod small_file;
+pub mod seccomp_agent;
 pub mod stage;
 pub mod start_socket;
 pub mod state;

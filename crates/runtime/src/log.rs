@@ -7,7 +7,7 @@ use std::{
     sync::OnceLock,
 };
 
-use crate::error::{Act, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// How lines of the file look.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ static LOG: OnceLock<(Log, Option<File>)> = OnceLock::new();
 pub fn begin(log: Log) -> Result<()> {
     let open = |path: &PathBuf| {
         let file = OpenOptions::new().create(true).append(true).open(path);
-        file.act(|| format!("open log file {}", path.display()))
+        file.context(|| format!("open log file {}", path.display()))
     };
     let file = log.file.as_ref().map(open).transpose()?;
     LOG.get_or_init(|| (log, file));

@@ -15,14 +15,14 @@ pub mod report;
 pub mod rotation;
 mod serve;
 mod stdio;
-mod subject;
+mod target;
 
 pub use crate::error::Failure;
 pub use config::{
     LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Restore, RuntimeChoice, WhenFull,
 };
 pub use frame::{Frame, FrameHeader, FrameKind, Subscription};
-pub use log::LONGEST_LINE;
+pub use log::MAX_LINE_LEN;
 pub use report::{ExitStatus, Report};
 pub use serve::Start;
 
@@ -34,6 +34,6 @@ pub const ATTACH_SOCKET: &str = "attach.sock";
 pub const EXIT_FILE: &str = "exit.json";
 
 /// Stays with the container of a folder; see [`report`] for its messages. Returns the exit code.
-pub fn run(folder: &str, start: Start) -> crate::error::Result<i32> {
-    serve::run(&crate::state::absolute(std::path::Path::new(folder))?, start)
+pub fn run(dir: &str, start: Start) -> crate::error::Result<i32> {
+    serve::run(&crate::state::absolute(std::path::Path::new(dir))?, start)
 }

@@ -34,29 +34,29 @@ pub struct Options {
     pub map_ids: Option<Depth>,
 }
 
-enum Word {
+enum AttributeChange {
     Set(u64),
     Clear(u64),
 }
 
-fn attribute(word: &str) -> Option<Word> {
+fn attribute(word: &str) -> Option<AttributeChange> {
     Some(match word {
-        "ro" => Word::Set(attr::RDONLY),
-        "rw" => Word::Clear(attr::RDONLY),
-        "nosuid" => Word::Set(attr::NOSUID),
-        "suid" => Word::Clear(attr::NOSUID),
-        "nodev" => Word::Set(attr::NODEV),
-        "dev" => Word::Clear(attr::NODEV),
-        "noexec" => Word::Set(attr::NOEXEC),
-        "exec" => Word::Clear(attr::NOEXEC),
-        "noatime" => Word::Set(attr::NOATIME),
-        "strictatime" => Word::Set(attr::STRICTATIME),
+        "ro" => AttributeChange::Set(attr::RDONLY),
+        "rw" => AttributeChange::Clear(attr::RDONLY),
+        "nosuid" => AttributeChange::Set(attr::NOSUID),
+        "suid" => AttributeChange::Clear(attr::NOSUID),
+        "nodev" => AttributeChange::Set(attr::NODEV),
+        "dev" => AttributeChange::Clear(attr::NODEV),
+        "noexec" => AttributeChange::Set(attr::NOEXEC),
+        "exec" => AttributeChange::Clear(attr::NOEXEC),
+        "noatime" => AttributeChange::Set(attr::NOATIME),
+        "strictatime" => AttributeChange::Set(attr::STRICTATIME),
         // Relative access times are the kernel's default, which is value 0 in the field.
-        "atime" | "relatime" | "norelatime" | "nostrictatime" => Word::Clear(attr::ATIME),
-        "nodiratime" => Word::Set(attr::NODIRATIME),
-        "diratime" => Word::Clear(attr::NODIRATIME),
-        "nosymfollow" => Word::Set(attr::NOSYMFOLLOW),
-        "symfollow" => Word::Clear(attr::NOSYMFOLLOW),
+        "atime" | "relatime" | "norelatime" | "nostrictatime" => AttributeChange::Clear(attr::ATIME),
+        "nodiratime" => AttributeChange::Set(attr::NODIRATIME),
+        "diratime" => AttributeChange::Clear(attr::NODIRATIME),
+        "nosymfollow" => AttributeChange::Set(attr::NOSYMFOLLOW),
+        "symfollow" => AttributeChange::Clear(attr::NOSYMFOLLOW),
         _ => return None,
     })
 }
@@ -143,9 +143,9 @@ fn sort_word(sorted: &mut Options, word: &str) {
 }
 
 /// The last word on a thing counts.
-fn apply(attributes: &mut Attributes, word: &Word) {
+fn apply(attributes: &mut Attributes, word: &AttributeChange) {
     match *word {
-        Word::Set(bits) => {
+        AttributeChange::Set(bits) => {
             // The access time modes share one field, which can have only one value.
             if bits & attr::ATIME != 0 {
                 attributes.set &= !attr::ATIME;
@@ -154,7 +154,7 @@ fn apply(attributes: &mut Attributes, word: &Word) {
             attributes.set |= bits;
             attributes.clear &= !bits;
         }
-        Word::Clear(bits) => {
+        AttributeChange::Clear(bits) => {
             attributes.clear |= bits;
             attributes.set &= !bits;
         }

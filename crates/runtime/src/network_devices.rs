@@ -7,13 +7,13 @@ use gantry_linux::{
     namespace::{self, Namespaces},
     netlink::{
         self, Socket,
-        address::KeptAddress,
+        address::SavedAddress,
         link::{self, Change, Link},
     },
 };
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     oci::{Linux, NetDevice},
     privilege::Privilege,
 };
@@ -22,14 +22,14 @@ use crate::{
 /// it, and runc and crun do the same.
 pub fn start_loopback() -> Result<()> {
     let words = || "start the loopback link".to_owned();
-    let mut socket = Socket::route().act(words)?;
+    let mut socket = Socket::route().context(words)?;
     // It is the first link of every namespace.
-    socket.request(link::change(1, Change { up: Some(true), ..Change::default() })).act(words)
+    socket.request(link::change(1, Change { up: Some(true), ..Change::default() })).context(words)
 }
 
 /// One device that is to move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct PlannedDevice {
     /// Its name on the host.
     name: String,
     /// Its name in the container. The kernel replaces a `%d`.
@@ -37,9 +37,9 @@ pub struct Wanted {
 }
 
 /// Makes the plan, and refuses names that no device can have.
-pub fn plan(linux: &Linux) -> Result<Vec<Wanted>> {
+pub fn plan(linux: &Linux) -> Result<Vec<PlannedDevice>> {
     let refuse = |problem: String| Error::Config { field: "linux.netDevices".into(), problem };
-    if !linux.net_devices.is_empty() && Privilege::own() == Privilege::User {
+    if !linux.net_devices.is_empty() && Privilege::current() == Privilege::User {
         return Err(refuse("an ordinary user cannot move network devices".into()));
     }
     let wanted = |(name, device): (&String, &NetDevice)| {
@@ -49,7 +49,7 @@ pub fn plan(linux: &Linux) -> Result<Vec<Wanted>> {
                 return Err(refuse(format!("{name:?} is no name of a network device")));
             }
         }
-        Ok(Wanted { name: name.clone(), new_name: new_name.clone() })
+        Ok(PlannedDevice { name: name.clone(), new_name: new_name.clone() })
     };
     linux.net_devices.iter().map(wanted).collect()
 }
@@ -62,7 +62,7 @@ fn is_name(name: &str) -> bool {
 
 /// Devices that have moved.
 #[derive(Debug)]
-pub struct Moved {
+pub struct MovedDevices {
     host: Socket,
     inside: Socket,
     own: OwnedFd,
@@ -72,21 +72,21 @@ pub struct Moved {
 #[derive(Debug)]
 struct Device {
     before: Link,
-    addresses: Vec<KeptAddress>,
+    addresses: Vec<SavedAddress>,
     index: u32,
 }
 
-impl Moved {
+impl MovedDevices {
     /// Moves devices to a namespace, with their permanent addresses, and brings them up. All or none.
-    pub fn all(wanted: &[Wanted], target: &OwnedFd) -> Result<Moved> {
+    pub fn all(wanted: &[PlannedDevice], target: &OwnedFd) -> Result<MovedDevices> {
         let words = || "reach the container's network namespace".to_owned();
-        let own = namespace::open(std::path::Path::new("/proc/self/ns/net")).act(words)?;
-        let host = Socket::route().act(words)?;
-        namespace::join(target, Namespaces::NETWORK).act(words)?;
-        let inside = Socket::route().act(words);
+        let own = namespace::open(std::path::Path::new("/proc/self/ns/net")).context(words)?;
+        let host = Socket::route().context(words)?;
+        namespace::join(target, Namespaces::NETWORK).context(words)?;
+        let inside = Socket::route().context(words);
         namespace::join(&own, Namespaces::NETWORK)
-            .act(|| "return to the own network namespace".to_owned())?;
-        let mut moved = Moved { host, inside: inside?, own, devices: Vec::new() };
+            .context(|| "return to the own network namespace".to_owned())?;
+        let mut moved = MovedDevices { host, inside: inside?, own, devices: Vec::new() };
         for device in wanted {
             if let Err(error) = moved.one(device, target.as_fd()) {
                 moved.undo();
@@ -96,13 +96,13 @@ impl Moved {
         Ok(moved)
     }
 
-    fn one(&mut self, wanted: &Wanted, target: BorrowedFd<'_>) -> Result<()> {
+    fn one(&mut self, wanted: &PlannedDevice, target: BorrowedFd<'_>) -> Result<()> {
         let words = || format!("move network device {} to the container", wanted.name);
-        let before = self.host.link(&wanted.name).act(words)?.ok_or_else(|| Error::Config {
+        let before = self.host.link(&wanted.name).context(words)?.ok_or_else(|| Error::Config {
             field: "linux.netDevices".into(),
             problem: format!("there is no network device {:?}", wanted.name),
         })?;
-        let links = self.inside.links().act(words)?;
+        let links = self.inside.links().context(words)?;
         if links.iter().any(|link| link.name == wanted.new_name) {
             return Err(Error::Config {
                 field: "linux.netDevices".into(),
@@ -110,26 +110,28 @@ impl Moved {
             });
         }
         let known: Vec<u32> = links.iter().map(|link| link.index).collect();
-        let addresses = self.host.kept_addresses(before.index).act(words)?;
+        let addresses = self.host.save_addresses(before.index).context(words)?;
         // It goes down before the move, so that nothing on the host still uses it. The name changes together
         // with the namespace.
-        self.host.request(link::change(before.index, up(false))).act(words)?;
+        self.host.request(link::change(before.index, up(false))).context(words)?;
         let change = Change { netns: Some(target), name: Some(&wanted.new_name), ..Change::default() };
         let change = self.host.request(link::change(before.index, change));
         // The index changes if another device has it, and the kernel chooses a name with `%d`. A device whose
         // new name is refused may have moved anyway.
-        let links = self.inside.links().act(words)?;
+        let links = self.inside.links().context(words)?;
         let is_it = |name: &str| name == wanted.name || matches_name(name, &wanted.new_name);
         let Some(new) = links.iter().find(|link| !known.contains(&link.index) && is_it(&link.name)) else {
             put_back(&mut self.host, before.index, before.up, &addresses);
-            return change.and(Err(netlink::Error::Malformed { act: wanted.name.clone() })).act(words);
+            return change
+                .and(Err(netlink::Error::Malformed { operation: wanted.name.clone() }))
+                .context(words);
         };
         self.devices.push(Device { before, addresses: addresses.clone(), index: new.index });
-        change.act(words)?;
+        change.context(words)?;
         for address in &addresses {
-            self.inside.request(address.add(new.index)).act(words)?;
+            self.inside.request(address.add(new.index)).context(words)?;
         }
-        self.inside.request(link::change(new.index, up(true))).act(words)
+        self.inside.request(link::change(new.index, up(true))).context(words)
     }
 
     /// Moves everything back as far as possible. The caller already reports that the creation failed.
@@ -154,7 +156,7 @@ fn up(up: bool) -> Change<'static> {
 }
 
 /// Gives a device on the host the settings that it lost in the move.
-fn put_back(socket: &mut Socket, index: u32, was_up: bool, addresses: &[KeptAddress]) {
+fn put_back(socket: &mut Socket, index: u32, was_up: bool, addresses: &[SavedAddress]) {
     let _ = socket.request(link::change(index, up(was_up)));
     for address in addresses {
         // One that is there still is left as it is.

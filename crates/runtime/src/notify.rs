@@ -18,21 +18,21 @@ use std::{
 use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::{
-    error::{Act, Result},
+    error::{Context, Result},
     oci::{Mount, Spec},
 };
 
-/// Folder beside the state of a container, which the container sees as [`INSIDE`].
-const FOLDER: &str = "notify";
+/// Folder beside the state of a container, which the container sees as [`CONTAINER_DIR`].
+const DIR: &str = "notify";
 
 /// Name of the socket in it.
 const SOCKET: &str = "notify.sock";
 
 /// Where the container sees the folder, as with runc.
-const INSIDE: &str = "/run/notify";
+const CONTAINER_DIR: &str = "/run/notify";
 
 /// Longest message that is read. Everything after READY=1 is ignored.
-const LONGEST: usize = 4096;
+const MAX_MESSAGE_LEN: usize = 4096;
 
 /// NOTIFY_SOCKET of this process.
 pub fn of_caller() -> Option<String> {
@@ -40,18 +40,18 @@ pub fn of_caller() -> Option<String> {
 }
 
 /// Makes the folder of a new container, and shows it to the container.
-pub fn prepare(folder: &Path, spec: &mut Spec) -> Result<()> {
-    let outside = folder.join(FOLDER);
-    fs::DirBuilder::new().mode(0o755).create(&outside).act(|| format!("create {}", outside.display()))?;
+pub fn prepare(dir: &Path, spec: &mut Spec) -> Result<()> {
+    let outside = dir.join(DIR);
+    fs::DirBuilder::new().mode(0o755).create(&outside).context(|| format!("create {}", outside.display()))?;
     spec.mounts.push(Mount {
-        destination: INSIDE.to_owned(),
+        destination: CONTAINER_DIR.to_owned(),
         kind: Some("bind".to_owned()),
         source: Some(outside.to_string_lossy().into_owned()),
         options: ["bind", "nosuid", "noexec", "nodev", "ro"].map(str::to_owned).to_vec(),
         ..Mount::default()
     });
     if let Some(process) = &mut spec.process {
-        process.env.push(format!("NOTIFY_SOCKET={INSIDE}/{SOCKET}"));
+        process.env.push(format!("NOTIFY_SOCKET={CONTAINER_DIR}/{SOCKET}"));
     }
     Ok(())
 }
@@ -66,17 +66,17 @@ pub struct Notify {
 
 impl Notify {
     /// Listens for a prepared container; none if it was not prepared, or if nobody waits for its message.
-    pub fn listen(folder: &Path) -> Result<Option<Notify>> {
-        let path = folder.join(FOLDER).join(SOCKET);
+    pub fn listen(dir: &Path) -> Result<Option<Notify>> {
+        let path = dir.join(DIR).join(SOCKET);
         let Some(caller) = of_caller() else { return Ok(None) };
-        if !folder.join(FOLDER).is_dir() {
+        if !dir.join(DIR).is_dir() {
             return Ok(None);
         }
         let words = || format!("listen at {}", path.display());
         // Only the container and the host's root can reach the folder.
-        let bind = crate::start_socket::bind_datagram(&folder.join(FOLDER), SOCKET);
-        let socket = UnixDatagram::from(bind.act(words)?);
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).act(words)?;
+        let bind = crate::start_socket::bind_datagram(&dir.join(DIR), SOCKET);
+        let socket = UnixDatagram::from(bind.context(words)?);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).context(words)?;
         Ok(Some(Notify { socket, path, caller }))
     }
 
@@ -84,14 +84,14 @@ impl Notify {
     /// container's process. The service manager must watch that process after this command has ended.
     pub fn await_ready(self, pid: i32, pidfd: impl AsFd) -> Result<()> {
         let words = || format!("pass the readiness of process {pid} on to {}", self.caller);
-        if self.wait(pidfd.as_fd()).act(words)? {
-            self.send(&format!("READY=1\nMAINPID={pid}\n")).act(words)?;
+        if self.wait(pidfd.as_fd()).context(words)? {
+            self.send(&format!("READY=1\nMAINPID={pid}\n")).context(words)?;
         }
         Ok(())
     }
 
     /// Reads the container's messages, and forwards readiness; true when that is done.
-    pub fn hear(&self) -> io::Result<bool> {
+    pub fn forward(&self) -> io::Result<bool> {
         let ready = self.is_ready()?;
         if ready {
             self.send("READY=1\n")?;
@@ -101,7 +101,7 @@ impl Notify {
 
     /// Reads one message. Only this part of a container's messages goes to the host's service manager.
     fn is_ready(&self) -> io::Result<bool> {
-        let mut buffer = [0_u8; LONGEST];
+        let mut buffer = [0_u8; MAX_MESSAGE_LEN];
         let length = self.socket.recv(&mut buffer)?;
         Ok(buffer[..length].split(|byte| *byte == b'\n').any(|line| line == b"READY=1"))
     }

@@ -10,14 +10,14 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::{Attributes, Depth, Detached},
+    mount::{Attributes, Depth, DetachedMount},
     process,
     root::{Links, Root},
 };
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     privilege::Privilege,
 };
 
@@ -31,8 +31,8 @@ pub fn is_null(stat: &Stat) -> bool {
 pub fn of_host() -> Result<OwnedFd> {
     let words = || "open the host's /dev/null".to_owned();
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let null = rustix::fs::open("/dev/null", flags, Mode::empty()).act(words)?;
-    if !is_null(&rustix::fs::fstat(&null).act(words)?) {
+    let null = rustix::fs::open("/dev/null", flags, Mode::empty()).context(words)?;
+    if !is_null(&rustix::fs::fstat(&null).context(words)?) {
         return Err(Error::Config {
             field: "host".into(),
             problem: "/dev/null is not the null device".into(),
@@ -42,10 +42,10 @@ pub fn of_host() -> Result<OwnedFd> {
 }
 
 /// A read-only mount of it.
-pub fn cloned(null: impl AsFd) -> Result<Detached> {
+pub fn cloned(null: impl AsFd) -> Result<DetachedMount> {
     let words = || "make a read-only mount of /dev/null".to_owned();
-    let tree = Detached::bind_fd(null.as_fd(), Depth::This, Path::new("/dev/null")).act(words)?;
-    tree.set(Depth::This, Attributes::read_only()).act(words)?;
+    let tree = DetachedMount::bind_fd(null.as_fd(), Depth::This, Path::new("/dev/null")).context(words)?;
+    tree.set(Depth::This, Attributes::read_only()).context(words)?;
     Ok(tree)
 }
 
@@ -53,12 +53,12 @@ pub fn cloned(null: impl AsFd) -> Result<Detached> {
 pub fn open(access: OFlags) -> Result<OwnedFd> {
     let tree = cloned(of_host()?)?;
     let path = format!("/proc/self/fd/{}", tree.as_fd().as_raw_fd());
-    rustix::fs::open(path, access | OFlags::CLOEXEC, Mode::empty()).act(|| "open /dev/null".to_owned())
+    rustix::fs::open(path, access | OFlags::CLOEXEC, Mode::empty()).context(|| "open /dev/null".to_owned())
 }
 
 /// Replaces standard descriptors of this process that are the null device, before a container inherits them.
 pub fn shield_stdio() -> Result<()> {
-    if Privilege::own() == Privilege::User {
+    if Privilege::current() == Privilege::User {
         // An ordinary user's container has no right over it that it could misuse.
         return Ok(());
     }
@@ -69,8 +69,8 @@ pub fn shield_stdio() -> Result<()> {
         if !rustix::fs::fstat(fd).is_ok_and(|stat| is_null(&stat)) {
             continue;
         }
-        let access = rustix::fs::fcntl_getfl(fd).act(words)? & OFlags::ACCMODE;
-        process::place_fd(open(access)?.as_fd(), number).act(words)?;
+        let access = rustix::fs::fcntl_getfl(fd).context(words)? & OFlags::ACCMODE;
+        process::place_fd(open(access)?.as_fd(), number).context(words)?;
     }
     Ok(())
 }
@@ -89,11 +89,11 @@ pub fn adopt(proc: BorrowedFd<'_>) -> Result<()> {
         }
         let words = || format!("replace descriptor {number}");
         let Some(own) = own.get_or_insert_with(of_container) else { return Ok(()) };
-        let access = rustix::fs::fcntl_getfl(fd).act(words)? & OFlags::ACCMODE;
+        let access = rustix::fs::fcntl_getfl(fd).context(words)? & OFlags::ACCMODE;
         let path = format!("self/fd/{}", own.as_raw_fd());
         // If its mount or the container's device rules forbid this, the host's device stays.
         if let Ok(opened) = rustix::fs::openat(proc, path, access | OFlags::CLOEXEC, Mode::empty()) {
-            process::place_fd(opened.as_fd(), number).act(words)?;
+            process::place_fd(opened.as_fd(), number).context(words)?;
         }
     }
     Ok(())

@@ -13,21 +13,21 @@ use std::{
 };
 
 use gantry_linux::process::{self, SignalFd};
-use gantry_model::function::{AWAIT, LISTEN};
+use gantry_model::function::{AWAIT_ENV, LISTEN_ENV};
 use rustix::{
     event::{PollFd, PollFlags, poll},
     process::{Pid, WaitOptions},
 };
 
-use crate::{error::Error, inherited, program};
+use crate::{error::Error, inherited_fds, program};
 
 /// The first argument of the child that becomes a program with listening sockets.
 const ACTIVATED: &str = "--activated";
 
 /// Runs the command and returns its exit code. Containers of functions tell it more by their environment.
 pub fn run(args: Vec<OsString>) -> i32 {
-    let failed = |act: &str, error: io::Error| {
-        eprintln!("gantry-runtime init: {act}: {error}");
+    let failed = |operation: &str, error: io::Error| {
+        eprintln!("gantry-runtime init: {operation}: {error}");
         125
     };
     if let [word, program, rest @ ..] = &args[..]
@@ -38,11 +38,11 @@ pub fn run(args: Vec<OsString>) -> i32 {
             &Command::new(program).args(rest).env("LISTEN_PID", std::process::id().to_string()).exec(),
         );
     }
-    let port = std::env::var(LISTEN).ok().and_then(|port| port.parse().ok());
+    let port = std::env::var(LISTEN_ENV).ok().and_then(|port| port.parse().ok());
     if let Some(port) = port {
         return function::hold(port).map_or_else(|error| failed("hold the function's port", error), |()| 0);
     }
-    if std::env::var_os(AWAIT).is_none() {
+    if std::env::var_os(AWAIT_ENV).is_none() {
         return run_with(args, Vec::new());
     }
     match function::variables() {
@@ -81,14 +81,14 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
         .collect();
     let outcome = SignalFd::new(&taken).and_then(|signals| {
         let mut command = command(&program);
-        command.args(&args[1..]).process_group(0).env_remove(AWAIT).envs(variables);
+        command.args(&args[1..]).process_group(0).env_remove(AWAIT_ENV).envs(variables);
         let child = process::with_fresh_signals(&mut command).spawn();
         Ok((signals, child?.id()))
     });
     match outcome {
         Ok((signals, child)) => {
             take_terminal(child);
-            attend(&signals, child).unwrap_or_else(|error| {
+            supervise(&signals, child).unwrap_or_else(|error| {
                 eprintln!("gantry-runtime init: wait for {}: {error}", program.to_string_lossy());
                 125
             })
@@ -100,7 +100,7 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
 /// A program takes listening sockets only if LISTEN_PID is its own id, which nobody knows before the fork. So the child
 /// first runs this executable again.
 fn command(program: &OsStr) -> Command {
-    let own = std::env::args_os().next().filter(|_| inherited::activation() > 0);
+    let own = std::env::args_os().next().filter(|_| inherited_fds::activation() > 0);
     let Some(own) = own else { return Command::new(program) };
     let mut command = Command::new(own);
     command.args(["init", ACTIVATED]).arg(program);
@@ -124,7 +124,7 @@ fn take_terminal(child: u32) {
     }
 }
 
-fn attend(signals: &SignalFd, child: u32) -> io::Result<i32> {
+fn supervise(signals: &SignalFd, child: u32) -> io::Result<i32> {
     let child = child.cast_signed();
     loop {
         match poll(&mut [PollFd::new(signals, PollFlags::IN)], None) {

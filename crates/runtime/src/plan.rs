@@ -19,17 +19,17 @@ use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     filter::{self, Filter},
     hooks,
-    inherited::Inherited,
+    inherited_fds::InheritedFds,
     init::{identity, priority::Priority},
     log,
     monitor::Overlay,
     oci::{Capabilities, Linux, Spec},
 };
 pub use mounts::{PlannedMount, RootSource, mount_overlay, rootfs_path};
-pub use namespaces::{IdMaps, Joined, NamespacePlan, flag_of, joined, path_of};
+pub use namespaces::{IdMaps, JoinedNamespace, NamespacePlan, flag_of, joined, path_of};
 use sysctls::Sysctl;
 
 /// Standard input, output and error of the program.
@@ -45,7 +45,7 @@ pub enum Stdio {
 
 /// Who gives the start order.
 #[derive(Debug)]
-pub enum Gate {
+pub enum StartTrigger {
     /// The runtime, through the channel.
     Channel,
     /// Whoever connects to this socket.
@@ -139,11 +139,11 @@ pub struct Plan {
     /// Standard descriptors.
     pub stdio: Stdio,
     /// Start order.
-    pub gate: Gate,
+    pub gate: StartTrigger,
     /// Size of the terminal if the configuration does not specify it.
     pub console_size: Option<(u16, u16)>,
     /// Descriptors after the third that the program keeps.
-    pub inherited: Inherited,
+    pub inherited: InheritedFds,
     /// Session keyring.
     pub keyring: Keyring,
     /// Limits and scheduling.
@@ -158,17 +158,17 @@ pub struct Plan {
 
 /// The caller's choices besides the configuration.
 #[derive(Debug)]
-pub struct Choices {
+pub struct LaunchOptions {
     /// Root file system instead of the bundle's.
     pub overlay: Option<Overlay>,
     /// Standard descriptors.
     pub stdio: Stdio,
     /// Start order.
-    pub gate: Gate,
+    pub gate: StartTrigger,
     /// Size of the terminal.
     pub console_size: Option<(u16, u16)>,
     /// Descriptors after the third that the program keeps.
-    pub inherited: Inherited,
+    pub inherited: InheritedFds,
     /// Session keyring.
     pub keyring: Keyring,
     /// Do not use pivot_root.
@@ -176,12 +176,12 @@ pub struct Choices {
     /// The kernel kills the program when its parent dies.
     pub dies_with_parent: bool,
     /// Who makes the cgroup.
-    pub manager: Manager,
+    pub manager: CgroupManager,
 }
 
 /// Who makes the cgroups of new containers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Manager {
+pub enum CgroupManager {
     /// The runtime itself.
     #[default]
     Files,
@@ -191,7 +191,7 @@ pub enum Manager {
 
 impl Plan {
     /// Decides everything, and opens what the first process will need from the host.
-    pub fn new(id: &str, bundle: &Path, spec: Spec, group: Cgroup, choices: Choices) -> Result<Plan> {
+    pub fn new(id: &str, bundle: &Path, spec: Spec, group: Cgroup, choices: LaunchOptions) -> Result<Plan> {
         spec.check_version().map_err(|problem| config("ociVersion", &problem))?;
         let linux = spec.linux.clone().unwrap_or_default();
         let process = spec.process.as_ref().ok_or_else(|| config("process", "is missing"))?;
@@ -204,11 +204,11 @@ impl Plan {
         if let Some(hooks) = &spec.hooks {
             hooks::check(hooks)?;
         }
-        let namespaces = NamespacePlan::of(&spec, &linux)?;
+        let namespaces = NamespacePlan::from_spec(&spec, &linux)?;
         if choices.overlay.is_some() && !namespaces.separate.contains(Namespaces::MOUNT) {
             return Err(config("linux.namespaces", "an overlay needs a mount namespace"));
         }
-        let sysctls = sysctls::of(&linux, namespaces.separate)?;
+        let sysctls = sysctls::plan(&linux, namespaces.separate)?;
         let mut root = mounts::root_source(bundle, &spec, choices.overlay, &namespaces)?;
         let mut mounts = mounts::plan(bundle, &spec, &namespaces)?;
         if namespaces.has_user() {
@@ -216,7 +216,7 @@ impl Plan {
         }
         let filter = linux.seccomp.as_ref().map(filter::compile).transpose()?;
         let capabilities = CapabilitySets::from_oci(process.capabilities.as_ref());
-        let priority = Priority::of(process, Some(&linux))?;
+        let priority = Priority::new(process, Some(&linux))?;
         identity::check(process)?;
         Ok(Plan {
             id: id.to_owned(),
@@ -253,8 +253,8 @@ fn mount_label(linux: &Linux) -> Option<String> {
 /// The host's /proc, verified (CVE-2025-52881). Everything that is written to /proc goes through it.
 pub fn open_proc() -> Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let proc = rustix::fs::open("/proc", flags, Mode::empty()).act(|| "open /proc".to_owned())?;
-    let kind = rustix::fs::fstatfs(&proc).act(|| "examine /proc".to_owned())?.f_type;
+    let proc = rustix::fs::open("/proc", flags, Mode::empty()).context(|| "open /proc".to_owned())?;
+    let kind = rustix::fs::fstatfs(&proc).context(|| "examine /proc".to_owned())?.f_type;
     if kind != rustix::fs::PROC_SUPER_MAGIC {
         return Err(config("host", "/proc is not a proc file system"));
     }

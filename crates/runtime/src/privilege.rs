@@ -18,9 +18,9 @@ const HOST_USER_NAMESPACE: u64 = 0xEFFF_FFFD;
 
 impl Privilege {
     /// The namespace at the start of this process. Later changes do not affect the answer.
-    pub fn own() -> Privilege {
-        static OWN: OnceLock<Privilege> = OnceLock::new();
-        *OWN.get_or_init(|| {
+    pub fn current() -> Privilege {
+        static CURRENT: OnceLock<Privilege> = OnceLock::new();
+        *CURRENT.get_or_init(|| {
             if !rustix::process::geteuid().is_root() {
                 return Privilege::User;
             }

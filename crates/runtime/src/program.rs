@@ -11,22 +11,23 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 pub fn find(program: &str, env: &[String]) -> Result<String> {
     if program.contains('/') {
         return match check(program) {
-            Check::Runs => Ok(program.to_owned()),
-            Check::Missing => Err(missing(program, &format!("stat {program}: no such file or directory"))),
-            Check::Directory => Err(denied(program, "is a directory")),
-            Check::Denied => Err(denied(program, "permission denied")),
+            CheckResult::Runs => Ok(program.to_owned()),
+            CheckResult::Missing => {
+                Err(missing(program, &format!("stat {program}: no such file or directory")))
+            }
+            CheckResult::Directory => Err(denied(program, "is a directory")),
+            CheckResult::Denied => Err(denied(program, "permission denied")),
         };
     }
     let path = env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
     let mut refused = false;
-    for folder in path.split(':') {
+    for dir in path.split(':') {
         // An empty element means the working directory, and an image should not decide that.
-        let candidate =
-            if folder.is_empty() { format!("./{program}") } else { format!("{folder}/{program}") };
+        let candidate = if dir.is_empty() { format!("./{program}") } else { format!("{dir}/{program}") };
         match check(&candidate) {
-            Check::Runs => return Ok(candidate),
-            Check::Denied => refused = true,
-            Check::Missing | Check::Directory => {}
+            CheckResult::Runs => return Ok(candidate),
+            CheckResult::Denied => refused = true,
+            CheckResult::Missing | CheckResult::Directory => {}
         }
     }
     if refused && !program.is_empty() {
@@ -35,20 +36,20 @@ pub fn find(program: &str, env: &[String]) -> Result<String> {
     Err(missing(program, "executable file not found in $PATH"))
 }
 
-enum Check {
+enum CheckResult {
     Runs,
     Missing,
     Directory,
     Denied,
 }
 
-fn check(path: &str) -> Check {
+fn check(path: &str) -> CheckResult {
     match fs::metadata(Path::new(path)) {
-        Ok(metadata) if metadata.is_dir() => Check::Directory,
-        Ok(metadata) if metadata.permissions().mode() & 0o111 == 0 => Check::Denied,
-        Ok(_) => Check::Runs,
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Check::Denied,
-        Err(_) => Check::Missing,
+        Ok(metadata) if metadata.is_dir() => CheckResult::Directory,
+        Ok(metadata) if metadata.permissions().mode() & 0o111 == 0 => CheckResult::Denied,
+        Ok(_) => CheckResult::Runs,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => CheckResult::Denied,
+        Err(_) => CheckResult::Missing,
     }
 }
 

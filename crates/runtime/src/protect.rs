@@ -16,42 +16,42 @@ use gantry_linux::{
 };
 
 use crate::{
-    error::{Act, Result},
+    error::{Context, Result},
     privilege::Privilege,
 };
 
 /// Environment variable that marks the second run. If the file system is still writable then, this ends in an
 /// error instead of a loop.
-pub(crate) const MARK: &str = "_GANTRY_RUNTIME_PROTECTED";
+pub(crate) const PROTECTED_ENV: &str = "_GANTRY_RUNTIME_PROTECTED";
 
 /// Makes sure that this program runs from a read-only mount. May replace the process by itself.
 pub fn from_overwriting(args: &[OsString]) -> Result<()> {
     // After the exec below, the process had the name of a descriptor.
     let _ = process::set_name(c"gantry-runtime");
     let words = || "protect the runtime's executable".to_owned();
-    if process::runs_from_read_only_mount().act(words)? {
+    if process::runs_from_read_only_mount().context(words)? {
         return Ok(());
     }
     let own = Path::new("/proc/self/exe");
-    let privileged = Privilege::own() == Privilege::Root;
-    if !privileged && executable::is_sealed(own).act(words)? {
+    let privileged = Privilege::current() == Privilege::Root;
+    if !privileged && executable::is_sealed(own).context(words)? {
         return Ok(());
     }
-    if std::env::var_os(MARK).is_some() {
-        return Err(std::io::Error::other("it is still on a writable mount")).act(words);
+    if std::env::var_os(PROTECTED_ENV).is_some() {
+        return Err(std::io::Error::other("it is still on a writable mount")).context(words);
     }
     let executable = match process::read_only_executable(own) {
         // An ordinary user may not clone mounts. A copy costs a few milliseconds.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !privileged => {
-            executable::sealed_copy(own).act(words)?
+            executable::sealed_copy(own).context(words)?
         }
-        other => other.act(words)?,
+        other => other.context(words)?,
     };
     let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
     let env: Vec<Vec<u8>> = std::env::vars_os()
         .map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat())
-        .chain([format!("{MARK}=1").into_bytes()])
+        .chain([format!("{PROTECTED_ENV}=1").into_bytes()])
         .collect();
-    let (args, env) = (ExecStrings::new(&args).act(words)?, ExecStrings::new(&env).act(words)?);
-    Err(process::exec_fd(executable.as_fd(), &args, &env)).act(words)
+    let (args, env) = (ExecStrings::new(&args).context(words)?, ExecStrings::new(&env).context(words)?);
+    Err(process::exec_fd(executable.as_fd(), &args, &env)).context(words)
 }

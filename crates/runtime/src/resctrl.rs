@@ -1,6 +1,6 @@
 //! Cache and memory bandwidth of a container: a group of resctrl (Documentation/filesystems/resctrl.rst).
 
-mod readings;
+mod stats;
 
 use std::{
     fs, io,
@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     oci::IntelRdt,
 };
 
@@ -18,7 +18,8 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     /// Its folder.
-    folder: PathBuf,
+    #[serde(rename = "folder")]
+    dir: PathBuf,
     /// Whether the group belongs only to this container and is removed with it. A group that is named by
     /// `closID` stays.
     own: bool,
@@ -41,7 +42,7 @@ fn mount_point(mountinfo: &str) -> Option<PathBuf> {
 
 /// The group of a container. Settings that this host does not support are refused before anything is made.
 pub fn check(id: &str, wanted: &IntelRdt) -> Result<Group> {
-    let table = fs::read_to_string("/proc/self/mountinfo").act(|| "read the mount table".to_owned())?;
+    let table = fs::read_to_string("/proc/self/mountinfo").context(|| "read the mount table".to_owned())?;
     let root = mount_point(&table).ok_or_else(|| {
         config(
             "needs resctrl, which this kernel or processor does not offer, or which is not mounted"
@@ -58,17 +59,17 @@ fn group(root: &Path, id: &str, wanted: &IntelRdt) -> Result<Group> {
         return Err(config(format!("closID {name:?} is no name of a group")));
     }
     // "/" is the default group itself (1.3).
-    let folder = if name == "/" { root.to_owned() } else { root.join(name) };
-    let there = folder.is_dir();
+    let dir = if name == "/" { root.to_owned() } else { root.join(name) };
+    let there = dir.is_dir();
     let lines = lines(wanted);
-    if there && given.is_some() && !lines.is_empty() && !agrees(&folder, &lines)? {
+    if there && given.is_some() && !lines.is_empty() && !agrees(&dir, &lines)? {
         return Err(config(format!("group {name:?} is there already, with other schemata")));
     }
     if !there && given.is_some() && lines.is_empty() {
         return Err(config(format!("there is no group {name:?}, and no schema is given to make it with")));
     }
-    let monitoring = wanted.enable_monitoring.then(|| folder.join("mon_groups").join(id));
-    Ok(Group { folder, own: !there && given.is_none(), monitoring })
+    let monitoring = wanted.enable_monitoring.then(|| dir.join("mon_groups").join(id));
+    Ok(Group { dir, own: !there && given.is_none(), monitoring })
 }
 
 /// Lines of `schemata`, in the order in which they are written: the field of that name comes last.
@@ -78,9 +79,9 @@ fn lines(wanted: &IntelRdt) -> Vec<String> {
 }
 
 /// Whether every line is in force already.
-fn agrees(folder: &Path, lines: &[String]) -> Result<bool> {
-    let file = folder.join("schemata");
-    let text = fs::read_to_string(&file).act(|| format!("read {}", file.display()))?;
+fn agrees(dir: &Path, lines: &[String]) -> Result<bool> {
+    let file = dir.join("schemata");
+    let text = fs::read_to_string(&file).context(|| format!("read {}", file.display()))?;
     let plain = |line: &str| line.chars().filter(|c| !c.is_whitespace()).collect::<String>();
     let in_force: Vec<String> = text.lines().map(plain).collect();
     Ok(lines.iter().all(|line| in_force.contains(&plain(line))))
@@ -89,17 +90,17 @@ fn agrees(folder: &Path, lines: &[String]) -> Result<bool> {
 impl Group {
     /// Makes it with a process in it.
     pub fn make(&self, wanted: &IntelRdt, pid: i32) -> Result<()> {
-        match fs::create_dir(&self.folder) {
+        match fs::create_dir(&self.dir) {
             // The group is foreign, or another container has just made it.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && !self.own => {}
-            made => made.act(|| format!("create resctrl group {}", self.folder.display()))?,
+            made => made.context(|| format!("create resctrl group {}", self.dir.display()))?,
         }
         self.change(wanted)?;
         self.write("tasks", &pid.to_string())?;
-        if let Some(folder) = &self.monitoring {
-            let words = || format!("create monitoring group {}", folder.display());
-            fs::create_dir(folder).act(words)?;
-            fs::write(folder.join("tasks"), pid.to_string()).act(words)?;
+        if let Some(dir) = &self.monitoring {
+            let words = || format!("create monitoring group {}", dir.display());
+            fs::create_dir(dir).context(words)?;
+            fs::write(dir.join("tasks"), pid.to_string()).context(words)?;
         }
         Ok(())
     }
@@ -110,17 +111,17 @@ impl Group {
     }
 
     fn write(&self, name: &str, text: &str) -> Result<()> {
-        let file = self.folder.join(name);
-        fs::write(&file, text).act(|| format!("write {:?} to {}", text.trim_end(), file.display()))
+        let file = self.dir.join(name);
+        fs::write(&file, text).context(|| format!("write {:?} to {}", text.trim_end(), file.display()))
     }
 
     /// Removes what was made for the container.
     pub fn remove(&self) -> Result<()> {
-        let folders = self.monitoring.iter().chain(self.own.then_some(&self.folder));
-        for folder in folders {
-            match fs::remove_dir(folder) {
+        let dirs = self.monitoring.iter().chain(self.own.then_some(&self.dir));
+        for dir in dirs {
+            match fs::remove_dir(dir) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(error).act(|| format!("remove resctrl group {}", folder.display()));
+                    return Err(error).context(|| format!("remove resctrl group {}", dir.display()));
                 }
                 _ => {}
             }

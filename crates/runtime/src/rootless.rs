@@ -13,13 +13,13 @@ use crate::{
 /// The container's cgroup if the caller may make it. A caller without a delegated cgroup gets none, and
 /// nothing is written.
 pub fn usable(group: Cgroup) -> Result<Cgroup, CgroupError> {
-    if Privilege::own() == Privilege::Root {
+    if Privilege::current() == Privilege::Root {
         // It is made later, at the same time as the first process.
         return Ok(group);
     }
     match group.create() {
         Ok(()) => Ok(group),
-        Err(CgroupError::Folder { source, .. } | CgroupError::Write { source, .. }) if is_denied(&source) => {
+        Err(CgroupError::Dir { source, .. } | CgroupError::Write { source, .. }) if is_denied(&source) => {
             // If only some hierarchies are delegated, the new cgroups are removed again.
             let _ = group.remove();
             Ok(Cgroup::default())
@@ -31,7 +31,7 @@ pub fn usable(group: Cgroup) -> Result<Cgroup, CgroupError> {
 /// The cgroup that a container sees as its own. Without one, it is the runtime's, in which the container
 /// stays.
 pub fn shown(group: &Cgroup, hierarchies: &Hierarchies) -> Result<Cgroup, CgroupError> {
-    if !group.folders().is_empty() {
+    if !group.dirs().is_empty() {
         return Ok(group.clone());
     }
     Cgroup::of_process(hierarchies, std::process::id().cast_signed())
@@ -47,11 +47,11 @@ fn is_denied(error: &io::Error) -> bool {
 /// Applies limits. Device rules need root of the host. Without it they are left out, because the kernel lets
 /// nobody else make devices.
 pub fn apply(group: &Cgroup, limits: &Limits, id: &str) -> Result<()> {
-    if Privilege::own() == Privilege::Root {
+    if Privilege::current() == Privilege::Root {
         return limits::apply(group, limits, id);
     }
     let rest = Limits { devices: Vec::new(), ..limits.clone() };
-    if !group.folders().is_empty() {
+    if !group.dirs().is_empty() {
         return limits::apply(group, &rest, id);
     }
     if rest == Limits::default() {

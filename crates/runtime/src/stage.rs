@@ -21,24 +21,24 @@ use std::{
 
 use gantry_linux::{
     namespace::{self, Namespaces},
-    process::{self, Child, Cloned, Waiting},
+    process::{self, Child, Cloned, WaitMode},
 };
 use rustix::io::Errno;
 
 use crate::{
     channel::{Channel, FromInit, ToInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     idmap, init,
-    plan::{IdMaps, Joined, Plan},
+    plan::{IdMaps, JoinedNamespace, Plan},
     privilege::Privilege,
 };
 
 /// Makes the first process of a container with a stage.
 pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || format!("create the namespaces of {}", plan.id);
-    let (ours, theirs) = Channel::pair().act(words)?;
-    let (stage_ours, stage_theirs) = Channel::pair().act(words)?;
-    let cloned = process::clone(Namespaces::EMPTY, cgroup).act(words)?;
+    let (ours, theirs) = Channel::pair().context(words)?;
+    let (stage_ours, stage_theirs) = Channel::pair().context(words)?;
+    let cloned = process::clone(Namespaces::EMPTY, cgroup).context(words)?;
     let stage = match cloned {
         Cloned::Child => {
             drop((ours, stage_ours));
@@ -49,10 +49,10 @@ pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Chan
     drop((theirs, stage_theirs));
     let (maps, offsets) = (plan.namespaces.maps.clone(), plan.namespaces.time_offsets.clone());
     drop(plan);
-    let result = attend(&stage, &stage_ours, maps.as_ref(), &offsets);
+    let result = serve_stage(&stage, &stage_ours, maps.as_ref(), &offsets);
     // It may have ended by itself; either way it is gone after the wait.
     let _ = process::signal(stage.pidfd.as_fd(), libc::SIGKILL);
-    let _ = process::wait(stage.pid, Waiting::Block);
+    let _ = process::wait(stage.pid, WaitMode::Block);
     result.map(|child| (child, ours))
 }
 
@@ -60,11 +60,11 @@ pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Chan
 /// here too, with none.
 pub fn enter(cgroup: Option<BorrowedFd<'_>>, prepare: impl FnOnce() -> Result<()>) -> Result<Option<Child>> {
     let words = || "create a process in other namespaces".to_owned();
-    let (ours, theirs) = Channel::pair().act(words)?;
-    let stage = match process::clone(Namespaces::EMPTY, cgroup).act(words)? {
+    let (ours, theirs) = Channel::pair().context(words)?;
+    let stage = match process::clone(Namespaces::EMPTY, cgroup).context(words)? {
         Cloned::Child => {
             drop(ours);
-            let cloned = prepare().and_then(|()| process::clone_sibling(Namespaces::EMPTY).act(words));
+            let cloned = prepare().and_then(|()| process::clone_sibling(Namespaces::EMPTY).context(words));
             if hand_over(&theirs, cloned) == Side::First {
                 return Ok(None);
             }
@@ -73,10 +73,10 @@ pub fn enter(cgroup: Option<BorrowedFd<'_>>, prepare: impl FnOnce() -> Result<()
         Cloned::Parent(stage) => stage,
     };
     drop(theirs);
-    let result = attend(&stage, &ours, None, "");
+    let result = serve_stage(&stage, &ours, None, "");
     // It may have ended by itself; either way it is gone after the wait.
     let _ = process::signal(stage.pidfd.as_fd(), libc::SIGKILL);
-    let _ = process::wait(stage.pid, Waiting::Block);
+    let _ = process::wait(stage.pid, WaitMode::Block);
     result.map(Some)
 }
 
@@ -101,19 +101,20 @@ fn hand_over(channel: &Channel, cloned: Result<Cloned>) -> Side {
 }
 
 /// The runtime's side: does the work for which the stage has no right.
-fn attend(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets: &str) -> Result<Child> {
+fn serve_stage(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets: &str) -> Result<Child> {
     loop {
-        match channel.next().act(|| "listen to the stage".to_owned())? {
+        match channel.next().context(|| "listen to the stage".to_owned())? {
             Some(FromInit::AwaitIds) => {
                 if let Some(maps) = maps {
                     idmap::write(stage.pid, maps)?;
                 }
-                channel.tell(ToInit::IdsMapped).act(|| "tell the stage of its ids".to_owned())?;
+                channel.notify(ToInit::IdsMapped).context(|| "tell the stage of its ids".to_owned())?;
             }
             Some(FromInit::AwaitOffsets) => {
                 let file = format!("/proc/{}/timens_offsets", stage.pid);
-                fs::write(&file, offsets).act(|| format!("set the time offsets {:?}", offsets.trim_end()))?;
-                channel.tell(ToInit::OffsetsSet).act(|| "tell the stage of its offsets".to_owned())?;
+                fs::write(&file, offsets)
+                    .context(|| format!("set the time offsets {:?}", offsets.trim_end()))?;
+                channel.notify(ToInit::OffsetsSet).context(|| "tell the stage of its offsets".to_owned())?;
             }
             Some(FromInit::FirstProcess { pid, pidfd }) => return Ok(Child { pid, pidfd }),
             Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
@@ -127,7 +128,7 @@ fn attend(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets: &str
 fn run(mut plan: Plan, first: Channel, channel: &Channel) -> ! {
     let words = || "clone into new namespaces".to_owned();
     let prepared = prepare(&mut plan, channel);
-    let cloned = prepared.and_then(|remaining| process::clone_sibling(remaining).act(words));
+    let cloned = prepared.and_then(|remaining| process::clone_sibling(remaining).context(words));
     if hand_over(channel, cloned) == Side::First {
         init::run(plan, first);
     }
@@ -136,11 +137,11 @@ fn run(mut plan: Plan, first: Channel, channel: &Channel) -> ! {
 
 /// Enters and prepares namespaces. Returns the flags that are left for the clone.
 fn prepare(plan: &mut Plan, channel: &Channel) -> Result<Namespaces> {
-    if Privilege::own() != Privilege::User {
+    if Privilege::current() != Privilege::User {
         // In a container's namespaces, nothing of this process may be readable. An ordinary user's runtime
         // could then no longer write its id maps, and does not need this protection, because the container
         // has that user's rights.
-        process::hide_from_ptrace().act(|| "hide from ptrace".to_owned())?;
+        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
     }
     let join = std::mem::take(&mut plan.namespaces.join);
     let mut remaining = plan.namespaces.new;
@@ -154,34 +155,34 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<Namespaces> {
             {
                 refused.push(joined);
             }
-            other => other.act(|| join_words(&joined))?,
+            other => other.context(|| join_context(&joined))?,
         }
     }
     for joined in &users {
-        namespace::join(&joined.fd, joined.kind).act(|| join_words(joined))?;
+        namespace::join(&joined.fd, joined.kind).context(|| join_context(joined))?;
         init::become_root()?;
     }
     if remaining.contains(Namespaces::USER) {
         remaining = remaining.without(Namespaces::USER);
-        namespace::unshare(Namespaces::USER).act(|| "create user namespace".to_owned())?;
-        channel.report(&FromInit::AwaitIds).act(|| "ask for the id mappings".to_owned())?;
-        channel.expect(ToInit::IdsMapped).act(|| "wait for the id mappings".to_owned())?;
+        namespace::unshare(Namespaces::USER).context(|| "create user namespace".to_owned())?;
+        channel.report(&FromInit::AwaitIds).context(|| "ask for the id mappings".to_owned())?;
+        channel.expect(ToInit::IdsMapped).context(|| "wait for the id mappings".to_owned())?;
         init::become_root()?;
     }
     for joined in &refused {
-        namespace::join(&joined.fd, joined.kind).act(|| join_words(joined))?;
+        namespace::join(&joined.fd, joined.kind).context(|| join_context(joined))?;
     }
     if !plan.namespaces.time_offsets.is_empty() {
         remaining = remaining.without(Namespaces::TIME);
-        namespace::unshare(Namespaces::TIME).act(|| "create time namespace".to_owned())?;
-        channel.report(&FromInit::AwaitOffsets).act(|| "ask for the time offsets".to_owned())?;
-        channel.expect(ToInit::OffsetsSet).act(|| "wait for the time offsets".to_owned())?;
+        namespace::unshare(Namespaces::TIME).context(|| "create time namespace".to_owned())?;
+        channel.report(&FromInit::AwaitOffsets).context(|| "ask for the time offsets".to_owned())?;
+        channel.expect(ToInit::OffsetsSet).context(|| "wait for the time offsets".to_owned())?;
     }
     // The first process finds its ids mapped.
     plan.namespaces.new = remaining;
     Ok(remaining)
 }
 
-fn join_words(joined: &Joined) -> String {
+fn join_context(joined: &JoinedNamespace) -> String {
     format!("join namespace {}", joined.path.display())
 }

@@ -14,48 +14,48 @@ use rustix::{
 use crate::{channel::Channel, state::START_SOCKET};
 
 /// A path to the folder that fits the 108 bytes of a socket address.
-fn short_address(folder: &OwnedFd, name: &str) -> io::Result<SocketAddrUnix> {
-    Ok(SocketAddrUnix::new(format!("/proc/self/fd/{}/{name}", folder.as_raw_fd()))?)
+fn short_address(dir: &OwnedFd, name: &str) -> io::Result<SocketAddrUnix> {
+    Ok(SocketAddrUnix::new(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))?)
 }
 
-fn open(folder: &Path) -> io::Result<OwnedFd> {
-    Ok(rustix::fs::open(folder, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
+fn open(dir: &Path) -> io::Result<OwnedFd> {
+    Ok(rustix::fs::open(dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
 /// Listens in a folder, under this name, with this type of socket.
-pub fn listen_in(folder: &Path, name: &str, kind: SocketType, flags: SocketFlags) -> io::Result<OwnedFd> {
-    let folder = open(folder)?;
+pub fn listen_in(dir: &Path, name: &str, kind: SocketType, flags: SocketFlags) -> io::Result<OwnedFd> {
+    let dir = open(dir)?;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, kind, flags | SocketFlags::CLOEXEC, None)?;
-    rustix::net::bind(&socket, &short_address(&folder, name)?)?;
+    rustix::net::bind(&socket, &short_address(&dir, name)?)?;
     rustix::net::listen(&socket, 64)?;
     Ok(socket)
 }
 
 /// Makes a socket for datagrams in a folder.
-pub fn bind_datagram(folder: &Path, name: &str) -> io::Result<OwnedFd> {
-    let folder = open(folder)?;
+pub fn bind_datagram(dir: &Path, name: &str) -> io::Result<OwnedFd> {
+    let dir = open(dir)?;
     let socket =
         rustix::net::socket_with(AddressFamily::UNIX, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
-    rustix::net::bind(&socket, &short_address(&folder, name)?)?;
+    rustix::net::bind(&socket, &short_address(&dir, name)?)?;
     Ok(socket)
 }
 
 /// Connects to a socket in a folder.
-pub fn connect_in(folder: &Path, name: &str, kind: SocketType) -> io::Result<OwnedFd> {
-    let folder = open(folder)?;
+pub fn connect_in(dir: &Path, name: &str, kind: SocketType) -> io::Result<OwnedFd> {
+    let dir = open(dir)?;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-    rustix::net::connect(&socket, &short_address(&folder, name)?)?;
+    rustix::net::connect(&socket, &short_address(&dir, name)?)?;
     Ok(socket)
 }
 
 /// Makes the socket of a new container.
-pub fn listen(folder: &Path) -> io::Result<OwnedFd> {
-    listen_in(folder, START_SOCKET, SocketType::SEQPACKET, SocketFlags::empty())
+pub fn listen(dir: &Path) -> io::Result<OwnedFd> {
+    listen_in(dir, START_SOCKET, SocketType::SEQPACKET, SocketFlags::empty())
 }
 
 /// Connects to the first process of a created container.
-pub fn connect(folder: &Path) -> io::Result<Channel> {
-    connect_in(folder, START_SOCKET, SocketType::SEQPACKET).map(Channel::from)
+pub fn connect(dir: &Path) -> io::Result<Channel> {
+    connect_in(dir, START_SOCKET, SocketType::SEQPACKET).map(Channel::from)
 }
 
 /// Connects to a socket anywhere, such as the caller's console socket.

@@ -17,7 +17,7 @@ use gantry_linux::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     oci::{self, Spec, Status},
     plan::Keyring,
     resctrl, start_socket,
@@ -45,16 +45,16 @@ pub enum Owner {
 
 /// The process that makes a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Maker {
+pub struct Creator {
     pid: i32,
     start_time: u64,
 }
 
-impl Maker {
+impl Creator {
     /// The calling process.
-    pub fn own() -> Maker {
+    pub fn current() -> Creator {
         let pid = std::process::id().cast_signed();
-        Maker { pid, start_time: process::start_time(pid).unwrap_or(0) }
+        Creator { pid, start_time: process::start_time(pid).unwrap_or(0) }
     }
 
     fn is_alive(self) -> bool {
@@ -73,7 +73,7 @@ pub struct Record {
     pub start_time: u64,
     /// The process that makes it, until the first process only waits for its start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub maker: Option<Maker>,
+    pub maker: Option<Creator>,
     /// The bundle.
     pub bundle: PathBuf,
     /// Its root file system, for people.
@@ -103,7 +103,7 @@ pub struct Record {
 impl Record {
     /// What the container is now.
     pub fn status(&self, group: &Cgroup) -> Status {
-        if self.maker.is_some_and(Maker::is_alive) {
+        if self.maker.is_some_and(Creator::is_alive) {
             return Status::Creating;
         }
         if self.pid == 0 {
@@ -167,15 +167,15 @@ impl Store {
     }
 
     /// Folder of a container.
-    pub fn folder(&self, id: &str) -> PathBuf {
+    pub fn dir(&self, id: &str) -> PathBuf {
         self.root.join(id)
     }
 
     /// Makes the folder of a new container. From now on the id is taken.
     pub fn reserve(&self, id: &str) -> Result<()> {
         check_id(id)?;
-        let folder = self.folder(id);
-        let create = || fs::DirBuilder::new().mode(0o700).create(&folder);
+        let dir = self.dir(id);
+        let create = || fs::DirBuilder::new().mode(0o700).create(&dir);
         let made = match create() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let root = fs::DirBuilder::new().mode(0o700).recursive(true).create(&self.root);
@@ -186,61 +186,61 @@ impl Store {
         match made {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(Error::Exists(id.to_owned())),
-            Err(error) => Err(error).act(|| format!("create {}", folder.display())),
+            Err(error) => Err(error).context(|| format!("create {}", dir.display())),
         }
     }
 
     /// Writes the state of a container, whole or not at all. It need not reach the disk: its file system is
     /// emptied by a restart of the machine, which also ends the processes.
     pub fn save(&self, record: &Record) -> Result<()> {
-        let folder = self.folder(&record.id);
-        save_in(&folder, &folder, record)
+        let dir = self.dir(&record.id);
+        save_in(&dir, &dir, record)
     }
 
     /// Reads the state of a container.
     pub fn load(&self, id: &str) -> Result<Record> {
         check_id(id)?;
-        let folder = self.folder(id);
-        load_from(&folder, &folder, id)
+        let dir = self.dir(id);
+        load_from(&dir, &dir, id)
     }
 
     /// Locks a container that is about to start.
-    pub fn hold(&self, id: &str) -> Result<Held> {
+    pub fn lock(&self, id: &str) -> Result<LockedDir> {
         check_id(id)?;
-        let path = self.folder(id);
+        let path = self.dir(id);
         let words = || format!("open {}", path.display());
-        let folder = match fs::File::open(&path) {
+        let dir = match fs::File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(Error::NoContainer(id.to_owned()));
             }
-            other => other.act(words)?,
+            other => other.context(words)?,
         };
-        if !file_lock::take(&folder).act(|| format!("lock {}", path.display()))? {
+        if !file_lock::take(&dir).context(|| format!("lock {}", path.display()))? {
             let status = "being started by another process".to_owned();
-            return Err(Error::WrongState { act: "start", id: id.to_owned(), status });
+            return Err(Error::WrongState { operation: "start", id: id.to_owned(), status });
         }
-        Ok(Held { folder, path, id: id.to_owned() })
+        Ok(LockedDir { dir, path, id: id.to_owned() })
     }
 
     /// Copies the present configuration, so that later changes to the bundle do not affect the container.
     pub fn keep_config(&self, id: &str, spec: &Spec) -> Result<()> {
-        let path = self.folder(id).join(CONFIG);
+        let path = self.dir(id).join(CONFIG);
         let bytes = serde_json::to_vec(spec).map_err(|source| Error::State { path: path.clone(), source })?;
-        fs::write(&path, bytes).act(|| format!("write {}", path.display()))
+        fs::write(&path, bytes).context(|| format!("write {}", path.display()))
     }
 
     /// The configuration that a container was made from.
     pub fn config(&self, record: &Record) -> Result<Spec> {
         // A monitor's bundle belongs to the engine and has no copy.
         match record.owner {
-            Owner::Caller => Ok(Spec::load(&self.folder(&record.id))?),
+            Owner::Caller => Ok(Spec::load(&self.dir(&record.id))?),
             Owner::Monitor => Ok(Spec::load(&record.bundle)?),
         }
     }
 
     /// Name of the user who made a container, or `#` and the user's number.
     pub fn owner(&self, id: &str) -> String {
-        let Ok(uid) = fs::metadata(self.folder(id)).map(|metadata| metadata.uid()) else {
+        let Ok(uid) = fs::metadata(self.dir(id)).map(|metadata| metadata.uid()) else {
             return String::new();
         };
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -249,14 +249,14 @@ impl Store {
 
     /// Removes the folder of a container.
     pub fn remove(&self, id: &str) -> Result<()> {
-        let folder = self.folder(id);
+        let dir = self.dir(id);
         // The usual files can be removed without listing the folder.
         for name in [START_SOCKET, CONFIG, "state.json"] {
-            let _ = fs::remove_file(folder.join(name));
+            let _ = fs::remove_file(dir.join(name));
         }
-        match fs::remove_dir(&folder) {
+        match fs::remove_dir(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(_) => fs::remove_dir_all(&folder).act(|| format!("remove {}", folder.display())),
+            Err(_) => fs::remove_dir_all(&dir).context(|| format!("remove {}", dir.display())),
             Ok(()) => Ok(()),
         }
     }
@@ -274,58 +274,58 @@ impl Store {
 /// A container's folder, locked so that nobody else starts the container meanwhile. Reads and writes reach
 /// this container, even if it is deleted and another one gets its name.
 #[derive(Debug)]
-pub struct Held {
-    folder: fs::File,
+pub struct LockedDir {
+    dir: fs::File,
     path: PathBuf,
     id: String,
 }
 
-impl Held {
+impl LockedDir {
     /// The folder, by the descriptor.
-    pub fn folder(&self) -> PathBuf {
-        PathBuf::from(format!("/proc/self/fd/{}", self.folder.as_raw_fd()))
+    pub fn dir(&self) -> PathBuf {
+        PathBuf::from(format!("/proc/self/fd/{}", self.dir.as_raw_fd()))
     }
 
     /// As [`Store::load`].
     pub fn load(&self) -> Result<Record> {
-        load_from(&self.folder(), &self.path, &self.id)
+        load_from(&self.dir(), &self.path, &self.id)
     }
 
     /// Whether an earlier `start` came far enough that it may have sent its request.
     pub fn start_was_attempted(&self) -> Result<bool> {
-        Ok(read_from(&self.folder(), &self.path, &self.id)?.started)
+        Ok(read_from(&self.dir(), &self.path, &self.id)?.started)
     }
 
     /// As [`Store::save`].
     pub fn save(&self, record: &Record) -> Result<()> {
-        save_in(&self.folder(), &self.path, record)
+        save_in(&self.dir(), &self.path, record)
     }
 }
 
-fn save_in(folder: &Path, shown: &Path, record: &Record) -> Result<()> {
+fn save_in(dir: &Path, shown: &Path, record: &Record) -> Result<()> {
     const NAME: &str = "state.json";
     let path = shown.join(NAME);
     let bytes = serde_json::to_vec(record).map_err(|source| Error::State { path: path.clone(), source })?;
-    crate::small_file::write(&folder.join(NAME), &bytes).act(|| format!("write {}", path.display()))
+    crate::atomic_file::write(&dir.join(NAME), &bytes).context(|| format!("write {}", path.display()))
 }
 
-fn read_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {
+fn read_from(dir: &Path, shown: &Path, id: &str) -> Result<Record> {
     let path = shown.join("state.json");
-    let bytes = match fs::read(folder.join("state.json")) {
+    let bytes = match fs::read(dir.join("state.json")) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(Error::NoContainer(id.to_owned()));
         }
-        Err(error) => return Err(error).act(|| format!("read {}", path.display())),
+        Err(error) => return Err(error).context(|| format!("read {}", path.display())),
     };
     serde_json::from_slice(&bytes).map_err(|source| Error::State { path, source })
 }
 
-fn load_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {
-    let mut record = read_from(folder, shown, id)?;
+fn load_from(dir: &Path, shown: &Path, id: &str) -> Result<Record> {
+    let mut record = read_from(dir, shown, id)?;
     // `start` first writes that it starts, and removes the socket afterwards. So if the socket exists, the
     // progress depends on whether the first process still listens.
-    if record.started && folder.join(START_SOCKET).exists() && start_socket::connect(folder).is_ok() {
+    if record.started && dir.join(START_SOCKET).exists() && start_socket::connect(dir).is_ok() {
         record.started = false;
     }
     Ok(record)
@@ -342,7 +342,7 @@ pub fn check_id(id: &str) -> Result<()> {
 
 /// Turns a path of the command line into one that does not depend on the working directory.
 pub fn absolute(path: &Path) -> Result<PathBuf> {
-    std::path::absolute(path).act(|| format!("find {}", path.display()))
+    std::path::absolute(path).context(|| format!("find {}", path.display()))
 }
 
 #[cfg(test)]
@@ -389,8 +389,8 @@ mod tests {
 
     #[test]
     fn the_state_of_this_release_is_read() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release");
-        let record = load_from(&folder, &folder, "web").unwrap();
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release");
+        let record = load_from(&dir, &dir, "web").unwrap();
         assert_eq!((&record.id[..12], record.owner), ("75ff2eef7ec9", Owner::Monitor));
     }
 }

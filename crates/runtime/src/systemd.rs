@@ -35,7 +35,7 @@ pub struct Scope {
 
 impl Scope {
     /// From `slice:prefix:name` of `linux.cgroupsPath`. Without a name, the container's id is used.
-    pub fn of(id: &str, spec: &Spec) -> Result<Scope> {
+    pub fn from_spec(id: &str, spec: &Spec) -> Result<Scope> {
         let path = spec.linux.as_ref().and_then(|linux| linux.cgroups_path.clone()).unwrap_or_default();
         let own = format!(":gantry:{id}");
         let path = if path.is_empty() { own.as_str() } else { path.as_str() };
@@ -146,7 +146,7 @@ struct Systemd {
 
 impl Systemd {
     fn connect() -> Result<Systemd> {
-        let fail = |source| Error::Systemd { act: "reach systemd (--systemd-cgroup)".into(), source };
+        let fail = |source| Error::Systemd { operation: "reach systemd (--systemd-cgroup)".into(), source };
         let root = rustix::process::geteuid().is_root();
         let bus = Connection::open(&bus_address(root)).and_then(|mut connection| {
             connection.hello()?;
@@ -165,8 +165,8 @@ impl Systemd {
 
     fn call(&mut self, call: &Message) -> Result<Vec<Value>> {
         let unit = call.body.first().and_then(Value::as_str).unwrap_or_default();
-        let act = format!("ask systemd for {} of {unit}", call.member);
-        self.connection.call(call).map_err(|source| Error::Systemd { act, source })
+        let operation = format!("ask systemd for {} of {unit}", call.member);
+        self.connection.call(call).map_err(|source| Error::Systemd { operation, source })
     }
 
     /// Makes a call that queues a job, and waits for the end of this job.
@@ -174,18 +174,21 @@ impl Systemd {
         let answer = self.call(call)?;
         let job = answer.first().and_then(Value::as_str).unwrap_or_default().to_owned();
         let unit = call.body.first().and_then(Value::as_str).unwrap_or_default();
-        let act = || format!("wait for systemd's {} of {unit}", call.member);
+        let operation = || format!("wait for systemd's {} of {unit}", call.member);
         loop {
-            let signal =
-                self.connection.next_message().map_err(|source| Error::Systemd { act: act(), source })?;
+            let signal = self
+                .connection
+                .next_message()
+                .map_err(|source| Error::Systemd { operation: operation(), source })?;
             if signal.member != "JobRemoved" || signal.body.get(1).and_then(Value::as_str) != Some(&job) {
                 continue;
             }
             return match signal.body.get(3).and_then(Value::as_str) {
                 Some("done" | "skipped") => Ok(()),
-                result => {
-                    Err(Error::SystemdJob { act: act(), result: result.unwrap_or("unknown").to_owned() })
-                }
+                result => Err(Error::SystemdJob {
+                    operation: operation(),
+                    result: result.unwrap_or("unknown").to_owned(),
+                }),
             };
         }
     }
@@ -205,7 +208,7 @@ fn bus_address(root: bool) -> String {
         return address;
     }
     match std::env::var_os("XDG_RUNTIME_DIR").filter(|_| !root) {
-        Some(folder) => format!("unix:path={}", PathBuf::from(folder).join("bus").display()),
+        Some(dir) => format!("unix:path={}", PathBuf::from(dir).join("bus").display()),
         None => SYSTEM_BUS.to_owned(),
     }
 }
@@ -217,7 +220,7 @@ mod tests {
 
     fn scope(path: &str) -> Result<Scope> {
         let linux = Linux { cgroups_path: Some(path.to_owned()), ..Linux::default() };
-        Scope::of("c1", &Spec { linux: Some(linux), ..Spec::default() })
+        Scope::from_spec("c1", &Spec { linux: Some(linux), ..Spec::default() })
     }
 
     #[test]

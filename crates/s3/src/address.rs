@@ -8,9 +8,9 @@ use http::Uri;
 use percent_encoding::percent_decode_str;
 
 /// S3 refuses smaller parts, except the last one.
-const SMALLEST_PART: u64 = 5 << 20;
+const MIN_PART_SIZE: u64 = 5 << 20;
 /// Parts grow to 32 times their first size, and S3 refuses those above 5 GiB.
-const LARGEST_PART: u64 = 128 << 20;
+const MAX_PART_SIZE: u64 = 128 << 20;
 
 /// A text that is no address. The messages repeat no values, which could be secrets in the wrong place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,7 +125,7 @@ impl Address {
             "profile" => self.profile = Some(value.to_owned()),
             "part-size" => {
                 let size = gantry_model::size::parse(value).ok();
-                let size = size.filter(|size| (SMALLEST_PART..=LARGEST_PART).contains(size));
+                let size = size.filter(|size| (MIN_PART_SIZE..=MAX_PART_SIZE).contains(size));
                 self.part_size = size.ok_or_else(|| wrong("a size from 5m to 128m"))?;
             }
             "timeout" => {

@@ -12,7 +12,7 @@ use rusty_s3::Method;
 use crate::address::Address;
 use crate::error::{Cause, Error, Result, unless_missing};
 use crate::settings::SettingsError;
-use crate::transport::{Payload, Request, Transport, VALIDITY};
+use crate::transport::{Payload, Request, SIGNATURE_TTL, Transport};
 use crate::xml;
 
 /// What a server says about an object.
@@ -56,7 +56,7 @@ pub struct Listing {
     /// The objects.
     pub objects: Vec<Object>,
     /// The longer prefixes, each with its slash.
-    pub folders: Vec<String>,
+    pub dirs: Vec<String>,
 }
 
 /// A bucket. Each operation is repeated after failures that may pass. Cloning is cheap.
@@ -64,13 +64,13 @@ pub struct Listing {
 pub struct Bucket {
     pub(crate) transport: Arc<Transport>,
     /// Keys whose removal may still be on its way, each with the time at which that request expires.
-    doubts: Arc<Mutex<HashMap<String, Instant>>>,
+    pending_deletes: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
 impl Bucket {
     /// The bucket of an address. This reads the settings, and sends nothing.
     pub fn open(address: &Address) -> std::result::Result<Bucket, SettingsError> {
-        Ok(Bucket { transport: Arc::new(Transport::new(address)?), doubts: Arc::default() })
+        Ok(Bucket { transport: Arc::new(Transport::new(address)?), pending_deletes: Arc::default() })
     }
 
     /// Describes an object.
@@ -100,7 +100,7 @@ impl Bucket {
     }
 
     pub(crate) fn failed(&self, request: &Request<'_>, cause: Cause) -> Error {
-        self.transport.error(request.act, request.key, cause)
+        self.transport.error(request.operation, request.key, cause)
     }
 
     /// Writes a small object.
@@ -124,18 +124,18 @@ impl Bucket {
             }
         };
         if is_open {
-            self.doubts().insert(key.to_owned(), Instant::now() + VALIDITY);
+            self.pending_deletes().insert(key.to_owned(), Instant::now() + SIGNATURE_TTL);
         }
         done.map(drop)
     }
 
     /// For how long a removal of this key that got no answer may still happen. It would take a new object along.
-    pub fn doubt(&self, key: &str) -> Option<Duration> {
-        self.doubts().get(key).map(|until| until.saturating_duration_since(Instant::now()))
+    pub fn pending_delete(&self, key: &str) -> Option<Duration> {
+        self.pending_deletes().get(key).map(|until| until.saturating_duration_since(Instant::now()))
     }
 
-    fn doubts(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        let mut doubts = self.doubts.lock().unwrap_or_else(PoisonError::into_inner);
+    fn pending_deletes(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
+        let mut doubts = self.pending_deletes.lock().unwrap_or_else(PoisonError::into_inner);
         doubts.retain(|_, until| *until > Instant::now());
         doubts
     }
@@ -157,8 +157,8 @@ impl Bucket {
                 for node in xml::all(page, "Contents") {
                     listing.objects.push(listed(node)?);
                 }
-                let folders = xml::all(page, "CommonPrefixes");
-                listing.folders.extend(folders.filter_map(|node| xml::text(node, "Prefix")));
+                let dirs = xml::all(page, "CommonPrefixes");
+                listing.dirs.extend(dirs.filter_map(|node| xml::text(node, "Prefix")));
                 let next =
                     xml::text(page, "NextContinuationToken").filter(|next| Some(next) != token.as_ref());
                 if xml::is_truncated(page) { next.map(Some) } else { Some(None) }
@@ -170,7 +170,7 @@ impl Bucket {
         }
     }
 
-    /// An address at which anybody can read an object within [`VALIDITY`].
+    /// An address at which anybody can read an object within [`SIGNATURE_TTL`].
     pub fn signed_address(&self, key: &str) -> Result<String> {
         let request = Request::new("sign the address of", Method::Get, key);
         self.transport.public(&request).map_err(|cause| self.failed(&request, cause))

@@ -10,9 +10,9 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 /// An operation that failed, after all its attempts.
 #[derive(Debug, thiserror::Error)]
-#[error("{act} {object} at {server}{}", if *attempts > 1 { format!(" ({attempts} attempts)") } else { String::new() })]
+#[error("{operation} {object} at {server}{}", if *attempts > 1 { format!(" ({attempts} attempts)") } else { String::new() })]
 pub struct Error {
-    pub(crate) act: &'static str,
+    pub(crate) operation: &'static str,
     pub(crate) object: String,
     pub(crate) server: String,
     pub(crate) attempts: u32,

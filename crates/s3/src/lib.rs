@@ -22,5 +22,5 @@ pub use bucket::{Bucket, Condition, Document, Listing, Object};
 pub use error::{Cause, Error, Result};
 pub use multipart::Multipart;
 pub use settings::SettingsError;
-pub use transport::VALIDITY;
+pub use transport::SIGNATURE_TTL;
 pub use writer::Writer;

@@ -10,9 +10,9 @@ use crate::transport::{Payload, Request, encoded};
 use crate::xml;
 
 /// S3 allows no more parts.
-const MOST_PARTS: u64 = 10_000;
+const MAX_PARTS: u64 = 10_000;
 /// So many parts are copied at a time.
-const COPIES: usize = 8;
+const COPY_CONCURRENCY: usize = 8;
 
 /// An upload that has begun. Its parts take room until it is completed or aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub struct Multipart {
 }
 
 impl Multipart {
-    fn request(&self, act: &'static str, method: Method) -> Request<'_> {
-        Request::new(act, method, &self.key).query("uploadId", &self.id)
+    fn request(&self, operation: &'static str, method: Method) -> Request<'_> {
+        Request::new(operation, method, &self.key).query("uploadId", &self.id)
     }
 }
 
@@ -63,12 +63,12 @@ impl Bucket {
         let after = self.head(&upload.key).await?;
         match unknown {
             Some(error) if before == after => Err(as_loss(error)),
-            _ => self.insist(&request, after.map(|object| object.size), size).await,
+            _ => self.verify_size(&request, after.map(|object| object.size), size).await,
         }
     }
 
     /// Removes a new object that has not the size that it should have.
-    async fn insist(&self, request: &Request<'_>, found: Option<u64>, size: u64) -> Result<()> {
+    async fn verify_size(&self, request: &Request<'_>, found: Option<u64>, size: u64) -> Result<()> {
         if found == Some(size) {
             return Ok(());
         }
@@ -125,18 +125,18 @@ impl Bucket {
     /// Has the server copy an object of this size. The copy appears whole or not at all.
     pub async fn copy(&self, from: &str, to: &str, size: u64) -> Result<()> {
         let source = format!("/{}/{}", self.transport.address.bucket, encoded(from));
-        let step = (4 * self.transport.address.part_size).max(size.div_ceil(MOST_PARTS));
+        let step = (4 * self.transport.address.part_size).max(size.div_ceil(MAX_PARTS));
         if size <= step {
             let request =
                 Request::new("copy to", Method::Put, to).header("x-amz-copy-source", &source).work();
             self.transport.call(&request).await?;
-            return self.insist(&request, self.head(to).await?.map(|object| object.size), size).await;
+            return self.verify_size(&request, self.head(to).await?.map(|object| object.size), size).await;
         }
         let upload = self.begin(to).await?;
         let parts = (0..size.div_ceil(step)).map(|index| {
             self.copy_part(&upload, index + 1, &source, index * step..size.min((index + 1) * step))
         });
-        let done = match stream::iter(parts).buffered(COPIES).try_collect::<Vec<_>>().await {
+        let done = match stream::iter(parts).buffered(COPY_CONCURRENCY).try_collect::<Vec<_>>().await {
             Ok(receipts) => self.complete(&upload, &receipts, size).await,
             Err(error) => Err(error),
         };

@@ -10,7 +10,7 @@ use rusty_s3::Method;
 
 use crate::bucket::{Bucket, text};
 use crate::error::{Cause, Result};
-use crate::transport::{Attempts, Request, piece};
+use crate::transport::{Attempts, Request, next_chunk};
 
 impl Bucket {
     /// Streams these bytes of an object. The stream has all of them, of one version, or ends with an error.
@@ -40,7 +40,7 @@ impl Reader {
                 Ok(piece) => return Ok(Some(piece)),
                 Err(cause) => {
                     let transport = &self.bucket.transport;
-                    attempts.pause(transport, transport.error("read", &self.key, cause)).await?;
+                    attempts.backoff(transport, transport.error("read", &self.key, cause)).await?;
                 }
             }
         }
@@ -52,7 +52,7 @@ impl Reader {
             Some(body) => body,
             None => self.ask().await?,
         };
-        let piece = piece(&mut body, self.bucket.transport.address.timeout).await?;
+        let piece = next_chunk(&mut body, self.bucket.transport.address.timeout).await?;
         let mut piece = piece.ok_or_else(|| Cause::Connection("the answer has ended too early".into()))?;
         piece.truncate(usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX));
         self.rest.start += piece.len() as u64;

@@ -33,17 +33,17 @@ use crate::settings::{Credentials, Settings, SettingsError, variable};
 use crate::xml;
 
 /// How long a signed request is valid. S3 allows clocks to differ by as much.
-pub const VALIDITY: Duration = Duration::from_secs(15 * 60);
+pub const SIGNATURE_TTL: Duration = Duration::from_secs(15 * 60);
 /// Credentials are looked for again after this time, because temporary ones are replaced in their file.
-const FRESH: Duration = Duration::from_secs(30);
+const CREDENTIALS_TTL: Duration = Duration::from_secs(30);
 /// How much of a part is read at a time.
-const PIECE: u64 = 64 << 10;
+const CHUNK_SIZE: u64 = 64 << 10;
 /// The most that a connection buffers in each direction.
-const BUFFER: usize = 256 << 10;
+const MAX_BUFFER_SIZE: usize = 256 << 10;
 /// So many parts are sent at a time. Each fills the buffer of its connection.
-const PARTS: usize = 16;
+const UPLOAD_CONCURRENCY: usize = 16;
 /// The longest answer that is read into memory. A page of a list has a megabyte at most.
-const LONGEST: usize = 16 << 20;
+const MAX_RESPONSE_SIZE: usize = 16 << 20;
 /// What a signature of version 4 wants encoded in a path.
 const RESERVED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
@@ -61,7 +61,7 @@ pub(crate) enum Payload {
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
     /// What it does, for messages.
-    pub act: &'static str,
+    pub operation: &'static str,
     pub method: Method,
     /// Empty: the bucket itself.
     pub key: &'a str,
@@ -73,8 +73,16 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn new(act: &'static str, method: Method, key: &'a str) -> Request<'a> {
-        Request { act, method, key, query: Vec::new(), headers: Vec::new(), payload: None, is_work: false }
+    pub fn new(operation: &'static str, method: Method, key: &'a str) -> Request<'a> {
+        Request {
+            operation,
+            method,
+            key,
+            query: Vec::new(),
+            headers: Vec::new(),
+            payload: None,
+            is_work: false,
+        }
     }
 
     pub fn query(mut self, name: &'static str, value: impl ToString) -> Request<'a> {
@@ -105,7 +113,7 @@ impl<'a> Request<'a> {
 
 /// An answer that was read whole.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct BufferedResponse {
     pub headers: HeaderMap,
     pub body: Vec<u8>,
     /// An earlier attempt got no answer of the server itself, which may still carry it out.
@@ -136,12 +144,12 @@ impl Transport {
             // Amazon closes a connection after 20 idle seconds.
             .pool_idle_timeout(Duration::from_secs(15))
             .pool_timer(TokioTimer::new())
-            .http1_max_buf_size(BUFFER)
+            .http1_max_buf_size(MAX_BUFFER_SIZE)
             .build(tls.https_or_http().enable_http1().wrap_connector(tcp));
         let credentials = Mutex::new((settings.credentials.clone(), Instant::now()));
         let transport = Transport {
             address: address.clone(),
-            parts: Semaphore::new(PARTS),
+            parts: Semaphore::new(UPLOAD_CONCURRENCY),
             settings,
             credentials,
             client,
@@ -153,7 +161,7 @@ impl Transport {
 
     fn credentials(&self) -> Credentials {
         let mut known = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.1.elapsed() > FRESH {
+        if known.1.elapsed() > CREDENTIALS_TTL {
             match Settings::find(&self.address, variable) {
                 Ok(settings) => known.0 = settings.credentials,
                 Err(error) => tracing::warn!(%error, "the former credentials for S3 stay in use"),
@@ -183,27 +191,29 @@ impl Transport {
             &secret,
             token.as_deref(),
             &self.settings.region,
-            VALIDITY.as_secs(),
+            SIGNATURE_TTL.as_secs(),
             request.query.iter().map(|(name, value)| (*name, value.as_str())),
             request.headers.iter().map(|(name, value)| (*name, value.as_str())),
         );
         Ok(url.into())
     }
 
-    pub fn error(&self, act: &'static str, key: &str, cause: Cause) -> Error {
+    pub fn error(&self, operation: &'static str, key: &str, cause: Cause) -> Error {
         let object = format!("s3://{}/{key}", self.address.bucket);
-        Error { act, object, server: self.settings.server.clone(), attempts: 1, cause }
+        Error { operation, object, server: self.settings.server.clone(), attempts: 1, cause }
     }
 
     /// Sends a request, reads the answer, and repeats both after failures that may pass.
-    pub async fn call(&self, request: &Request<'_>) -> Result<Answer> {
+    pub async fn call(&self, request: &Request<'_>) -> Result<BufferedResponse> {
         let mut attempts = Attempts::default();
         loop {
             match self.once(request).await {
                 Ok((headers, body)) => {
-                    return Ok(Answer { headers, body, has_straggler: attempts.silent > 0 });
+                    return Ok(BufferedResponse { headers, body, has_straggler: attempts.silent > 0 });
                 }
-                Err(cause) => attempts.pause(self, self.error(request.act, request.key, cause)).await?,
+                Err(cause) => {
+                    attempts.backoff(self, self.error(request.operation, request.key, cause)).await?
+                }
             }
         }
     }
@@ -211,17 +221,17 @@ impl Transport {
     async fn once(&self, request: &Request<'_>) -> std::result::Result<(HeaderMap, Vec<u8>), Cause> {
         // Small blobs do not wait behind large ones, and no turn is held during a pause.
         let is_large =
-            matches!(request.payload, Some(Payload::File { length, .. }) if length > BUFFER as u64);
+            matches!(request.payload, Some(Payload::File { length, .. }) if length > MAX_BUFFER_SIZE as u64);
         let _turn = if is_large { self.parts.acquire().await.ok() } else { None };
         let (head, body) = self.open(request).await?.into_parts();
-        let body = whole(body, self.patience(request)).await?;
+        let body = whole(body, self.request_timeout(request)).await?;
         if request.is_work && xml::read(&body, "Error", |_| Some(())).is_ok() {
-            return Err(refusal(head.status, &head.headers, &body));
+            return Err(response_error(head.status, &head.headers, &body));
         }
         Ok((head.headers, body))
     }
 
-    fn patience(&self, request: &Request<'_>) -> Duration {
+    fn request_timeout(&self, request: &Request<'_>) -> Duration {
         self.address.timeout.saturating_mul(if request.is_work { 10 } else { 1 })
     }
 
@@ -238,13 +248,13 @@ impl Transport {
             head = head.header(*name, value);
         }
         let mut answer = self.client.request(head.body(body).map_err(connection)?);
-        let patience = self.patience(request);
+        let timeout = self.request_timeout(request);
         let answer = loop {
             tokio::select! {
                 biased;
                 answer = &mut answer => break answer.map_err(connection)?,
-                moved = tokio::time::timeout(patience, moved.changed()) => if moved.is_err() {
-                    return Err(Cause::Silent(patience));
+                moved = tokio::time::timeout(timeout, moved.changed()) => if moved.is_err() {
+                    return Err(Cause::Silent(timeout));
                 },
             }
         };
@@ -252,7 +262,7 @@ impl Transport {
             return Ok(answer);
         }
         let (head, body) = answer.into_parts();
-        Err(refusal(head.status, &head.headers, &whole(body, patience).await.unwrap_or_default()))
+        Err(response_error(head.status, &head.headers, &whole(body, timeout).await.unwrap_or_default()))
     }
 }
 
@@ -265,7 +275,7 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     /// Waits before the next attempt: 0.1 s, 0.2 s, … at most 5 s, with jitter. Gives the error back if there is no next one.
-    pub async fn pause(&mut self, transport: &Transport, error: Error) -> Result<()> {
+    pub async fn backoff(&mut self, transport: &Transport, error: Error) -> Result<()> {
         self.failed += 1;
         let is_silent = matches!(error.cause, Cause::Silent(_));
         self.silent += u32::from(is_silent || error.status() == Some(StatusCode::GATEWAY_TIMEOUT));
@@ -319,29 +329,29 @@ fn body(payload: Option<Payload>, progress: watch::Sender<()>) -> (u64, Body) {
         Some(Payload::File { file, length, .. }) => (file, length),
     };
     // The file was written a moment ago, so it is read from the kernel's cache, without a thread.
-    let pieces = (0..length).step_by(PIECE as usize).map(move |at| {
+    let pieces = (0..length).step_by(CHUNK_SIZE as usize).map(move |at| {
         progress.send_replace(());
-        let mut piece = vec![0; PIECE.min(length - at) as usize];
+        let mut piece = vec![0; CHUNK_SIZE.min(length - at) as usize];
         file.read_exact_at(&mut piece, at).map(|()| Bytes::from(piece))
     });
     (length, StreamBody::new(futures_util::stream::iter(pieces).map_ok(Frame::data)).boxed_unsync())
 }
 
 /// The next piece of a body; `None` at its end.
-pub(crate) async fn piece(
+pub(crate) async fn next_chunk(
     body: &mut Incoming,
-    patience: Duration,
+    timeout: Duration,
 ) -> std::result::Result<Option<Bytes>, Cause> {
-    let frame = tokio::time::timeout(patience, body.frame()).await.map_err(|_| Cause::Silent(patience))?;
+    let frame = tokio::time::timeout(timeout, body.frame()).await.map_err(|_| Cause::Silent(timeout))?;
     Ok(frame.transpose().map_err(connection)?.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-async fn whole(mut body: Incoming, patience: Duration) -> std::result::Result<Vec<u8>, Cause> {
+async fn whole(mut body: Incoming, timeout: Duration) -> std::result::Result<Vec<u8>, Cause> {
     let mut content = Vec::new();
-    while let Some(piece) = piece(&mut body, patience).await? {
+    while let Some(piece) = next_chunk(&mut body, timeout).await? {
         content.extend_from_slice(&piece);
-        if content.len() > LONGEST {
-            return Err(Cause::Protocol(format!("it is longer than {LONGEST} bytes")));
+        if content.len() > MAX_RESPONSE_SIZE {
+            return Err(Cause::Protocol(format!("it is longer than {MAX_RESPONSE_SIZE} bytes")));
         }
     }
     Ok(content)
@@ -363,7 +373,7 @@ fn connection(error: impl std::error::Error + Send + Sync + 'static) -> Cause {
 }
 
 /// Only code and message are taken. The rest of such a document may repeat the signed request.
-fn refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Cause {
+fn response_error(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Cause {
     let clean = |text: Option<String>| -> String {
         text.unwrap_or_default().chars().filter(|c| !c.is_control()).take(300).collect()
     };

@@ -23,13 +23,13 @@ use crate::transport::{Payload, Request};
 pub struct Writer {
     bucket: Bucket,
     key: String,
-    folder: PathBuf,
+    dir: PathBuf,
     length: u64,
     upload: Option<Multipart>,
     /// Of the parts that the server has.
     receipts: Vec<String>,
     /// The part after those.
-    leaving: Option<Leaving>,
+    in_flight: Option<InFlightPart>,
     /// The part after that.
     filling: Option<Part>,
     runtime: tokio::runtime::Handle,
@@ -53,7 +53,7 @@ impl Part {
 }
 
 #[derive(Debug)]
-struct Leaving {
+struct InFlightPart {
     part: Part,
     /// None after a failure.
     sending: Option<AbortOnDropHandle<Result<String>>>,
@@ -67,9 +67,9 @@ fn part_size(first: u64, before: usize) -> u64 {
 
 impl Writer {
     /// A writer for a key, which keeps up to two parts in a folder.
-    pub fn new(bucket: &Bucket, key: String, folder: PathBuf, runtime: tokio::runtime::Handle) -> Writer {
-        let (upload, receipts, leaving, filling) = Default::default();
-        Writer { bucket: bucket.clone(), key, folder, length: 0, upload, receipts, leaving, filling, runtime }
+    pub fn new(bucket: &Bucket, key: String, dir: PathBuf, runtime: tokio::runtime::Handle) -> Writer {
+        let (upload, receipts, in_flight, filling) = Default::default();
+        Writer { bucket: bucket.clone(), key, dir, length: 0, upload, receipts, in_flight, filling, runtime }
     }
 
     /// How many bytes it has taken.
@@ -97,16 +97,16 @@ impl Writer {
     /// Takes the first of these bytes, at least one, and says how many. After an error it has taken none. The file is
     /// written by the calling thread.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        if self.room() == 0 {
+        if self.remaining_capacity() == 0 {
             self.pass_on().await?;
         }
-        let count = usize::try_from(self.room()).unwrap_or(usize::MAX).min(bytes.len());
+        let count = usize::try_from(self.remaining_capacity()).unwrap_or(usize::MAX).min(bytes.len());
         self.spool(&bytes[..count]).map_err(|error| self.failed(Cause::Spool(error)))?;
         Ok(count)
     }
 
-    fn room(&self) -> u64 {
-        let before = self.receipts.len() + usize::from(self.leaving.is_some());
+    fn remaining_capacity(&self) -> u64 {
+        let before = self.receipts.len() + usize::from(self.in_flight.is_some());
         let filled = self.filling.as_ref().map_or(0, |part| part.length);
         part_size(self.bucket.transport.address.part_size, before) - filled
     }
@@ -115,7 +115,7 @@ impl Writer {
         let part = match &mut self.filling {
             Some(part) => part,
             none => {
-                let file = Arc::new(tempfile::tempfile_in(&self.folder)?);
+                let file = Arc::new(tempfile::tempfile_in(&self.dir)?);
                 none.insert(Part { file, length: 0, md5: Md5::new() })
             }
         };
@@ -136,9 +136,9 @@ impl Writer {
             Some(upload) => upload.clone(),
             None => self.upload.insert(self.bucket.begin(&self.key).await?).clone(),
         };
-        self.land(&upload).await?;
+        self.await_part(&upload).await?;
         let filled = self.filling.take();
-        self.leaving = filled.map(|part| Leaving { sending: Some(self.send(&upload, &part)), part });
+        self.in_flight = filled.map(|part| InFlightPart { sending: Some(self.send(&upload, &part)), part });
         Ok(())
     }
 
@@ -151,12 +151,12 @@ impl Writer {
     }
 
     /// Waits until the server has the part that is leaving.
-    async fn land(&mut self, upload: &Multipart) -> Result<()> {
-        let sending = self.leaving.as_mut().and_then(|leaving| leaving.sending.take());
-        let Some(leaving) = &self.leaving else { return Ok(()) };
+    async fn await_part(&mut self, upload: &Multipart) -> Result<()> {
+        let sending = self.in_flight.as_mut().and_then(|leaving| leaving.sending.take());
+        let Some(leaving) = &self.in_flight else { return Ok(()) };
         let sent = sending.unwrap_or_else(|| self.send(upload, &leaving.part)).await;
         self.receipts.push(sent.map_err(|error| self.failed(Cause::Connection(Box::new(error))))??);
-        self.leaving = None;
+        self.in_flight = None;
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl Writer {
             return self.bucket.transport.call(&request).await.map(drop);
         };
         self.pass_on().await?;
-        self.land(&upload).await?;
+        self.await_part(&upload).await?;
         self.bucket.complete(&upload, &self.receipts, self.length).await?;
         self.upload = None;
         Ok(())
@@ -176,7 +176,7 @@ impl Writer {
 
     /// Frees what the server has of an unfinished object. Dropping the writer does the same in the background.
     pub async fn abort(mut self) {
-        self.leaving = None;
+        self.in_flight = None;
         if let Some(upload) = self.upload.take() {
             self.bucket.abandon(&upload).await;
         }

@@ -1,7 +1,7 @@
 //! The files that the Debian package and the archive have in common.
 
 use super::tree::{self, Tree};
-use super::{Source, date, materials};
+use super::{Source, date, sbom};
 use crate::{Outcome, printed, root};
 use std::path::Path;
 use std::process::Command;
@@ -30,7 +30,7 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     tree.write("lib/sysusers.d/gantry.conf", given("sysusers.conf")?)?;
     tree.write("share/doc/gantry/examples/daemon.json", given("daemon.json")?)?;
     tree.write("share/doc/gantry/install.md", tree::read(&root().join("docs/install.md"))?)?;
-    let parts = materials::Materials::find()?;
+    let parts = sbom::Sbom::find()?;
     tree.write(
         "share/gantry/gantry.cdx.json",
         parts.cyclonedx(&source.version, &date(source.epoch, "+%FT%TZ")?),

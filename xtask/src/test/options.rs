@@ -1,6 +1,6 @@
 //! The command line of `cargo xtask test`, and its translation to nextest's.
 
-use super::results::Listed;
+use super::results::ListedTest;
 use crate::{Outcome, shell_quote};
 
 /// A fixed set of tests.
@@ -27,7 +27,7 @@ enum Filter {
 }
 
 impl Filter {
-    fn matches(&self, test: &Listed) -> bool {
+    fn matches(&self, test: &ListedTest) -> bool {
         match self {
             Self::Area(area) if test.package == "acceptance" => test.name.starts_with(&format!("{area}::")),
             Self::Area(area) => test.package == format!("gantry-{area}"),
@@ -141,7 +141,7 @@ impl Options {
     }
 
     /// Fails if one of the filters matches no test, so that a typo cannot go unnoticed beside another filter.
-    pub fn check_matches(&self, listed: &[Listed]) -> Outcome {
+    pub fn check_matches(&self, listed: &[ListedTest]) -> Outcome {
         let unmatched = self.filters.iter().find(|filter| !listed.iter().any(|test| filter.matches(test)));
         let hint = if self.tier == Tier::Full { "" } else { " in this tier (--full has more tests)" };
         match unmatched {
@@ -175,8 +175,8 @@ mod tests {
         Options::parse(&args.iter().map(|&arg| arg.to_owned()).collect::<Vec<_>>())
     }
 
-    fn listed(package: &str, name: &str) -> Listed {
-        Listed { package: package.to_owned(), name: name.to_owned(), skipped: false, in_shard: true }
+    fn listed(package: &str, name: &str) -> ListedTest {
+        ListedTest { package: package.to_owned(), name: name.to_owned(), skipped: false, in_shard: true }
     }
 
     #[test]

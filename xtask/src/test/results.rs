@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// A test of the tier that matches the filters.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedTest {
     pub package: String,
     pub name: String,
     /// It is marked as ignored. The name of a system test then ends with the reason.
@@ -14,7 +14,7 @@ pub struct Listed {
 }
 
 /// Reads the output of `cargo nextest list --message-format json`.
-pub fn parse_list(json: &str) -> Result<Vec<Listed>, String> {
+pub fn parse_list(json: &str) -> Result<Vec<ListedTest>, String> {
     let list: Value = serde_json::from_str(json).map_err(|e| format!("read nextest's list of tests: {e}"))?;
     let mut listed = Vec::new();
     for suite in list["rust-suites"].as_object().into_iter().flat_map(|suites| suites.values()) {
@@ -22,7 +22,7 @@ pub fn parse_list(json: &str) -> Result<Vec<Listed>, String> {
             let in_shard = test["filter-match"]["status"] == "matches";
             if in_shard || test["filter-match"]["reason"] == "partition" {
                 let package = suite["package-name"].as_str().unwrap_or_default().to_owned();
-                listed.push(Listed {
+                listed.push(ListedTest {
                     package,
                     name: name.clone(),
                     skipped: test["ignored"] == true,

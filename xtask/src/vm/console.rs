@@ -7,10 +7,10 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// The beginning of the guest's last line. The number of failed programs follows.
-const VERDICT: &str = "gantry-vm: failed programs: ";
+const RESULT_PREFIX: &str = "gantry-vm: failed programs: ";
 
 /// How many lines of output an error contains.
-const TAIL: usize = 40;
+const TAIL_LINES: usize = 40;
 
 /// Prints the output of the machine until it stops. Fails unless the machine reports within the time limit
 /// that no program failed.
@@ -36,7 +36,7 @@ pub fn watch(mut machine: Child, limit: Duration) -> Outcome {
 
 fn listen(lines: &mpsc::Receiver<String>, deadline: Instant) -> Outcome {
     let mut all: Vec<String> = Vec::new();
-    let tail = |all: &[String]| all[all.len().saturating_sub(TAIL)..].join("\n");
+    let tail = |all: &[String]| all[all.len().saturating_sub(TAIL_LINES)..].join("\n");
     loop {
         match lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             Ok(line) => {
@@ -58,7 +58,7 @@ fn ran_no_test(all: &[String]) -> bool {
 }
 
 fn verdict(all: &[String], tail: &str) -> Outcome {
-    match all.iter().find_map(|line| line.strip_prefix(VERDICT)) {
+    match all.iter().find_map(|line| line.strip_prefix(RESULT_PREFIX)) {
         Some("0") if ran_no_test(all) => Err("the filter matches no test".to_owned()),
         Some("0") => Ok(()),
         Some(count) => Err(format!("{count} test programs failed in the virtual machine")),
@@ -76,7 +76,7 @@ mod tests {
             |lines: &[&str]| verdict(&lines.iter().map(|l| (*l).to_owned()).collect::<Vec<_>>(), "tail");
         assert!(said(&["test a ... ok", "gantry-vm: failed programs: 0"]).is_ok());
         assert!(said(&["gantry-vm: failed programs: 2"]).is_err());
-        assert!(said(&["Kernel panic"]).is_err_and(|why| why.contains("tail")));
+        assert!(said(&["Kernel panic"]).is_err_and(|reason| reason.contains("tail")));
     }
 
     #[test]
@@ -85,6 +85,6 @@ mod tests {
             std::process::Command::new("sleep").arg("600").stdout(std::process::Stdio::piped()).spawn();
         let machine = machine.unwrap_or_else(|e| panic!("start sleep: {e}"));
         let outcome = watch(machine, Duration::from_millis(50));
-        assert!(outcome.is_err_and(|why| why.contains("in time")));
+        assert!(outcome.is_err_and(|reason| reason.contains("in time")));
     }
 }

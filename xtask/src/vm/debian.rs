@@ -123,7 +123,7 @@ const LINKS: &[(&str, &str)] = &[
 ];
 
 /// Directories with documentation and translations, which no guest reads.
-const UNREAD: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man", "usr/share/info"];
+const EXCLUDED_DIRS: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man", "usr/share/info"];
 
 /// Path of the disk. It is created unless an earlier run has done so. Writes of the guests are discarded.
 pub fn disk(directory: &Path) -> Result<PathBuf, String> {
@@ -164,7 +164,7 @@ fn finish(tree: &Path) -> Outcome {
         let path = tree.join(name);
         std::os::unix::fs::symlink(target, &path).map_err(|e| format!("link {}: {e}", path.display()))?;
     }
-    for name in UNREAD {
+    for name in EXCLUDED_DIRS {
         let path = tree.join(name);
         std::fs::remove_dir_all(&path).map_err(|e| format!("remove {}: {e}", path.display()))?;
     }

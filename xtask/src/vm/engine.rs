@@ -40,7 +40,7 @@ pub const MODULES: &[&str] = &[
 ];
 
 /// What the engine calls, with the modes that Debian gives them.
-const CALLED: [(&str, u32); 4] = [
+const EXTERNAL_PROGRAMS: [(&str, u32); 4] = [
     ("/usr/sbin/apparmor_parser", 0o755),
     ("/usr/bin/pasta", 0o755),
     ("/usr/bin/newuidmap", 0o4755),
@@ -65,7 +65,7 @@ pub fn pack(archive: &mut Archive, guest: &Guest, directory: &Path) -> Outcome {
     for name in ["gantry", "gantry-runtime"] {
         archive.copy(&format!("/usr/bin/{name}"), &directory.join(name))?;
     }
-    for (path, mode) in CALLED {
+    for (path, mode) in EXTERNAL_PROGRAMS {
         archive.file(path, mode, &std::fs::read(path).map_err(|e| format!("read {path}: {e}"))?);
         libraries.extend(self::libraries(Path::new(path))?);
     }

@@ -12,13 +12,13 @@ pub enum Root {
     /// A disk with Debian's packages.
     Debian {
         /// The first process.
-        first: First,
+        first: Init,
     },
 }
 
 /// The first process of a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum First {
+pub enum Init {
     /// The script that runs the programs.
     Script,
     /// systemd, which starts that script as a unit.
@@ -27,7 +27,7 @@ pub enum First {
 
 /// The security module that a guest's kernel uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Module {
+pub enum SecurityModule {
     /// AppArmor, with the profiles of [`super::PROFILES`].
     AppArmor,
     /// SELinux, with the policy of policy.cil.
@@ -46,7 +46,7 @@ pub struct Guest {
     /// Its root file system.
     pub root: Root,
     /// Its security module.
-    pub module: Module,
+    pub module: SecurityModule,
     /// Kernel modules that this guest does not load.
     pub without: &'static [&'static str],
     /// Time limit. It is several times what the guest needs on an idle machine with two cores.
@@ -59,7 +59,7 @@ pub const GUESTS: &[Guest] = &[
         name: "runtime",
         programs: &["guest", "runtime"],
         root: Root::Memory,
-        module: Module::AppArmor,
+        module: SecurityModule::AppArmor,
         // Without BFQ, the iocost controller handles the weights of disks.
         without: &["block/bfq"],
         limit: Duration::from_secs(900),
@@ -68,7 +68,7 @@ pub const GUESTS: &[Guest] = &[
         name: "oci",
         programs: &["oci"],
         root: Root::Memory,
-        module: Module::None,
+        module: SecurityModule::None,
         without: &[],
         limit: Duration::from_secs(1800),
     },
@@ -76,7 +76,7 @@ pub const GUESTS: &[Guest] = &[
         name: "selinux",
         programs: &["selinux"],
         root: Root::Memory,
-        module: Module::SeLinux,
+        module: SecurityModule::SeLinux,
         without: &[],
         limit: Duration::from_secs(120),
     },
@@ -84,7 +84,7 @@ pub const GUESTS: &[Guest] = &[
         name: "engine",
         programs: &[],
         root: Root::Engine,
-        module: Module::AppArmor,
+        module: SecurityModule::AppArmor,
         without: &[],
         limit: Duration::from_secs(600),
     },
@@ -92,7 +92,7 @@ pub const GUESTS: &[Guest] = &[
         name: "engine-classes",
         programs: &[],
         root: Root::Engine,
-        module: Module::None,
+        module: SecurityModule::None,
         without: &[],
         limit: Duration::from_secs(600),
     },
@@ -100,23 +100,23 @@ pub const GUESTS: &[Guest] = &[
         name: "engine-selinux",
         programs: &[],
         root: Root::Engine,
-        module: Module::SeLinux,
+        module: SecurityModule::SeLinux,
         without: &[],
         limit: Duration::from_secs(600),
     },
     Guest {
         name: "checkpoint",
         programs: &["checkpoint"],
-        root: Root::Debian { first: First::Script },
-        module: Module::None,
+        root: Root::Debian { first: Init::Script },
+        module: SecurityModule::None,
         without: &[],
         limit: Duration::from_secs(300),
     },
     Guest {
         name: "systemd",
         programs: &["systemd"],
-        root: Root::Debian { first: First::Systemd },
-        module: Module::None,
+        root: Root::Debian { first: Init::Systemd },
+        module: SecurityModule::None,
         without: &[],
         limit: Duration::from_secs(300),
     },
@@ -126,15 +126,15 @@ impl Guest {
     /// The kernel's command line.
     pub fn kernel_line(&self) -> String {
         let module = match self.module {
-            Module::AppArmor => "apparmor=1 security=apparmor",
-            Module::SeLinux => "security=selinux selinux=1",
-            Module::None => "apparmor=0 lsm=",
+            SecurityModule::AppArmor => "apparmor=1 security=apparmor",
+            SecurityModule::SeLinux => "security=selinux selinux=1",
+            SecurityModule::None => "apparmor=0 lsm=",
         };
         // The kernel passes parameters that it does not know to the first process, as environment variables.
         let root = match self.root {
             Root::Memory | Root::Engine => "guest_root=memory",
-            Root::Debian { first: First::Script } => "guest_root=disk guest_first=/sbin-init",
-            Root::Debian { first: First::Systemd } => {
+            Root::Debian { first: Init::Script } => "guest_root=disk guest_first=/sbin-init",
+            Root::Debian { first: Init::Systemd } => {
                 "guest_root=disk guest_first=/lib/systemd/systemd systemd.unit=gantry-vm.service systemd.firstboot=off \
                  systemd.show_status=0 systemd.log_target=console"
             }

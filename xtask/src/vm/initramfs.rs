@@ -15,7 +15,7 @@ pub struct Archive {
 }
 
 const REGULAR: u32 = 0o100_000;
-const FOLDER: u32 = 0o040_000;
+const DIR: u32 = 0o040_000;
 
 impl Archive {
     /// Creates an empty archive.
@@ -28,7 +28,7 @@ impl Archive {
         let name = path.trim_start_matches('/');
         for (end, _) in name.match_indices('/') {
             if self.directories.insert(name[..end].to_owned()) {
-                self.entry(&name[..end], FOLDER | 0o755, &[]);
+                self.entry(&name[..end], DIR | 0o755, &[]);
             }
         }
         self.entry(name, REGULAR | mode, content);

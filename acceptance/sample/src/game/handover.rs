@@ -3,7 +3,7 @@
 //! The stream has the counter and the number of clients. Batches of clients follow: the length of their records, with their
 //! descriptors attached, and then the records.
 
-use super::World;
+use super::GameState;
 use super::client::Client;
 use rustix::net::{self, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
@@ -17,35 +17,35 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The most descriptors in one message (unix(7), SCM_MAX_FD).
-const BATCH: usize = 253;
+const MAX_FDS_PER_MESSAGE: usize = 253;
 /// How long the old program waits by itself. Gantry gives up sooner, unless its daemon is dead.
-const PATIENCE: Duration = Duration::from_secs(15);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often it looks for the outcome meanwhile.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of moves of a client that is no player.
 const NO_PLAYER: u64 = u64::MAX;
 
-fn is_taken(folder: &Path) -> bool {
-    fs::read_link(folder.join("outcome")).is_ok_and(|outcome| outcome == Path::new("taken"))
+fn is_taken(dir: &Path) -> bool {
+    fs::read_link(dir.join("outcome")).is_ok_and(|outcome| outcome == Path::new("taken"))
 }
 
 /// The new side: the world of the predecessor, or a new one. `adopt` is called for each client.
-pub fn take(adopt: impl Fn(&Client) -> io::Result<()>) -> io::Result<World> {
-    let folder = std::env::var_os("GANTRY_HANDOVER").map(PathBuf::from);
+pub fn take(adopt: impl Fn(&Client) -> io::Result<()>) -> io::Result<GameState> {
+    let dir = std::env::var_os("GANTRY_HANDOVER").map(PathBuf::from);
     // After `docker restart` the hand-over is long over.
-    let Some(folder) = folder.filter(|folder| folder.exists() && !is_taken(folder)) else {
-        return Ok(World::default());
+    let Some(dir) = dir.filter(|dir| dir.exists() && !is_taken(dir)) else {
+        return Ok(GameState::default());
     };
-    let listener = UnixListener::bind(folder.join("socket"))?;
-    fs::set_permissions(folder.join("socket"), Permissions::from_mode(0o666))?;
+    let listener = UnixListener::bind(dir.join("socket"))?;
+    fs::set_permissions(dir.join("socket"), Permissions::from_mode(0o666))?;
     trouble("ready");
-    File::create(folder.join("ready"))?;
+    File::create(dir.join("ready"))?;
     let (stream, _) = listener.accept()?;
     let world = receive(&stream)?;
     world.clients.values().try_for_each(adopt)?;
     trouble("taken");
     // This fails if somebody has given up. Then the clients belong to the old program, and must not be touched.
-    symlink("taken", folder.join("outcome"))?;
+    symlink("taken", dir.join("outcome"))?;
     Ok(world)
 }
 
@@ -56,35 +56,35 @@ fn trouble(step: &str) {
         std::process::exit(3);
     }
     while is_at("WAIT_BEFORE") && !Path::new("/tmp/go").exists() {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// The old side. Returns whether the successor has taken the world. If not, this program goes on as if nothing had happened.
-pub fn give(world: &World) -> bool {
-    let Ok(folder) = fs::canonicalize("/run/handover/next") else { return false };
+pub fn give(world: &GameState) -> bool {
+    let Ok(dir) = fs::canonicalize("/run/handover/next") else { return false };
     // `next` leads to the program's own hand-over until there is a successor.
-    if !folder.join("ready").exists() || folder.join("outcome").is_symlink() {
+    if !dir.join("ready").exists() || dir.join("outcome").is_symlink() {
         return false;
     }
-    if let Err(error) = send_and_wait(world, &folder) {
+    if let Err(error) = send_and_wait(world, &dir) {
         eprintln!("sample-server: hand over: {error}");
     }
     // If this fails, there is an outcome already.
-    let _ = symlink("kept", folder.join("outcome"));
-    is_taken(&folder)
+    let _ = symlink("kept", dir.join("outcome"));
+    is_taken(&dir)
 }
 
-fn send_and_wait(world: &World, folder: &Path) -> io::Result<()> {
-    let mut stream = UnixStream::connect(folder.join("socket"))?;
+fn send_and_wait(world: &GameState, dir: &Path) -> io::Result<()> {
+    let mut stream = UnixStream::connect(dir.join("socket"))?;
     stream.set_write_timeout(Some(Duration::from_secs(1)))?;
-    stream.set_read_timeout(Some(LOOK))?;
+    stream.set_read_timeout(Some(POLL_INTERVAL))?;
     let clients: Vec<&Client> = world.clients.values().collect();
     stream.write_all(&[world.counter, clients.len() as u64].map(u64::to_le_bytes).concat())?;
-    clients.chunks(BATCH).try_for_each(|batch| send_batch(&stream, batch))?;
-    File::create(folder.join("done"))?;
+    clients.chunks(MAX_FDS_PER_MESSAGE).try_for_each(|batch| send_batch(&stream, batch))?;
+    File::create(dir.join("done"))?;
     let begun = Instant::now();
-    while folder.exists() && !folder.join("outcome").is_symlink() && begun.elapsed() < PATIENCE {
+    while dir.exists() && !dir.join("outcome").is_symlink() && begun.elapsed() < HANDOVER_TIMEOUT {
         // The successor closes the stream when it has the world, or when it dies.
         match stream.read(&mut [0]) {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
@@ -102,7 +102,7 @@ fn send_batch(mut stream: &UnixStream, batch: &[&Client]) -> io::Result<()> {
         records.extend_from_slice(&client.input);
     }
     let fds: Vec<BorrowedFd<'_>> = batch.iter().map(|client| client.stream.as_fd()).collect();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(BATCH))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS_PER_MESSAGE))];
     let mut attached = SendAncillaryBuffer::new(&mut space);
     attached.push(SendAncillaryMessage::ScmRights(&fds));
     let length = (records.len() as u64).to_le_bytes();
@@ -110,12 +110,12 @@ fn send_batch(mut stream: &UnixStream, batch: &[&Client]) -> io::Result<()> {
     stream.write_all(&records)
 }
 
-fn receive(mut stream: &UnixStream) -> io::Result<World> {
+fn receive(mut stream: &UnixStream) -> io::Result<GameState> {
     let (counter, count) = (number(&mut stream)?, number(&mut stream)? as usize);
-    let mut world = World { counter, ..World::default() };
+    let mut world = GameState { counter, ..GameState::default() };
     world.clients.reserve(count);
     while world.clients.len() < count {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(BATCH))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS_PER_MESSAGE))];
         let (mut attached, mut length) = (RecvAncillaryBuffer::new(&mut space), [0; 8]);
         let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::WAITALL;
         net::recvmsg(stream, &mut [IoSliceMut::new(&mut length)], &mut attached, flags)?;

@@ -6,10 +6,10 @@ use std::io;
 pub const TEXT: u8 = 1;
 pub const CLOSE: u8 = 8;
 /// The longest message whose length fits into the second byte of its frame.
-const SHORT: usize = 125;
+const MAX_SHORT_PAYLOAD: usize = 125;
 
 /// The answer to the request with this key.
-pub fn welcome(key: &str) -> String {
+pub fn handshake_response(key: &str) -> String {
     let digest = sha1(format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11").as_bytes());
     let accept = base64::engine::general_purpose::STANDARD.encode(digest);
     format!(
@@ -21,7 +21,7 @@ pub fn welcome(key: &str) -> String {
 pub fn take_frame(input: &mut Vec<u8>) -> io::Result<Option<u8>> {
     let [first, second, ..] = input[..] else { return Ok(None) };
     let length = usize::from(second & 0x7f);
-    if length > SHORT {
+    if length > MAX_SHORT_PAYLOAD {
         return Err(io::Error::other("the message is too long"));
     }
     // Two bytes of head and four of mask come first.
@@ -34,7 +34,7 @@ pub fn take_frame(input: &mut Vec<u8>) -> io::Result<Option<u8>> {
 
 /// The frame of a short text.
 pub fn text(text: &str) -> Vec<u8> {
-    let text = &text.as_bytes()[..text.len().min(SHORT)];
+    let text = &text.as_bytes()[..text.len().min(MAX_SHORT_PAYLOAD)];
     [&[0x80 | TEXT, text.len() as u8], text].concat()
 }
 

@@ -12,9 +12,8 @@ pub fn make(bundle: &Path, args: &[&str]) -> Result<(), String> {
     for name in ["busybox", "true", "sh", "sleep"] {
         std::fs::copy("/bin/busybox", bin.join(name)).map_err(|e| format!("copy busybox: {e}"))?;
     }
-    for folder in ["proc", "sys", "dev"] {
-        std::fs::create_dir_all(bundle.join("rootfs").join(folder))
-            .map_err(|e| format!("make {folder}: {e}"))?;
+    for dir in ["proc", "sys", "dev"] {
+        std::fs::create_dir_all(bundle.join("rootfs").join(dir)).map_err(|e| format!("make {dir}: {e}"))?;
     }
     let spec = Command::new("/usr/sbin/runc").arg("spec").current_dir(bundle).output();
     spec.map_err(|e| format!("run runc spec: {e}"))?;

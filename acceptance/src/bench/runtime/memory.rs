@@ -90,11 +90,11 @@ const MONITORS: usize = 10;
 
 /// Private memory of each monitor, without its container, in KiB.
 fn monitors(runtime: &Runtime, bundle: &str) -> Result<u64, String> {
-    let folder = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
+    let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
     let mut monitors = Vec::new();
     let mut measured = Ok(0);
     for number in 0..MONITORS {
-        match Monitor::start(runtime, bundle, folder.path(), &format!("{}-{number}", id("monitor"))) {
+        match Monitor::start(runtime, bundle, dir.path(), &format!("{}-{number}", id("monitor"))) {
             Ok(monitor) => monitors.push(monitor),
             Err(error) => measured = Err(error),
         }
@@ -117,20 +117,20 @@ struct Monitor {
 }
 
 impl Monitor {
-    fn start(runtime: &Runtime, bundle: &str, folder: &Path, id: &str) -> Result<Monitor, String> {
-        let folder = folder.join(id);
+    fn start(runtime: &Runtime, bundle: &str, dir: &Path, id: &str) -> Result<Monitor, String> {
+        let dir = dir.join(id);
         let config = serde_json::json!({
             "id": id,
             "kind": {"container": {"bundle": bundle}},
             "runtime": {"own": {"root": runtime.root}},
-            "log": {"json_file": {"path": folder.join("log"), "max_size": 0, "max_file": 1}},
+            "log": {"json_file": {"path": dir.join("log"), "max_size": 0, "max_file": 1}},
         });
-        std::fs::create_dir(&folder)
-            .and_then(|()| std::fs::write(folder.join("monitor.json"), config.to_string()))
+        std::fs::create_dir(&dir)
+            .and_then(|()| std::fs::write(dir.join("monitor.json"), config.to_string()))
             .map_err(|e| format!("write monitor.json: {e}"))?;
         let mut child = Command::new(&runtime.program)
             .arg("monitor")
-            .arg(&folder)
+            .arg(&dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Read, Write};
 
 /// Longer bodies are thrown away.
-const KEPT: u64 = 4096;
+const MAX_BODY_BYTES: u64 = 4096;
 
 /// A message that was read to its end.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Message {
         let mut message = Message { words, headers, length: 0, body: Vec::new() };
         message.length = message.header("content-length").parse().unwrap_or(0);
         let mut body = link.take(message.length);
-        (&mut body).take(KEPT).read_to_end(&mut message.body)?;
+        (&mut body).take(MAX_BODY_BYTES).read_to_end(&mut message.body)?;
         while body.limit() > 0 {
             match body.fill_buf()?.len() {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),

@@ -12,41 +12,41 @@ const DOCKER: &str = "src/github.com/docker/docker";
 
 /// moby's folder `integration`. Each of these packages has its tests in the program `tests`.
 pub fn compiled(packages: &[&str]) -> PathBuf {
-    let folder = fixtures::cached("moby", &format!("{packages:?} {GO}"), |folder| {
+    let dir = fixtures::cached("moby", &format!("{packages:?} {GO}"), |dir| {
         let libraries: Vec<&str> = GO.lines().collect();
         let tree = forky::unpacked("go", &libraries);
-        std::fs::create_dir(folder).unwrap_or_else(|e| panic!("create {}: {e}", folder.display()));
-        unpack(folder);
+        std::fs::create_dir(dir).unwrap_or_else(|e| panic!("create {}: {e}", dir.display()));
+        unpack(dir);
         for package in packages {
-            compile(&tree, folder, package);
+            compile(&tree, dir, package);
             println!("  moby: {package} is compiled");
         }
     });
-    folder.join(DOCKER).join("integration")
+    dir.join(DOCKER).join("integration")
 }
 
-fn unpack(folder: &Path) {
-    forky::source("docker.io", folder);
-    let series = std::fs::read_to_string(folder.join("debian/patches/series")).expect("Debian's patches");
+fn unpack(dir: &Path) {
+    forky::source("docker.io", dir);
+    let series = std::fs::read_to_string(dir.join("debian/patches/series")).expect("Debian's patches");
     // These fit the engine to Debian's libraries. Those against failures to build (FTBFS) are for other processors.
     for patch in series.lines().filter(|name| name.starts_with("engine-") && !name.contains("ftbfs")) {
         let patch = format!("--input=debian/patches/{patch}");
-        wait::stdout(Command::new("patch").args(["--strip=1", &patch]).current_dir(folder));
+        wait::stdout(Command::new("patch").args(["--strip=1", &patch]).current_dir(dir));
     }
-    let place = folder.join(DOCKER);
+    let place = dir.join(DOCKER);
     std::fs::create_dir_all(&place)
-        .and_then(|()| std::fs::rename(folder.join("engine"), &place))
+        .and_then(|()| std::fs::rename(dir.join("engine"), &place))
         .unwrap_or_else(|e| panic!("make {}: {e}", place.display()));
 }
 
-fn compile(tree: &Path, folder: &Path, package: &str) {
+fn compile(tree: &Path, dir: &Path, package: &str) {
     let mut go = Command::new(tree.join(GO_ROOT).join("bin/go"));
     // Without optimisation and symbols, because each test runs once.
     go.args(["test", "-c", "-o", "tests", "-vet=off", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]);
-    go.env("GOPATH", format!("{}:{}", folder.display(), tree.join("usr/share/gocode").display()));
-    go.env("GOROOT", tree.join(GO_ROOT)).env("GOCACHE", folder.join("cache"));
+    go.env("GOPATH", format!("{}:{}", dir.display(), tree.join("usr/share/gocode").display()));
+    go.env("GOROOT", tree.join(GO_ROOT)).env("GOCACHE", dir.join("cache"));
     go.envs([("GO111MODULE", "off"), ("CGO_ENABLED", "0"), ("GOFLAGS", ""), ("GOGC", "400")]);
     // The first package takes minutes, which is more than other commands get.
-    let status = go.current_dir(folder.join(DOCKER).join("integration").join(package)).status();
+    let status = go.current_dir(dir.join(DOCKER).join("integration").join(package)).status();
     assert!(status.as_ref().is_ok_and(|status| status.success()), "compile moby's {package}: {status:?}");
 }

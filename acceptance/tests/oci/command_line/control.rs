@@ -5,8 +5,8 @@ use std::fs;
 use serde_json::json;
 
 use crate::oci::bundle::{Bundle, await_value};
-use crate::oci::lab::{Lab, Layout};
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::{Fixture, Layout};
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -36,13 +36,13 @@ pub const PROPERTIES: &[Property] = &[
     property("command/update/bad", "resources that are not JSON are refused", update_bad),
 ];
 
-fn waiting(lab: &Lab) -> Bundle {
+fn waiting(lab: &Fixture) -> Bundle {
     let mut bundle = lab.bundle();
     bundle.waiting(&[]);
     bundle
 }
 
-fn pause(lab: &Lab) {
+fn pause(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["pause", &bundle.id]).ok();
     assert_eq!(bundle.state()["status"], "paused");
@@ -56,20 +56,20 @@ fn pause(lab: &Lab) {
     assert!(!bundle.printed().contains("signal"), "it runs");
 }
 
-fn pause_stopped(lab: &Lab) {
+fn pause_stopped(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.end();
     bundle.runtime(&["pause", &bundle.id]).refused();
 }
 
-fn pause_twice(lab: &Lab) {
+fn pause_twice(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["pause", &bundle.id]).ok();
     bundle.runtime(&["pause", &bundle.id]).refused();
     assert_eq!(bundle.state()["status"], "paused");
 }
 
-fn resume(lab: &Lab) {
+fn resume(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["pause", &bundle.id]).ok();
     bundle.runtime(&["kill", &bundle.id, "HUP"]).ok();
@@ -78,20 +78,20 @@ fn resume(lab: &Lab) {
     await_value("the signal", || bundle.printed().contains("\"signal\":1").then_some(()));
 }
 
-fn resume_running(lab: &Lab) {
+fn resume_running(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["resume", &bundle.id]).refused();
     assert_eq!(bundle.state()["status"], "running");
 }
 
-fn kill_paused(lab: &Lab) {
+fn kill_paused(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["pause", &bundle.id]).ok();
     bundle.runtime(&["kill", &bundle.id, "KILL"]).ok();
     bundle.await_status("stopped");
 }
 
-fn kill_all(lab: &Lab) {
+fn kill_all(lab: &Fixture) {
     let bundle = waiting(lab);
     let file = bundle.beside("pid").to_string_lossy().into_owned();
     bundle.exec(&["--detach", "--pid-file", &file], &["/probe", "wait"]).ok();
@@ -102,7 +102,7 @@ fn kill_all(lab: &Lab) {
     bundle.await_status("stopped");
 }
 
-fn kill_host_pid(lab: &Lab) {
+fn kill_host_pid(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.without_namespace("pid");
     bundle.config["process"]["args"] =
@@ -119,26 +119,26 @@ fn kill_host_pid(lab: &Lab) {
     crate::oci::receiver::await_readable(&pidfd, "the end of the other process");
 }
 
-fn delete_force(lab: &Lab) {
+fn delete_force(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["delete", "--force", &bundle.id]).ok();
     assert!(bundle.state().is_null());
     assert!(!lab.cgroup("pids", &bundle.id).exists());
 }
 
-fn force_missing(lab: &Lab) {
+fn force_missing(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.runtime(&["delete", "--force", &bundle.id]).ok();
 }
 
-fn delete_created(lab: &Lab) {
+fn delete_created(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["wait"]).create().ok();
     bundle.runtime(&["delete", &bundle.id]).ok();
     assert!(bundle.state().is_null());
 }
 
-fn limit(lab: &Lab, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
+fn limit(lab: &Fixture, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
     let path = match lab.layout {
         Layout::V1 => lab.cgroup(v1.0, &bundle.id).join(v1.1),
         Layout::V2 => lab.cgroup("", &bundle.id).join(v2),
@@ -149,15 +149,15 @@ fn limit(lab: &Lab, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
         .to_owned()
 }
 
-fn memory(lab: &Lab, bundle: &Bundle) -> String {
+fn memory(lab: &Fixture, bundle: &Bundle) -> String {
     limit(lab, bundle, ("memory", "memory.limit_in_bytes"), "memory.max")
 }
 
-fn pids(lab: &Lab, bundle: &Bundle) -> String {
+fn pids(lab: &Fixture, bundle: &Bundle) -> String {
     limit(lab, bundle, ("pids", "pids.max"), "pids.max")
 }
 
-fn update_options(lab: &Lab) {
+fn update_options(lab: &Fixture) {
     let bundle = waiting(lab);
     let options =
         ["--memory", "67108864", "--pids-limit", "44", "--cpu-quota", "30000", "--cpu-period", "60000"];
@@ -168,7 +168,7 @@ fn update_options(lab: &Lab) {
     assert!(matches!(quota.as_str(), "30000" | "30000 60000"), "{quota}");
 }
 
-fn update_file(lab: &Lab) {
+fn update_file(lab: &Fixture) {
     let bundle = waiting(lab);
     let file = bundle.beside("resources.json");
     fs::write(&file, json!({ "memory": { "limit": 50_331_648 }, "pids": { "limit": 33 } }).to_string())
@@ -178,7 +178,7 @@ fn update_file(lab: &Lab) {
     assert_eq!(pids(lab, &bundle), "33");
 }
 
-fn update_stdin(lab: &Lab) {
+fn update_stdin(lab: &Fixture) {
     let bundle = waiting(lab);
     let file = bundle.beside("resources.json");
     fs::write(&file, json!({ "pids": { "limit": 22 } }).to_string()).unwrap();
@@ -187,7 +187,7 @@ fn update_stdin(lab: &Lab) {
     assert_eq!(pids(lab, &bundle), "22");
 }
 
-fn update_keeps(lab: &Lab) {
+fn update_keeps(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["resources"] =
         json!({ "memory": { "limit": 67_108_864 }, "pids": { "limit": 55 } });
@@ -197,7 +197,7 @@ fn update_keeps(lab: &Lab) {
     assert_eq!(pids(lab, &bundle), "66");
 }
 
-fn update_bad(lab: &Lab) {
+fn update_bad(lab: &Fixture) {
     let bundle = waiting(lab);
     let file = bundle.beside("resources.json");
     fs::write(&file, "{ \"memory\": ").unwrap();

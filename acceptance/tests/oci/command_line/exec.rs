@@ -5,9 +5,9 @@ use std::fs;
 use serde_json::json;
 
 use crate::oci::bundle::{Bundle, says_missing};
-use crate::oci::lab::Lab;
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 use crate::oci::receiver::Receiver;
-use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -45,24 +45,24 @@ pub const PROPERTIES: &[Property] = &[
     property("command/exec/created", "a process can be run in a created container", created),
 ];
 
-fn waiting(lab: &Lab) -> Bundle {
+fn waiting(lab: &Fixture) -> Bundle {
     let mut bundle = lab.bundle();
     bundle.waiting(&[]);
     bundle
 }
 
-fn exit_code(lab: &Lab) {
+fn exit_code(lab: &Fixture) {
     let bundle = waiting(lab);
     assert_eq!(bundle.exec(&[], &["/probe", "exit", "17"]).code, Some(17));
     assert_eq!(bundle.exec(&[], &["/bin/busybox", "sh", "-c", "kill -KILL $$"]).code, Some(137));
 }
 
-fn missing_program(lab: &Lab) {
-    let complaint = waiting(lab).exec(&[], &["/no/such/program"]).refused();
-    assert!(complaint.contains("/no/such/program"), "{complaint}");
+fn missing_program(lab: &Fixture) {
+    let warning = waiting(lab).exec(&[], &["/no/such/program"]).refused();
+    assert!(warning.contains("/no/such/program"), "{warning}");
 }
 
-fn namespaces(lab: &Lab) {
+fn namespaces(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let first = bundle.namespace("cgroup", None).waiting(&["look"]);
     let second = bundle.exec_seen(&[], &["look"]);
@@ -72,13 +72,13 @@ fn namespaces(lab: &Lab) {
     assert_eq!(second["look"]["mounts"], first["look"]["mounts"]);
 }
 
-fn cgroups(lab: &Lab) {
+fn cgroups(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let first = bundle.waiting(&["look"]);
     assert_eq!(bundle.exec_seen(&[], &["look"])["look"]["cgroups"], first["look"]["cgroups"]);
 }
 
-fn defaults(lab: &Lab) {
+fn defaults(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"] = json!({ "uid": 1000, "gid": 1001, "additionalGids": [5] });
     bundle.config["process"]["cwd"] = "/tmp".into();
@@ -93,11 +93,11 @@ fn defaults(lab: &Lab) {
     assert!(second["env"].as_array().unwrap().contains(&"OWN=1".into()), "{}", second["env"]);
 }
 
-fn cwd(lab: &Lab) {
+fn cwd(lab: &Fixture) {
     assert_eq!(waiting(lab).exec_seen(&["--cwd", "/etc"], &["look"])["look"]["cwd"], "/etc");
 }
 
-fn env(lab: &Lab) {
+fn env(lab: &Fixture) {
     let seen = waiting(lab).exec_seen(&["--env", "A=1", "--env", "B=x y"], &["look"]);
     let env = seen["look"]["env"].as_array().unwrap();
     assert!(
@@ -106,7 +106,7 @@ fn env(lab: &Lab) {
     );
 }
 
-fn user(lab: &Lab) {
+fn user(lab: &Fixture) {
     let bundle = waiting(lab);
     let seen = bundle.exec_seen(&["--user", "1234:567"], &["look"]);
     assert_eq!(seen["look"]["uids"], json!([1234, 1234, 1234, 1234]));
@@ -115,12 +115,12 @@ fn user(lab: &Lab) {
     assert_eq!(bundle.exec_seen(&["-u", "1234"], &["look"])["look"]["uid"], 1234);
 }
 
-fn groups(lab: &Lab) {
+fn groups(lab: &Fixture) {
     let seen = waiting(lab).exec_seen(&["-g", "77", "-g", "78"], &["look"]);
     assert_eq!(seen["look"]["groups"], json!([77, 78]));
 }
 
-fn cap(lab: &Lab) {
+fn cap(lab: &Fixture) {
     let bundle = waiting(lab);
     let before = bundle.exec_seen(&[], &["look"])["look"]["capabilities"].clone();
     assert!(!before.to_string().contains("CAP_SYS_TIME"));
@@ -132,12 +132,12 @@ fn cap(lab: &Lab) {
     assert_eq!(after["inheritable"], before["inheritable"]);
 }
 
-fn no_new_privs(lab: &Lab) {
+fn no_new_privs(lab: &Fixture) {
     let bundle = waiting(lab);
     assert_eq!(bundle.exec_seen(&["--no-new-privs"], &["look"])["look"]["noNewPrivileges"], "1");
 }
 
-fn process_file(lab: &Lab) {
+fn process_file(lab: &Fixture) {
     let bundle = waiting(lab);
     let file = bundle.beside("process.json");
     let process = json!({
@@ -151,7 +151,7 @@ fn process_file(lab: &Lab) {
     assert!(!look["env"].to_string().contains("PATH=/bin"), "{}", look["env"]);
 }
 
-fn detach(lab: &Lab) {
+fn detach(lab: &Fixture) {
     let bundle = waiting(lab);
     let file = bundle.beside("pid").to_string_lossy().into_owned();
     bundle.exec(&["--detach", "--pid-file", &file], &["/probe", "wait"]).ok();
@@ -160,7 +160,7 @@ fn detach(lab: &Lab) {
     assert_eq!(inode(pid.to_string()), inode(bundle.pid().to_string()));
 }
 
-fn tty(lab: &Lab) {
+fn tty(lab: &Fixture) {
     let bundle = waiting(lab);
     let receiver = Receiver::listen(&bundle.beside("console"));
     let socket = receiver.path.to_string_lossy().into_owned();
@@ -179,7 +179,7 @@ fn tty(lab: &Lab) {
     assert_eq!(look["sessionLeader"], true);
 }
 
-fn preserve_fds(lab: &Lab) {
+fn preserve_fds(lab: &Fixture) {
     let bundle = waiting(lab);
     let script = format!(
         "exec 3</etc/hostname 4</etc/hosts; exec {} --root {} exec --preserve-fds 1 {} /probe look",
@@ -194,13 +194,13 @@ fn preserve_fds(lab: &Lab) {
     assert_eq!(numbers, ["0", "1", "2", "3"]);
 }
 
-fn stopped(lab: &Lab) {
+fn stopped(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.end();
     bundle.exec(&[], &["/probe", "look"]).refused();
 }
 
-fn paused(lab: &Lab) {
+fn paused(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.runtime(&["pause", &bundle.id]).ok();
     bundle.exec(&[], &["/probe", "look"]).refused();
@@ -208,17 +208,17 @@ fn paused(lab: &Lab) {
     assert_eq!(bundle.exec(&[], &["/probe", "look"]).code, Some(0));
 }
 
-fn missing(lab: &Lab) {
-    let complaint = lab.bundle().exec(&[], &["/probe", "look"]).refused();
-    assert!(says_missing(&complaint), "{complaint}");
+fn missing(lab: &Fixture) {
+    let warning = lab.bundle().exec(&[], &["/probe", "look"]).refused();
+    assert!(says_missing(&warning), "{warning}");
 }
 
-fn no_command(lab: &Lab) {
+fn no_command(lab: &Fixture) {
     let bundle = waiting(lab);
     bundle.exec(&[], &[]).refused();
 }
 
-fn created(lab: &Lab) {
+fn created(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["wait"]).create().ok();
     let seen = bundle.exec_seen(&[], &["look"]);

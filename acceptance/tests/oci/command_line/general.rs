@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Output;
 
 use crate::oci::bundle::says_missing;
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -25,17 +25,17 @@ pub const PROPERTIES: &[Property] = &[
     property("command/spec/rootless", "`spec --rootless` writes a user namespace", spec_rootless),
 ];
 
-fn run(lab: &Lab, args: &[&str]) -> Output {
+fn run(lab: &Fixture, args: &[&str]) -> Output {
     acceptance::wait::output(lab.command().args(args)).expect("start the runtime")
 }
 
-fn version(lab: &Lab) {
+fn version(lab: &Fixture) {
     let output = run(lab, &["--version"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success() && text.contains("version") && text.contains("spec: 1."), "{text}");
 }
 
-fn help(lab: &Lab) {
+fn help(lab: &Fixture) {
     let output = run(lab, &["--help"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     for command in [
@@ -46,16 +46,16 @@ fn help(lab: &Lab) {
     }
 }
 
-fn unknown(lab: &Lab) {
+fn unknown(lab: &Fixture) {
     assert!(!run(lab, &["dance"]).status.success());
 }
 
-fn unknown_option(lab: &Lab) {
+fn unknown_option(lab: &Fixture) {
     assert!(!run(lab, &["--no-such-option", "list"]).status.success());
     assert!(!run(lab, &["state", "--no-such-option", "x"]).status.success());
 }
 
-fn logged(lab: &Lab, options: &[&str]) -> String {
+fn logged(lab: &Fixture, options: &[&str]) -> String {
     let bundle = lab.bundle();
     let file = bundle.beside("log").to_string_lossy().into_owned();
     let args = [&["--log", &file], options, &["state", "gty-none"]].concat();
@@ -63,19 +63,19 @@ fn logged(lab: &Lab, options: &[&str]) -> String {
     fs::read_to_string(file).unwrap_or_default()
 }
 
-fn debug(lab: &Lab) {
+fn debug(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.save();
     let told = bundle.runtime(&["--debug", "run", &bundle.id]).err;
     assert!(told.contains("level=debug"), "{told}");
 }
 
-fn log_text(lab: &Lab) {
+fn log_text(lab: &Fixture) {
     let text = logged(lab, &[]);
     assert!(text.contains("level=error") && says_missing(&text), "{text}");
 }
 
-fn log_json(lab: &Lab) {
+fn log_json(lab: &Fixture) {
     let text = logged(lab, &["--log-format", "json"]);
     let line: serde_json::Value =
         serde_json::from_str(text.lines().last().unwrap_or_default()).expect("JSON");
@@ -84,16 +84,16 @@ fn log_json(lab: &Lab) {
     assert!(line["time"].is_string(), "{line}");
 }
 
-fn log_format(lab: &Lab) {
+fn log_format(lab: &Fixture) {
     lab.bundle().runtime(&["--log-format", "smoke", "list"]).refused();
 }
 
-fn on_stderr(lab: &Lab) {
+fn on_stderr(lab: &Fixture) {
     let ended = lab.bundle().runtime(&["state", "gty-none"]);
     assert!(says_missing(&ended.err) && ended.out.is_empty(), "{ended:?}");
 }
 
-fn root(lab: &Lab) {
+fn root(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["wait"]).create().ok();
     let other = bundle.beside("other").to_string_lossy().into_owned();
@@ -101,7 +101,7 @@ fn root(lab: &Lab) {
     assert!(!String::from_utf8_lossy(&output.stdout).contains(&bundle.id));
 }
 
-fn spec(lab: &Lab) {
+fn spec(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.runtime(&["spec"]).ok();
     let text = fs::read(bundle.path().join("config.json")).unwrap();
@@ -114,7 +114,7 @@ fn spec(lab: &Lab) {
     assert_eq!(bundle.look()["pid"], 1);
 }
 
-fn spec_twice(lab: &Lab) {
+fn spec_twice(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.save();
     let before = fs::read(bundle.path().join("config.json")).unwrap();
@@ -122,15 +122,15 @@ fn spec_twice(lab: &Lab) {
     assert_eq!(fs::read(bundle.path().join("config.json")).unwrap(), before);
 }
 
-fn spec_bundle(lab: &Lab) {
+fn spec_bundle(lab: &Fixture) {
     let bundle = lab.bundle();
-    let folder = bundle.beside("empty");
-    fs::create_dir(&folder).unwrap();
-    bundle.runtime(&["spec", "--bundle", &folder.to_string_lossy()]).ok();
-    assert!(folder.join("config.json").exists());
+    let dir = bundle.beside("empty");
+    fs::create_dir(&dir).unwrap();
+    bundle.runtime(&["spec", "--bundle", &dir.to_string_lossy()]).ok();
+    assert!(dir.join("config.json").exists());
 }
 
-fn spec_rootless(lab: &Lab) {
+fn spec_rootless(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.runtime(&["spec", "--rootless"]).ok();
     let text = fs::read(bundle.path().join("config.json")).unwrap();

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -26,14 +26,14 @@ pub const PROPERTIES: &[Property] = &[
     property("command/create/no_id", "a missing id is refused", no_id),
 ];
 
-fn exit_code(lab: &Lab) {
+fn exit_code(lab: &Fixture) {
     let mut bundle = lab.bundle();
     for code in [0, 1, 42, 255] {
         assert_eq!(bundle.probe(&["exit", &code.to_string()]).run().code, Some(code));
     }
 }
 
-fn signal(lab: &Lab) {
+fn signal(lab: &Fixture) {
     let mut bundle = lab.bundle();
     // Process 1 of a PID namespace cannot kill itself. The child of a shell can, and the shell reports it.
     bundle.without_namespace("pid");
@@ -41,35 +41,35 @@ fn signal(lab: &Lab) {
     assert_eq!(bundle.run().code, Some(137));
 }
 
-fn deletes(lab: &Lab) {
+fn deletes(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["exit", "0"]).run().ok();
     assert!(bundle.state().is_null());
     assert!(!lab.cgroup("pids", &bundle.id).exists());
 }
 
-fn keep(lab: &Lab) {
+fn keep(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["exit", "0"]).save();
     bundle.runtime(&["run", "--keep", &bundle.id]).ok();
     assert_eq!(bundle.state()["status"], "stopped");
 }
 
-fn terminal_to_file(lab: &Lab) {
+fn terminal_to_file(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["terminal"] = true.into();
     let out = bundle.probe(&["exit", "0"]).run().ok();
     assert!(out.ends_with("}\n") && !out.contains('\r'), "{out:?}");
 }
 
-fn detach(lab: &Lab) {
+fn detach(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["wait"]).save();
     bundle.runtime(&["run", "--detach", &bundle.id]).ok();
     assert_eq!(bundle.state()["status"], "running");
 }
 
-fn bundle_option(lab: &Lab) {
+fn bundle_option(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
     let path = bundle.path().to_string_lossy().into_owned();
@@ -78,7 +78,7 @@ fn bundle_option(lab: &Lab) {
     assert_eq!(crate::oci::bundle::parse(&printed)["look"]["pid"], 1);
 }
 
-fn forwards(lab: &Lab) {
+fn forwards(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["try", "create:/ready", "--", "wait"]).save();
     let mut command = bundle.command(&["run", &bundle.id]);
@@ -93,14 +93,14 @@ fn forwards(lab: &Lab) {
     assert_eq!(acceptance::wait::finish(&mut child).unwrap().status.code(), Some(143));
 }
 
-fn pid_file(lab: &Lab) {
+fn pid_file(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let file = bundle.beside("pid").to_string_lossy().into_owned();
     bundle.probe(&["wait"]).create_with(&["--pid-file", &file]).ok();
     assert_eq!(fs::read_to_string(file).unwrap(), bundle.pid().to_string());
 }
 
-fn no_pivot(lab: &Lab) {
+fn no_pivot(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look", "--", "list", "/", "/.."]).save();
     let seen = crate::oci::bundle::parse(&bundle.runtime(&["run", "--no-pivot", &bundle.id]).ok());
@@ -114,14 +114,14 @@ fn session_keyrings(text: &serde_json::Value) -> Vec<String> {
     lines.filter(|line| line.contains(" keyring ")).map(str::to_owned).collect()
 }
 
-fn keyring(lab: &Lab) {
+fn keyring(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.look();
     let rings = session_keyrings(&seen["keys"]);
     assert!(rings.iter().any(|ring| ring.contains(&bundle.id)), "{rings:?}");
 }
 
-fn no_keyring(lab: &Lab) {
+fn no_keyring(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
     let seen = crate::oci::bundle::parse(&bundle.runtime(&["run", "--no-new-keyring", &bundle.id]).ok());
@@ -129,7 +129,7 @@ fn no_keyring(lab: &Lab) {
     assert!(!rings.iter().any(|ring| ring.contains(&bundle.id)), "{rings:?}");
 }
 
-fn no_id(lab: &Lab) {
+fn no_id(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.save();
     bundle.runtime(&["create"]).refused();

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::oci::bundle::Bundle;
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -30,13 +30,13 @@ pub const PROPERTIES: &[Property] = &[
     property("command/state/additions", "`state` says rootfs, created and owner too", additions),
 ];
 
-fn waiting(lab: &Lab) -> Bundle {
+fn waiting(lab: &Fixture) -> Bundle {
     let mut bundle = lab.bundle();
     bundle.waiting(&[]);
     bundle
 }
 
-fn list_table(lab: &Lab) {
+fn list_table(lab: &Fixture) {
     let bundle = waiting(lab);
     let text = bundle.runtime(&["list"]).ok();
     let mut lines = text.lines();
@@ -47,7 +47,7 @@ fn list_table(lab: &Lab) {
     assert_eq!(row[..4], [bundle.id.as_str(), &bundle.pid().to_string(), "running", &path]);
 }
 
-fn list_json(lab: &Lab) {
+fn list_json(lab: &Fixture) {
     let bundle = waiting(lab);
     let list: Value = serde_json::from_str(&bundle.runtime(&["list", "--format", "json"]).ok()).unwrap();
     let entry = &list[0];
@@ -60,20 +60,20 @@ fn list_json(lab: &Lab) {
     );
 }
 
-fn list_quiet(lab: &Lab) {
+fn list_quiet(lab: &Fixture) {
     let bundle = waiting(lab);
     assert_eq!(bundle.runtime(&["list", "-q"]).ok(), format!("{}\n", bundle.id));
 }
 
-fn list_format(lab: &Lab) {
+fn list_format(lab: &Fixture) {
     lab.bundle().runtime(&["list", "--format", "poem"]).refused();
 }
 
-fn list_empty(lab: &Lab) {
+fn list_empty(lab: &Fixture) {
     assert_eq!(lab.bundle().runtime(&["list", "--quiet"]).ok(), "");
 }
 
-fn ps_table(lab: &Lab) {
+fn ps_table(lab: &Fixture) {
     let bundle = waiting(lab);
     let text = bundle.runtime(&["ps", &bundle.id]).ok();
     assert!(text.lines().next().unwrap().contains("PID"), "{text}");
@@ -81,19 +81,19 @@ fn ps_table(lab: &Lab) {
     assert_eq!(text.lines().count(), 2, "{text}");
 }
 
-fn ps_json(lab: &Lab) {
+fn ps_json(lab: &Fixture) {
     let bundle = waiting(lab);
     let pids: Vec<i64> =
         serde_json::from_str(&bundle.runtime(&["ps", "--format", "json", &bundle.id]).ok()).unwrap();
     assert_eq!(pids, [bundle.pid()]);
 }
 
-fn ps_missing(lab: &Lab) {
+fn ps_missing(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.runtime(&["ps", &bundle.id]).refused();
 }
 
-fn stats(lab: &Lab) {
+fn stats(lab: &Fixture) {
     let bundle = waiting(lab);
     let text = bundle.runtime(&["events", "--stats", &bundle.id]).ok();
     let event: Value = serde_json::from_str(text.trim()).unwrap_or_else(|error| panic!("{error}: {text}"));
@@ -105,7 +105,7 @@ fn stats(lab: &Lab) {
     assert!(data["cpu"]["usage"]["total"].as_u64().unwrap() > 0, "{event}");
 }
 
-fn shape(lab: &Lab) {
+fn shape(lab: &Fixture) {
     let bundle = waiting(lab);
     let event: Value =
         serde_json::from_str(&bundle.runtime(&["events", "--stats", &bundle.id]).ok()).unwrap();
@@ -135,12 +135,12 @@ fn shape(lab: &Lab) {
     }
 }
 
-fn events_missing(lab: &Lab) {
+fn events_missing(lab: &Fixture) {
     let bundle = lab.bundle();
     bundle.runtime(&["events", "--stats", &bundle.id]).refused();
 }
 
-fn additions(lab: &Lab) {
+fn additions(lab: &Fixture) {
     let bundle = waiting(lab);
     let state = bundle.state();
     assert_eq!(state["rootfs"], bundle.root("").to_string_lossy().trim_end_matches('/'));

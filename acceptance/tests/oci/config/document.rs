@@ -3,8 +3,8 @@
 use serde_json::json;
 use std::fs;
 
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -26,7 +26,7 @@ pub const PROPERTIES: &[Property] = &[
     property("config/annotations/unknown", "annotations of unknown meaning are ignored", unknown_annotations),
 ];
 
-fn minor_versions(lab: &Lab) {
+fn minor_versions(lab: &Fixture) {
     for version in ["1.0.0", "1.0.2-dev", "1.1.0", "1.2.0"] {
         let mut bundle = lab.bundle();
         bundle.config["ociVersion"] = version.into();
@@ -34,32 +34,32 @@ fn minor_versions(lab: &Lab) {
     }
 }
 
-fn other_major(lab: &Lab) {
+fn other_major(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["ociVersion"] = "7.0.0".into();
     bundle.create().refused();
 }
 
-fn no_version(lab: &Lab) {
+fn no_version(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["ociVersion"] = "newest".into();
     bundle.create().refused();
 }
 
-fn missing(lab: &Lab) {
+fn missing(lab: &Fixture) {
     let bundle = lab.bundle();
-    let complaint = bundle.runtime(&["create", &bundle.id]).refused();
-    assert!(complaint.contains("config.json"), "{complaint}");
+    let warning = bundle.runtime(&["create", &bundle.id]).refused();
+    assert!(warning.contains("config.json"), "{warning}");
 }
 
-fn malformed(lab: &Lab) {
+fn malformed(lab: &Fixture) {
     let bundle = lab.bundle();
     fs::write(bundle.path().join("config.json"), "{\"ociVersion\": ").unwrap();
     bundle.runtime(&["create", &bundle.id]).refused();
     assert!(bundle.state().is_null());
 }
 
-fn unknown_members(lab: &Lab) {
+fn unknown_members(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["x-unknown"] = json!({ "deep": [1, 2] });
     bundle.config["process"]["unknown"] = true.into();
@@ -67,7 +67,7 @@ fn unknown_members(lab: &Lab) {
     assert_eq!(bundle.look()["pid"], 1);
 }
 
-fn no_process(lab: &Lab) {
+fn no_process(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config.as_object_mut().unwrap().remove("process");
     let created = bundle.create();
@@ -78,34 +78,34 @@ fn no_process(lab: &Lab) {
     }
 }
 
-fn hostname(lab: &Lab) {
+fn hostname(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["hostname"] = "gty-inside".into();
     assert_eq!(bundle.look()["hostname"], "gty-inside");
     assert_ne!(fs::read_to_string("/proc/sys/kernel/hostname").unwrap().trim(), "gty-inside");
 }
 
-fn hostname_of_host(lab: &Lab) {
+fn hostname_of_host(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let before = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     bundle.without_namespace("uts").create().refused();
     assert_eq!(fs::read_to_string("/proc/sys/kernel/hostname").unwrap(), before);
 }
 
-fn domainname(lab: &Lab) {
+fn domainname(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["domainname"] = "example.invalid".into();
     assert_eq!(bundle.look()["domainname"], "example.invalid");
 }
 
-fn annotations(lab: &Lab) {
+fn annotations(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["annotations"] = json!({ "org.gantry.color": "blue", "empty": "" });
     bundle.create().ok();
     assert_eq!(bundle.state()["annotations"], bundle.config["annotations"]);
 }
 
-fn unknown_annotations(lab: &Lab) {
+fn unknown_annotations(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["annotations"] = json!({ "run.oci.something": "1", "com.example/x": "ü", "a": "b" });
     assert_eq!(bundle.look()["pid"], 1);

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use crate::oci::bundle::{Bundle, await_value};
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -105,7 +105,7 @@ fn share_record(bundle: &mut Bundle) {
     bundle.mount("/record", "bind", &record, &["bind", "rw"]);
 }
 
-fn order(lab: &Lab) {
+fn order(lab: &Fixture) {
     let mut bundle = lab.bundle();
     share_record(&mut bundle);
     for point in ["prestart", "createRuntime", "createContainer", "poststart", "poststop"] {
@@ -135,7 +135,7 @@ fn order(lab: &Lab) {
     );
 }
 
-fn state(lab: &Lab) {
+fn state(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["annotations"] = json!({ "org.gantry.color": "blue" });
     for point in ["prestart", "createRuntime", "createContainer", "poststart", "poststop"] {
@@ -163,7 +163,7 @@ fn state(lab: &Lab) {
     }
 }
 
-fn args_and_env(lab: &Lab) {
+fn args_and_env(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let (program, record) = (bundle.host_probe(), bundle.record());
     let args = json!(["another name", "hook", "a", record]);
@@ -176,14 +176,14 @@ fn args_and_env(lab: &Lab) {
     assert_eq!(env, ["ONE=1", "TWO=b c"]);
 }
 
-fn timeout(lab: &Lab) {
+fn timeout(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.hook_as("createRuntime", json!({ "path": "/bin/sleep", "args": ["sleep", "600"], "timeout": 1 }));
     bundle.create().refused();
     assert!(bundle.state().is_null());
 }
 
-fn path(lab: &Lab) {
+fn path(lab: &Fixture) {
     for path in ["bin/true", "/no/such/hook"] {
         let mut bundle = lab.bundle();
         bundle.hook_as("createRuntime", json!({ "path": path }));
@@ -208,7 +208,7 @@ fn assert_in(line: &Value, namespaces: &Value, kinds: &[&str]) {
     }
 }
 
-fn of_runtime(lab: &Lab) {
+fn of_runtime(lab: &Fixture) {
     let mut bundle = lab.bundle();
     host_hook(&mut bundle, "prestart", "prestart");
     host_hook(&mut bundle, "createRuntime", "createRuntime");
@@ -220,7 +220,7 @@ fn of_runtime(lab: &Lab) {
     assert_eq!(ran(&bundle), ["prestart", "createRuntime"]);
 }
 
-fn before_pivot(lab: &Lab) {
+fn before_pivot(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let out = bundle.beside("seen");
     // The hook itself runs in the host's network namespace, so the script reads the container's from the PID
@@ -240,7 +240,7 @@ fn before_pivot(lab: &Lab) {
     assert_ne!(of_container, std::fs::read_link("/proc/self/ns/net").unwrap());
 }
 
-fn of_container(lab: &Lab) {
+fn of_container(lab: &Fixture) {
     let mut bundle = lab.bundle();
     host_hook(&mut bundle, "createContainer", "createContainer");
     bundle.create().ok();
@@ -249,7 +249,7 @@ fn of_container(lab: &Lab) {
     assert_in(line, &inside, &["ipc", "mnt", "net", "uts"]);
 }
 
-fn start_container(lab: &Lab) {
+fn start_container(lab: &Fixture) {
     let mut bundle = lab.bundle();
     share_record(&mut bundle);
     bundle.hook("startContainer", "startContainer", "/probe", "/record");
@@ -262,7 +262,7 @@ fn start_container(lab: &Lab) {
     assert!(line["root"].as_array().unwrap().contains(&"probe".into()), "{line}");
 }
 
-fn env_of_process(lab: &Lab) {
+fn env_of_process(lab: &Fixture) {
     let mut bundle = lab.bundle();
     share_record(&mut bundle);
     bundle.config["process"]["env"] = json!(["PATH=/bin", "COLOUR=green"]);
@@ -271,30 +271,30 @@ fn env_of_process(lab: &Lab) {
     assert!(line["env"].as_array().unwrap().contains(&"COLOUR=green".into()), "{line}");
 }
 
-fn creation_fails(lab: &Lab, point: &str) {
+fn creation_fails(lab: &Fixture, point: &str) {
     let mut bundle = lab.bundle();
     bundle.hook_as(point, json!({ "path": FAIL }));
     host_hook(&mut bundle, point, "after");
-    let complaint = bundle.create().refused();
-    assert!(complaint.to_lowercase().contains("hook"), "{complaint}");
+    let warning = bundle.create().refused();
+    assert!(warning.to_lowercase().contains("hook"), "{warning}");
     assert!(bundle.state().is_null(), "something is left");
     assert_eq!(ran(&bundle), Vec::<String>::new(), "the next hook ran");
     assert!(!lab.cgroup("pids", &bundle.id).exists(), "its cgroup is left");
 }
 
-fn prestart_fails(lab: &Lab) {
+fn prestart_fails(lab: &Fixture) {
     creation_fails(lab, "prestart");
 }
 
-fn runtime_fails(lab: &Lab) {
+fn runtime_fails(lab: &Fixture) {
     creation_fails(lab, "createRuntime");
 }
 
-fn container_fails(lab: &Lab) {
+fn container_fails(lab: &Fixture) {
     creation_fails(lab, "createContainer");
 }
 
-fn start_fails(lab: &Lab) {
+fn start_fails(lab: &Fixture) {
     let mut bundle = lab.bundle();
     std::fs::hard_link(bundle.root("/bin/busybox"), bundle.root("/bin/false")).unwrap();
     bundle.hook_as("startContainer", json!({ "path": FAIL, "args": ["false"] }));
@@ -307,7 +307,7 @@ fn start_fails(lab: &Lab) {
     assert!(!bundle.root("/ran").exists(), "the program ran");
 }
 
-fn poststop(lab: &Lab) {
+fn poststop(lab: &Fixture) {
     let mut bundle = lab.bundle();
     host_hook(&mut bundle, "poststop", "poststop");
     bundle.waiting(&[]);
@@ -318,7 +318,7 @@ fn poststop(lab: &Lab) {
     assert_in(line, &namespaces_of("thread-self"), &["ipc", "mnt", "net", "pid", "uts"]);
 }
 
-fn poststop_fails(lab: &Lab) {
+fn poststop_fails(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.hook_as("poststop", json!({ "path": FAIL }));
     host_hook(&mut bundle, "poststop", "after");
@@ -329,7 +329,7 @@ fn poststop_fails(lab: &Lab) {
     assert_eq!(ran(&bundle), ["after"]);
 }
 
-fn poststart_fails(lab: &Lab) {
+fn poststart_fails(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.hook_as("poststart", json!({ "path": FAIL }));
     host_hook(&mut bundle, "poststop", "poststop");
@@ -346,7 +346,7 @@ fn poststart_fails(lab: &Lab) {
     });
 }
 
-fn poststart(lab: &Lab) {
+fn poststart(lab: &Fixture) {
     let mut bundle = lab.bundle();
     host_hook(&mut bundle, "poststart", "poststart");
     bundle.probe(&["wait"]).create().ok();

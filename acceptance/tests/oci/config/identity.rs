@@ -3,8 +3,8 @@
 use acceptance::suite::require;
 use serde_json::{Value, json};
 
-use crate::oci::lab::{Lab, no_selinux};
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::{Fixture, no_selinux};
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -63,7 +63,7 @@ pub const PROPERTIES: &[Property] = &[
     .requires(no_selinux),
 ];
 
-fn ids(lab: &Lab) {
+fn ids(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"] = json!({ "uid": 1234, "gid": 5678 });
     let seen = bundle.look();
@@ -71,7 +71,7 @@ fn ids(lab: &Lab) {
     assert_eq!(seen["gids"], json!([5678, 5678, 5678, 5678]));
 }
 
-fn groups(lab: &Lab) {
+fn groups(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"] = json!({ "uid": 1, "gid": 2, "additionalGids": [5, 1000, 77] });
     let mut seen: Vec<u64> = serde_json::from_value(bundle.look()["groups"].clone()).unwrap();
@@ -79,11 +79,11 @@ fn groups(lab: &Lab) {
     assert_eq!(seen, [5, 77, 1000]);
 }
 
-fn no_groups(lab: &Lab) {
+fn no_groups(lab: &Fixture) {
     assert_eq!(lab.bundle().look()["groups"], json!([]));
 }
 
-fn umask(lab: &Lab) {
+fn umask(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"]["umask"] = 0o027.into();
     let seen = bundle.probe(&["look", "--", "try", "mkdir:/made", "--", "stat", "/made"]).seen();
@@ -91,22 +91,22 @@ fn umask(lab: &Lab) {
     assert_eq!(seen["stat"]["/made"]["mode"], "750");
 }
 
-fn no_umask(lab: &Lab) {
+fn no_umask(lab: &Fixture) {
     assert_eq!(lab.bundle().look()["umask"], "0022");
 }
 
-fn sets(lab: &Lab, sets: Value) -> Value {
+fn sets(lab: &Fixture, sets: Value) -> Value {
     let mut bundle = lab.bundle();
     bundle.config["process"]["capabilities"] = sets;
     bundle.look()["capabilities"].clone()
 }
 
-fn bounding(lab: &Lab) {
+fn bounding(lab: &Fixture) {
     let seen = sets(lab, json!({ "bounding": ["CAP_KILL", "CAP_CHOWN", "CAP_SYS_TIME"] }));
     assert_eq!(seen["bounding"], json!(["CAP_CHOWN", "CAP_KILL", "CAP_SYS_TIME"]));
 }
 
-fn effective(lab: &Lab) {
+fn effective(lab: &Fixture) {
     let some = json!(["CAP_CHOWN", "CAP_KILL", "CAP_NET_ADMIN"]);
     let seen = sets(lab, json!({ "bounding": some, "permitted": some, "effective": some }));
     // When root calls execve, it gains all capabilities of its bounding set (capabilities(7)).
@@ -116,13 +116,13 @@ fn effective(lab: &Lab) {
     assert_eq!(seen["ambient"], json!([]));
 }
 
-fn inheritable(lab: &Lab) {
+fn inheritable(lab: &Fixture) {
     let some = json!(["CAP_CHOWN", "CAP_KILL"]);
     let seen = sets(lab, json!({ "bounding": some, "permitted": some, "inheritable": ["CAP_KILL"] }));
     assert_eq!(seen["inheritable"], json!(["CAP_KILL"]));
 }
 
-fn ambient(lab: &Lab) {
+fn ambient(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let some = json!(["CAP_NET_BIND_SERVICE"]);
     bundle.config["process"]["user"] = json!({ "uid": 1000, "gid": 1000 });
@@ -133,7 +133,7 @@ fn ambient(lab: &Lab) {
     }
 }
 
-fn no_capabilities(lab: &Lab) {
+fn no_capabilities(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"].as_object_mut().unwrap().remove("capabilities");
     let seen = bundle.look()["capabilities"].clone();
@@ -142,7 +142,7 @@ fn no_capabilities(lab: &Lab) {
     }
 }
 
-fn of_user(lab: &Lab) {
+fn of_user(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"] = json!({ "uid": 1000, "gid": 1000 });
     let seen = bundle.look()["capabilities"].clone();
@@ -150,7 +150,7 @@ fn of_user(lab: &Lab) {
     assert_eq!(seen["bounding"], json!(["CAP_KILL", "CAP_NET_BIND_SERVICE", "CAP_AUDIT_WRITE"]));
 }
 
-fn unknown(lab: &Lab) {
+fn unknown(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["capabilities"] = json!({ "bounding": ["CAP_LUCK", "CAP_KILL"] });
     bundle.probe(&["look"]);
@@ -165,7 +165,7 @@ fn unknown(lab: &Lab) {
     }
 }
 
-fn in_force(lab: &Lab) {
+fn in_force(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen =
         bundle.probe(&["try", "sethostname:other", "mount:/tmp", "chroot:/tmp", "chown:/probe:5"]).seen();
@@ -174,19 +174,19 @@ fn in_force(lab: &Lab) {
     }
 }
 
-fn no_new_privileges(lab: &Lab) {
+fn no_new_privileges(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["noNewPrivileges"] = true.into();
     assert_eq!(bundle.look()["noNewPrivileges"], "1");
 }
 
-fn new_privileges(lab: &Lab) {
+fn new_privileges(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["noNewPrivileges"] = false.into();
     assert_eq!(bundle.look()["noNewPrivileges"], "0");
 }
 
-fn apparmor(lab: &Lab) {
+fn apparmor(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["apparmorProfile"] = "gty-none".into();
     bundle.probe(&["look"]);
@@ -198,7 +198,7 @@ fn apparmor(lab: &Lab) {
     }
 }
 
-fn selinux(lab: &Lab) {
+fn selinux(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["selinuxLabel"] = "system_u:system_r:container_t:s0".into();
     bundle.probe(&["look"]);

@@ -6,13 +6,13 @@ use std::os::unix::fs::symlink;
 use serde_json::{Value, json};
 
 use crate::oci::bundle::Bundle;
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
     property("config/mounts/order", "mounts are made in the order in which they are listed", order),
-    property("config/mounts/bind_folder", "a folder of the host is bound", bind_folder),
+    property("config/mounts/bind_folder", "a folder of the host is bound", bind_dir),
     property("config/mounts/bind_file", "a file of the host is bound", bind_file),
     property(
         "config/mounts/bind_kind_by_option",
@@ -89,16 +89,16 @@ fn has(mount: &Value, option: &str) -> bool {
     mount["options"].as_array().expect("options").contains(&option.into())
 }
 
-fn host_folder(bundle: &Bundle) -> String {
-    let folder = bundle.beside("source");
-    fs::create_dir_all(folder.join("below")).unwrap();
-    fs::write(folder.join("file"), "of the host").unwrap();
-    folder.to_string_lossy().into_owned()
+fn host_dir(bundle: &Bundle) -> String {
+    let dir = bundle.beside("source");
+    fs::create_dir_all(dir.join("below")).unwrap();
+    fs::write(dir.join("file"), "of the host").unwrap();
+    dir.to_string_lossy().into_owned()
 }
 
-fn order(lab: &Lab) {
+fn order(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/mnt", "tmpfs", "first", &[]).mount("/mnt/a", "bind", &source, &["bind"]);
     bundle.mount("/over", "bind", &source, &["bind"]).mount("/over", "tmpfs", "second", &[]);
     let seen = bundle.probe(&["list", "/mnt", "/mnt/a", "/over"]).seen();
@@ -107,9 +107,9 @@ fn order(lab: &Lab) {
     assert_eq!(seen["list"]["/over"], json!([]));
 }
 
-fn bind_folder(lab: &Lab) {
+fn bind_dir(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/mnt", "bind", &source, &["bind"]);
     let seen = bundle.probe(&["read", "/mnt/file", "--", "try", "create:/mnt/new"]).seen();
     assert_eq!(seen["read"]["/mnt/file"], "of the host");
@@ -117,16 +117,16 @@ fn bind_folder(lab: &Lab) {
     assert!(bundle.beside("source/new").exists());
 }
 
-fn bind_file(lab: &Lab) {
+fn bind_file(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/etc/file", "bind", &format!("{source}/file"), &["bind"]);
     assert_eq!(bundle.probe(&["read", "/etc/file"]).seen()["read"]["/etc/file"], "of the host");
 }
 
-fn bind_by_option(lab: &Lab) {
+fn bind_by_option(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/a", "none", &source, &["bind"]);
     bundle.mount_as(json!({ "destination": "/b", "source": source, "options": ["rbind"] }));
     let seen = bundle.probe(&["list", "/a", "/b"]).seen();
@@ -134,7 +134,7 @@ fn bind_by_option(lab: &Lab) {
     assert_eq!(seen["list"]["/b"], json!(["below", "file"]));
 }
 
-fn rbind(lab: &Lab) {
+fn rbind(lab: &Fixture) {
     // The host's /dev has further mounts below it, such as /dev/pts.
     let mut bundle = lab.bundle();
     bundle.mount("/one", "bind", "/dev", &["bind"]).mount("/all", "bind", "/dev", &["rbind"]);
@@ -147,7 +147,7 @@ fn rbind(lab: &Lab) {
     assert!(below("/all/") > 0);
 }
 
-fn relative_source(lab: &Lab) {
+fn relative_source(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::create_dir(bundle.path().join("data")).unwrap();
     fs::write(bundle.path().join("data/file"), "of the bundle").unwrap();
@@ -155,17 +155,17 @@ fn relative_source(lab: &Lab) {
     assert_eq!(bundle.probe(&["read", "/mnt/file"]).seen()["read"]["/mnt/file"], "of the bundle");
 }
 
-fn missing_source(lab: &Lab) {
+fn missing_source(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "bind", "/no/such/source", &["bind"]);
-    let complaint = bundle.create().refused();
-    assert!(complaint.contains("/no/such/source"), "{complaint}");
+    let warning = bundle.create().refused();
+    assert!(warning.contains("/no/such/source"), "{warning}");
     assert!(bundle.state().is_null());
 }
 
-fn destination_made(lab: &Lab) {
+fn destination_made(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/a/b/c", "tmpfs", "tmpfs", &[]).mount(
         "/d/e/file",
         "bind",
@@ -177,12 +177,12 @@ fn destination_made(lab: &Lab) {
     assert_eq!(seen["stat"]["/d/e/file"]["type"], "f");
 }
 
-fn destination_link(lab: &Lab) {
+fn destination_link(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let outside = bundle.beside("outside");
     fs::create_dir(&outside).unwrap();
     symlink(&outside, bundle.root("/link")).unwrap();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/link/mnt", "bind", &source, &["bind"]);
     let ended = bundle.probe(&["list", "/link/mnt"]).run();
     // The runtime may resolve the link within the root file system or refuse the mount. It must not touch the
@@ -195,9 +195,9 @@ fn destination_link(lab: &Lab) {
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
 }
 
-fn destination_dots(lab: &Lab) {
+fn destination_dots(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/../../../../gty-dots", "bind", &source, &["bind"]);
     let ended = bundle.probe(&["list", "/gty-dots"]).run();
     if ended.code == Some(0) {
@@ -208,21 +208,21 @@ fn destination_dots(lab: &Lab) {
     assert!(!std::path::Path::new("/gty-dots").exists());
 }
 
-fn inside_proc(lab: &Lab) {
+fn inside_proc(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/proc/sys", "tmpfs", "tmpfs", &[]);
-    let complaint = bundle.create().refused();
-    assert!(complaint.contains("/proc"), "{complaint}");
+    let warning = bundle.create().refused();
+    assert!(warning.contains("/proc"), "{warning}");
 }
 
-fn unknown_type(lab: &Lab) {
+fn unknown_type(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "gtyfs", "none", &[]);
-    let complaint = bundle.create().refused();
-    assert!(complaint.contains("mnt"), "{complaint}");
+    let warning = bundle.create().refused();
+    assert!(warning.contains("mnt"), "{warning}");
 }
 
-fn tmpfs(lab: &Lab) {
+fn tmpfs(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "tmpfs", "tmpfs", &["size=8192k", "mode=0700", "nr_inodes=100"]);
     let seen = bundle.probe(&["look", "--", "stat", "/mnt"]).seen();
@@ -233,7 +233,7 @@ fn tmpfs(lab: &Lab) {
     assert_eq!(seen["stat"]["/mnt"]["mode"], "700");
 }
 
-fn ro(lab: &Lab) {
+fn ro(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "tmpfs", "tmpfs", &["ro"]);
     let seen = bundle.probe(&["look", "--", "try", "create:/mnt/file"]).seen();
@@ -241,16 +241,16 @@ fn ro(lab: &Lab) {
     assert_eq!(seen["try"]["create:/mnt/file"], "EROFS");
 }
 
-fn ro_bind(lab: &Lab) {
+fn ro_bind(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/mnt", "bind", &source, &["bind", "ro"]).mount("/writable", "bind", &source, &["bind"]);
     let seen = bundle.probe(&["try", "create:/mnt/a", "create:/writable/b"]).seen();
     assert_eq!(seen["try"]["create:/mnt/a"], "EROFS");
     assert_eq!(seen["try"]["create:/writable/b"], "ok");
 }
 
-fn flags(lab: &Lab) {
+fn flags(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "tmpfs", "tmpfs", &["nosuid", "nodev", "noexec", "noatime", "nodiratime"]);
     let look = bundle.look();
@@ -259,9 +259,9 @@ fn flags(lab: &Lab) {
     }
 }
 
-fn flags_of_bind(lab: &Lab) {
+fn flags_of_bind(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/mnt", "bind", &source, &["bind", "nosuid", "nodev", "noexec", "noatime"]);
     let look = bundle.look();
     for option in ["rw", "nosuid", "nodev", "noexec", "noatime"] {
@@ -269,7 +269,7 @@ fn flags_of_bind(lab: &Lab) {
     }
 }
 
-fn noexec(lab: &Lab) {
+fn noexec(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let root = bundle.root("/bin").to_string_lossy().into_owned();
     bundle.mount("/no", "bind", &root, &["bind", "noexec"]).mount("/yes", "bind", &root, &["bind"]);
@@ -278,7 +278,7 @@ fn noexec(lab: &Lab) {
     assert_eq!(seen["try"]["exec:/yes/busybox"], "ok");
 }
 
-fn nodev(lab: &Lab) {
+fn nodev(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/null", "bind", "/dev/null", &["bind", "nodev"]);
     let seen = bundle.probe(&["try", "open:/null", "open:/dev/null"]).seen();
@@ -286,7 +286,7 @@ fn nodev(lab: &Lab) {
     assert_eq!(seen["try"]["open:/dev/null"], "ok");
 }
 
-fn last_wins(lab: &Lab) {
+fn last_wins(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/a", "tmpfs", "tmpfs", &["ro", "nosuid", "rw"]).mount(
         "/b",
@@ -299,9 +299,9 @@ fn last_wins(lab: &Lab) {
     assert!(has(at(&look, "/b"), "nosuid"));
 }
 
-fn nosymfollow(lab: &Lab) {
+fn nosymfollow(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     symlink("file", bundle.beside("source/link")).unwrap();
     bundle.mount("/mnt", "bind", &source, &["bind", "nosymfollow"]);
     let seen = bundle.probe(&["try", "open:/mnt/link", "open:/mnt/file"]).seen();
@@ -310,7 +310,7 @@ fn nosymfollow(lab: &Lab) {
 }
 
 /// Runs a container that binds the host's /dev and the mounts below it, with this option.
-fn with_mounts_below(lab: &Lab, option: &str) -> Vec<Value> {
+fn with_mounts_below(lab: &Fixture, option: &str) -> Vec<Value> {
     let mut bundle = lab.bundle();
     bundle.mount("/all", "bind", "/dev", &["rbind", option]);
     let look = bundle.look();
@@ -321,13 +321,13 @@ fn with_mounts_below(lab: &Lab, option: &str) -> Vec<Value> {
     below
 }
 
-fn rro(lab: &Lab) {
+fn rro(lab: &Fixture) {
     assert!(with_mounts_below(lab, "rro").iter().all(|mount| has(mount, "ro")));
     let plain = with_mounts_below(lab, "ro");
     assert!(plain.iter().any(|mount| has(mount, "rw")), "`ro` is about the mount itself only");
 }
 
-fn rnosuid(lab: &Lab) {
+fn rnosuid(lab: &Fixture) {
     for (option, shown) in
         [("rnosuid", "nosuid"), ("rnoexec", "noexec"), ("rnodev", "nodev"), ("rnoatime", "noatime")]
     {
@@ -335,13 +335,13 @@ fn rnosuid(lab: &Lab) {
     }
 }
 
-fn unknown_option(lab: &Lab) {
+fn unknown_option(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "tmpfs", "tmpfs", &["gty_unknown=1"]);
     bundle.create().refused();
 }
 
-fn tmpcopyup(lab: &Lab) {
+fn tmpcopyup(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::write(bundle.root("/etc/kept"), "text").unwrap();
     bundle.mount("/etc", "tmpfs", "tmpfs", &["tmpcopyup"]);
@@ -352,30 +352,30 @@ fn tmpcopyup(lab: &Lab) {
     assert!(!bundle.root("/etc/new").exists());
 }
 
-fn propagation(lab: &Lab, options: &[&str]) -> String {
+fn propagation(lab: &Fixture, options: &[&str]) -> String {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     let all: Vec<&str> = ["bind"].iter().chain(options).copied().collect();
     bundle.mount("/mnt", "bind", &source, &all);
     let look = bundle.look();
     at(&look, "/mnt")["propagation"].to_string()
 }
 
-fn private(lab: &Lab) {
+fn private(lab: &Fixture) {
     assert_eq!(propagation(lab, &["private"]), "[]");
     assert_eq!(propagation(lab, &["rprivate"]), "[]");
 }
 
-fn shared(lab: &Lab) {
+fn shared(lab: &Fixture) {
     assert!(propagation(lab, &["shared"]).contains("shared:"));
     assert!(propagation(lab, &["rshared"]).contains("shared:"));
 }
 
-fn slave(lab: &Lab) {
+fn slave(lab: &Fixture) {
     // A mount can only become a slave of a shared mount. So the host's mounts are first made shared, in a new
     // mount namespace.
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/mnt", "bind", &source, &["bind", "rslave"]);
     bundle.probe(&["look"]).save();
     let mut command = std::process::Command::new("/usr/bin/unshare");
@@ -386,14 +386,14 @@ fn slave(lab: &Lab) {
     assert!(of_mount.contains("master:") && !of_mount.contains("shared:"), "{of_mount}");
 }
 
-fn unbindable(lab: &Lab) {
+fn unbindable(lab: &Fixture) {
     assert!(propagation(lab, &["unbindable"]).contains("unbindable"));
     assert!(propagation(lab, &["runbindable"]).contains("unbindable"));
 }
 
-fn idmap(lab: &Lab) {
+fn idmap(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     let map = json!([{ "containerID": 0, "hostID": 3000, "size": 1000 }]);
     bundle.mount_as(json!({
         "destination": "/mnt", "type": "bind", "source": source, "options": ["bind", "idmap"],
@@ -404,13 +404,13 @@ fn idmap(lab: &Lab) {
     assert_eq!(seen["stat"]["/mnt/file"]["gid"], 3000);
 }
 
-fn mqueue(lab: &Lab) {
+fn mqueue(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/dev/mqueue", "mqueue", "mqueue", &["nosuid", "noexec", "nodev"]);
     assert_eq!(at(&bundle.look(), "/dev/mqueue")["type"], "mqueue");
 }
 
-fn sysfs(lab: &Lab) {
+fn sysfs(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/sys", "sysfs", "sysfs", &["nosuid", "noexec", "nodev", "ro"]);
     let look = bundle.look();
@@ -418,9 +418,9 @@ fn sysfs(lab: &Lab) {
     assert!(has(at(&look, "/sys"), "ro"));
 }
 
-fn nothing_stays(lab: &Lab) {
+fn nothing_stays(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let source = host_folder(&bundle);
+    let source = host_dir(&bundle);
     bundle.mount("/mnt", "bind", &source, &["bind", "rshared"]);
     bundle.waiting(&[]);
     let of_host = fs::read_to_string("/proc/self/mountinfo").unwrap();

@@ -4,8 +4,8 @@ use acceptance::suite::require;
 use serde_json::{Value, json};
 
 use crate::oci::bundle::Bundle;
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -72,20 +72,20 @@ fn process(bundle: &mut Bundle) -> &mut Value {
     &mut bundle.config["process"]
 }
 
-fn args(lab: &Lab) {
+fn args(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let given = json!(["/probe", "look", "--", "say", " two  words\n", "--", "say", "ü\"'$HOME\\"]);
     process(&mut bundle)["args"] = given.clone();
     assert_eq!(bundle.seen()["look"]["args"], given);
 }
 
-fn no_args(lab: &Lab) {
+fn no_args(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["args"] = json!([]);
     bundle.create().refused();
 }
 
-fn by_path(lab: &Lab) {
+fn by_path(lab: &Fixture) {
     let mut bundle = lab.bundle();
     std::fs::create_dir(bundle.root("/own")).unwrap();
     std::fs::hard_link(bundle.root("/probe"), bundle.root("/own/finder")).unwrap();
@@ -94,21 +94,21 @@ fn by_path(lab: &Lab) {
     assert_eq!(bundle.seen()["look"]["args"][0], "finder");
 }
 
-fn no_program(lab: &Lab) {
+fn no_program(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["args"] = json!(["/no/such/program"]);
-    let complaint = bundle.run().refused();
-    assert!(complaint.contains("/no/such/program"), "{complaint}");
+    let warning = bundle.run().refused();
+    assert!(warning.contains("/no/such/program"), "{warning}");
 }
 
-fn not_executable(lab: &Lab) {
+fn not_executable(lab: &Fixture) {
     let mut bundle = lab.bundle();
     std::fs::write(bundle.root("/text"), "text").unwrap();
     process(&mut bundle)["args"] = json!(["/text"]);
     bundle.run().refused();
 }
 
-fn env(lab: &Lab) {
+fn env(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let given = json!(["PATH=/bin", "B=2", "A=1", "EMPTY=", "WITH=a=b c", "HOME=/tmp"]);
     process(&mut bundle)["env"] = given.clone();
@@ -119,7 +119,7 @@ fn env(lab: &Lab) {
     assert_eq!(seen, expected);
 }
 
-fn env_nothing_else(lab: &Lab) {
+fn env_nothing_else(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
     let mut command = bundle.command(&["run", &bundle.id]);
@@ -129,31 +129,31 @@ fn env_nothing_else(lab: &Lab) {
     assert!(!env.contains("GTY_SECRET") && !env.contains("_LIBCONTAINER"), "{env}");
 }
 
-fn cwd(lab: &Lab) {
+fn cwd(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["cwd"] = "/tmp".into();
     assert_eq!(bundle.look()["cwd"], "/tmp");
 }
 
-fn cwd_relative(lab: &Lab) {
+fn cwd_relative(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["cwd"] = "tmp".into();
     bundle.create().refused();
 }
 
-fn cwd_missing(lab: &Lab) {
+fn cwd_missing(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["cwd"] = "/not/yet/there".into();
     assert_eq!(bundle.look()["cwd"], "/not/yet/there");
 }
 
-fn cwd_file(lab: &Lab) {
+fn cwd_file(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["cwd"] = "/probe".into();
     bundle.run().refused();
 }
 
-fn rlimits(lab: &Lab) {
+fn rlimits(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["rlimits"] = json!([
         { "type": "RLIMIT_NOFILE", "soft": 512, "hard": 1000 },
@@ -164,7 +164,7 @@ fn rlimits(lab: &Lab) {
     assert_eq!(seen["rlimits"]["RLIMIT_CORE"], json!({ "soft": 0, "hard": 0 }));
 }
 
-fn all_rlimits(lab: &Lab) {
+fn all_rlimits(lab: &Fixture) {
     // The limits are small enough for every machine, and large enough for the probe.
     let wanted = [
         ("RLIMIT_AS", 4_000_000_000_u64),
@@ -192,65 +192,65 @@ fn all_rlimits(lab: &Lab) {
     }
 }
 
-fn unknown_rlimit(lab: &Lab) {
+fn unknown_rlimit(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["rlimits"] = json!([{ "type": "RLIMIT_WISHES", "soft": 3, "hard": 3 }]);
-    let complaint = bundle.create().refused();
-    assert!(complaint.contains("RLIMIT_WISHES"), "{complaint}");
+    let warning = bundle.create().refused();
+    assert!(warning.contains("RLIMIT_WISHES"), "{warning}");
 }
 
-fn rlimit_twice(lab: &Lab) {
+fn rlimit_twice(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let limit = json!({ "type": "RLIMIT_NOFILE", "soft": 512, "hard": 1000 });
     process(&mut bundle)["rlimits"] = json!([limit, limit]);
     bundle.create().refused();
 }
 
-fn rlimit_crossed(lab: &Lab) {
+fn rlimit_crossed(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["rlimits"] = json!([{ "type": "RLIMIT_NOFILE", "soft": 1000, "hard": 512 }]);
     bundle.run().refused();
 }
 
-fn oom_score(lab: &Lab) {
+fn oom_score(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["oomScoreAdj"] = 321.into();
     assert_eq!(bundle.look()["oomScoreAdj"], "321");
 }
 
-fn oom_score_absent(lab: &Lab) {
+fn oom_score_absent(lab: &Fixture) {
     let own = std::fs::read_to_string("/proc/self/oom_score_adj").unwrap();
     assert_eq!(lab.bundle().look()["oomScoreAdj"], own.trim());
 }
 
-fn scheduler_batch(lab: &Lab) {
+fn scheduler_batch(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["scheduler"] = json!({ "policy": "SCHED_BATCH", "nice": 7 });
     // SCHED_BATCH is 3 (sched(7)).
     assert_eq!(bundle.look()["scheduler"], json!({ "policy": 3, "nice": 7, "priority": 0 }));
 }
 
-fn scheduler_fifo(lab: &Lab) {
+fn scheduler_fifo(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["scheduler"] = json!({ "policy": "SCHED_FIFO", "priority": 4 });
     let seen = bundle.look();
     assert_eq!((&seen["scheduler"]["policy"], &seen["scheduler"]["priority"]), (&json!(1), &json!(4)));
 }
 
-fn scheduler_unknown(lab: &Lab) {
+fn scheduler_unknown(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["scheduler"] = json!({ "policy": "SCHED_LUCK" });
     bundle.run().refused();
 }
 
-fn io_priority(lab: &Lab) {
+fn io_priority(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["ioPriority"] = json!({ "class": "IOPRIO_CLASS_BE", "priority": 6 });
     process(&mut bundle)["args"] = json!(["/bin/busybox", "ionice"]);
     assert_eq!(bundle.run().ok().trim(), "best-effort: prio 6");
 }
 
-fn io_priority_unknown(lab: &Lab) {
+fn io_priority_unknown(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["ioPriority"] = json!({ "class": "IOPRIO_CLASS_LUCK", "priority": 1 });
     bundle.run().refused();
@@ -263,14 +263,14 @@ fn two_cpus() -> Result<(), &'static str> {
     )
 }
 
-fn exec_affinity(lab: &Lab) {
+fn exec_affinity(lab: &Fixture) {
     let mut bundle = lab.bundle();
     process(&mut bundle)["execCPUAffinity"] = json!({ "initial": "0-1", "final": "1" });
     bundle.waiting(&[]);
     assert_eq!(bundle.exec_seen(&[], &["look"])["look"]["cpus"], "1");
 }
 
-fn affinity(lab: &Lab) {
+fn affinity(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
     let mut command = std::process::Command::new("taskset");

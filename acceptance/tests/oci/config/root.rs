@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -28,7 +28,7 @@ pub const PROPERTIES: &[Property] = &[
     ),
 ];
 
-fn relative(lab: &Lab) {
+fn relative(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::rename(bundle.root(""), bundle.path().join("elsewhere")).unwrap();
     bundle.config["root"]["path"] = "./elsewhere".into();
@@ -36,7 +36,7 @@ fn relative(lab: &Lab) {
     fs::rename(bundle.path().join("elsewhere"), bundle.root("")).unwrap();
 }
 
-fn absolute(lab: &Lab) {
+fn absolute(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let place = bundle.beside("root of its own");
     fs::rename(bundle.root(""), &place).unwrap();
@@ -44,28 +44,28 @@ fn absolute(lab: &Lab) {
     assert_eq!(bundle.look()["pid"], 1);
 }
 
-fn missing(lab: &Lab) {
+fn missing(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["root"]["path"] = "nowhere".into();
-    let complaint = bundle.create().refused();
-    assert!(complaint.contains("nowhere"), "{complaint}");
+    let warning = bundle.create().refused();
+    assert!(warning.contains("nowhere"), "{warning}");
     assert!(bundle.state().is_null());
 }
 
-fn file(lab: &Lab) {
+fn file(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::write(bundle.path().join("file"), "").unwrap();
     bundle.config["root"]["path"] = "file".into();
     bundle.create().refused();
 }
 
-fn absent(lab: &Lab) {
+fn absent(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config.as_object_mut().unwrap().remove("root");
     bundle.create().refused();
 }
 
-fn writable(lab: &Lab) {
+fn writable(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.probe(&["try", "create:/file", "mkdir:/folder"]).seen();
     assert_eq!(seen["try"]["create:/file"], "ok");
@@ -73,7 +73,7 @@ fn writable(lab: &Lab) {
     assert!(bundle.root("/file").is_file() && bundle.root("/folder").is_dir());
 }
 
-fn readonly(lab: &Lab) {
+fn readonly(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["root"]["readonly"] = true.into();
     let seen = bundle.probe(&["look", "--", "try", "create:/file", "mkdir:/tmp/folder"]).seen();
@@ -84,7 +84,7 @@ fn readonly(lab: &Lab) {
     assert!(root["options"].as_array().unwrap().contains(&"ro".into()), "{root}");
 }
 
-fn readonly_leaves_mounts(lab: &Lab) {
+fn readonly_leaves_mounts(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["root"]["readonly"] = true.into();
     bundle.mount("/tmp", "tmpfs", "tmpfs", &[]);
@@ -93,7 +93,7 @@ fn readonly_leaves_mounts(lab: &Lab) {
     assert_eq!(seen["try"]["create:/dev/file"], "ok");
 }
 
-fn is_root(lab: &Lab) {
+fn is_root(lab: &Fixture) {
     let mut bundle = lab.bundle();
     symlink("/../../../../bundle", bundle.root("/way_out")).unwrap();
     let seen = bundle.probe(&["list", "/", "/..", "/../..", "/way_out"]).seen();
@@ -104,7 +104,7 @@ fn is_root(lab: &Lab) {
     assert_eq!(seen["list"]["/way_out"]["error"], "ENOENT");
 }
 
-fn mount_point(lab: &Lab) {
+fn mount_point(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.look();
     let points: Vec<&str> =

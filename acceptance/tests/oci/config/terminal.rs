@@ -7,9 +7,9 @@ use std::os::fd::OwnedFd;
 use serde_json::json;
 
 use crate::oci::bundle::{self, Bundle};
-use crate::oci::lab::Lab;
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 use crate::oci::receiver::Receiver;
-use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -43,7 +43,7 @@ pub const PROPERTIES: &[Property] = &[
     property("config/process/consoleSize", "the terminal has the size of `consoleSize`", size),
 ];
 
-fn none(lab: &Lab) {
+fn none(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.waiting(&["look"]);
     assert!(seen["look"]["terminal"].is_null());
@@ -76,7 +76,7 @@ fn first_line(master: OwnedFd) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-fn terminal(lab: &Lab) {
+fn terminal(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = under_terminal(&mut bundle, &["look"]);
     let name = seen["look"]["terminal"]["name"].as_str().expect("a terminal");
@@ -90,14 +90,14 @@ fn terminal(lab: &Lab) {
     }
 }
 
-fn controlling(lab: &Lab) {
+fn controlling(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = under_terminal(&mut bundle, &["look", "--", "try", "open:/dev/tty"]);
     assert_eq!(seen["look"]["sessionLeader"], true);
     assert_eq!(seen["try"]["open:/dev/tty"], "ok");
 }
 
-fn console(lab: &Lab) {
+fn console(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = under_terminal(&mut bundle, &["stat", "/dev/console"]);
     assert_eq!(seen["stat"]["/dev/console"]["type"], "c");
@@ -105,19 +105,19 @@ fn console(lab: &Lab) {
     assert_eq!(seen["stat"]["/dev/console"]["major"], 136);
 }
 
-fn socket_needed(lab: &Lab) {
+fn socket_needed(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["terminal"] = true.into();
     bundle.create().refused();
 }
 
-fn socket_unneeded(lab: &Lab) {
+fn socket_unneeded(lab: &Fixture) {
     let bundle = lab.bundle();
     let receiver = Receiver::listen(&bundle.beside("console"));
     bundle.create_with(&["--console-socket", &receiver.path.to_string_lossy()]).refused();
 }
 
-fn owner(lab: &Lab) {
+fn owner(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"] = json!({ "uid": 1000, "gid": 1000 });
     let seen = under_terminal(&mut bundle, &["stat", "/dev/console", "--", "try", "write:/dev/console"]);
@@ -125,7 +125,7 @@ fn owner(lab: &Lab) {
     assert_eq!(seen["try"]["write:/dev/console"], "ok");
 }
 
-fn size(lab: &Lab) {
+fn size(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["consoleSize"] = json!({ "height": 33, "width": 101 });
     let seen = under_terminal(&mut bundle, &["look"]);

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::oci::bundle::Bundle;
 use crate::oci::config::mount_at;
-use crate::oci::lab::{self, Lab, Layout};
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::{self, Fixture, Layout};
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -72,7 +72,7 @@ pub const PROPERTIES: &[Property] = &[
     property("linux/resources/network", "class and priorities are set (v1)", network)
         .requires(|| only_v1().and(require(has_file("net_cls", ""), "net_cls is not mounted"))),
     property("linux/resources/hugepageLimits", "limits of huge pages are set", huge_pages).requires(|| {
-        let unified = fs::read_to_string(unified_folder().join("cgroup.controllers")).unwrap_or_default();
+        let unified = fs::read_to_string(unified_dir().join("cgroup.controllers")).unwrap_or_default();
         require(
             has_file("hugetlb", "") || unified.contains("hugetlb"),
             "this machine has no hugetlb controller",
@@ -95,16 +95,16 @@ fn resources(bundle: &mut Bundle) -> &mut Value {
     &mut bundle.config["linux"]["resources"]
 }
 
-fn folder(lab: &Lab, bundle: &Bundle, controller: &str) -> PathBuf {
+fn dir(lab: &Fixture, bundle: &Bundle, controller: &str) -> PathBuf {
     lab.cgroup(controller, &bundle.id)
 }
 
 /// The content of a file in the container's cgroup, on v1 or v2.
 #[track_caller]
-fn value(lab: &Lab, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
+fn value(lab: &Fixture, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
     let path = match lab.layout {
-        Layout::V1 => folder(lab, bundle, v1.0).join(v1.1),
-        Layout::V2 => folder(lab, bundle, "").join(v2),
+        Layout::V1 => dir(lab, bundle, v1.0).join(v1.1),
+        Layout::V2 => dir(lab, bundle, "").join(v2),
     };
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()));
     text.trim().to_owned()
@@ -112,7 +112,7 @@ fn value(lab: &Lab, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
 
 /// Checks the value that the machine's cgroup layout should show.
 #[track_caller]
-fn assert_value(lab: &Lab, bundle: &Bundle, v1: (&str, &str, &str), v2: (&str, &str)) {
+fn assert_value(lab: &Fixture, bundle: &Bundle, v1: (&str, &str, &str), v2: (&str, &str)) {
     let expected = if lab.layout == Layout::V1 { v1.2 } else { v2.1 };
     assert_eq!(value(lab, bundle, (v1.0, v1.1), v2.0), expected);
 }
@@ -130,7 +130,7 @@ fn only_v1() -> Result<(), &'static str> {
     require(!is_v2(), "needs cgroup v1")
 }
 
-fn absolute(lab: &Lab) {
+fn absolute(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.look();
     let path = bundle.config["linux"]["cgroupsPath"].as_str().unwrap().to_owned();
@@ -148,9 +148,9 @@ fn absolute(lab: &Lab) {
     assert!(checked > 0);
 }
 
-fn relative(lab: &Lab) {
+fn relative(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let path = format!("{}/relative", lab::cgroup_parent().trim_start_matches('/'));
+    let path = format!("{}/relative", fixture::cgroup_parent().trim_start_matches('/'));
     bundle.config["linux"]["cgroupsPath"] = path.clone().into();
     let seen = bundle.look();
     let lines = seen["cgroups"].as_array().unwrap();
@@ -161,7 +161,7 @@ fn relative(lab: &Lab) {
     assert!(line.unwrap().ends_with(&path), "{lines:?}");
 }
 
-fn absent(lab: &Lab) {
+fn absent(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"].as_object_mut().unwrap().remove("cgroupsPath");
     let seen = bundle.look();
@@ -169,27 +169,27 @@ fn absent(lab: &Lab) {
     assert!(lines.iter().any(|line| line.as_str().unwrap().contains(&bundle.id)), "{lines:?}");
 }
 
-fn deleted(lab: &Lab) {
+fn deleted(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.waiting(&[]);
-    assert!(folder(lab, &bundle, "pids").exists());
+    assert!(dir(lab, &bundle, "pids").exists());
     bundle.end();
     bundle.runtime(&["delete", &bundle.id]).ok();
-    assert!(!folder(lab, &bundle, "pids").exists());
-    assert!(!folder(lab, &bundle, "memory").exists());
+    assert!(!dir(lab, &bundle, "pids").exists());
+    assert!(!dir(lab, &bundle, "memory").exists());
 }
 
-fn nested(lab: &Lab) {
+fn nested(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.waiting(&[]);
-    let below = folder(lab, &bundle, "pids").join("a/b");
+    let below = dir(lab, &bundle, "pids").join("a/b");
     fs::create_dir_all(&below).unwrap();
     bundle.end();
     bundle.runtime(&["delete", &bundle.id]).ok();
-    assert!(!folder(lab, &bundle, "pids").exists());
+    assert!(!dir(lab, &bundle, "pids").exists());
 }
 
-fn mounted(lab: &Lab) {
+fn mounted(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/sys", "sysfs", "sysfs", &["ro"]).mount("/sys/fs/cgroup", "cgroup", "cgroup", &["ro"]);
     *resources(&mut bundle) = json!({ "pids": { "limit": 77 } });
@@ -205,7 +205,7 @@ fn mounted(lab: &Lab) {
     assert_eq!(seen["read"][&file], "77");
 }
 
-fn mounted_ro(lab: &Lab) {
+fn mounted_ro(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.namespace("cgroup", None);
     bundle.mount("/sys", "sysfs", "sysfs", &["ro"]).mount(
@@ -224,14 +224,14 @@ fn mounted_ro(lab: &Lab) {
 
 const MIB: u64 = 1 << 20;
 
-fn memory_limit(lab: &Lab) {
+fn memory_limit(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": 64 * MIB } });
     bundle.create().ok();
     assert_value(lab, &bundle, ("memory", "memory.limit_in_bytes", "67108864"), ("memory.max", "67108864"));
 }
 
-fn memory_enforced(lab: &Lab) {
+fn memory_enforced(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": 32 * MIB } });
     let ended = bundle.probe(&["try", "memory:200"]).run();
@@ -240,18 +240,18 @@ fn memory_enforced(lab: &Lab) {
 
 /// Whether the kernel remembers soft limits. With control groups of version 1, Linux 7.3 takes them and forgets them.
 fn keeps_soft_limits() -> bool {
-    let folder = Path::new("/sys/fs/cgroup/memory").join(format!("gantry-soft-{}", std::process::id()));
-    let limit = folder.join("memory.soft_limit_in_bytes");
-    if fs::create_dir(&folder).is_err() {
+    let dir = Path::new("/sys/fs/cgroup/memory").join(format!("gantry-soft-{}", std::process::id()));
+    let limit = dir.join("memory.soft_limit_in_bytes");
+    if fs::create_dir(&dir).is_err() {
         return false;
     }
     let kept = fs::write(&limit, "33554432").and_then(|()| fs::read_to_string(&limit));
-    let removed = fs::remove_dir(&folder);
-    assert!(removed.is_ok(), "remove {}: {removed:?}", folder.display());
+    let removed = fs::remove_dir(&dir);
+    assert!(removed.is_ok(), "remove {}: {removed:?}", dir.display());
     kept.is_ok_and(|kept| kept.trim() == "33554432")
 }
 
-fn memory_reservation(lab: &Lab) {
+fn memory_reservation(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": 64 * MIB, "reservation": 32 * MIB } });
     bundle.create().ok();
@@ -263,7 +263,7 @@ fn memory_reservation(lab: &Lab) {
     );
 }
 
-fn memory_swap(lab: &Lab) {
+fn memory_swap(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": 64 * MIB, "swap": 96 * MIB } });
     bundle.create().ok();
@@ -275,21 +275,21 @@ fn memory_swap(lab: &Lab) {
     );
 }
 
-fn swappiness(lab: &Lab) {
+fn swappiness(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "swappiness": 17 } });
     bundle.create().ok();
     assert_eq!(value(lab, &bundle, ("memory", "memory.swappiness"), ""), "17");
 }
 
-fn oom_killer(lab: &Lab) {
+fn oom_killer(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "disableOOMKiller": true } });
     bundle.create().ok();
     assert!(value(lab, &bundle, ("memory", "memory.oom_control"), "").contains("oom_kill_disable 1"));
 }
 
-fn memory_unlimited(lab: &Lab) {
+fn memory_unlimited(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": -1 }, "pids": { "limit": -1 } });
     bundle.create().ok();
@@ -303,7 +303,7 @@ fn memory_unlimited(lab: &Lab) {
     );
 }
 
-fn cpu_shares(lab: &Lab) {
+fn cpu_shares(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "shares": 2048 } });
     bundle.create().ok();
@@ -314,7 +314,7 @@ fn cpu_shares(lab: &Lab) {
     }
 }
 
-fn cpu_quota(lab: &Lab) {
+fn cpu_quota(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "quota": 40_000, "period": 80_000 } });
     bundle.create().ok();
@@ -322,21 +322,21 @@ fn cpu_quota(lab: &Lab) {
     assert_value(lab, &bundle, ("cpu", "cpu.cfs_period_us", "80000"), ("cpu.max", "40000 80000"));
 }
 
-fn cpu_burst(lab: &Lab) {
+fn cpu_burst(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "quota": 40_000, "period": 80_000, "burst": 20_000 } });
     bundle.create().ok();
     assert_value(lab, &bundle, ("cpu", "cpu.cfs_burst_us", "20000"), ("cpu.max.burst", "20000"));
 }
 
-fn cpu_idle(lab: &Lab) {
+fn cpu_idle(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "idle": 1 } });
     bundle.create().ok();
     assert_value(lab, &bundle, ("cpu", "cpu.idle", "1"), ("cpu.idle", "1"));
 }
 
-fn cpus(lab: &Lab) {
+fn cpus(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "cpus": "0", "mems": "0" } });
     assert_eq!(bundle.look()["cpus"], "0");
@@ -345,20 +345,20 @@ fn cpus(lab: &Lab) {
     assert_value(lab, &bundle, ("cpuset", "cpuset.mems", "0"), ("cpuset.mems", "0"));
 }
 
-fn unknown_cpus(lab: &Lab) {
+fn unknown_cpus(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "cpus": "5000" } });
     bundle.create().refused();
 }
 
-fn pids_limit(lab: &Lab) {
+fn pids_limit(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "pids": { "limit": 55 } });
     bundle.create().ok();
     assert_value(lab, &bundle, ("pids", "pids.max", "55"), ("pids.max", "55"));
 }
 
-fn pids_enforced(lab: &Lab) {
+fn pids_enforced(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "pids": { "limit": 20 } });
     let seen = bundle.probe(&["try", "threads:10", "threads:30"]).seen();
@@ -366,7 +366,7 @@ fn pids_enforced(lab: &Lab) {
     assert_eq!(seen["try"]["threads:30"], "EAGAIN");
 }
 
-fn block_weight(lab: &Lab) {
+fn block_weight(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "blockIO": { "weight": 300 } });
     bundle.create().ok();
@@ -384,7 +384,7 @@ fn some_disk() -> Option<(u64, u64)> {
     })
 }
 
-fn block_throttle(lab: &Lab) {
+fn block_throttle(lab: &Fixture) {
     let (major, minor) = some_disk().expect("a block device");
     let rate = |rate: u64| json!([{ "major": major, "minor": minor, "rate": rate }]);
     let mut bundle = lab.bundle();
@@ -409,7 +409,7 @@ fn block_throttle(lab: &Lab) {
     }
 }
 
-fn network(lab: &Lab) {
+fn network(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) =
         json!({ "network": { "classID": 1_048_577, "priorities": [{ "name": "lo", "priority": 5 }] } });
@@ -419,24 +419,24 @@ fn network(lab: &Lab) {
 }
 
 /// The root of the unified hierarchy, either in a hybrid layout or on its own.
-fn unified_folder() -> &'static Path {
+fn unified_dir() -> &'static Path {
     Path::new(if is_v2() { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/unified" })
 }
 
-fn huge_pages(lab: &Lab) {
+fn huge_pages(lab: &Fixture) {
     let on_v1 = Path::new("/sys/fs/cgroup/hugetlb").exists();
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "hugepageLimits": [{ "pageSize": "2MB", "limit": 4_194_304 }] });
     bundle.create().ok();
     let path = bundle.config["linux"]["cgroupsPath"].as_str().unwrap().trim_start_matches('/');
     let file = match on_v1 {
-        true => folder(lab, &bundle, "hugetlb").join("hugetlb.2MB.limit_in_bytes"),
-        false => unified_folder().join(path).join("hugetlb.2MB.max"),
+        true => dir(lab, &bundle, "hugetlb").join("hugetlb.2MB.limit_in_bytes"),
+        false => unified_dir().join(path).join("hugetlb.2MB.max"),
     };
     assert_eq!(fs::read_to_string(file).unwrap().trim(), "4194304");
 }
 
-fn unified(lab: &Lab) {
+fn unified(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "unified": { "memory.high": "50331648", "pids.max": "66" } });
     bundle.create().ok();
@@ -444,19 +444,19 @@ fn unified(lab: &Lab) {
     assert_eq!(value(lab, &bundle, ("", ""), "pids.max"), "66");
 }
 
-fn unified_on_v1(lab: &Lab) {
+fn unified_on_v1(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "unified": { "memory.high": "50331648" } });
     bundle.create().refused();
 }
 
-fn absent_controller(lab: &Lab) {
+fn absent_controller(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "network": { "classID": 1_048_577 } });
     bundle.create().refused();
 }
 
-fn empty(lab: &Lab) {
+fn empty(lab: &Fixture) {
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": {}, "cpu": {}, "blockIO": {}, "network": {}, "devices": [] });
     bundle.create().ok();

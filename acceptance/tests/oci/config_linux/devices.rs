@@ -3,8 +3,8 @@
 use serde_json::json;
 use std::os::unix::fs::symlink;
 
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -21,7 +21,7 @@ pub const PROPERTIES: &[Property] = &[
         mode_and_owner,
     ),
     property("linux/devices/mode_and_umask", "`fileMode` is not reduced by a umask", mode_and_umask),
-    property("linux/devices/folder", "folders on the way to a node are made", folder),
+    property("linux/devices/folder", "folders on the way to a node are made", dir),
     property("linux/devices/existing", "a node that is there already and the same is kept", existing),
     property("linux/devices/other_file", "another file in its place is refused", other_file),
     property("linux/devices/unknown_type", "an unknown type is refused", unknown_type),
@@ -44,7 +44,7 @@ pub const PROPERTIES: &[Property] = &[
     ),
 ];
 
-fn default(lab: &Lab) {
+fn default(lab: &Fixture) {
     let expected = [
         ("/dev/null", 1, 3),
         ("/dev/zero", 1, 5),
@@ -67,7 +67,7 @@ fn default(lab: &Lab) {
     }
 }
 
-fn work(lab: &Lab) {
+fn work(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let calls = ["write:/dev/null:text", "write:/dev/full:text", "device:/dev/zero", "device:/dev/urandom"];
     let seen = bundle.probe(&[&["try"], &calls[..]].concat()).seen();
@@ -77,7 +77,7 @@ fn work(lab: &Lab) {
     assert_eq!(seen["try"]["device:/dev/urandom"], "ok");
 }
 
-fn ptmx(lab: &Lab) {
+fn ptmx(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.probe(&["stat", "/dev/ptmx", "/dev/pts/ptmx", "--", "try", "open:/dev/ptmx"]).seen();
     let node = &seen["stat"]["/dev/ptmx"];
@@ -88,7 +88,7 @@ fn ptmx(lab: &Lab) {
     assert_eq!(seen["try"]["open:/dev/ptmx"], "ok");
 }
 
-fn links(lab: &Lab) {
+fn links(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.probe(&["stat", "/dev/fd", "/dev/stdin", "/dev/stdout", "/dev/stderr"]).seen();
     let target = |path: &str| seen["stat"][path]["target"].clone();
@@ -98,14 +98,14 @@ fn links(lab: &Lab) {
     assert_eq!(target("/dev/stderr"), "/proc/self/fd/2");
 }
 
-fn made(lab: &Lab, device: serde_json::Value) -> serde_json::Value {
+fn made(lab: &Fixture, device: serde_json::Value) -> serde_json::Value {
     let mut bundle = lab.bundle();
     let path = device["path"].as_str().unwrap().to_owned();
     bundle.config["linux"]["devices"] = json!([device]);
     bundle.probe(&["stat", &path]).seen()["stat"][&path].clone()
 }
 
-fn character(lab: &Lab) {
+fn character(lab: &Fixture) {
     let node =
         made(lab, json!({ "path": "/dev/gty", "type": "c", "major": 10, "minor": 229, "fileMode": 0o640 }));
     assert_eq!((&node["type"], &node["major"], &node["minor"]), (&json!("c"), &json!(10), &json!(229)));
@@ -113,18 +113,18 @@ fn character(lab: &Lab) {
     assert_eq!(node["type"], "c");
 }
 
-fn block(lab: &Lab) {
+fn block(lab: &Fixture) {
     let node =
         made(lab, json!({ "path": "/dev/gtyb", "type": "b", "major": 7, "minor": 99, "fileMode": 0o600 }));
     assert_eq!((&node["type"], &node["major"], &node["minor"]), (&json!("b"), &json!(7), &json!(99)));
 }
 
-fn fifo(lab: &Lab) {
+fn fifo(lab: &Fixture) {
     let node = made(lab, json!({ "path": "/dev/pipe", "type": "p", "fileMode": 0o666 }));
     assert_eq!(node["type"], "p");
 }
 
-fn mode_and_owner(lab: &Lab) {
+fn mode_and_owner(lab: &Fixture) {
     let node = made(
         lab,
         json!({ "path": "/dev/gty", "type": "c", "major": 1, "minor": 3, "fileMode": 0o620, "uid": 12, "gid": 34 }),
@@ -132,7 +132,7 @@ fn mode_and_owner(lab: &Lab) {
     assert_eq!((&node["mode"], &node["uid"], &node["gid"]), (&json!("620"), &json!(12), &json!(34)));
 }
 
-fn mode_and_umask(lab: &Lab) {
+fn mode_and_umask(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["user"]["umask"] = 0o077.into();
     bundle.config["linux"]["devices"] =
@@ -142,32 +142,32 @@ fn mode_and_umask(lab: &Lab) {
     assert_eq!(seen["stat"]["/dev/null"]["mode"], "666");
 }
 
-fn folder(lab: &Lab) {
+fn dir(lab: &Fixture) {
     let node = made(lab, json!({ "path": "/dev/deep/er/node", "type": "c", "major": 1, "minor": 3 }));
     assert_eq!(node["type"], "c");
 }
 
-fn existing(lab: &Lab) {
+fn existing(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let device = json!({ "path": "/dev/gty", "type": "c", "major": 1, "minor": 3, "fileMode": 0o666 });
     bundle.config["linux"]["devices"] = json!([device, device]);
     assert_eq!(bundle.probe(&["stat", "/dev/gty"]).seen()["stat"]["/dev/gty"]["minor"], 3);
 }
 
-fn other_file(lab: &Lab) {
+fn other_file(lab: &Fixture) {
     let mut bundle = lab.bundle();
     std::fs::write(bundle.root("/etc/gty"), "text").unwrap();
     bundle.config["linux"]["devices"] = json!([{ "path": "/etc/gty", "type": "c", "major": 1, "minor": 3 }]);
     bundle.create().refused();
 }
 
-fn unknown_type(lab: &Lab) {
+fn unknown_type(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["devices"] = json!([{ "path": "/dev/gty", "type": "x", "major": 1, "minor": 3 }]);
     bundle.create().refused();
 }
 
-fn link(lab: &Lab) {
+fn link(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let outside = bundle.beside("outside");
     std::fs::create_dir(&outside).unwrap();
@@ -179,7 +179,7 @@ fn link(lab: &Lab) {
 
 /// Opens the FUSE device (10, 229) and the default devices under these rules, and returns the results. The
 /// kernel need not support FUSE, because the cgroup is checked before the driver.
-fn open_under(lab: &Lab, rules: serde_json::Value) -> serde_json::Value {
+fn open_under(lab: &Fixture, rules: serde_json::Value) -> serde_json::Value {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["devices"] =
         json!([{ "path": "/dev/gtyfuse", "type": "c", "major": 10, "minor": 229, "fileMode": 0o666 }]);
@@ -187,12 +187,12 @@ fn open_under(lab: &Lab, rules: serde_json::Value) -> serde_json::Value {
     bundle.probe(&["try", "open:/dev/gtyfuse", "open:/dev/null", "open:/dev/zero"]).seen()["try"].clone()
 }
 
-fn deny(lab: &Lab) {
+fn deny(lab: &Fixture) {
     let tried = open_under(lab, json!([{ "allow": false, "access": "rwm" }]));
     assert_eq!(tried["open:/dev/gtyfuse"], "EPERM");
 }
 
-fn silent(lab: &Lab) {
+fn silent(lab: &Fixture) {
     for rules in [
         json!(null),
         json!([]),
@@ -203,7 +203,7 @@ fn silent(lab: &Lab) {
     }
 }
 
-fn allow(lab: &Lab) {
+fn allow(lab: &Fixture) {
     let tried = open_under(
         lab,
         json!([
@@ -214,7 +214,7 @@ fn allow(lab: &Lab) {
     assert_ne!(tried["open:/dev/gtyfuse"], "EPERM");
 }
 
-fn defaults_stay(lab: &Lab) {
+fn defaults_stay(lab: &Fixture) {
     let tried = open_under(lab, json!([{ "allow": false, "access": "rwm" }]));
     assert_eq!(tried["open:/dev/null"], "ok");
     assert_eq!(tried["open:/dev/zero"], "ok");

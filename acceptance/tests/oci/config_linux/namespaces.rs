@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::oci::bundle::{Bundle, parse};
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -65,14 +65,14 @@ fn of_host(kind: &str) -> Value {
     text.rsplit_once('[').unwrap().1.trim_end_matches(']').parse::<u64>().unwrap().into()
 }
 
-fn new_pid(lab: &Lab) {
+fn new_pid(lab: &Fixture) {
     let seen = lab.bundle().look();
     assert_eq!(seen["pid"], 1);
     assert_eq!(seen["ppid"], 0);
     assert_ne!(seen["namespaces"]["pid"], of_host("pid"));
 }
 
-fn new_others(lab: &Lab) {
+fn new_others(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.namespace("cgroup", None).look();
     for kind in ["net", "ipc", "uts", "mnt", "cgroup"] {
@@ -83,19 +83,19 @@ fn new_others(lab: &Lab) {
     }
 }
 
-fn new_user(lab: &Lab) {
+fn new_user(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.user_namespace(100_000).look();
     assert_ne!(seen["namespaces"]["user"], of_host("user"));
 }
 
-fn new_time(lab: &Lab) {
+fn new_time(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.namespace("time", None).look();
     assert_ne!(seen["namespaces"]["time"], of_host("time"));
 }
 
-fn inherited(lab: &Lab) {
+fn inherited(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config.as_object_mut().unwrap().remove("hostname");
     for kind in ["network", "ipc", "uts"] {
@@ -107,7 +107,7 @@ fn inherited(lab: &Lab) {
     }
 }
 
-fn loopback(lab: &Lab) {
+fn loopback(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.probe(&["read", "/proc/net/dev", "/proc/net/fib_trie"]).seen();
     // The kernel has routes to an interface's addresses only while it is up.
@@ -120,7 +120,7 @@ fn loopback(lab: &Lab) {
 }
 
 /// Joins one namespace of a waiting container, and compares the two.
-fn join(lab: &Lab, kind: &str, file: &str, prepare: fn(&mut Bundle)) {
+fn join(lab: &Fixture, kind: &str, file: &str, prepare: fn(&mut Bundle)) {
     let mut first = lab.bundle();
     prepare(&mut first);
     let waiting = first.waiting(&["look"]);
@@ -135,45 +135,45 @@ fn join(lab: &Lab, kind: &str, file: &str, prepare: fn(&mut Bundle)) {
     assert_eq!(first.state()["status"], "running");
 }
 
-fn join_network(lab: &Lab) {
+fn join_network(lab: &Fixture) {
     join(lab, "network", "net", |_| {});
 }
 
-fn join_ipc(lab: &Lab) {
+fn join_ipc(lab: &Fixture) {
     join(lab, "ipc", "ipc", |_| {});
 }
 
-fn join_uts(lab: &Lab) {
+fn join_uts(lab: &Fixture) {
     join(lab, "uts", "uts", |_| {});
 }
 
-fn join_pid(lab: &Lab) {
+fn join_pid(lab: &Fixture) {
     join(lab, "pid", "pid", |_| {});
 }
 
-fn join_cgroup(lab: &Lab) {
+fn join_cgroup(lab: &Fixture) {
     join(lab, "cgroup", "cgroup", |first| {
         first.namespace("cgroup", None);
     });
 }
 
-fn join_time(lab: &Lab) {
+fn join_time(lab: &Fixture) {
     join(lab, "time", "time", |first| {
         first.namespace("time", None);
     });
 }
 
-fn join_user(lab: &Lab) {
+fn join_user(lab: &Fixture) {
     let mut first = lab.bundle();
     let waiting = first.user_namespace(100_000).waiting(&["look"]);
-    let folder = format!("/proc/{}/ns", first.pid());
+    let dir = format!("/proc/{}/ns", first.pid());
     let mut second = lab.bundle();
     second.config.as_object_mut().unwrap().remove("hostname");
     for place in ["", "proc", "sys", "dev", "tmp", "etc"] {
         std::os::unix::fs::chown(second.root(place), Some(100_000), Some(100_000)).unwrap();
     }
     for (kind, file) in [("user", "user"), ("network", "net"), ("ipc", "ipc"), ("uts", "uts")] {
-        second.namespace(kind, Some(&format!("{folder}/{file}")));
+        second.namespace(kind, Some(&format!("{dir}/{file}")));
     }
     let seen = second.look();
     for file in ["user", "net", "ipc", "uts"] {
@@ -183,36 +183,36 @@ fn join_user(lab: &Lab) {
     assert_eq!(seen["uidMap"], waiting["look"]["uidMap"]);
 }
 
-fn path_missing(lab: &Lab) {
+fn path_missing(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    let complaint = bundle.namespace("network", Some("/no/such/namespace")).create().refused();
-    assert!(complaint.contains("/no/such/namespace"), "{complaint}");
+    let warning = bundle.namespace("network", Some("/no/such/namespace")).create().refused();
+    assert!(warning.contains("/no/such/namespace"), "{warning}");
 }
 
-fn other_kind(lab: &Lab) {
+fn other_kind(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config.as_object_mut().unwrap().remove("hostname");
     bundle.namespace("uts", Some("/proc/self/ns/net")).create().refused();
     assert!(bundle.state().is_null());
 }
 
-fn no_namespace(lab: &Lab) {
+fn no_namespace(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.namespace("network", Some("/etc/hostname")).create().refused();
 }
 
-fn twice(lab: &Lab) {
+fn twice(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["namespaces"].as_array_mut().unwrap().push(json!({ "type": "pid" }));
     bundle.create().refused();
 }
 
-fn unknown(lab: &Lab) {
+fn unknown(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.namespace("luck", None).create().refused();
 }
 
-fn time_offsets(lab: &Lab) {
+fn time_offsets(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.namespace("time", None);
     bundle.config["linux"]["timeOffsets"] = json!({ "monotonic": { "secs": 3600, "nanosecs": 0 }, "boottime": { "secs": 7200, "nanosecs": 500 } });
@@ -221,13 +221,13 @@ fn time_offsets(lab: &Lab) {
     assert_eq!(words, ["monotonic", "3600", "0", "boottime", "7200", "500"]);
 }
 
-fn offsets_alone(lab: &Lab) {
+fn offsets_alone(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["timeOffsets"] = json!({ "monotonic": { "secs": 3600, "nanosecs": 0 } });
     bundle.create().refused();
 }
 
-fn cgroup_view(lab: &Lab) {
+fn cgroup_view(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.namespace("cgroup", None).probe(&["look"]);
     let seen = parse(&bundle.run().ok());

@@ -4,13 +4,13 @@ use serde_json::json;
 use std::fs;
 
 use crate::oci::config::mount_at;
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
     property("linux/maskedPaths/file", "a hidden file shows nothing", masked_file),
-    property("linux/maskedPaths/folder", "a hidden folder is empty and cannot be written", masked_folder),
+    property("linux/maskedPaths/folder", "a hidden folder is empty and cannot be written", masked_dir),
     property("linux/maskedPaths/missing", "a hidden path that does not exist is ignored", masked_missing),
     property("linux/maskedPaths/proc", "files of /proc are hidden", masked_proc),
     property("linux/readonlyPaths", "a read-only path cannot be written, with everything below", readonly),
@@ -32,7 +32,7 @@ pub const PROPERTIES: &[Property] = &[
     property("linux/rootfsPropagation/unknown", "an unknown propagation is refused", unknown_propagation),
 ];
 
-fn masked_file(lab: &Lab) {
+fn masked_file(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::write(bundle.root("/etc/secret"), "secret").unwrap();
     bundle.config["linux"]["maskedPaths"] = json!(["/etc/secret"]);
@@ -42,7 +42,7 @@ fn masked_file(lab: &Lab) {
     assert_eq!(fs::read_to_string(bundle.root("/etc/secret")).unwrap(), "secret");
 }
 
-fn masked_folder(lab: &Lab) {
+fn masked_dir(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::create_dir(bundle.root("/etc/hidden")).unwrap();
     fs::write(bundle.root("/etc/hidden/file"), "secret").unwrap();
@@ -52,13 +52,13 @@ fn masked_folder(lab: &Lab) {
     assert_eq!(seen["try"]["create:/etc/hidden/new"], "EROFS");
 }
 
-fn masked_missing(lab: &Lab) {
+fn masked_missing(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["maskedPaths"] = json!(["/no/such", "/etc/none"]);
     assert_eq!(bundle.look()["pid"], 1);
 }
 
-fn masked_proc(lab: &Lab) {
+fn masked_proc(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["maskedPaths"] = json!(["/proc/kcore", "/proc/keys", "/proc/bus"]);
     let seen = bundle.probe(&["read", "/proc/keys", "--", "list", "/proc/bus"]).seen();
@@ -66,7 +66,7 @@ fn masked_proc(lab: &Lab) {
     assert_eq!(seen["list"]["/proc/bus"], json!([]));
 }
 
-fn readonly(lab: &Lab) {
+fn readonly(lab: &Fixture) {
     let mut bundle = lab.bundle();
     fs::create_dir_all(bundle.root("/etc/fixed/below")).unwrap();
     fs::write(bundle.root("/etc/file"), "text").unwrap();
@@ -80,7 +80,7 @@ fn readonly(lab: &Lab) {
     assert_eq!(seen["try"]["create:/etc/new"], "ok");
 }
 
-fn readonly_flags(lab: &Lab) {
+fn readonly_flags(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.mount("/mnt", "tmpfs", "tmpfs", &["nosuid", "nodev", "noexec"]);
     bundle.config["linux"]["readonlyPaths"] = json!(["/mnt"]);
@@ -91,13 +91,13 @@ fn readonly_flags(lab: &Lab) {
     }
 }
 
-fn readonly_missing(lab: &Lab) {
+fn readonly_missing(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["readonlyPaths"] = json!(["/no/such", "/etc/none"]);
     assert_eq!(bundle.look()["pid"], 1);
 }
 
-fn readonly_proc(lab: &Lab) {
+fn readonly_proc(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["readonlyPaths"] = json!(["/proc/sys", "/proc/irq"]);
     let calls = ["write:/proc/sys/kernel/domainname", "write:/proc/irq/default_smp_affinity"];
@@ -107,7 +107,7 @@ fn readonly_proc(lab: &Lab) {
     }
 }
 
-fn propagation(lab: &Lab, word: &str) -> String {
+fn propagation(lab: &Fixture, word: &str) -> String {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["rootfsPropagation"] = word.into();
     bundle.probe(&["look"]).save();
@@ -119,29 +119,29 @@ fn propagation(lab: &Lab, word: &str) -> String {
     mount_at(&seen["look"], "/")["propagation"].to_string()
 }
 
-fn private(lab: &Lab) {
+fn private(lab: &Fixture) {
     assert_eq!(propagation(lab, "private"), "[]");
     assert_eq!(propagation(lab, "rprivate"), "[]");
 }
 
-fn slave(lab: &Lab) {
+fn slave(lab: &Fixture) {
     for word in ["slave", "rslave"] {
         let seen = propagation(lab, word);
         assert!(!seen.contains("shared:") && !seen.contains("unbindable"), "{word}: {seen}");
     }
 }
 
-fn shared(lab: &Lab) {
+fn shared(lab: &Fixture) {
     assert!(propagation(lab, "shared").contains("shared:"));
     assert!(propagation(lab, "rshared").contains("shared:"));
 }
 
-fn unbindable(lab: &Lab) {
+fn unbindable(lab: &Fixture) {
     assert!(propagation(lab, "unbindable").contains("unbindable"));
     assert!(propagation(lab, "runbindable").contains("unbindable"));
 }
 
-fn unknown_propagation(lab: &Lab) {
+fn unknown_propagation(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["rootfsPropagation"] = "sideways".into();
     bundle.create().refused();

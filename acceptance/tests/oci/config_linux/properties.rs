@@ -3,8 +3,8 @@
 use acceptance::suite::require;
 use serde_json::json;
 
-use crate::oci::lab::{Lab, no_selinux};
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::{Fixture, no_selinux};
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -43,7 +43,7 @@ pub const PROPERTIES: &[Property] = &[
     ),
 ];
 
-fn network(lab: &Lab) {
+fn network(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["sysctl"] = json!({ "net.ipv4.ip_forward": "1", "net.core.somaxconn": "256" });
     let paths = ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/core/somaxconn"];
@@ -52,7 +52,7 @@ fn network(lab: &Lab) {
     assert_eq!(seen["read"][paths[1]], "256");
 }
 
-fn ipc(lab: &Lab) {
+fn ipc(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["sysctl"] = json!({ "kernel.shmmni": "1234", "fs.mqueue.msg_max": "17" });
     let paths = ["/proc/sys/kernel/shmmni", "/proc/sys/fs/mqueue/msg_max"];
@@ -61,7 +61,7 @@ fn ipc(lab: &Lab) {
     assert_eq!(seen["read"][paths[1]], "17");
 }
 
-fn host_network(lab: &Lab) {
+fn host_network(lab: &Fixture) {
     let before = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap();
     let mut bundle = lab.bundle();
     bundle.config["linux"]["sysctl"] = json!({ "net.ipv4.ip_forward": before.trim() });
@@ -69,46 +69,46 @@ fn host_network(lab: &Lab) {
     assert_eq!(std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap(), before);
 }
 
-fn host_ipc(lab: &Lab) {
+fn host_ipc(lab: &Fixture) {
     let before = std::fs::read_to_string("/proc/sys/kernel/shmmni").unwrap();
     let mut bundle = lab.bundle();
     bundle.config["linux"]["sysctl"] = json!({ "kernel.shmmni": before.trim() });
     bundle.without_namespace("ipc").create().refused();
 }
 
-fn global(lab: &Lab) {
+fn global(lab: &Fixture) {
     let before = std::fs::read_to_string("/proc/sys/vm/swappiness").unwrap();
     let mut bundle = lab.bundle();
     bundle.config["linux"]["sysctl"] = json!({ "vm.swappiness": before.trim() });
     bundle.create().refused();
 }
 
-fn unknown(lab: &Lab) {
+fn unknown(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["sysctl"] = json!({ "net.ipv4.gty_none": "1" });
     bundle.create().refused();
 }
 
-fn personality(lab: &Lab) {
+fn personality(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["personality"] = json!({ "domain": "LINUX32" });
     // PER_LINUX32 is 8 (personality(2)).
     assert_eq!(bundle.look()["personality"], "00000008");
 }
 
-fn unknown_personality(lab: &Lab) {
+fn unknown_personality(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["personality"] = json!({ "domain": "LINUX128" });
     bundle.create().refused();
 }
 
-fn intel_rdt(lab: &Lab) {
+fn intel_rdt(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["intelRdt"] = json!({ "closID": "gty", "l3CacheSchema": "L3:0=f" });
     bundle.create().refused();
 }
 
-fn mount_label(lab: &Lab) {
+fn mount_label(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["mountLabel"] = "system_u:object_r:container_file_t:s0".into();
     bundle.probe(&["look"]);
@@ -120,19 +120,19 @@ fn mount_label(lab: &Lab) {
     }
 }
 
-fn unknown_memory_policy(lab: &Lab) {
+fn unknown_memory_policy(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["memoryPolicy"] = json!({ "mode": "MPOL_LUCK", "nodes": "0" });
     bundle.create().refused();
 }
 
-fn missing_device(lab: &Lab) {
+fn missing_device(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["netDevices"] = json!({ "gty-none": { "name": "eth0" } });
     bundle.create().refused();
 }
 
-fn device_of_host(lab: &Lab) {
+fn device_of_host(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["netDevices"] = json!({ "lo": {} });
     bundle.without_namespace("network").create().refused();

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::oci::bundle::await_value;
-use crate::oci::lab::Lab;
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 use crate::oci::receiver::Receiver;
-use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -60,17 +60,17 @@ fn deny(names: &[&str], action: &str) -> Value {
     })
 }
 
-fn tried(lab: &Lab, seccomp: Value, calls: &[&str]) -> Value {
+fn tried(lab: &Fixture, seccomp: Value, calls: &[&str]) -> Value {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["seccomp"] = seccomp;
     bundle.probe(&[&["try"], calls].concat()).seen()["try"].clone()
 }
 
-fn absent(lab: &Lab) {
+fn absent(lab: &Fixture) {
     assert_eq!(lab.bundle().look()["seccomp"], "0");
 }
 
-fn mode(lab: &Lab) {
+fn mode(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["seccomp"] = deny(&["swapon"], "SCMP_ACT_ERRNO");
     // 2 means filter mode (proc_pid_status(5)).
@@ -79,13 +79,13 @@ fn mode(lab: &Lab) {
 
 const MKDIR: [&str; 2] = ["mkdir", "mkdirat"];
 
-fn errno(lab: &Lab) {
+fn errno(lab: &Fixture) {
     let seen = tried(lab, deny(&MKDIR, "SCMP_ACT_ERRNO"), &["mkdir:/tmp/a", "create:/tmp/b"]);
     assert_eq!(seen["mkdir:/tmp/a"], "EPERM");
     assert_eq!(seen["create:/tmp/b"], "ok");
 }
 
-fn errno_ret(lab: &Lab) {
+fn errno_ret(lab: &Fixture) {
     let mut seccomp = deny(&MKDIR, "SCMP_ACT_ERRNO");
     // The value of ENOSPC (errno(3)).
     seccomp["syscalls"][0]["errnoRet"] = 28.into();
@@ -119,14 +119,14 @@ fn system_calls() -> Vec<String> {
     names.split_whitespace().map(str::to_owned).collect()
 }
 
-fn default_errno_ret(lab: &Lab) {
+fn default_errno_ret(lab: &Fixture) {
     let seccomp = all_but(&MKDIR, json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": 28 }));
     let seen = tried(lab, seccomp, &["mkdir:/tmp/a", "create:/tmp/b"]);
     assert_eq!(seen["mkdir:/tmp/a"], "ENOSPC");
     assert_eq!(seen["create:/tmp/b"], "ok");
 }
 
-fn allow_list(lab: &Lab) {
+fn allow_list(lab: &Fixture) {
     let seccomp = all_but(&MKDIR, json!({ "defaultAction": "SCMP_ACT_ERRNO" }));
     let seen = tried(lab, seccomp, &["mkdir:/tmp/a", "create:/tmp/b", "getcwd"]);
     assert_eq!(seen["mkdir:/tmp/a"], "EPERM");
@@ -134,7 +134,7 @@ fn allow_list(lab: &Lab) {
     assert_eq!(seen["getcwd"], "ok");
 }
 
-fn unknown_syscall(lab: &Lab) {
+fn unknown_syscall(lab: &Fixture) {
     let seen = tried(lab, deny(&["no_such_call", "mkdir", "mkdirat"], "SCMP_ACT_ERRNO"), &["mkdir:/tmp/a"]);
     assert_eq!(seen["mkdir:/tmp/a"], "EPERM");
 }
@@ -150,19 +150,19 @@ fn compare(args: Value) -> Value {
 const SOCKETS: [&str; 2] = ["socket:unix", "socket:inet"];
 
 /// Which of the two socket families are refused: AF_UNIX (1) and AF_INET (2), see socket(2).
-fn refused(lab: &Lab, args: Value) -> [bool; 2] {
+fn refused(lab: &Fixture, args: Value) -> [bool; 2] {
     let seen = tried(lab, compare(args), &SOCKETS);
     SOCKETS.map(|call| seen[call] == "EPERM")
 }
 
-fn args_equal(lab: &Lab) {
+fn args_equal(lab: &Fixture) {
     let equal = json!([{ "index": 0, "value": 2, "op": "SCMP_CMP_EQ" }]);
     assert_eq!(refused(lab, equal), [false, true]);
     let other = json!([{ "index": 0, "value": 2, "op": "SCMP_CMP_NE" }]);
     assert_eq!(refused(lab, other), [true, false]);
 }
 
-fn args_order(lab: &Lab) {
+fn args_order(lab: &Fixture) {
     for (op, value, expected) in [
         ("SCMP_CMP_LT", 2, [true, false]),
         ("SCMP_CMP_LE", 1, [true, false]),
@@ -173,13 +173,13 @@ fn args_order(lab: &Lab) {
     }
 }
 
-fn args_masked(lab: &Lab) {
+fn args_masked(lab: &Fixture) {
     // The argument is masked with `value` and then compared with valueTwo. This matches odd families.
     let masked = json!([{ "index": 0, "value": 1, "valueTwo": 1, "op": "SCMP_CMP_MASKED_EQ" }]);
     assert_eq!(refused(lab, masked), [true, false]);
 }
 
-fn args_several(lab: &Lab) {
+fn args_several(lab: &Fixture) {
     // SOCK_STREAM is 1. Higher bits are flags (socket(2)).
     let stream = json!({ "index": 1, "value": 15, "valueTwo": 1, "op": "SCMP_CMP_MASKED_EQ" });
     let inet = json!({ "index": 0, "value": 2, "op": "SCMP_CMP_EQ" });
@@ -188,69 +188,69 @@ fn args_several(lab: &Lab) {
     assert_eq!(refused(lab, json!([inet, none])), [false, false]);
 }
 
-fn code_with(lab: &Lab, action: &str) -> Option<i32> {
+fn code_with(lab: &Fixture, action: &str) -> Option<i32> {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["seccomp"] = deny(&MKDIR, action);
     bundle.probe(&["try", "mkdir:/tmp/a"]).run().code
 }
 
 // A shell reports a process that SIGSYS (31, signal(7)) killed with exit code 128 + 31.
-fn kill(lab: &Lab) {
+fn kill(lab: &Fixture) {
     assert_eq!(code_with(lab, "SCMP_ACT_KILL_PROCESS"), Some(159));
 }
 
-fn kill_thread(lab: &Lab) {
+fn kill_thread(lab: &Fixture) {
     for action in ["SCMP_ACT_KILL", "SCMP_ACT_KILL_THREAD"] {
         assert_eq!(code_with(lab, action), Some(159), "{action}");
     }
 }
 
-fn trap(lab: &Lab) {
+fn trap(lab: &Fixture) {
     assert_eq!(code_with(lab, "SCMP_ACT_TRAP"), Some(159));
 }
 
-fn log(lab: &Lab) {
+fn log(lab: &Fixture) {
     assert_eq!(tried(lab, deny(&MKDIR, "SCMP_ACT_LOG"), &["mkdir:/tmp/a"])["mkdir:/tmp/a"], "ok");
 }
 
-fn trace(lab: &Lab) {
+fn trace(lab: &Fixture) {
     assert_eq!(tried(lab, deny(&MKDIR, "SCMP_ACT_TRACE"), &["mkdir:/tmp/a"])["mkdir:/tmp/a"], "ENOSYS");
 }
 
-fn refuses(lab: &Lab, seccomp: Value) {
+fn refuses(lab: &Fixture, seccomp: Value) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["seccomp"] = seccomp;
     bundle.create().refused();
     assert!(bundle.state().is_null());
 }
 
-fn unknown_action(lab: &Lab) {
+fn unknown_action(lab: &Fixture) {
     refuses(lab, deny(&MKDIR, "SCMP_ACT_SHRUG"));
 }
 
-fn unknown_operator(lab: &Lab) {
+fn unknown_operator(lab: &Fixture) {
     refuses(lab, compare(json!([{ "index": 0, "value": 1, "op": "SCMP_CMP_LIKE" }])));
 }
 
-fn unknown_architecture(lab: &Lab) {
+fn unknown_architecture(lab: &Fixture) {
     let mut seccomp = deny(&MKDIR, "SCMP_ACT_ERRNO");
     seccomp["architectures"] = json!(["SCMP_ARCH_ABACUS"]);
     refuses(lab, seccomp);
 }
 
-fn flags(lab: &Lab) {
+fn flags(lab: &Fixture) {
     let mut seccomp = deny(&MKDIR, "SCMP_ACT_ERRNO");
     seccomp["flags"] = json!(["SECCOMP_FILTER_FLAG_LOG", "SECCOMP_FILTER_FLAG_SPEC_ALLOW"]);
     assert_eq!(tried(lab, seccomp, &["mkdir:/tmp/a"])["mkdir:/tmp/a"], "EPERM");
 }
 
-fn unknown_flag(lab: &Lab) {
+fn unknown_flag(lab: &Fixture) {
     let mut seccomp = deny(&MKDIR, "SCMP_ACT_ERRNO");
     seccomp["flags"] = json!(["SECCOMP_FILTER_FLAG_WAVE"]);
     refuses(lab, seccomp);
 }
 
-fn unprivileged(lab: &Lab) {
+fn unprivileged(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["process"]["noNewPrivileges"] = true.into();
     bundle.config["process"]["user"] = json!({ "uid": 1000, "gid": 1000 });
@@ -262,14 +262,14 @@ fn unprivileged(lab: &Lab) {
     assert_eq!(seen["try"]["getcwd"], "ok");
 }
 
-fn exec(lab: &Lab) {
+fn exec(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["seccomp"] = deny(&MKDIR, "SCMP_ACT_ERRNO");
     bundle.waiting(&[]);
     assert_eq!(bundle.exec_seen(&[], &["try", "mkdir:/tmp/a"])["try"]["mkdir:/tmp/a"], "EPERM");
 }
 
-fn notify(lab: &Lab) {
+fn notify(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let receiver = Receiver::listen(&bundle.beside("listener"));
     let mut seccomp = deny(&MKDIR, "SCMP_ACT_NOTIFY");
@@ -292,6 +292,6 @@ fn notify(lab: &Lab) {
     assert!(line.contains("ENOSYS"), "{line}");
 }
 
-fn notify_alone(lab: &Lab) {
+fn notify_alone(lab: &Fixture) {
     refuses(lab, deny(&MKDIR, "SCMP_ACT_NOTIFY"));
 }

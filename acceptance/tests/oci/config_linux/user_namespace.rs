@@ -3,8 +3,8 @@
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 
-use crate::oci::lab::Lab;
-use crate::oci::verdict::{Property, property};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -36,7 +36,7 @@ pub const PROPERTIES: &[Property] = &[
     property("linux/uidMappings/exec", "exec enters the user namespace", exec),
 ];
 
-fn mappings(lab: &Lab) {
+fn mappings(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let seen = bundle.user_namespace(100_000).look();
     let words = |text: &serde_json::Value| {
@@ -49,7 +49,7 @@ fn mappings(lab: &Lab) {
     assert_eq!(seen["groups"], json!([]));
 }
 
-fn several(lab: &Lab) {
+fn several(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.user_namespace(100_000);
     let maps = json!([
@@ -64,19 +64,19 @@ fn several(lab: &Lab) {
     assert_eq!(words, ["0", "100000", "10", "1000", "200000", "5"]);
 }
 
-fn owner(lab: &Lab) {
+fn owner(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.user_namespace(100_000).probe(&["try", "create:/tmp/file"]);
     assert_eq!(bundle.seen()["try"]["create:/tmp/file"], "ok");
     assert_eq!(bundle.root("/tmp/file").metadata().unwrap().uid(), 100_000);
 }
 
-fn missing(lab: &Lab) {
+fn missing(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.namespace("user", None).create().refused();
 }
 
-fn alone(lab: &Lab) {
+fn alone(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.config["linux"]["uidMappings"] = json!([{ "containerID": 0, "hostID": 100_000, "size": 10 }]);
     bundle.config["linux"]["gidMappings"] = json!([{ "containerID": 0, "hostID": 100_000, "size": 10 }]);
@@ -89,7 +89,7 @@ fn alone(lab: &Lab) {
     }
 }
 
-fn mounts(lab: &Lab) {
+fn mounts(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.user_namespace(100_000);
     bundle.mount("/dev/mqueue", "mqueue", "mqueue", &["nosuid", "noexec", "nodev"]);
@@ -107,7 +107,7 @@ fn mounts(lab: &Lab) {
     }
 }
 
-fn devices(lab: &Lab) {
+fn devices(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.user_namespace(100_000).probe(&[
         "try",
@@ -121,7 +121,7 @@ fn devices(lab: &Lab) {
     }
 }
 
-fn capabilities(lab: &Lab) {
+fn capabilities(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let all = json!(["CAP_SYS_ADMIN", "CAP_MKNOD", "CAP_CHOWN"]);
     bundle.user_namespace(100_000);
@@ -133,7 +133,7 @@ fn capabilities(lab: &Lab) {
     assert_eq!(seen["try"]["chown:/tmp:70000"], "EINVAL");
 }
 
-fn user(lab: &Lab) {
+fn user(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.user_namespace(100_000);
     bundle.config["process"]["user"] = json!({ "uid": 33, "gid": 44, "additionalGids": [55] });
@@ -143,7 +143,7 @@ fn user(lab: &Lab) {
     assert_eq!(seen["groups"], json!([55]));
 }
 
-fn exec(lab: &Lab) {
+fn exec(lab: &Fixture) {
     let mut bundle = lab.bundle();
     let first = bundle.user_namespace(100_000).waiting(&["look"]);
     let second = bundle.exec_seen(&[], &["look"]);

@@ -109,7 +109,7 @@ pub fn endpoint(settings: EndpointSettings) -> Result<EndpointSpec, Invalid> {
 /// Writes a container's place in a network of this name.
 pub fn endpoint_settings(network: &str, membership: &Membership) -> EndpointSettings {
     let wanted = &membership.wanted;
-    let asked = |family| wanted.addresses.iter().find(|ip| IpFamily::of(**ip) == family);
+    let asked = |family| wanted.addresses.iter().find(|ip| IpFamily::from_address(**ip) == family);
     let ipam = EndpointIpam {
         ipv4_address: text(asked(IpFamily::V4)),
         ipv6_address: text(asked(IpFamily::V6)),

@@ -5,7 +5,7 @@ use super::{
 };
 use gantry_model::container::{
     CgroupNamespace, Dns, HostAddress, InvalidHostAddress, IpcMode, Link, Log, NetworkMode, PidMode,
-    ReadOnlyDepth, RestartPolicy as Policy, Security, Spec, UserNamespace, Written,
+    RawDockerConfig, ReadOnlyDepth, RestartPolicy as Policy, Security, Spec, UserNamespace,
 };
 
 /// Reads what a client asks for. `read_only` says how deep read-only binds are read-only, unless they say it
@@ -17,7 +17,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     Ok(Spec {
         leased: false,
         class: None,
-        berth: None,
+        shared_sandbox: None,
         reserved_devices: Vec::new(),
         users: user_namespace(&host.userns_mode)?,
         disk_limit: disk_limit(&host)?,
@@ -66,7 +66,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
         runtime: host.runtime,
         init: host.init,
         annotations: host.annotations,
-        written: Written {
+        written: RawDockerConfig {
             attach: (config.attach_stdin, config.attach_stdout, config.attach_stderr),
             network_disabled: config.network_disabled,
             container_id_file: host.container_id_file,

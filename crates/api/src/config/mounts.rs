@@ -20,11 +20,11 @@ pub(super) fn mounts(host: &HostConfig, read_only: ReadOnlyDepth) -> Result<Vec<
 /// Reads `ID[:ro|rw|…]`.
 pub(super) fn volumes_from(text: &str) -> Result<VolumesFrom, Invalid> {
     let (container, mode) = text.split_once(':').unwrap_or((text, "rw"));
-    let bad = |why: &str| invalid(format!("invalid volumes-from specification: '{text}'{why}"));
+    let bad = |reason: &str| invalid(format!("invalid volumes-from specification: '{text}'{reason}"));
     if container.is_empty() {
         return Err(bad(""));
     }
-    let mode = BindMode::parse(mode).map_err(|why| bad(&format!(": {why}")))?;
+    let mode = BindMode::parse(mode).map_err(|reason| bad(&format!(": {reason}")))?;
     Ok(VolumesFrom { container: container.to_owned(), rw: mode.rw })
 }
 
@@ -42,7 +42,7 @@ fn mount_point(path: &str) -> Result<String, Invalid> {
 
 /// `source:destination[:options]`, or a destination alone.
 fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerMount, Invalid> {
-    let bad = |why: &str| invalid(format!("invalid volume specification: '{text}': {why}"));
+    let bad = |reason: &str| invalid(format!("invalid volume specification: '{text}': {reason}"));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, mode) = match parts[..] {
         [target] => ("", target, ""),
@@ -56,7 +56,7 @@ fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerM
         return Err(bad("the source is empty"));
     }
     let destination = mount_point(target)?;
-    let options = BindMode::parse(mode).map_err(|why| bad(&why))?;
+    let options = BindMode::parse(mode).map_err(|reason| bad(&reason))?;
     if source.is_empty() {
         return Ok(ContainerMount::anonymous_volume(destination, driver.to_owned()));
     }
@@ -124,7 +124,8 @@ impl BindMode {
 
 /// Reads a `--mount`; services use the same form.
 pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, Invalid> {
-    let bad = |why: String| invalid(format!("invalid mount config for type \"{}\": {why}", spec.r#type));
+    let bad =
+        |reason: String| invalid(format!("invalid mount config for type \"{}\": {reason}", spec.r#type));
     if spec.target.is_empty() {
         return Err(bad("field Target must not be empty".to_owned()));
     }

@@ -16,13 +16,13 @@ pub(super) fn published(map: &PortMap) -> Result<BTreeMap<Port, Vec<HostPort>>, 
                 _ => invalid(error.to_string()),
             }
         })?;
-        let places = places.iter().flatten().map(place).collect::<Result<_, _>>()?;
+        let places = places.iter().flatten().map(host_port).collect::<Result<_, _>>()?;
         Ok((port, places))
     };
     map.iter().map(one).collect()
 }
 
-fn place(binding: &PortBinding) -> Result<HostPort, Invalid> {
+fn host_port(binding: &PortBinding) -> Result<HostPort, Invalid> {
     let text = binding.host_port.as_str();
     let bad = || invalid(format!("invalid port specification: \"{text}\""));
     let (from, to) = text.split_once('-').unwrap_or((text, text));

@@ -1,17 +1,19 @@
 //! What runs in a container, and how its health is checked.
 
 use super::{ContainerConfig, Invalid, invalid};
-use gantry_model::container::{Empty, HealthCheck, HealthConfig, HealthTest, Port, Program, StopTimeout};
+use gantry_model::container::{
+    Empty, HealthCheck, HealthConfig, HealthTest, Port, ProcessConfig, StopTimeout,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The shortest time that a health check can have.
-const LEAST: i64 = 1_000_000;
+const MIN_HEALTH_DURATION: i64 = 1_000_000;
 
 /// Reads what runs.
-pub fn program(config: ContainerConfig) -> Result<Program, Invalid> {
+pub fn program(config: ContainerConfig) -> Result<ProcessConfig, Invalid> {
     let ports = config.exposed_ports.keys().map(|text| text.parse::<Port>());
-    Ok(Program {
+    Ok(ProcessConfig {
         user: config.user,
         env: config.env,
         entrypoint: config.entrypoint,
@@ -24,14 +26,14 @@ pub fn program(config: ContainerConfig) -> Result<Program, Invalid> {
         volumes: config.volumes.into_keys().collect(),
         labels: config.labels,
         stop_signal: config.stop_signal,
-        stop_timeout: config.stop_timeout.map(StopTimeout::of_seconds),
+        stop_timeout: config.stop_timeout.map(StopTimeout::from_seconds),
         health: config.healthcheck.as_ref().map(health).transpose()?,
         on_build: config.on_build,
     })
 }
 
 /// Writes what runs.
-pub(super) fn shown(program: &Program) -> ContainerConfig {
+pub(super) fn shown(program: &ProcessConfig) -> ContainerConfig {
     ContainerConfig {
         user: program.user.clone(),
         exposed_ports: program.exposed_ports.iter().map(|port| (port.to_string(), Empty {})).collect(),
@@ -57,7 +59,7 @@ pub(super) fn shown(program: &Program) -> ContainerConfig {
 pub fn health(config: &HealthConfig) -> Result<HealthCheck, Invalid> {
     let time = |name: &str, nanos: i64| match nanos {
         0 => Ok(None),
-        ..LEAST => Err(invalid(format!("{name} in Healthcheck cannot be less than 1ms"))),
+        ..MIN_HEALTH_DURATION => Err(invalid(format!("{name} in Healthcheck cannot be less than 1ms"))),
         _ => Ok(Some(Duration::from_nanos(nanos.unsigned_abs()))),
     };
     if config.retries < 0 {

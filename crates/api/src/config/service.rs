@@ -52,7 +52,8 @@ pub fn host_options(options: &HostOptions) -> Result<Spec, Invalid> {
         ..HostConfig::default()
     };
     let config = ContainerConfig { domainname: options.domainname.clone(), ..ContainerConfig::default() };
-    spec(config, host, ReadOnlyDepth::All).map_err(|Invalid(why)| invalid(format!("GantryHostConfig: {why}")))
+    spec(config, host, ReadOnlyDepth::All)
+        .map_err(|Invalid(reason)| invalid(format!("GantryHostConfig: {reason}")))
 }
 
 #[cfg(test)]

@@ -9,16 +9,16 @@ use std::io::Read;
 use std::path::Path;
 
 /// Larger records are those of no honest package manager.
-const LARGEST: u64 = 64 << 20;
+const MAX_DATABASE_SIZE: u64 = 64 << 20;
 /// The record of one package is smaller.
-const SMALL: u64 = 1 << 20;
+const MAX_METADATA_SIZE: u64 = 1 << 20;
 const DPKG: &str = "var/lib/dpkg/status";
 const APK: [&str; 2] = ["lib/apk/db/installed", "usr/lib/apk/db/installed"];
 
 /// No honest name or version is longer, …
-const LONGEST: usize = 300;
+const MAX_FIELD_LEN: usize = 300;
 /// … and no image that people use has more packages.
-const MOST: usize = 100_000;
+const MAX_PACKAGES: usize = 100_000;
 
 /// A package.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub struct Package {
 
 /// Finds the packages, sorted by name.
 pub fn find(root: &Root) -> Result<Vec<Package>, PackError> {
-    let system = text(root, Path::new("etc/os-release"), SMALL).unwrap_or_default();
+    let system = text(root, Path::new("etc/os-release"), MAX_METADATA_SIZE).unwrap_or_default();
     let system =
         system.lines().find_map(|line| line.strip_prefix("ID=")).unwrap_or("linux").trim_matches('"');
     let mut found = BTreeSet::new();
@@ -39,23 +39,23 @@ pub fn find(root: &Root) -> Result<Vec<Package>, PackError> {
         let path = entry.path.as_path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let above = |end: &str| {
-            path.parent()
-                .is_some_and(|folder| folder.as_os_str().as_encoded_bytes().ends_with(end.as_bytes()))
+            path.parent().is_some_and(|dir| dir.as_os_str().as_encoded_bytes().ends_with(end.as_bytes()))
         };
         let packages: Vec<Package> = if path == Path::new(DPKG) || above("var/lib/dpkg/status.d") {
-            of_dpkg(&text(root, path, LARGEST).unwrap_or_default(), system)
+            of_dpkg(&text(root, path, MAX_DATABASE_SIZE).unwrap_or_default(), system)
         } else if APK.iter().any(|known| path == Path::new(known)) {
-            of_apk(&text(root, path, LARGEST).unwrap_or_default(), system)
+            of_apk(&text(root, path, MAX_DATABASE_SIZE).unwrap_or_default(), system)
         } else if name == "METADATA" && above(".dist-info") {
-            text(root, path, SMALL).and_then(|text| of_pip(&text)).into_iter().collect()
+            text(root, path, MAX_METADATA_SIZE).and_then(|text| of_pip(&text)).into_iter().collect()
         } else if name == "package.json" && is_npm(path) {
-            text(root, path, SMALL).and_then(|text| of_npm(&text)).into_iter().collect()
+            text(root, path, MAX_METADATA_SIZE).and_then(|text| of_npm(&text)).into_iter().collect()
         } else {
             continue;
         };
-        let short = |package: &Package| package.name.len() <= LONGEST && package.version.len() <= LONGEST;
+        let short =
+            |package: &Package| package.name.len() <= MAX_FIELD_LEN && package.version.len() <= MAX_FIELD_LEN;
         found.extend(packages.into_iter().filter(short));
-        if found.len() > MOST {
+        if found.len() > MAX_PACKAGES {
             break;
         }
     }
@@ -136,9 +136,9 @@ mod tests {
 
     #[test]
     fn the_records_of_package_managers_are_read() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
-            let path = folder.path().join(path);
+            let path = dir.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         };
@@ -155,11 +155,8 @@ mod tests {
         write("app/node_modules/@a/b/package.json", r#"{"name":"@a/b","version":"3.0.0"}"#);
         write("app/node_modules/c/lib/package.json", r#"{"name":"part","version":"1"}"#);
         write("app/package.json", r#"{"name":"app","version":"1"}"#);
-        let urls: Vec<String> = find(&Root::open(folder.path()).unwrap())
-            .unwrap()
-            .into_iter()
-            .map(|package| package.url)
-            .collect();
+        let urls: Vec<String> =
+            find(&Root::open(dir.path()).unwrap()).unwrap().into_iter().map(|package| package.url).collect();
         assert_eq!(
             urls,
             [

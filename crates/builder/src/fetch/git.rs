@@ -7,12 +7,12 @@ mod command;
 
 use crate::Builder;
 use crate::attest::bare;
-use crate::bases::blocking;
+use crate::base_images::blocking;
 use crate::error::{Result, io};
 use crate::files::contexts::Context;
 use crate::inputs::Inputs;
-use crate::permit::Tenant;
-use command::Caller;
+use crate::policy::Tenant;
+use command::GitRunner;
 use gantry_dockerfile::Git;
 use gantry_linux::root::{Root, remove_tree_at};
 use rustix::fs::FileType;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct Commit {
     git: Git,
-    caller: Caller,
+    caller: GitRunner,
     tenant: Tenant,
     /// Its full name.
     pub id: String,
@@ -35,8 +35,8 @@ pub(crate) struct Commit {
 /// Finds the commit that is meant.
 pub(crate) async fn find(builder: &Builder, git: &Git, inputs: &dyn Inputs) -> Result<Commit> {
     // Submodules and redirects lead `git` anywhere.
-    inputs.permit().reach(&format!("the git repository {}", bare(&git.remote)))?;
-    let caller = Caller::of(&git.remote, builder, inputs).await?;
+    inputs.policy().reach(&format!("the git repository {}", bare(&git.remote)))?;
+    let caller = GitRunner::for_remote(&git.remote, builder, inputs).await?;
     let id = match &git.reference {
         Some(reference) if is_commit(reference) => reference.clone(),
         reference => {
@@ -52,7 +52,7 @@ pub(crate) async fn find(builder: &Builder, git: &Git, inputs: &dyn Inputs) -> R
         Some(checksum) if !id.starts_with(checksum) => {
             Err(caller.failed(&format!("expected checksum to match {checksum}, got {id}")))
         }
-        _ => Ok(Commit { git: git.clone(), caller, tenant: inputs.permit().tenant().clone(), id }),
+        _ => Ok(Commit { git: git.clone(), caller, tenant: inputs.policy().tenant().clone(), id }),
     }
 }
 
@@ -80,11 +80,11 @@ fn choose(told: &str, wanted: &str) -> Option<String> {
 impl Commit {
     /// Its files. What an earlier build has checked out is used again.
     pub async fn files(&self, builder: &Builder) -> Result<Arc<Context>> {
-        let Git { folder, keeps_git_dir, skips_submodules, has_commit_time, .. } = &self.git;
+        let Git { dir, keeps_git_dir, skips_submodules, has_commit_time, .. } = &self.git;
         let remote = self.caller.remote();
         let keeps_git_dir = keeps_git_dir.unwrap_or_default();
         let key =
-            format!("{remote}#{} {folder:?} {keeps_git_dir} {skips_submodules} {has_commit_time}", self.id);
+            format!("{remote}#{} {dir:?} {keeps_git_dir} {skips_submodules} {has_commit_time}", self.id);
         let key = self.tenant.key(&key);
         if let Some(known) = builder.contexts().find(&key) {
             return Ok(known);
@@ -100,13 +100,13 @@ impl Commit {
             true => Some(self.caller.run(Some(&files), &["log", "-1", "--format=%ct"]).await?),
             false => None,
         };
-        let (folder, caller) = (folder.clone(), self.caller.clone());
+        let (dir, caller) = (dir.clone(), self.caller.clone());
         blocking("checking out a repository", move || {
             if !keeps_git_dir {
                 forget_git(&files)?;
             }
-            if let Some(folder) = folder {
-                enter(&files, &folder).map_err(|error| caller.failed(&format!("{folder}: {error}")))?;
+            if let Some(dir) = dir {
+                enter(&files, &dir).map_err(|error| caller.failed(&format!("{dir}: {error}")))?;
             }
             if let Some(time) = time.and_then(|time| time.trim().parse().ok()) {
                 set_times(&files, std::time::UNIX_EPOCH + std::time::Duration::from_secs(time))?;
@@ -130,10 +130,10 @@ impl Commit {
 }
 
 /// Removes the repositories from a checkout and its submodules. Nothing else can have that name.
-fn forget_git(folder: &Path) -> Result<()> {
-    let parent = File::open(folder).map_err(io("open", folder))?;
-    remove_tree_at(parent.as_fd(), OsStr::new(".git")).map_err(io("remove .git in", folder))?;
-    for entry in std::fs::read_dir(folder).map_err(io("list", folder))?.flatten() {
+fn forget_git(dir: &Path) -> Result<()> {
+    let parent = File::open(dir).map_err(io("open", dir))?;
+    remove_tree_at(parent.as_fd(), OsStr::new(".git")).map_err(io("remove .git in", dir))?;
+    for entry in std::fs::read_dir(dir).map_err(io("list", dir))?.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             forget_git(&entry.path())?;
         }
@@ -142,10 +142,10 @@ fn forget_git(folder: &Path) -> Result<()> {
 }
 
 /// Leaves only what is in one folder of a checkout.
-fn enter(files: &Path, folder: &str) -> std::io::Result<()> {
+fn enter(files: &Path, dir: &str) -> std::io::Result<()> {
     let all = files.with_file_name("all");
     std::fs::rename(files, &all)?;
-    let (parent, name) = Root::open(&all)?.parent_of(folder)?;
+    let (parent, name) = Root::open(&all)?.parent_of(dir)?;
     let stat = rustix::fs::statat(&parent, &name, rustix::fs::AtFlags::SYMLINK_NOFOLLOW)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
         return Err(std::io::ErrorKind::NotADirectory.into());
@@ -155,8 +155,8 @@ fn enter(files: &Path, folder: &str) -> std::io::Result<()> {
     remove_tree_at(place.as_fd(), OsStr::new("all"))
 }
 
-fn set_times(folder: &Path, time: std::time::SystemTime) -> Result<()> {
-    for entry in std::fs::read_dir(folder).map_err(io("list", folder))?.flatten() {
+fn set_times(dir: &Path, time: std::time::SystemTime) -> Result<()> {
+    for entry in std::fs::read_dir(dir).map_err(io("list", dir))?.flatten() {
         let (path, kind) = (entry.path(), entry.file_type().map_err(io("stat", entry.path()))?);
         if kind.is_dir() {
             set_times(&path, time)?;
@@ -166,7 +166,7 @@ fn set_times(folder: &Path, time: std::time::SystemTime) -> Result<()> {
                 .map_err(io("change the time of", &path))?;
         }
     }
-    File::open(folder).and_then(|file| file.set_modified(time)).map_err(io("change the time of", folder))
+    File::open(dir).and_then(|file| file.set_modified(time)).map_err(io("change the time of", dir))
 }
 
 #[cfg(test)]

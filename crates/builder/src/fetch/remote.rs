@@ -3,12 +3,12 @@
 use super::{git, web};
 use crate::Builder;
 use crate::attest::{Material, bare};
-use crate::bases::blocking;
+use crate::base_images::blocking;
 use crate::error::{Cause, Error, Result};
 use crate::files::contexts::Context;
 use crate::files::copy::is_archive;
 use crate::inputs::Inputs;
-use crate::journal::Journal;
+use crate::progress::ProgressWriter;
 use gantry_dockerfile::Git;
 use gantry_model::url::without_secrets;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Builder {
         url: &str,
         keeps_git_dir: bool,
         inputs: &dyn Inputs,
-        journal: &Journal,
+        progress: &ProgressWriter,
     ) -> Result<Arc<Context>> {
         let whole = if url.starts_with(GITHUB) { format!("https://{url}") } else { url.to_owned() };
         let parsed = Git::parse(&whole).map_err(|error| Error::from(Cause::Client(error.to_string())))?;
@@ -36,20 +36,20 @@ impl Builder {
             url.starts_with(GITHUB).then(|| Git::parse(&format!("{remote}.git#{rest}")).ok().flatten())?
         });
         let Some(mut git) = parsed else {
-            let entry = journal.begin("[internal] load remote build context", url);
+            let entry = progress.begin("[internal] load remote build context", url);
             let got = web::get(self, url, None, inputs, &entry.reporter()).await;
             let unfolded = async {
                 let file = got?;
                 let material = Material { uri: bare(url), algorithm: "sha256", digest: file.digest.hex() };
                 Ok(self
-                    .unfold(&inputs.permit().tenant().key(&without_secrets(url)), file)
+                    .unfold(&inputs.policy().tenant().key(&without_secrets(url)), file)
                     .await?
                     .with_material(material))
             };
             return entry.done(unfolded.await);
         };
         git.keeps_git_dir.get_or_insert(keeps_git_dir);
-        let entry = journal.begin("[internal] load git source", url);
+        let entry = progress.begin("[internal] load git source", url);
         let files = async {
             let commit = git::find(self, &git, inputs).await?;
             let material = Material { uri: bare(&git.remote), algorithm: "sha1", digest: commit.id.clone() };
@@ -63,9 +63,9 @@ impl Builder {
         &self,
         url: &str,
         inputs: &dyn Inputs,
-        journal: &Journal,
+        progress: &ProgressWriter,
     ) -> Result<std::fs::File> {
-        let entry = journal.begin("[internal] load remote build context", url);
+        let entry = progress.begin("[internal] load remote build context", url);
         let got = web::get(self, url, None, inputs, &entry.reporter()).await;
         entry.done(got.and_then(|file| file.open()))
     }
@@ -74,7 +74,8 @@ impl Builder {
         let (contexts, key) = (self.contexts().clone(), format!("{key} {}", file.digest));
         blocking("unpacking a context", move || {
             let content = file.open()?;
-            let failed = |source| Error::from(Cause::Io { act: "read", path: key.as_str().into(), source });
+            let failed =
+                |source| Error::from(Cause::Io { operation: "read", path: key.as_str().into(), source });
             if is_archive(&content).map_err(failed)? {
                 return contexts.unpack(content);
             }

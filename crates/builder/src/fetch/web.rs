@@ -7,7 +7,7 @@ use crate::Builder;
 use crate::error::{Cause, Error, Result};
 use crate::files::contexts::{Context, Incoming};
 use crate::inputs::Inputs;
-use crate::journal::{Meter, Reporter};
+use crate::progress::{Meter, Reporter};
 use gantry_images::client::{ClientError, ConnectError, Download, Registries, Version, fetch_newer};
 use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
@@ -21,11 +21,11 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 /// Names in the context of a download.
-const CONTENT: &str = "content";
-const ABOUT: &str = "about";
-const PIECE: usize = 128 * 1024;
+const CONTENT_FILE: &str = "content";
+const METADATA_FILE: &str = "about";
+const CHUNK_SIZE: usize = 128 * 1024;
 /// A server that sends nothing for so long has gone.
-const PATIENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A file that was downloaded.
 #[derive(Clone)]
@@ -40,22 +40,22 @@ pub(crate) struct File {
 impl File {
     /// Opens it.
     pub fn open(&self) -> Result<std::fs::File> {
-        Ok(self.context.tree().open(CONTENT)?)
+        Ok(self.context.tree().open(CONTENT_FILE)?)
     }
 }
 
 /// What is known of a download: a line each for digest, tag and time.
-struct About {
+struct DownloadMetadata {
     digest: Digest,
     version: Version,
 }
 
-impl About {
-    fn of(context: &Context) -> Option<About> {
-        let text = String::from_utf8(context.tree().read(ABOUT, 10_000).ok()??).ok()?;
+impl DownloadMetadata {
+    fn from_context(context: &Context) -> Option<DownloadMetadata> {
+        let text = String::from_utf8(context.tree().read(METADATA_FILE, 10_000).ok()??).ok()?;
         let mut lines = text.lines().map(str::to_owned);
         let digest = Digest::parse(&lines.next()?).ok()?;
-        Some(About { digest, version: Version { tag: lines.next()?, modified: lines.next()? } })
+        Some(DownloadMetadata { digest, version: Version { tag: lines.next()?, modified: lines.next()? } })
     }
 
     fn text(&self) -> String {
@@ -72,11 +72,14 @@ pub(crate) async fn get(
     reporter: &Reporter,
 ) -> Result<File> {
     // The key is written to the disk, so the query is only in its digest.
-    let (shown, whole) = (without_secrets(url), Digest::of(without_logins(url).as_bytes()));
-    let key = inputs.permit().tenant().key(&format!("{shown}\0{whole}"));
+    let (shown, whole) = (without_secrets(url), Digest::from_content(without_logins(url).as_bytes()));
+    let key = inputs.policy().tenant().key(&format!("{shown}\0{whole}"));
     let download = |newer| download(builder.contexts().receive(&key), &shown, newer, checksum, reporter);
-    let kept = builder.contexts().find(&key).and_then(|context| Some((About::of(&context)?, context)));
-    let file = |about: About, context| File {
+    let kept = builder
+        .contexts()
+        .find(&key)
+        .and_then(|context| Some((DownloadMetadata::from_context(&context)?, context)));
+    let file = |about: DownloadMetadata, context| File {
         context,
         digest: about.digest,
         modified: http_time(&about.version.modified),
@@ -107,11 +110,11 @@ async fn ask(builder: &Builder, url: &str, known: &Version, inputs: &dyn Inputs)
     };
     let registries = &builder.inner.config.registries;
     let ask = |registries| fetch_newer(url, known, authorization.as_deref(), registries);
-    let is_public_only = !inputs.permit().tenant().is_owner();
+    let is_public_only = !inputs.policy().tenant().is_owner();
     let first = Arc::new(Registries { is_public_only, ..Registries::clone(registries) });
     let asked = match ask(&first).await {
         Err(ClientError::Connect { source: ConnectError::NotPublic(host), .. }) => {
-            inputs.permit().reach(&format!("{host}, which is no public address"))?;
+            inputs.policy().reach(&format!("{host}, which is no public address"))?;
             ask(registries).await
         }
         asked => asked,
@@ -125,8 +128,8 @@ async fn download(
     download: Download,
     checksum: Option<&Digest>,
     reporter: &Reporter,
-) -> Result<(About, Arc<Context>)> {
-    let failed = |source| Error::from(Cause::Io { act: "download", path: url.into(), source });
+) -> Result<(DownloadMetadata, Arc<Context>)> {
+    let failed = |source| Error::from(Cause::Io { operation: "download", path: url.into(), source });
     let Download { version, mut content } = download;
     let entry = |name: &str| Entry {
         path: name.into(),
@@ -139,15 +142,15 @@ async fn download(
         xattrs: BTreeMap::new(),
     };
     // The record of what this is comes first by its name, but it is known only at the end.
-    let about = incoming.entry(entry(ABOUT)).map_err(failed)?;
-    let file = incoming.entry(entry(CONTENT)).map_err(failed)?;
+    let about = incoming.entry(entry(METADATA_FILE)).map_err(failed)?;
+    let file = incoming.entry(entry(CONTENT_FILE)).map_err(failed)?;
     let (Some(mut about_file), Some(mut file)) = (about, file) else {
         return Err(failed(std::io::ErrorKind::AlreadyExists.into()));
     };
-    let (mut piece, mut hasher) = (vec![0; PIECE], Hasher::default());
+    let (mut piece, mut hasher) = (vec![0; CHUNK_SIZE], Hasher::default());
     let mut meter = Meter::new(reporter.clone(), url);
     loop {
-        let read = tokio::time::timeout(PATIENCE, content.read(&mut piece)).await;
+        let read = tokio::time::timeout(IDLE_TIMEOUT, content.read(&mut piece)).await;
         let count = read.map_err(|_| failed(std::io::ErrorKind::TimedOut.into()))?.map_err(failed)?;
         if count == 0 {
             break;
@@ -156,9 +159,9 @@ async fn download(
         hasher.update(&piece[..count]);
         incoming.write(&mut file, &piece[..count]).map_err(failed)?;
     }
-    meter.tell(true);
+    meter.report(true);
     incoming.finish(file).map_err(failed)?;
-    let about = About { digest: hasher.finish(), version };
+    let about = DownloadMetadata { digest: hasher.finish(), version };
     check(&about.digest, checksum)?;
     incoming.write(&mut about_file, about.text().as_bytes()).map_err(failed)?;
     incoming.finish(about_file).map_err(failed)?;

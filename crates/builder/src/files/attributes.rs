@@ -14,7 +14,7 @@ pub(crate) const NEW_FILE: OFlags =
     OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Opens a folder, but no link to one.
-pub(crate) fn open_folder(parent: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
+pub(crate) fn open_dir(parent: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rustix::fs::openat(parent, name, flags, Mode::empty())?)
 }
@@ -34,7 +34,7 @@ pub(crate) struct Attributes {
 }
 
 impl Attributes {
-    pub fn of(stat: &Stat) -> Attributes {
+    pub fn from_stat(stat: &Stat) -> Attributes {
         Attributes {
             owner: Some((stat.st_uid, stat.st_gid)),
             mode: stat.st_mode & 0o7777,
@@ -64,8 +64,8 @@ impl Attributes {
     }
 
     /// Whether something with these attributes has the same owner and mode.
-    pub fn is_face_of(&self, stat: &Stat) -> bool {
-        let face = Attributes::of(stat);
+    pub fn has_same_owner_and_mode(&self, stat: &Stat) -> bool {
+        let face = Attributes::from_stat(stat);
         (self.owner, self.mode) == (face.owner, face.mode)
     }
 
@@ -91,16 +91,16 @@ impl Attributes {
 
     /// The same for something that must not be opened, without extended attributes. The caller has just made the name, in a folder
     /// that nobody else writes to.
-    pub fn apply_at(&self, folder: BorrowedFd<'_>, name: &OsStr, is_link: bool) -> io::Result<()> {
+    pub fn apply_at(&self, dir: BorrowedFd<'_>, name: &OsStr, is_link: bool) -> io::Result<()> {
         if let Some((uid, gid)) = self.owner {
             let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
-            rustix::fs::chownat(folder, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
+            rustix::fs::chownat(dir, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
         }
         if !is_link {
-            rustix::fs::chmodat(folder, name, Mode::from_raw_mode(self.mode), AtFlags::empty())?;
+            rustix::fs::chmodat(dir, name, Mode::from_raw_mode(self.mode), AtFlags::empty())?;
         }
         let modified = self.modified.unwrap_or_default();
-        Ok(rustix::fs::utimensat(folder, name, &times(modified), AtFlags::SYMLINK_NOFOLLOW)?)
+        Ok(rustix::fs::utimensat(dir, name, &times(modified), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 }
 

@@ -18,7 +18,7 @@
 
 mod archive;
 mod incoming;
-mod written;
+mod writer;
 
 pub use incoming::{File, Incoming};
 
@@ -27,7 +27,7 @@ use super::index::{self, Index};
 use super::tree::Tree;
 use crate::attest::Material;
 use crate::error::{Result, io};
-use crate::usage::{Kept, KeptKind, last_change, note_use};
+use crate::usage::{CacheRecord, CacheRecordKind, last_change, record_use};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_images::trash::Trash;
 use gantry_model::digest::Digest;
@@ -40,9 +40,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Changes with each start of the machine (random(4)).
-const BOOT: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// The longest key that is shown.
-const SHOWN: usize = 200;
+const MAX_DISPLAYED_KEY_LEN: usize = 200;
 
 /// The files of a context. They do not change.
 #[derive(Debug, Clone)]
@@ -79,8 +79,8 @@ impl Context {
     }
 
     /// An open folder of this host, without what the patterns ignore. Nothing is copied, so its owner may still change it.
-    pub fn of_host(folder: OwnedFd, ignored: Patterns) -> Arc<Context> {
-        Arc::new(Context { tree: Arc::new(Tree::of_host(folder, ignored)), material: None })
+    pub fn of_host(dir: OwnedFd, ignored: Patterns) -> Arc<Context> {
+        Arc::new(Context { tree: Arc::new(Tree::of_host(dir, ignored)), material: None })
     }
 }
 
@@ -90,49 +90,49 @@ pub struct Contexts(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    folder: PathBuf,
+    dir: PathBuf,
     trash: Arc<Trash>,
     /// The newest context of each key, by the key's name.
-    kept: Mutex<HashMap<String, Arc<Place>>>,
+    kept: Mutex<HashMap<String, Arc<ContextDir>>>,
     number: AtomicU64,
 }
 
 /// The folder of a context. Dropping it removes the folder, unless it is kept.
 #[derive(Debug)]
-struct Place {
-    folder: PathBuf,
+struct ContextDir {
+    dir: PathBuf,
     trash: Arc<Trash>,
     is_kept: AtomicBool,
 }
 
-impl Place {
+impl ContextDir {
     fn files(&self) -> PathBuf {
-        self.folder.join("files")
+        self.dir.join("files")
     }
 }
 
-impl Drop for Place {
+impl Drop for ContextDir {
     fn drop(&mut self) {
         if self.is_kept.load(Ordering::Relaxed) {
             return;
         }
-        if let Err(error) = self.trash.discard(&self.folder) {
+        if let Err(error) = self.trash.discard(&self.dir) {
             let error = gantry_model::error::chain(&error);
-            tracing::warn!(error, folder = %self.folder.display(), "remove a context that nobody needs");
+            tracing::warn!(error, dir = %self.dir.display(), "remove a context that nobody needs");
         }
     }
 }
 
 impl Contexts {
     /// Opens the folder, and removes what is half or can't be trusted. Blocks.
-    pub fn open(folder: PathBuf) -> Result<Contexts> {
-        fs::create_dir_all(&folder).map_err(io("create folder", &folder))?;
-        let trash = Arc::new(Trash::open(folder.join("trash")).map_err(gantry_images::Error::from)?);
-        let boot = fs::read(BOOT).map_err(io("read", BOOT))?;
-        let mark = folder.join("boot");
+    pub fn open(dir: PathBuf) -> Result<Contexts> {
+        fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        let trash = Arc::new(Trash::open(dir.join("trash")).map_err(gantry_images::Error::from)?);
+        let boot = fs::read(BOOT_ID_PATH).map_err(io("read", BOOT_ID_PATH))?;
+        let mark = dir.join("boot");
         let is_same_boot = fs::read(&mark).is_ok_and(|found| found == boot);
         let (mut kept, mut number) = (HashMap::<String, (u64, PathBuf)>::new(), 0);
-        for entry in fs::read_dir(&folder).map_err(io("list", &folder))?.flatten() {
+        for entry in fs::read_dir(&dir).map_err(io("list", &dir))?.flatten() {
             let path = entry.path();
             let Some((name, found)) = parts(&path) else { continue };
             number = number.max(found + 1);
@@ -149,10 +149,10 @@ impl Contexts {
             // On a full disk, the next opening trusts nothing of this one.
             tracing::warn!(%error, file = %mark.display(), "contexts of builds are not kept");
         }
-        let place = |folder| Place { folder, trash: Arc::clone(&trash), is_kept: AtomicBool::new(true) };
-        let kept = kept.into_iter().map(|(name, (_, folder))| (name, Arc::new(place(folder)))).collect();
+        let place = |dir| ContextDir { dir, trash: Arc::clone(&trash), is_kept: AtomicBool::new(true) };
+        let kept = kept.into_iter().map(|(name, (_, dir))| (name, Arc::new(place(dir)))).collect();
         let (kept, number) = (Mutex::new(kept), AtomicU64::new(number));
-        Ok(Contexts(Arc::new(Inner { folder, trash, kept, number })))
+        Ok(Contexts(Arc::new(Inner { dir, trash, kept, number })))
     }
 
     /// Begins to receive a context. What is kept under the same key does not have to be sent again. The key is what the client calls
@@ -165,37 +165,41 @@ impl Contexts {
     pub fn find(&self, key: &str) -> Option<Arc<Context>> {
         let place = self.kept().get(&name_of(key)).cloned()?;
         let found = read_index(&place).and_then(|index| {
-            note_use(&place.folder)?;
+            record_use(&place.dir)?;
             open_context(place, Some(Arc::new(index)))
         });
         found.inspect_err(|error| tracing::warn!(error = error.whole(), "a kept context is not used")).ok()
     }
 
     /// Begins a context whose files are written by somebody else.
-    pub(crate) fn begin(&self, key: &str) -> Result<Outline> {
-        Ok(Outline { contexts: self.clone(), key: key.to_owned(), place: self.place(&name_of(key))? })
+    pub(crate) fn begin(&self, key: &str) -> Result<PendingContext> {
+        Ok(PendingContext {
+            contexts: self.clone(),
+            key: key.to_owned(),
+            context_dir: self.create_context_dir(&name_of(key))?,
+        })
     }
 
-    fn kept(&self) -> MutexGuard<'_, HashMap<String, Arc<Place>>> {
+    fn kept(&self) -> MutexGuard<'_, HashMap<String, Arc<ContextDir>>> {
         self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A new folder for files, which is removed unless it is kept.
-    fn place(&self, name: &str) -> Result<Arc<Place>> {
+    fn create_context_dir(&self, name: &str) -> Result<Arc<ContextDir>> {
         let number = self.0.number.fetch_add(1, Ordering::Relaxed);
-        let folder = self.0.folder.join(format!("{name}.{number}"));
-        let place = Place { folder, trash: Arc::clone(&self.0.trash), is_kept: AtomicBool::new(false) };
+        let dir = self.0.dir.join(format!("{name}.{number}"));
+        let place = ContextDir { dir, trash: Arc::clone(&self.0.trash), is_kept: AtomicBool::new(false) };
         fs::create_dir_all(place.files()).map_err(io("create folder", place.files()))?;
         Ok(Arc::new(place))
     }
 
     /// Makes this the context of a key.
-    fn keep(&self, key: &str, place: Arc<Place>, index: Index) -> Result<Arc<Context>> {
+    fn keep(&self, key: &str, place: Arc<ContextDir>, index: Index) -> Result<Arc<Context>> {
         let write = |name: &str, content: &[u8]| {
-            let path = place.folder.join(name);
+            let path = place.dir.join(name);
             fs::write(&path, content).map_err(io("write", &path))
         };
-        write("key", key.chars().take(SHOWN).collect::<String>().as_bytes())?;
+        write("key", key.chars().take(MAX_DISPLAYED_KEY_LEN).collect::<String>().as_bytes())?;
         write("index", index.bytes())?;
         place.is_kept.store(true, Ordering::Relaxed);
         let old = self.kept().insert(name_of(key), Arc::clone(&place));
@@ -206,13 +210,13 @@ impl Contexts {
     }
 
     /// Forgets the context of a key, if only the caller uses it. Then the caller may take it apart.
-    fn give_up(&self, key: &str, place: &Arc<Place>) -> bool {
+    fn give_up(&self, key: &str, place: &Arc<ContextDir>) -> bool {
         let (mut kept, name) = (self.kept(), name_of(key));
         // The map has one, and the caller. Others get theirs from the map.
         let is_alone =
             Arc::strong_count(place) == 2 && kept.get(&name).is_some_and(|kept| Arc::ptr_eq(kept, place));
         // Without its index, the next process knows that it is half.
-        let is_given_up = is_alone && fs::remove_file(place.folder.join("index")).is_ok();
+        let is_given_up = is_alone && fs::remove_file(place.dir.join("index")).is_ok();
         if is_given_up {
             kept.remove(&name);
             place.is_kept.store(false, Ordering::Relaxed);
@@ -221,17 +225,17 @@ impl Contexts {
     }
 
     /// All kept contexts. Blocks.
-    pub fn list(&self) -> Vec<Kept> {
-        let kept: Vec<Arc<Place>> = self.kept().values().cloned().collect();
-        let show = |place: Arc<Place>| {
+    pub fn list(&self) -> Vec<CacheRecord> {
+        let kept: Vec<Arc<ContextDir>> = self.kept().values().cloned().collect();
+        let show = |place: Arc<ContextDir>| {
             let mut head = Vec::new();
-            let index = fs::File::open(place.folder.join("index")).ok()?;
-            index.take(index::HEAD as u64).read_to_end(&mut head).ok()?;
-            let key = fs::read_to_string(place.folder.join("key")).unwrap_or_default();
-            let used = last_change(&place.folder);
-            Some(Kept {
-                id: place.folder.file_name()?.to_string_lossy().into_owned(),
-                kind: KeptKind::Context,
+            let index = fs::File::open(place.dir.join("index")).ok()?;
+            index.take(index::HEADER_LEN as u64).read_to_end(&mut head).ok()?;
+            let key = fs::read_to_string(place.dir.join("key")).unwrap_or_default();
+            let used = last_change(&place.dir);
+            Some(CacheRecord {
+                id: place.dir.file_name()?.to_string_lossy().into_owned(),
+                kind: CacheRecordKind::Context,
                 // What follows a zero byte tells contexts of one name apart, and is not for people.
                 description: format!("context {}", key.split('\0').next().unwrap_or_default()),
                 size: index::size(&head)?,
@@ -257,7 +261,7 @@ impl Contexts {
     /// Forgets kept contexts. Builds that use one go on.
     pub fn remove(&self, ids: &[String]) {
         self.kept().retain(|_, place| {
-            let name = place.folder.file_name().unwrap_or_default();
+            let name = place.dir.file_name().unwrap_or_default();
             let stays = !ids.iter().any(|id| name == id.as_str());
             place.is_kept.store(stays, Ordering::Relaxed);
             stays
@@ -266,44 +270,44 @@ impl Contexts {
 }
 
 /// A context whose files are being written.
-pub(crate) struct Outline {
+pub(crate) struct PendingContext {
     contexts: Contexts,
     key: String,
-    place: Arc<Place>,
+    context_dir: Arc<ContextDir>,
 }
 
-impl Outline {
+impl PendingContext {
     /// The folder for the files.
     pub fn files(&self) -> PathBuf {
-        self.place.files()
+        self.context_dir.files()
     }
 
     /// Everything is there. Blocks.
     pub fn done(self) -> Result<Arc<Context>> {
-        let index = digest::index(&Tree::of_kept(&self.files(), None, Arc::clone(&self.place) as _)?)?;
-        self.contexts.keep(&self.key, self.place, index)
+        let index = digest::index(&Tree::of_kept(&self.files(), None, Arc::clone(&self.context_dir) as _)?)?;
+        self.contexts.keep(&self.key, self.context_dir, index)
     }
 }
 
-fn read_index(place: &Place) -> Result<Index> {
-    let path = place.folder.join("index");
+fn read_index(place: &ContextDir) -> Result<Index> {
+    let path = place.dir.join("index");
     fs::read(&path).and_then(Index::parse).map_err(io("read", path))
 }
 
 /// Name and number of a context's folder.
-fn parts(folder: &Path) -> Option<(String, u64)> {
-    let (name, number) = folder.file_name()?.to_str()?.split_once('.')?;
+fn parts(dir: &Path) -> Option<(String, u64)> {
+    let (name, number) = dir.file_name()?.to_str()?.split_once('.')?;
     Some((name.to_owned(), number.parse().ok()?))
 }
 
 /// Keys are foreign text, so folders are named by their digests.
 fn name_of(key: &str) -> String {
-    Digest::of(key.as_bytes()).hex()[..32].to_owned()
+    Digest::from_content(key.as_bytes()).hex()[..32].to_owned()
 }
 
-fn open_context(place: Arc<Place>, index: Option<Arc<Index>>) -> Result<Arc<Context>> {
+fn open_context(place: Arc<ContextDir>, index: Option<Arc<Index>>) -> Result<Arc<Context>> {
     // As long as this process lives, no other context gets this folder.
     let tree = Tree::of_kept(&place.files(), index, Arc::clone(&place) as _)?
-        .identified(&place.folder.to_string_lossy());
+        .identified(&place.dir.to_string_lossy());
     Ok(Arc::new(Context { tree: Arc::new(tree), material: None }))
 }

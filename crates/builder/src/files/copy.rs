@@ -17,8 +17,8 @@ pub(crate) use archive::expand;
 pub use archive::is_archive;
 
 use super::attributes::{Attributes, Owner, modified};
-use super::selection::{Match, Object, Scope, Sieve, matches};
-use super::tree::{End, Place, Tree, TreeError};
+use super::selection::{Match, Object, Scope, SelectionFilter, matches};
+use super::tree::{PathEnd, ResolvedPath, Tree, TreeError};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Mode, Selection};
 use gantry_images::unpack::UnpackError;
@@ -39,10 +39,10 @@ pub enum CopyError {
     Tree(#[from] TreeError),
     /// A folder would replace something else. The sentence is that of BuildKit.
     #[error("cannot copy to non-directory: {}", .0.display())]
-    NotAFolder(PathBuf),
+    NotADir(PathBuf),
     /// A file would replace a folder. The sentence is that of BuildKit.
     #[error("cannot replace to directory {} with file", .0.display())]
-    FolderInTheWay(PathBuf),
+    DirInTheWay(PathBuf),
     /// Something stands where a folder is to be made.
     #[error("mkdir {}: not a directory", .0.display())]
     NotADirectory(PathBuf),
@@ -59,10 +59,10 @@ pub enum CopyError {
     #[error("source {0} of the copy is not there")]
     NoInput(usize),
     /// The kernel refused.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Refused {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// The path in the image.
         path: PathBuf,
         /// The kernel's answer.
@@ -74,8 +74,8 @@ pub enum CopyError {
 type Result<T> = std::result::Result<T, CopyError>;
 
 impl CopyError {
-    fn refused<E: Into<io::Error>>(act: &'static str, path: PathBuf) -> impl FnOnce(E) -> CopyError {
-        move |source| CopyError::Refused { act, path, source: source.into() }
+    fn refused<E: Into<io::Error>>(operation: &'static str, path: PathBuf) -> impl FnOnce(E) -> CopyError {
+        move |source| CopyError::Refused { operation, path, source: source.into() }
     }
 }
 
@@ -102,8 +102,8 @@ pub enum Input<'a> {
 }
 
 /// Files behind a URL can be read by their owner only.
-const DOWNLOADED: u32 = 0o600;
-const WRITTEN: u32 = 0o644;
+const DOWNLOAD_MODE: u32 = 0o600;
+const INLINE_FILE_MODE: u32 = 0o644;
 
 /// Writes the files of a `COPY` or `ADD` into a layer. There is one input for each item.
 ///
@@ -117,7 +117,7 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> 
         let input = inputs.get(index).copied().unwrap_or(Input::Nothing);
         match (item, input) {
             (Item::Files { selection, unpack, .. }, Input::Tree(tree)) => {
-                let sieve = Sieve::new(selection, &copy.exclude);
+                let sieve = SelectionFilter::new(selection, &copy.exclude);
                 copier.writer.links.source(tree)?;
                 for found in matches(tree, selection)? {
                     copier.take(found, &sieve, *unpack)?;
@@ -125,18 +125,18 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> 
             }
             (Item::Git(_), Input::Tree(tree)) => {
                 copier.writer.links.source(tree)?;
-                let found = Match { name: OsString::new(), what: Object::Folder(tree.root().clone()) };
-                copier.take(found, &Sieve::open(&Patterns::default()), false)?;
+                let found = Match { name: OsString::new(), what: Object::Dir(tree.root().clone()) };
+                copier.take(found, &SelectionFilter::open(&Patterns::default()), false)?;
             }
             (Item::Url { name, unpack, .. }, Input::File(file, modified)) => {
                 if *unpack && archive::is_archive(file).map_err(CopyError::refused("read", name.into()))? {
                     copier.unpack(file, Path::new(name))?;
                     continue;
                 }
-                copier.file(OsStr::new(name), DOWNLOADED, modified, &mut &*file)?;
+                copier.file(OsStr::new(name), DOWNLOAD_MODE, modified, &mut &*file)?;
             }
             (Item::Text { name, content }, _) => {
-                copier.file(OsStr::new(name), WRITTEN, None, &mut content.as_bytes())?;
+                copier.file(OsStr::new(name), INLINE_FILE_MODE, None, &mut content.as_bytes())?;
             }
             _ => return Err(CopyError::NoInput(index)),
         }
@@ -145,7 +145,7 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> 
 }
 
 /// Copies a file, or a folder with its mode and owner, into a plain folder that somebody will write to.
-pub fn fill(tree: &Tree, path: &str, folder: &Path) -> Result<()> {
+pub fn fill(tree: &Tree, path: &str, dir: &Path) -> Result<()> {
     let copy = Copy {
         items: Vec::new(),
         target: "/".to_owned(),
@@ -154,16 +154,16 @@ pub fn fill(tree: &Tree, path: &str, folder: &Path) -> Result<()> {
         link: false,
         exclude: Patterns::default(),
     };
-    let mut copier = Copier::new(&copy, &Layer { upper: folder, below: &[], has_own_files: true })?;
+    let mut copier = Copier::new(&copy, &Layer { upper: dir, below: &[], has_own_files: true })?;
     for found in matches(tree, &Selection::Path(path.to_owned()))? {
         let own = match &found.what {
             // Clients do not send the mode of a context's own folder, so it does not count.
-            Object::Folder(source) if source.path().parent().is_some() => source.own_stat()?,
+            Object::Dir(source) if source.path().parent().is_some() => source.own_stat()?,
             _ => None,
         };
-        copier.take(found, &Sieve::open(&copy.exclude), false)?;
+        copier.take(found, &SelectionFilter::open(&copy.exclude), false)?;
         if let Some(own) = own {
-            let described = File::open(folder).and_then(|folder| Attributes::of(&own).apply(&folder));
+            let described = File::open(dir).and_then(|dir| Attributes::from_stat(&own).apply(&dir));
             described.map_err(CopyError::refused("change", PathBuf::from(path)))?;
         }
     }
@@ -171,11 +171,11 @@ pub fn fill(tree: &Tree, path: &str, folder: &Path) -> Result<()> {
 }
 
 /// Makes a folder with mode 755 and its parents, where there is none. `owner` is `user[:group]`; without one they belong to root.
-pub fn make_folder(path: &str, owner: Option<&str>, layer: &Layer<'_>) -> Result<()> {
+pub fn make_dir(path: &str, owner: Option<&str>, layer: &Layer<'_>) -> Result<()> {
     let image = layer.image()?;
     let owner = owner.map(|owner| owner::resolve(&image, owner)).transpose()?;
     let place = image.find(path)?;
-    if !matches!(place.end, End::Folder) {
+    if !matches!(place.end, PathEnd::Dir) {
         Target::at(place, &Attributes { owner, mode: 0o755, ..Attributes::default() })?.made()?;
     }
     Ok(())
@@ -218,29 +218,29 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies something that a source matches.
-    fn take(&mut self, found: Match, sieve: &Sieve<'_>, unpack: bool) -> Result<()> {
+    fn take(&mut self, found: Match, sieve: &SelectionFilter<'_>, unpack: bool) -> Result<()> {
         self.writer.links.next();
         match found.what {
-            Object::Folder(folder) => {
+            Object::Dir(dir) => {
                 let target = Target::at(self.image.find(self.target)?, &self.new)?;
                 target.made()?;
-                self.writer.fill(&folder, &target, sieve, &Scope::default())?;
-                self.writer.settle()?;
-                match folder.own_stat()? {
+                self.writer.fill(&dir, &target, sieve, &Scope::default())?;
+                self.writer.flush()?;
+                match dir.own_stat()? {
                     Some(stat) => target.set_time(modified(&stat)),
                     None => Ok(()),
                 }
             }
-            Object::File(folder, entry) => {
+            Object::File(dir, entry) => {
                 if unpack && entry.kind == rustix::fs::FileType::RegularFile {
-                    let path = folder.path_of(&entry.name);
-                    let file = folder.open(&entry)?;
+                    let path = dir.path_of(&entry.name);
+                    let file = dir.open(&entry)?;
                     if archive::is_archive(&file).map_err(CopyError::refused("read", path.clone()))? {
                         return self.unpack(&file, &path);
                     }
                 }
                 let (target, name) = self.destination(&found.name)?;
-                self.writer.put(&folder, &entry, &target, &name)
+                self.writer.put(&dir, &entry, &target, &name)
             }
         }
     }
@@ -262,17 +262,17 @@ impl<'a> Copier<'a> {
 
     /// The folder and the name where a single file goes.
     fn destination(&self, name: &OsStr) -> Result<(Rc<Target>, OsString)> {
-        let wants_folder = self.target.ends_with('/') || self.target.ends_with("/.");
-        let Place { folders, end } = self.image.find(self.target)?;
+        let wants_dir = self.target.ends_with('/') || self.target.ends_with("/.");
+        let ResolvedPath { dirs, end } = self.image.find(self.target)?;
         let (end, name) = match end {
-            End::File(entry) if !wants_folder => (End::Folder, entry.name),
-            End::Missing(mut names) if !wants_folder => {
+            PathEnd::File(entry) if !wants_dir => (PathEnd::Dir, entry.name),
+            PathEnd::Missing(mut names) if !wants_dir => {
                 let last = names.pop().unwrap_or_default();
-                (End::Missing(names), last)
+                (PathEnd::Missing(names), last)
             }
             end => (end, name.to_owned()),
         };
-        Ok((Target::at(Place { folders, end }, &self.new)?, name))
+        Ok((Target::at(ResolvedPath { dirs, end }, &self.new)?, name))
     }
 }
 

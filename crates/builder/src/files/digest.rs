@@ -6,9 +6,9 @@
 
 use super::attributes::Attributes;
 use super::index::{Index, Kind, Record};
-use super::seen::Seen;
-use super::selection::{Object, Scope, Sieve, Verdict, matches};
-use super::tree::{DEEPEST, End, Entry, Folder, Origin, Tree, TreeError, xattrs};
+use super::selection::{Object, Scope, SelectionFilter, Verdict, matches};
+use super::stat_cache::StatKey;
+use super::tree::{Entry, MAX_DEPTH, Origin, PathEnd, Tree, TreeDir, TreeError, xattrs};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Source};
 use gantry_images::hasher::Hasher;
@@ -34,18 +34,18 @@ pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Diges
     for item in &copy.items {
         let Item::Files { from, selection, .. } = item else { continue };
         let Some(tree) = trees.get(from) else { continue };
-        let sieve = Sieve::new(selection, &copy.exclude);
+        let sieve = SelectionFilter::new(selection, &copy.exclude);
         for found in matches(tree, selection)? {
             match found.what {
-                Object::File(folder, entry) => {
+                Object::File(dir, entry) => {
                     list.update("file ");
-                    add(&mut list, &found.name, &of_entry(&folder, &entry, &mut Vec::new())?, None);
+                    add(&mut list, &found.name, &of_entry(&dir, &entry, &mut Vec::new())?, None);
                 }
                 // The folder itself is not copied, so neither its name nor its mode counts.
-                Object::Folder(folder) => {
-                    let content = Walk::new(&sieve).content(&folder, &Scope::default())?;
+                Object::Dir(dir) => {
+                    let content = Walk::new(&sieve).content(&dir, &Scope::default())?;
                     list.update("folder ");
-                    list.update(content.unwrap_or(NOTHING).as_bytes());
+                    list.update(content.unwrap_or(ZERO_DIGEST).as_bytes());
                 }
             }
         }
@@ -57,16 +57,16 @@ pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Diges
 /// The digest of a file or a folder with all that is in it.
 pub fn of_path(tree: &Tree, path: &str) -> Result<Digest> {
     let place = tree.find(path)?;
-    let folder = place.folder();
+    let dir = place.dir();
     match &place.end {
-        End::File(entry) => of_entry(folder, entry, &mut Vec::new()),
-        End::Missing(_) => Err(TreeError::NotFound(path.into())),
-        End::Folder => {
+        PathEnd::File(entry) => of_entry(dir, entry, &mut Vec::new()),
+        PathEnd::Missing(_) => Err(TreeError::NotFound(path.into())),
+        PathEnd::Dir => {
             let none = Patterns::default();
-            let content = Walk::new(&Sieve::open(&none)).content(folder, &Scope::default())?;
+            let content = Walk::new(&SelectionFilter::open(&none)).content(dir, &Scope::default())?;
             let mut whole = Hasher::default();
-            whole.update(of_folder(folder)?.as_bytes());
-            whole.update(content.unwrap_or(NOTHING).as_bytes());
+            whole.update(of_dir(dir)?.as_bytes());
+            whole.update(content.unwrap_or(ZERO_DIGEST).as_bytes());
             Ok(whole.finish())
         }
     }
@@ -79,71 +79,71 @@ pub(crate) fn index(tree: &Tree) -> Result<Index> {
     Ok(index)
 }
 
-fn list(folder: &Folder, index: &mut Index, buffer: &mut Vec<u8>) -> Result<()> {
-    for entry in folder.list()? {
-        let path = folder.path_of(&entry.name);
+fn list(dir: &TreeDir, index: &mut Index, buffer: &mut Vec<u8>) -> Result<()> {
+    for entry in dir.list()? {
+        let path = dir.path_of(&entry.name);
         let path = path.strip_prefix("/").unwrap_or(&path).as_os_str().as_bytes();
-        let stat = match folder.stat(&entry) {
+        let stat = match dir.stat(&entry) {
             Err(error) if error.is_gone() => continue,
             other => other?,
         };
-        let (size, stamp) = (u64::try_from(stat.st_size).unwrap_or(0), NOTHING);
+        let (size, stamp) = (u64::try_from(stat.st_size).unwrap_or(0), ZERO_DIGEST);
         let mut add = |kind, size, digest| {
             let added = index.push(&Record { kind, size, stamp, digest, path });
-            added.map(drop).map_err(folder.refused("list", &entry.name))
+            added.map(drop).map_err(dir.refused("list", &entry.name))
         };
         if entry.kind == FileType::Directory {
-            let below = folder.enter(&entry)?;
-            add(Kind::Folder, 0, of_folder(&below)?)?;
+            let below = dir.enter(&entry)?;
+            add(Kind::Dir, 0, of_dir(&below)?)?;
             list(&below, index, buffer)?;
         } else {
             let size = if entry.kind == FileType::RegularFile { size } else { 0 };
-            add(Kind::Other, size, of_entry(folder, &entry, buffer)?)?;
+            add(Kind::Other, size, of_entry(dir, &entry, buffer)?)?;
         }
     }
     Ok(())
 }
 
 /// Stands where nothing is.
-pub(crate) const NOTHING: Digest = Digest::from_bytes([0; 32]);
-const PIECE: usize = 128 * 1024;
+pub(crate) const ZERO_DIGEST: Digest = Digest::from_bytes([0; 32]);
+const CHUNK_SIZE: usize = 128 * 1024;
 
 struct Walk<'a> {
-    sieve: &'a Sieve<'a>,
+    sieve: &'a SelectionFilter<'a>,
     buffer: Vec<u8>,
 }
 
 impl<'a> Walk<'a> {
-    fn new(sieve: &'a Sieve<'a>) -> Walk<'a> {
+    fn new(sieve: &'a SelectionFilter<'a>) -> Walk<'a> {
         Walk { sieve, buffer: Vec::new() }
     }
 
     /// The digest of what is taken of a folder's content; none if that is nothing.
-    fn content(&mut self, folder: &Folder, scope: &Scope) -> Result<Option<Digest>> {
+    fn content(&mut self, dir: &TreeDir, scope: &Scope) -> Result<Option<Digest>> {
         if self.sieve.is_open()
-            && let Some((index, numbers)) = folder.records()
+            && let Some((index, numbers)) = dir.records()
         {
             return of_records(index, numbers, 0);
         }
         let mut list = Hasher::default();
         let mut is_empty = true;
-        for entry in folder.list()? {
-            let is_folder = entry.kind == FileType::Directory;
-            let (scope, must_hold) = match self.sieve.judge(scope, &entry.name, is_folder) {
+        for entry in dir.list()? {
+            let is_dir = entry.kind == FileType::Directory;
+            let (scope, must_hold) = match self.sieve.classify(scope, &entry.name, is_dir) {
                 Verdict::Leave => continue,
                 Verdict::Take(scope) => (scope, false),
                 Verdict::Enter(scope) => (scope, true),
             };
-            if is_folder {
-                let below = folder.enter(&entry)?;
+            if is_dir {
+                let below = dir.enter(&entry)?;
                 let content = self.content(&below, &scope)?;
                 if must_hold && content.is_none() {
                     continue;
                 }
-                let content = content.unwrap_or(NOTHING);
-                add(&mut list, &entry.name, &of_folder(&below)?, Some(&content));
+                let content = content.unwrap_or(ZERO_DIGEST);
+                add(&mut list, &entry.name, &of_dir(&below)?, Some(&content));
             } else {
-                add(&mut list, &entry.name, &of_entry(folder, &entry, &mut self.buffer)?, None);
+                add(&mut list, &entry.name, &of_entry(dir, &entry, &mut self.buffer)?, None);
             }
             is_empty = false;
         }
@@ -157,12 +157,12 @@ fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<
     while let Some(number) = numbers.next() {
         let Some(record) = index.get(number).filter(|record| record.kind != Kind::Nothing) else { continue };
         let content = match record.kind {
-            Kind::Folder if depth == DEEPEST => {
+            Kind::Dir if depth == MAX_DEPTH => {
                 return Err(TreeError::TooDeep(OsStr::from_bytes(record.path).into()));
             }
-            Kind::Folder => {
+            Kind::Dir => {
                 numbers.start += index.count_below(number);
-                Some(of_records(index, number + 1..numbers.start, depth + 1)?.unwrap_or(NOTHING))
+                Some(of_records(index, number + 1..numbers.start, depth + 1)?.unwrap_or(ZERO_DIGEST))
             }
             _ => None,
         };
@@ -183,43 +183,43 @@ fn add(list: &mut Hasher, name: &OsStr, object: &Digest, content: Option<&Digest
 }
 
 /// The digest of a folder without its content.
-fn of_folder(folder: &Folder) -> Result<Digest> {
-    if let Some(known) = folder.known() {
+fn of_dir(dir: &TreeDir) -> Result<Digest> {
+    if let Some(known) = dir.known() {
         return Ok(known);
     }
-    let Some(stat) = folder.own_stat()? else { return Ok(NOTHING) };
-    let attributes = Attributes { xattrs: folder.own_xattrs()?, ..Attributes::of(&stat) };
+    let Some(stat) = dir.own_stat()? else { return Ok(ZERO_DIGEST) };
+    let attributes = Attributes { xattrs: dir.own_xattrs()?, ..Attributes::from_stat(&stat) };
     Ok(of_object(FileType::Directory, &attributes, &[]))
 }
 
 /// The digest of something that is no folder.
-fn of_entry(folder: &Folder, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest> {
-    match look_at(folder, entry, buffer) {
-        Err(error) if error.is_gone() => Ok(NOTHING),
+fn of_entry(dir: &TreeDir, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest> {
+    match look_at(dir, entry, buffer) {
+        Err(error) if error.is_gone() => Ok(ZERO_DIGEST),
         other => other,
     }
 }
 
-fn look_at(folder: &Folder, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest> {
-    if let Some(known) = folder.known_of(entry) {
+fn look_at(dir: &TreeDir, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest> {
+    if let Some(known) = dir.known_of(entry) {
         return Ok(known);
     }
-    let stat = folder.stat(entry)?;
+    let stat = dir.stat(entry)?;
     // Files of the host are looked at again in each build, and few of them change.
-    let seen = (folder.origin() == Origin::Foreign).then(|| Seen::of(&stat));
-    if let Some(known) = seen.as_ref().and_then(Seen::known) {
+    let seen = (dir.origin() == Origin::Foreign).then(|| StatKey::from_stat(&stat));
+    if let Some(known) = seen.as_ref().and_then(StatKey::known) {
         return Ok(known);
     }
-    let mut attributes = Attributes::of(&stat);
+    let mut attributes = Attributes::from_stat(&stat);
     let content = match entry.kind {
         FileType::RegularFile => {
-            let mut file = folder.open(entry)?;
-            let found = xattrs(file.as_fd()).map_err(folder.refused("read attributes of", &entry.name))?;
+            let mut file = dir.open(entry)?;
+            let found = xattrs(file.as_fd()).map_err(dir.refused("read attributes of", &entry.name))?;
             attributes.xattrs = found;
-            let digest = of_content(&mut file, buffer).map_err(folder.refused("read", &entry.name))?;
+            let digest = of_content(&mut file, buffer).map_err(dir.refused("read", &entry.name))?;
             digest.as_bytes().to_vec()
         }
-        FileType::Symlink => folder.read_link(entry)?.into_vec(),
+        FileType::Symlink => dir.read_link(entry)?.into_vec(),
         _ => stat.st_rdev.to_le_bytes().to_vec(),
     };
     let digest = of_object(entry.kind, &attributes, &content);
@@ -232,7 +232,7 @@ fn look_at(folder: &Folder, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Diges
 /// The digest of a file's bytes.
 fn of_content(file: &mut File, buffer: &mut Vec<u8>) -> io::Result<Digest> {
     let mut content = Hasher::default();
-    buffer.resize(PIECE, 0);
+    buffer.resize(CHUNK_SIZE, 0);
     loop {
         match file.read(buffer) {
             Ok(0) => return Ok(content.finish()),
@@ -261,5 +261,5 @@ pub(crate) fn of_object(kind: FileType, attributes: &Attributes, content: &[u8])
     }
     text.push(0);
     text.extend_from_slice(content);
-    Digest::of(&text)
+    Digest::from_content(&text)
 }

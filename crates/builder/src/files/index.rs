@@ -17,12 +17,12 @@ use std::path::Path;
 /// Begins the file. It changes with the form of the records.
 const MAGIC: &[u8; 8] = b"gtyctx01";
 /// The magic and the size of all files.
-pub(crate) const HEAD: usize = 16;
+pub(crate) const HEADER_LEN: usize = 16;
 /// Where the parts of a record stand.
-const SIZE: usize = 1;
-const STAMP: usize = SIZE + 8;
-const DIGEST: usize = STAMP + 32;
-const PATH: usize = DIGEST + 32 + 2;
+const SIZE_OFFSET: usize = 1;
+const STAMP_OFFSET: usize = SIZE_OFFSET + 8;
+const DIGEST_OFFSET: usize = STAMP_OFFSET + 32;
+const PATH_OFFSET: usize = DIGEST_OFFSET + 32 + 2;
 
 /// What is in a context.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub(crate) struct Record<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// It has to be made anew.
-    Folder = 0,
+    Dir = 0,
     /// A hard link is enough.
     Other = 1,
     /// The same, but it changes with its first name.
@@ -59,9 +59,9 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub fn of(entry: &Entry) -> Kind {
+    pub fn from_entry(entry: &Entry) -> Kind {
         match entry.kind {
-            Sent::Directory => Kind::Folder,
+            Sent::Directory => Kind::Dir,
             Sent::HardLink(_) => Kind::HardLink,
             Sent::Socket => Kind::Nothing,
             _ => Kind::Other,
@@ -72,7 +72,7 @@ impl Kind {
 impl Index {
     pub fn new() -> Index {
         let mut bytes = MAGIC.to_vec();
-        bytes.resize(HEAD, 0);
+        bytes.resize(HEADER_LEN, 0);
         Index { bytes, starts: Vec::new() }
     }
 
@@ -80,11 +80,11 @@ impl Index {
     pub fn parse(bytes: Vec<u8>) -> io::Result<Index> {
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the index of the context is damaged");
         size(&bytes).ok_or_else(damaged)?;
-        let (mut starts, mut at) = (Vec::new(), HEAD);
+        let (mut starts, mut at) = (Vec::new(), HEADER_LEN);
         while at < bytes.len() {
             starts.push(at);
-            let head = bytes.get(at..at + PATH).ok_or_else(damaged)?;
-            at += PATH + length(head);
+            let head = bytes.get(at..at + PATH_OFFSET).ok_or_else(damaged)?;
+            at += PATH_OFFSET + length(head);
         }
         if at == bytes.len() { Ok(Index { bytes, starts }) } else { Err(damaged()) }
     }
@@ -119,46 +119,46 @@ impl Index {
             Digest::from_bytes(digest)
         };
         let kind = match record[0] {
-            0 => Kind::Folder,
+            0 => Kind::Dir,
             1 => Kind::Other,
             2 => Kind::HardLink,
             _ => Kind::Nothing,
         };
-        let path = &record[PATH..PATH + length(record)];
-        let size = whole(&record[SIZE..STAMP]);
-        Some(Record { kind, size, stamp: digest(STAMP), digest: digest(DIGEST), path })
+        let path = &record[PATH_OFFSET..PATH_OFFSET + length(record)];
+        let size = whole(&record[SIZE_OFFSET..STAMP_OFFSET]);
+        Some(Record { kind, size, stamp: digest(STAMP_OFFSET), digest: digest(DIGEST_OFFSET), path })
     }
 
     /// Adds to a record what is known only when the file is there.
     pub fn complete(&mut self, number: usize, digest: &Digest, size: u64) {
         if let Some(start) = self.starts.get(number).copied() {
-            self.bytes[start + DIGEST..start + DIGEST + 32].copy_from_slice(digest.as_bytes());
-            self.bytes[start + SIZE..start + STAMP].copy_from_slice(&size.to_le_bytes());
+            self.bytes[start + DIGEST_OFFSET..start + DIGEST_OFFSET + 32].copy_from_slice(digest.as_bytes());
+            self.bytes[start + SIZE_OFFSET..start + STAMP_OFFSET].copy_from_slice(&size.to_le_bytes());
             self.add_size(size);
         }
     }
 
     fn add_size(&mut self, size: u64) {
-        let sum = whole(&self.bytes[MAGIC.len()..HEAD]).saturating_add(size);
-        self.bytes[MAGIC.len()..HEAD].copy_from_slice(&sum.to_le_bytes());
+        let sum = whole(&self.bytes[MAGIC.len()..HEADER_LEN]).saturating_add(size);
+        self.bytes[MAGIC.len()..HEADER_LEN].copy_from_slice(&sum.to_le_bytes());
     }
 
     /// How many records after this one lie in it.
     pub fn count_below(&self, number: usize) -> usize {
-        let Some(folder) = self.get(number) else { return 0 };
+        let Some(dir) = self.get(number) else { return 0 };
         self.starts[number + 1..].partition_point(|start| {
             let record = &self.bytes[*start..];
-            let rest = record[PATH..PATH + length(record)].strip_prefix(folder.path);
+            let rest = record[PATH_OFFSET..PATH_OFFSET + length(record)].strip_prefix(dir.path);
             rest.is_some_and(|rest| rest.starts_with(b"/"))
         })
     }
 
     /// The numbers of all records in a folder, at any depth. The empty path is the context's own folder.
-    pub fn below(&self, folder: &Path) -> Option<Range<usize>> {
-        if folder.as_os_str().is_empty() {
+    pub fn below(&self, dir: &Path) -> Option<Range<usize>> {
+        if dir.as_os_str().is_empty() {
             return Some(0..self.len());
         }
-        let number = self.number_of(folder)?;
+        let number = self.number_of(dir)?;
         Some(number + 1..number + 1 + self.count_below(number))
     }
 
@@ -185,12 +185,12 @@ impl Index {
 
 /// The length of a record's path.
 fn length(record: &[u8]) -> usize {
-    usize::from(u16::from_le_bytes([record[PATH - 2], record[PATH - 1]]))
+    usize::from(u16::from_le_bytes([record[PATH_OFFSET - 2], record[PATH_OFFSET - 1]]))
 }
 
 /// The size of a context's files, by the beginning of its index.
 pub(crate) fn size(head: &[u8]) -> Option<u64> {
-    (head.len() >= HEAD && head.starts_with(MAGIC)).then(|| whole(&head[MAGIC.len()..HEAD]))
+    (head.len() >= HEADER_LEN && head.starts_with(MAGIC)).then(|| whole(&head[MAGIC.len()..HEADER_LEN]))
 }
 
 fn whole(bytes: &[u8]) -> u64 {

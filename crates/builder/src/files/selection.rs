@@ -1,6 +1,6 @@
 //! The files of a tree that a `COPY` means: what its sources match, and what `--exclude` and `--parents` leave of that.
 
-use super::tree::{End, Entry, Folder, Tree, TreeError};
+use super::tree::{Entry, PathEnd, Tree, TreeDir, TreeError};
 use gantry_dockerfile::Selection;
 use gantry_dockerfile::glob::{Wildcard, has_wildcards, unescaped};
 use gantry_dockerfile::ignore::{self, Patterns};
@@ -23,9 +23,9 @@ pub struct Match {
 #[derive(Debug)]
 pub enum Object {
     /// A folder.
-    Folder(Folder),
+    Dir(TreeDir),
     /// Something else, in this folder.
-    File(Folder, Entry),
+    File(TreeDir, Entry),
 }
 
 /// All that a selection matches, in order.
@@ -51,22 +51,22 @@ pub fn matches(tree: &Tree, selection: &Selection) -> Result<Vec<Match>> {
 fn found(tree: &Tree, path: &Path) -> Result<Match> {
     let missing = || TreeError::NotFound(path.to_owned());
     let mut place = match tree.find(path) {
-        Err(TreeError::NotAFolder(_)) => return Err(missing()),
+        Err(TreeError::NotADir(_)) => return Err(missing()),
         other => other?,
     };
-    let folder = place.folders.pop().ok_or_else(missing)?;
+    let dir = place.dirs.pop().ok_or_else(missing)?;
     let what = match place.end {
-        End::Folder => Object::Folder(folder),
-        End::File(entry) => Object::File(folder, entry),
-        End::Missing(_) => return Err(missing()),
+        PathEnd::Dir => Object::Dir(dir),
+        PathEnd::File(entry) => Object::File(dir, entry),
+        PathEnd::Missing(_) => return Err(missing()),
     };
     Ok(Match { name: path.file_name().unwrap_or_default().to_owned(), what })
 }
 
 fn matching(tree: &Tree, wildcard: &Wildcard) -> Result<Vec<Match>> {
     let mut matches = Vec::new();
-    if let Object::Folder(folder) = found(tree, Path::new(&wildcard.folder))?.what {
-        look_for(tree, wildcard, &folder, "", 1, &mut matches)?;
+    if let Object::Dir(dir) = found(tree, Path::new(&wildcard.dir))?.what {
+        look_for(tree, wildcard, &dir, "", 1, &mut matches)?;
     }
     Ok(matches)
 }
@@ -75,26 +75,26 @@ fn matching(tree: &Tree, wildcard: &Wildcard) -> Result<Vec<Match>> {
 fn look_for(
     tree: &Tree,
     wildcard: &Wildcard,
-    folder: &Folder,
+    dir: &TreeDir,
     above: &str,
     depth: usize,
     matches: &mut Vec<Match>,
 ) -> Result<()> {
-    for entry in folder.list()? {
+    for entry in dir.list()? {
         let path = format!("{above}{}", entry.name.to_string_lossy());
         if depth < wildcard.depth {
             // Only links at the end are followed.
             if entry.kind == FileType::Directory {
-                let below = folder.enter(&entry)?;
+                let below = dir.enter(&entry)?;
                 look_for(tree, wildcard, &below, &format!("{path}/"), depth + 1, matches)?;
             }
         } else if wildcard.pattern.matches(&path) {
             matches.push(match entry.kind {
-                FileType::Symlink => found(tree, &folder.path_of(&entry.name))?,
+                FileType::Symlink => found(tree, &dir.path_of(&entry.name))?,
                 FileType::Directory => {
-                    Match { name: entry.name.clone(), what: Object::Folder(folder.enter(&entry)?) }
+                    Match { name: entry.name.clone(), what: Object::Dir(dir.enter(&entry)?) }
                 }
-                _ => Match { name: entry.name.clone(), what: Object::File(folder.clone(), entry) },
+                _ => Match { name: entry.name.clone(), what: Object::File(dir.clone(), entry) },
             });
         }
     }
@@ -103,7 +103,7 @@ fn look_for(
 
 /// What is taken of a folder that a selection matches.
 #[derive(Debug)]
-pub struct Sieve<'a> {
+pub struct SelectionFilter<'a> {
     include: Option<Include<'a>>,
     exclude: &'a Patterns,
 }
@@ -119,8 +119,8 @@ struct Include<'a> {
 #[derive(Debug, Default)]
 pub struct Scope {
     path: String,
-    included: ignore::Folder,
-    excluded: ignore::Folder,
+    included: ignore::DirMatch,
+    excluded: ignore::DirMatch,
 }
 
 /// What happens with something in a folder.
@@ -134,18 +134,20 @@ pub enum Verdict {
     Leave,
 }
 
-impl<'a> Sieve<'a> {
+impl<'a> SelectionFilter<'a> {
     /// The sieve of a `COPY` with these exclusions.
-    pub fn new(selection: &'a Selection, exclude: &'a Patterns) -> Sieve<'a> {
-        let Selection::Tree { include, .. } = selection else { return Sieve { include: None, exclude } };
+    pub fn new(selection: &'a Selection, exclude: &'a Patterns) -> SelectionFilter<'a> {
+        let Selection::Tree { include, .. } = selection else {
+            return SelectionFilter { include: None, exclude };
+        };
         let text = include.patterns().next().unwrap_or_default();
         let way = text.split('/').take_while(|name| !has_wildcards(name)).map(unescaped).collect();
-        Sieve { include: Some(Include { patterns: include, way }), exclude }
+        SelectionFilter { include: Some(Include { patterns: include, way }), exclude }
     }
 
     /// Lets everything through.
-    pub fn open(none: &'a Patterns) -> Sieve<'a> {
-        Sieve { include: None, exclude: none }
+    pub fn open(none: &'a Patterns) -> SelectionFilter<'a> {
+        SelectionFilter { include: None, exclude: none }
     }
 
     /// Whether nothing is left out.
@@ -154,17 +156,17 @@ impl<'a> Sieve<'a> {
     }
 
     /// Decides about something in a folder.
-    pub fn judge(&self, scope: &Scope, name: &OsStr, is_folder: bool) -> Verdict {
+    pub fn classify(&self, scope: &Scope, name: &OsStr, is_dir: bool) -> Verdict {
         if self.is_open() {
             return Verdict::Take(Scope::default());
         }
         let name = name.to_string_lossy();
         let path = if scope.path.is_empty() { name.into_owned() } else { format!("{}/{name}", scope.path) };
-        let included = self.include.as_ref().map(|include| include.patterns.folder(&scope.included, &path));
-        let excluded = self.exclude.folder(&scope.excluded, &path);
-        let is_included = included.as_ref().is_none_or(|folder| folder.is_matched);
+        let included = self.include.as_ref().map(|include| include.patterns.dir(&scope.included, &path));
+        let excluded = self.exclude.dir(&scope.excluded, &path);
+        let is_included = included.as_ref().is_none_or(|dir| dir.is_matched);
         let is_taken = is_included && !excluded.is_matched;
-        let may_hold = is_folder
+        let may_hold = is_dir
             && !self.exclude.covers(&excluded, &path)
             && (is_included || self.include.as_ref().is_none_or(|include| include.leads_through(&path)));
         let scope = Scope { path, included: included.unwrap_or_default(), excluded };

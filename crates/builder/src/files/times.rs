@@ -14,7 +14,7 @@ pub(crate) enum Rewrite {
     Nothing,
     /// Those of folders that the step itself has made, because nobody else gives them a time. They get the same for every
     /// `SOURCE_DATE_EPOCH`, so that a new one does not make all steps run again.
-    MadeFolders,
+    MadeDirs,
     /// All that are later than this.
     Later(Timestamp),
 }
@@ -25,7 +25,7 @@ impl Rewrite {
         let (least, time) = match self {
             Rewrite::Nothing => return Ok(()),
             // The clock of file systems is a little late.
-            Rewrite::MadeFolders => (begun.as_second() - 1, 0),
+            Rewrite::MadeDirs => (begun.as_second() - 1, 0),
             Rewrite::Later(epoch) => (epoch.as_second(), epoch.as_second()),
         };
         let failed = |error: &dyn std::error::Error| {
@@ -34,7 +34,7 @@ impl Rewrite {
         let root = Root::open(upper).map_err(|error| failed(&error))?;
         let time = FileTime { seconds: time, nanoseconds: 0 };
         for found in walk(&root).map_err(|error| failed(&error))? {
-            let is_meant = self != Rewrite::MadeFolders || found.kind() == FileType::Directory;
+            let is_meant = self != Rewrite::MadeDirs || found.kind() == FileType::Directory;
             if is_meant && found.stat.st_mtime >= least {
                 root.set_times(&found.path, Links::Keep, (time, time)).map_err(|error| failed(&error))?;
             }
@@ -52,25 +52,25 @@ mod tests {
 
     #[test]
     fn only_the_meant_times_change() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let old = SystemTime::UNIX_EPOCH + Duration::from_secs(1000);
         for name in ["made", "copied"] {
-            std::fs::create_dir(folder.path().join(name)).unwrap();
+            std::fs::create_dir(dir.path().join(name)).unwrap();
         }
-        File::create(folder.path().join("made/new")).unwrap();
-        File::create(folder.path().join("old")).unwrap().set_modified(old).unwrap();
-        File::open(folder.path().join("copied")).unwrap().set_modified(old).unwrap();
+        File::create(dir.path().join("made/new")).unwrap();
+        File::create(dir.path().join("old")).unwrap().set_modified(old).unwrap();
+        File::open(dir.path().join("copied")).unwrap().set_modified(old).unwrap();
         let times = || {
-            let time = |name: &str| std::fs::symlink_metadata(folder.path().join(name)).unwrap().mtime();
+            let time = |name: &str| std::fs::symlink_metadata(dir.path().join(name)).unwrap().mtime();
             [time("made"), time("copied"), time("old"), time("made/new")]
         };
         let now = times()[3];
         let begun = Timestamp::from_second(now).unwrap();
-        Rewrite::Nothing.apply(folder.path(), begun).unwrap();
+        Rewrite::Nothing.apply(dir.path(), begun).unwrap();
         assert_eq!(times(), [now, 1000, 1000, now]);
-        Rewrite::MadeFolders.apply(folder.path(), begun).unwrap();
+        Rewrite::MadeDirs.apply(dir.path(), begun).unwrap();
         assert_eq!(times(), [0, 1000, 1000, now]);
-        Rewrite::Later(Timestamp::from_second(2000).unwrap()).apply(folder.path(), begun).unwrap();
+        Rewrite::Later(Timestamp::from_second(2000).unwrap()).apply(dir.path(), begun).unwrap();
         assert_eq!(times(), [0, 1000, 1000, 2000]);
     }
 }

@@ -4,14 +4,14 @@
 //! folder to the next. Links are read here and not followed by the kernel. So no link and no `..` leads out of the tree, even if
 //! somebody changes it meanwhile.
 
-mod folder;
+mod dir;
 mod ignored;
 
-pub(crate) use folder::{DEEPEST, xattrs};
-pub use folder::{Entry, Folder, carries};
+pub use dir::{Entry, TreeDir, carries};
+pub(crate) use dir::{MAX_DEPTH, xattrs};
 
 use super::index::Index;
-use super::seen::Trail;
+use super::stat_cache::StatFingerprint;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_model::digest::Digest;
 use rustix::fs::{FileType, Mode, OFlags};
@@ -31,7 +31,7 @@ pub enum TreeError {
     NotFound(PathBuf),
     /// A file or a dangling link stands where the path needs a folder.
     #[error("{}: not a directory", .0.display())]
-    NotAFolder(PathBuf),
+    NotADir(PathBuf),
     /// Links lead to links without an end.
     #[error("{}: too many levels of symbolic links", .0.display())]
     Loop(PathBuf),
@@ -39,10 +39,10 @@ pub enum TreeError {
     #[error("{}: too many folders in each other", .0.display())]
     TooDeep(PathBuf),
     /// The kernel refused.
-    #[error("{act} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Refused {
         /// What was tried.
-        act: &'static str,
+        operation: &'static str,
         /// The path in the tree.
         path: PathBuf,
         /// The kernel's answer.
@@ -80,45 +80,45 @@ struct Rules {
     /// What is known of the files already.
     index: Option<Arc<Index>>,
     /// The files stay as long as this does.
-    keeper: Option<Keeper>,
+    guard: Option<TreeGuard>,
     /// What was looked at, if the tree is watched.
-    trail: Option<Trail>,
+    trail: Option<StatFingerprint>,
 }
 
 /// Whatever keeps the files of a tree.
-type Keeper = Arc<dyn std::fmt::Debug + Send + Sync>;
+type TreeGuard = Arc<dyn std::fmt::Debug + Send + Sync>;
 
 impl Rules {
-    fn of(origin: Origin) -> Rules {
-        Rules { origin, ignored: Patterns::default(), index: None, keeper: None, trail: None }
+    fn new(origin: Origin) -> Rules {
+        Rules { origin, ignored: Patterns::default(), index: None, guard: None, trail: None }
     }
 }
 
 /// A read-only view of files.
 #[derive(Debug, Clone)]
 pub struct Tree {
-    root: Folder,
+    root: TreeDir,
     /// Trees with the same identity have the same files, always.
     identity: Option<Digest>,
 }
 
 /// After this many links a path counts as a loop (MAXSYMLINKS of path_resolution(7)).
-const LINKS: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 
 /// Where a path ends.
 #[derive(Debug)]
-pub struct Place {
+pub struct ResolvedPath {
     /// The folders on the way, the root first. There is at least that.
-    pub folders: Vec<Folder>,
+    pub dirs: Vec<TreeDir>,
     /// What is in the last of them.
-    pub end: End,
+    pub end: PathEnd,
 }
 
 /// What a path means.
 #[derive(Debug)]
-pub enum End {
+pub enum PathEnd {
     /// The last folder itself.
-    Folder,
+    Dir,
     /// Something else, in the last folder.
     File(Entry),
     /// Nothing: these names are missing in the last folder.
@@ -126,41 +126,41 @@ pub enum End {
 }
 
 impl Tree {
-    fn new(folders: Vec<OwnedFd>, rules: Rules) -> Tree {
-        Tree { root: Folder::root(folders, Arc::new(rules)), identity: None }
+    fn new(dirs: Vec<OwnedFd>, rules: Rules) -> Tree {
+        Tree { root: TreeDir::root(dirs, Arc::new(rules)), identity: None }
     }
 
     /// No files.
     pub fn empty() -> Tree {
-        Tree::new(Vec::new(), Rules::of(Origin::Layers))
+        Tree::new(Vec::new(), Rules::new(Origin::Layers))
     }
 
     /// Merges layers, the topmost first. Without a layer the tree is empty.
     pub fn of_layers(layers: &[PathBuf]) -> Result<Tree> {
-        let folders = layers.iter().map(|layer| open(layer)).collect::<Result<Vec<_>>>()?;
-        Ok(Tree::new(folders, Rules::of(Origin::Layers)))
+        let dirs = layers.iter().map(|layer| open(layer)).collect::<Result<Vec<_>>>()?;
+        Ok(Tree::new(dirs, Rules::new(Origin::Layers)))
     }
 
     /// A plain folder that nobody changes any more, and what is known of its files.
-    pub(crate) fn of_kept(path: &Path, index: Option<Arc<Index>>, keeper: Keeper) -> Result<Tree> {
-        let rules = Rules { index, keeper: Some(keeper), ..Rules::of(Origin::Kept) };
+    pub(crate) fn of_kept(path: &Path, index: Option<Arc<Index>>, guard: TreeGuard) -> Result<Tree> {
+        let rules = Rules { index, guard: Some(guard), ..Rules::new(Origin::Kept) };
         Ok(Tree::new(vec![open(path)?], rules))
     }
 
     /// An open plain folder that nobody changes any more.
-    pub(crate) fn of_open(folder: OwnedFd) -> Tree {
-        Tree::new(vec![folder], Rules::of(Origin::Kept))
+    pub(crate) fn of_open(dir: OwnedFd) -> Tree {
+        Tree::new(vec![dir], Rules::new(Origin::Kept))
     }
 
     /// An open folder of the host, without the files that the patterns ignore.
-    pub fn of_host(folder: OwnedFd, ignored: Patterns) -> Tree {
-        let rules = Rules { ignored, ..Rules::of(Origin::Foreign) };
-        Tree::new(vec![folder], rules)
+    pub fn of_host(dir: OwnedFd, ignored: Patterns) -> Tree {
+        let rules = Rules { ignored, ..Rules::new(Origin::Foreign) };
+        Tree::new(vec![dir], rules)
     }
 
     /// The same tree with a name that no other files ever have.
     pub(crate) fn identified(self, name: &str) -> Tree {
-        Tree { identity: Some(Digest::of(name.as_bytes())), ..self }
+        Tree { identity: Some(Digest::from_content(name.as_bytes())), ..self }
     }
 
     /// What tells the tree from others, if nobody ever changes it.
@@ -170,9 +170,9 @@ impl Tree {
 
     /// The same files without some of them. What was left out before comes back.
     pub fn without(&self, ignored: Patterns) -> Tree {
-        let Rules { origin, index, keeper, .. } = self.root.rules();
+        let Rules { origin, index, guard, .. } = self.root.rules();
         let rules =
-            Rules { origin: *origin, ignored, index: index.clone(), keeper: keeper.clone(), trail: None };
+            Rules { origin: *origin, ignored, index: index.clone(), guard: guard.clone(), trail: None };
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 
@@ -181,14 +181,14 @@ impl Tree {
         if self.origin() != Origin::Foreign {
             return self.clone();
         }
-        let (ignored, trail) = (self.root.rules().ignored.clone(), Some(Trail::default()));
-        let rules = Rules { ignored, trail, ..Rules::of(Origin::Foreign) };
+        let (ignored, trail) = (self.root.rules().ignored.clone(), Some(StatFingerprint::default()));
+        let rules = Rules { ignored, trail, ..Rules::new(Origin::Foreign) };
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 
     /// A sum of the inodes and change times of all that was looked at in a watched tree.
     pub fn trail(&self) -> Option<u64> {
-        self.root.rules().trail.as_ref().map(Trail::sum)
+        self.root.rules().trail.as_ref().map(StatFingerprint::sum)
     }
 
     /// To whom the files belong.
@@ -197,25 +197,25 @@ impl Tree {
     }
 
     /// Its root.
-    pub fn root(&self) -> &Folder {
+    pub fn root(&self) -> &TreeDir {
         &self.root
     }
 
     /// Finds what a path means. All links on the way are followed within the tree, also the last one.
-    pub fn find(&self, path: impl AsRef<Path>) -> Result<Place> {
+    pub fn find(&self, path: impl AsRef<Path>) -> Result<ResolvedPath> {
         self.root.find(path)
     }
 
     /// Whether a path leads to a folder.
-    pub fn has_folder(&self, path: &str) -> Result<bool> {
-        Ok(matches!(self.find(path)?.end, End::Folder))
+    pub fn has_dir(&self, path: &str) -> Result<bool> {
+        Ok(matches!(self.find(path)?.end, PathEnd::Dir))
     }
 
     /// Opens a regular file of the tree.
     pub fn open(&self, path: &str) -> Result<File> {
         let place = self.find(path)?;
         match &place.end {
-            End::File(entry) if entry.kind == FileType::RegularFile => place.folder().open(entry),
+            PathEnd::File(entry) if entry.kind == FileType::RegularFile => place.dir().open(entry),
             _ => Err(TreeError::NotFound(path.into())),
         }
     }
@@ -224,76 +224,76 @@ impl Tree {
     pub fn read(&self, path: &str, limit: u64) -> Result<Option<Vec<u8>>> {
         use std::io::Read;
         let place = match self.find(path) {
-            Err(TreeError::NotAFolder(_)) => return Ok(None),
+            Err(TreeError::NotADir(_)) => return Ok(None),
             other => other?,
         };
-        let End::File(entry) = &place.end else { return Ok(None) };
-        let folder = place.folder();
+        let PathEnd::File(entry) = &place.end else { return Ok(None) };
+        let dir = place.dir();
         let mut content = Vec::new();
-        let read = folder.open(entry)?.take(limit).read_to_end(&mut content);
-        read.map_err(folder.refused("read", &entry.name))?;
+        let read = dir.open(entry)?.take(limit).read_to_end(&mut content);
+        read.map_err(dir.refused("read", &entry.name))?;
         Ok(Some(content))
     }
 }
 
-impl Place {
+impl ResolvedPath {
     /// The last folder on the way.
-    pub fn folder(&self) -> &Folder {
-        &self.folders[self.folders.len() - 1]
+    pub fn dir(&self) -> &TreeDir {
+        &self.dirs[self.dirs.len() - 1]
     }
 }
 
-impl Folder {
+impl TreeDir {
     /// As [`Tree::find`], with this folder as the root.
-    pub fn find(&self, path: impl AsRef<Path>) -> Result<Place> {
+    pub fn find(&self, path: impl AsRef<Path>) -> Result<ResolvedPath> {
         let path = path.as_ref();
-        let mut ahead = Ahead::default();
+        let mut ahead = PendingComponents::default();
         ahead.push(path.as_os_str());
-        let mut folders = vec![self.clone()];
+        let mut dirs = vec![self.clone()];
         let mut missing: Vec<OsString> = Vec::new();
         let mut links = 0;
         while let Some(name) = ahead.next() {
             if name == ".." {
-                if missing.pop().is_none() && folders.len() > 1 {
-                    folders.pop();
+                if missing.pop().is_none() && dirs.len() > 1 {
+                    dirs.pop();
                 }
                 continue;
             }
-            let folder = &folders[folders.len() - 1];
-            let found = if missing.is_empty() { folder.look(&name)? } else { None };
+            let dir = &dirs[dirs.len() - 1];
+            let found = if missing.is_empty() { dir.look(&name)? } else { None };
             match found {
-                None if folder.depth() + missing.len() > DEEPEST => {
-                    return Err(TreeError::TooDeep(
-                        folder.path_of(&missing.first().cloned().unwrap_or(name)),
-                    ));
+                None if dir.depth() + missing.len() > MAX_DEPTH => {
+                    return Err(TreeError::TooDeep(dir.path_of(&missing.first().cloned().unwrap_or(name))));
                 }
                 None => missing.push(name),
-                Some(entry) if entry.kind == FileType::Directory => folders.push(folder.enter(&entry)?),
+                Some(entry) if entry.kind == FileType::Directory => dirs.push(dir.enter(&entry)?),
                 Some(entry) if entry.kind == FileType::Symlink => {
                     links += 1;
-                    if links > LINKS {
+                    if links > MAX_SYMLINKS {
                         return Err(TreeError::Loop(path.to_owned()));
                     }
-                    let target = folder.read_link(&entry)?;
+                    let target = dir.read_link(&entry)?;
                     if target.as_bytes().starts_with(b"/") {
-                        folders.truncate(1);
+                        dirs.truncate(1);
                     }
                     ahead.push(&target);
                 }
-                Some(entry) if ahead.is_empty() => return Ok(Place { folders, end: End::File(entry) }),
-                Some(entry) => return Err(TreeError::NotAFolder(folder.path_of(&entry.name))),
+                Some(entry) if ahead.is_empty() => {
+                    return Ok(ResolvedPath { dirs, end: PathEnd::File(entry) });
+                }
+                Some(entry) => return Err(TreeError::NotADir(dir.path_of(&entry.name))),
             }
         }
-        let end = if missing.is_empty() { End::Folder } else { End::Missing(missing) };
-        Ok(Place { folders, end })
+        let end = if missing.is_empty() { PathEnd::Dir } else { PathEnd::Missing(missing) };
+        Ok(ResolvedPath { dirs, end })
     }
 }
 
 /// The names of a path that are still to be looked up.
 #[derive(Default)]
-struct Ahead(Vec<OsString>);
+struct PendingComponents(Vec<OsString>);
 
-impl Ahead {
+impl PendingComponents {
     /// Puts the names of a path before the others.
     fn push(&mut self, path: &OsStr) {
         let names = path.as_bytes().split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
@@ -312,7 +312,7 @@ impl Ahead {
 fn open(path: &Path) -> Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::open(path, flags, Mode::empty()).map_err(|error| TreeError::Refused {
-        act: "open",
+        operation: "open",
         path: path.to_owned(),
         source: error.into(),
     })

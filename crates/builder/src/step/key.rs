@@ -1,15 +1,15 @@
 //! A step's key is the digest of everything that decides its result. The results of earlier builds are found by it.
 
-use super::{Below, Trees, sources};
+use super::{StepBase, Trees, sources};
 use crate::Builder;
-use crate::bases::blocking;
+use crate::base_images::blocking;
+use crate::build_state::BuildState;
 use crate::error::Result;
 use crate::fetch::Fetched;
 use crate::files::digest;
 use crate::files::tree::Origin;
-use crate::request::Surroundings;
+use crate::request::RunOptions;
 use crate::run;
-use crate::work::Work;
 use gantry_dockerfile::{Item, MountKind, Operation};
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
@@ -19,28 +19,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Changes whenever the same step gives another result than before.
 const VERSION: u32 = 4;
 /// So many digests are remembered. They are a few megabytes.
-const MOST: usize = 20_000;
+const MAX_CACHED_DIGESTS: usize = 20_000;
 
 /// Digests of files that were read before. To read a large result of a stage again would take longer than all else in a build
 /// whose steps are all known.
 #[derive(Debug, Default)]
-pub(crate) struct Known(Mutex<HashMap<Digest, String>>);
+pub(crate) struct DigestCache(Mutex<HashMap<Digest, String>>);
 
-impl Known {
+impl DigestCache {
     /// The digest of what a text and trees decide. It is computed unless it is known.
-    fn of(&self, text: &str, trees: &Trees, compute: impl FnOnce() -> Result<String>) -> Result<String> {
+    fn get_or_compute(
+        &self,
+        text: &str,
+        trees: &Trees,
+        compute: impl FnOnce() -> Result<String>,
+    ) -> Result<String> {
         let identities: Option<Vec<String>> =
             trees.iter().map(|(source, tree)| Some(format!("{source:?} {}", tree.identity()?))).collect();
         // Somebody may change a folder of the host at any time.
         let Some(identities) = identities else { return compute() };
-        let key = Digest::of(format!("{text}\n{}", identities.join("\n")).as_bytes());
+        let key = Digest::from_content(format!("{text}\n{}", identities.join("\n")).as_bytes());
         let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(found) = known().get(&key) {
             return Ok(found.clone());
         }
         let computed = compute()?;
         let mut known = known();
-        if known.len() >= MOST {
+        if known.len() >= MAX_CACHED_DIGESTS {
             known.clear();
         }
         known.insert(key, computed.clone());
@@ -53,18 +58,18 @@ pub(crate) struct Key {
     pub digest: Digest,
     /// The digest of the step alone, without the layers below it.
     pub own: Digest,
-    files: Reading,
+    files: FilesSnapshot,
 }
 
 /// One look at the files that a step reads.
-struct Reading {
+struct FilesSnapshot {
     digest: Digest,
     trails: Vec<u64>,
 }
 
 /// What happened to the files of a step after its key was made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Since {
+pub(super) enum FileChange {
     Nothing,
     /// They are as before, but may have been otherwise meanwhile.
     Touched,
@@ -73,9 +78,9 @@ pub(super) enum Since {
 
 impl Key {
     /// Reads the files of a step for its key.
-    pub(super) async fn of(
-        work: &Work,
-        below: Below<'_>,
+    pub(super) async fn compute(
+        work: &BuildState,
+        below: StepBase<'_>,
         operation: &Operation,
         trees: &Trees,
         fetched: &[Fetched],
@@ -84,8 +89,8 @@ impl Key {
     }
 
     /// The key of a step that reads only stages, by the digest of their files.
-    pub fn with_files(work: &Work, below: Below<'_>, operation: &Operation, digest: Digest) -> Key {
-        Key::new(work, below, operation, Reading { digest, trails: Vec::new() }, &[])
+    pub fn with_files(work: &BuildState, below: StepBase<'_>, operation: &Operation, digest: Digest) -> Key {
+        Key::new(work, below, operation, FilesSnapshot { digest, trails: Vec::new() }, &[])
     }
 
     /// The digest of the files that the step reads.
@@ -93,11 +98,17 @@ impl Key {
         self.files.digest
     }
 
-    fn new(work: &Work, below: Below<'_>, operation: &Operation, files: Reading, fetched: &[Fetched]) -> Key {
+    fn new(
+        work: &BuildState,
+        below: StepBase<'_>,
+        operation: &Operation,
+        files: FilesSnapshot,
+        fetched: &[Fetched],
+    ) -> Key {
         let fetched: Vec<String> =
             fetched.iter().map(Fetched::identity).filter(|id| !id.is_empty()).collect();
         let around = match operation {
-            Operation::Run(_) => around(&work.request.surroundings),
+            Operation::Run(_) => run_options_key(&work.request.run_options),
             _ => String::new(),
         };
         let text = format!(
@@ -108,53 +119,55 @@ impl Key {
             files.digest,
             work.rewrite(operation)
         );
-        let own = Digest::of(text.as_bytes());
+        let own = Digest::from_content(text.as_bytes());
         let layers: Vec<String> = below.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
-        let digest = Digest::of(format!("{}\n{own}", layers.join(" ")).as_bytes());
-        Key { digest: work.tenant().turn(digest), own, files }
+        let digest = Digest::from_content(format!("{}\n{own}", layers.join(" ")).as_bytes());
+        Key { digest: work.tenant().mask_key(digest), own, files }
     }
 
     /// Looks at the files again. Only folders of the host can change.
-    pub(super) async fn since(&self, work: &Work, operation: &Operation, trees: &Trees) -> Since {
+    pub(super) async fn since(&self, work: &BuildState, operation: &Operation, trees: &Trees) -> FileChange {
         if trees.values().all(|tree| tree.origin() != Origin::Foreign) {
-            return Since::Nothing;
+            return FileChange::Nothing;
         }
         match read(&work.builder, operation, trees).await {
-            Ok(now) if now.digest != self.files.digest => Since::Changed,
-            Ok(now) if now.trails != self.files.trails => Since::Touched,
-            Ok(_) => Since::Nothing,
+            Ok(now) if now.digest != self.files.digest => FileChange::Changed,
+            Ok(now) if now.trails != self.files.trails => FileChange::Touched,
+            Ok(_) => FileChange::Nothing,
             // What was there and has gone has changed, too.
-            Err(_) => Since::Changed,
+            Err(_) => FileChange::Changed,
         }
     }
 
     /// The key under which the result is kept. If nobody can say to which files it belongs, nobody may find it, nor what is made of it.
-    pub(super) fn after(self, since: Since) -> Key {
-        if since == Since::Nothing {
+    pub(super) fn after(self, since: FileChange) -> Key {
+        if since == FileChange::Nothing {
             return self;
         }
-        let unique = Digest::of(format!("{} {}", self.digest, Timestamp::now()).as_bytes());
+        let unique = Digest::from_content(format!("{} {}", self.digest, Timestamp::now()).as_bytes());
         Key { digest: unique, own: unique, ..self }
     }
 }
 
 /// Looks at all files that an operation reads.
-async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result<Reading> {
+async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result<FilesSnapshot> {
     let trees: Trees =
         trees.iter().map(|(source, tree)| (source.clone(), Arc::new(tree.watched()))).collect();
     let (builder, operation) = (builder.clone(), operation.clone());
     let read = move || {
-        let known = &builder.inner.known;
+        let known = &builder.inner.digest_cache;
         let selected = format!("{} {:?}", selected(&operation), sources(&operation).collect::<Vec<_>>());
         let digests = match &operation {
             Operation::Copy(copy) => {
-                known.of(&selected, &trees, || Ok(digest::of_copy(copy, &trees)?.to_string()))
+                known.get_or_compute(&selected, &trees, || Ok(digest::of_copy(copy, &trees)?.to_string()))
             }
-            Operation::Run(run) => known.of(&selected, &trees, || run::digest_of_mounts(run, &trees)),
-            Operation::Configure | Operation::MakeFolder { .. } => Ok(String::new()),
+            Operation::Run(run) => {
+                known.get_or_compute(&selected, &trees, || run::digest_of_mounts(run, &trees))
+            }
+            Operation::Configure | Operation::MakeDir { .. } => Ok(String::new()),
         }?;
         let trails = trees.values().filter_map(|tree| tree.trail()).collect();
-        Ok(Reading { digest: Digest::of(digests.as_bytes()), trails })
+        Ok(FilesSnapshot { digest: Digest::from_content(digests.as_bytes()), trails })
     };
     blocking("comparing files with earlier builds", read).await
 }
@@ -176,13 +189,13 @@ pub(crate) fn selected(operation: &Operation) -> String {
             });
             format!("{:?}", mounts.collect::<Vec<_>>())
         }
-        Operation::Configure | Operation::MakeFolder { .. } => String::new(),
+        Operation::Configure | Operation::MakeDir { .. } => String::new(),
     }
 }
 
 /// What decides how a command runs besides the Dockerfile. The addresses of further hosts do not, as in BuildKit: they change with
 /// the machine.
-fn around(with: &Surroundings) -> String {
+fn run_options_key(with: &RunOptions) -> String {
     let hosts: Vec<&str> = with.hosts.iter().map(|(name, _)| name.as_str()).collect();
     format!("{hosts:?} {:?} {} {:?} {:?}", with.hostname, with.network, with.shm_size, with.resources.ulimits)
 }

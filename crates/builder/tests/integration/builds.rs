@@ -1,9 +1,9 @@
 //! Dockerfiles carried out on a real engine. All these tests need root.
 
 use crate::harness::engine::{until, within};
-use crate::harness::{Lab, on_lab, open_builder};
-use gantry_builder::{Fresh, Journal, Removal};
-use gantry_linux::mount::{Depth, Detached};
+use crate::harness::{TestNode, on_lab, open_builder};
+use gantry_builder::{NoCache, ProgressWriter, PruneRequest};
+use gantry_linux::mount::{Depth, DetachedMount};
 use gantry_model::build::Event;
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 fn a_first_image_has_what_its_steps_made() {
     on_lab(|lab| async move {
         let client = lab.client("first");
-        fs::write(client.folder.join("greeting"), "hello\n").unwrap();
+        fs::write(client.dir.join("greeting"), "hello\n").unwrap();
         let dockerfile =
             "FROM BASE\nWORKDIR /w\nCOPY greeting .\nRUN cat greeting >copy; echo told\nCMD [\"sh\"]\n";
         let first = lab.build(&client, dockerfile).await;
@@ -30,7 +30,7 @@ fn a_first_image_has_what_its_steps_made() {
         // The same beginning counts in any Dockerfile.
         let other = lab.build(&client, &dockerfile.replace("told", "other")).await;
         assert_eq!(other.ran(), ["RUN cat greeting >copy; echo other"]);
-        fs::write(client.folder.join("greeting"), "bye\n").unwrap();
+        fs::write(client.dir.join("greeting"), "bye\n").unwrap();
         let changed = lab.build(&client, dockerfile).await;
         assert_eq!(changed.ran(), ["COPY greeting .", "RUN cat greeting >copy; echo told"]);
     });
@@ -73,7 +73,7 @@ fn later_stages_need_only_the_files_of_earlier_ones() {
         let second = lab.build(&client, &dockerfile("b")).await;
         assert_eq!(second.ran(), ["RUN echo b >/unused; echo 1 >/out"]);
         let mut fresh = client.clone();
-        fresh.fresh = Fresh::Stages(BTreeSet::from(["two".to_owned()]));
+        fresh.fresh = NoCache::Stages(BTreeSet::from(["two".to_owned()]));
         assert_eq!(lab.build(&fresh, &dockerfile("b")).await.ran(), ["RUN echo 2 >/out"]);
     });
 }
@@ -82,8 +82,8 @@ fn later_stages_need_only_the_files_of_earlier_ones() {
 fn a_run_sees_what_it_mounts_and_the_image_keeps_nothing_of_it() {
     on_lab(|lab| async move {
         let client = lab.client("mounts");
-        fs::create_dir(client.folder.join("sub")).unwrap();
-        fs::write(client.folder.join("sub/f"), "context\n").unwrap();
+        fs::create_dir(client.dir.join("sub")).unwrap();
+        fs::write(client.dir.join("sub/f"), "context\n").unwrap();
         let dockerfile = "FROM BASE AS other\nRUN mkdir /d && echo stage >/d/f\nFROM BASE\n\
             RUN --mount=target=/all,source=sub --mount=target=/one/f,source=sub/f cat /all/f /one/f; ! touch /all/x\n\
             RUN --mount=target=/s,from=other,source=/d,rw cat /s/f; echo changed >/s/f; cat /s/f\n\
@@ -104,7 +104,7 @@ fn a_run_sees_what_it_mounts_and_the_image_keeps_nothing_of_it() {
         // A cache is there for other builds, too, until it is removed.
         let again = "FROM BASE\nRUN --mount=type=cache,target=/k,id=c cat /k/log\n";
         assert_eq!(lab.build(&client, again).await.output(), "kept\n");
-        assert!(!lab.builder.remove_kept(Removal::default()).await.unwrap().is_empty());
+        assert!(!lab.builder.prune(PruneRequest::default()).await.unwrap().is_empty());
         assert!(lab.build(&client, again).await.error().contains("exit code: 1"));
     });
 }
@@ -135,9 +135,9 @@ fn a_secret_is_seen_by_its_command_only() {
 }
 
 /// The files that have these bytes.
-fn find(folder: &Path, bytes: &[u8]) -> Vec<String> {
+fn find(dir: &Path, bytes: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap().flatten() {
+    for entry in fs::read_dir(dir).unwrap().flatten() {
         let (path, kind) = (entry.path(), entry.file_type().unwrap());
         if kind.is_dir() {
             found.extend(find(&path, bytes));
@@ -186,15 +186,15 @@ fn one_failure_among_many_stages_ends_the_build_at_once() {
 fn a_dropped_build_ends_its_processes_and_leaves_nothing() {
     on_lab(|lab| async move {
         let client = lab.client("dropped");
-        fs::write(client.folder.join("f"), "x").unwrap();
+        fs::write(client.dir.join("f"), "x").unwrap();
         let started = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&started);
-        let journal = Journal::new(move |event| {
+        let progress = ProgressWriter::new(move |event| {
             seen.fetch_or(matches!(event, Event::Output(_)), Ordering::Relaxed);
         });
         let dockerfile = "FROM BASE\nRUN --mount=target=/c,rw --mount=type=cache,target=/k sleep 1000 & echo up; sleep 1000\n";
         let (running, theirs) = (Arc::clone(&lab), client.clone());
-        let build = tokio::spawn(async move { running.run(&theirs, dockerfile, journal).await.map(drop) });
+        let build = tokio::spawn(async move { running.run(&theirs, dockerfile, progress).await.map(drop) });
         until("the command to run", || started.load(Ordering::Relaxed)).await;
         build.abort();
         assert!(within(build).await.unwrap_err().is_cancelled());
@@ -209,10 +209,10 @@ fn a_dropped_build_ends_its_processes_and_leaves_nothing() {
     });
 }
 
-fn cgroups(lab: &Lab) -> usize {
+fn cgroups(lab: &TestNode) -> usize {
     let hierarchies = gantry_linux::cgroup::Hierarchies::detect().unwrap();
-    let folders = hierarchies.iter().map(|hierarchy| hierarchy.mount.join(&lab.node.cgroup));
-    let inner = folders.filter_map(|folder| fs::read_dir(folder).ok());
+    let dirs = hierarchies.iter().map(|hierarchy| hierarchy.mount.join(&lab.node.cgroup));
+    let inner = dirs.filter_map(|dir| fs::read_dir(dir).ok());
     inner.flatten().flatten().filter(|entry| entry.path().is_dir()).count()
 }
 
@@ -281,7 +281,7 @@ fn what_a_killed_builder_has_left_is_removed() {
     on_lab(|lab| async move {
         let left = lab.node.path().join("build/mounts/77");
         fs::create_dir_all(&left).unwrap();
-        let mount = Detached::bind(lab.node.path(), Depth::This).unwrap();
+        let mount = DetachedMount::bind(lab.node.path(), Depth::This).unwrap();
         mount.attach(fs::File::open(&left).unwrap().as_fd()).unwrap();
         let draft = lab.node.images.draft().unwrap();
         fs::write(draft.upper().join("half"), "x").unwrap();

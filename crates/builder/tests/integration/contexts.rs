@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 struct Sender {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     contexts: Contexts,
 }
 
 impl Sender {
     fn new() -> Sender {
-        let folder = tempfile::tempdir().unwrap();
-        let sent = folder.path().join("sent");
+        let dir = tempfile::tempdir().unwrap();
+        let sent = dir.path().join("sent");
         for name in ["a", "a/deep", "b"] {
             fs::create_dir_all(sent.join(name)).unwrap();
         }
@@ -37,12 +37,12 @@ impl Sender {
             let long_ago = SystemTime::now() - Duration::from_secs(3600);
             File::open(sent.join(name)).unwrap().set_modified(long_ago).unwrap();
         }
-        let contexts = Contexts::open(folder.path().join("contexts")).unwrap();
-        Sender { folder, contexts }
+        let contexts = Contexts::open(dir.path().join("contexts")).unwrap();
+        Sender { dir, contexts }
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join("sent").join(name)
+        self.dir.path().join("sent").join(name)
     }
 
     /// Sends the folder. Gives the names of the files that had to be sent whole.
@@ -55,13 +55,13 @@ impl Sender {
 
     /// The digest of what was sent, by the files themselves.
     fn digest(&self) -> gantry_model::digest::Digest {
-        let folder = File::open(self.file("")).unwrap();
-        of_path(&Tree::of_host(folder.into(), Patterns::default()), "/").unwrap()
+        let dir = File::open(self.file("")).unwrap();
+        of_path(&Tree::of_host(dir.into(), Patterns::default()), "/").unwrap()
     }
 
-    fn folders(&self) -> usize {
-        let folders = fs::read_dir(self.folder.path().join("contexts")).unwrap().flatten();
-        folders.filter(|entry| entry.file_name().to_string_lossy().contains('.')).count()
+    fn dirs(&self) -> usize {
+        let dirs = fs::read_dir(self.dir.path().join("contexts")).unwrap().flatten();
+        dirs.filter(|entry| entry.file_name().to_string_lossy().contains('.')).count()
     }
 }
 
@@ -85,7 +85,7 @@ fn only_changes_are_sent_and_an_older_context_stays_as_it_was() {
     assert_eq!(wanted, ["a/1", "a/deep/2", "a.x", "b/3", "z"]);
     assert_eq!(digest(&first), sender.digest());
     let (same, wanted) = sender.send();
-    assert_eq!((wanted.len(), sender.folders()), (0, 1));
+    assert_eq!((wanted.len(), sender.dirs()), (0, 1));
     drop(same);
     fs::write(sender.file("b/3"), "longer").unwrap();
     fs::remove_file(sender.file("a.x")).unwrap();
@@ -95,19 +95,19 @@ fn only_changes_are_sent_and_an_older_context_stays_as_it_was() {
     assert_eq!(digest(&second), sender.digest());
     assert_eq!((read(&first, "b/3"), read(&second, "b/3")), ("b/3".to_owned(), "longer".to_owned()));
     assert_eq!(read(&first, "a.x"), "a.x");
-    assert_eq!(sender.folders(), 2);
+    assert_eq!(sender.dirs(), 2);
     drop(first);
-    assert_eq!(sender.folders(), 1);
+    assert_eq!(sender.dirs(), 1);
     assert_eq!(read(&second, "a/deep/2"), "a/deep/2");
 }
 
 #[test]
-fn unchanged_folders_move_over_when_nobody_uses_the_older_context() {
+fn unchanged_directories_move_over_when_nobody_uses_the_older_context() {
     let sender = Sender::new();
-    let inode = |folder: &str| {
-        let contexts = fs::read_dir(sender.folder.path().join("contexts")).unwrap().flatten();
+    let inode = |dir: &str| {
+        let contexts = fs::read_dir(sender.dir.path().join("contexts")).unwrap().flatten();
         contexts
-            .filter_map(|entry| entry.path().join("files").join(folder).metadata().ok())
+            .filter_map(|entry| entry.path().join("files").join(dir).metadata().ok())
             .map(|found| found.ino())
             .last()
     };
@@ -121,7 +121,7 @@ fn unchanged_folders_move_over_when_nobody_uses_the_older_context() {
     let deep = inode("a/deep");
     fs::write(sender.file("a/1"), "changed").unwrap();
     let used = send();
-    assert_eq!((inode("a/deep"), sender.folders()), (deep, 1));
+    assert_eq!((inode("a/deep"), sender.dirs()), (deep, 1));
     fs::remove_file(sender.file("z")).unwrap();
     send();
     assert_eq!(used.read("a/deep/2", 100).unwrap().unwrap(), b"a/deep/2", "a tree alone is a use, too");
@@ -150,7 +150,7 @@ fn a_client_that_goes_away_leaves_the_kept_context_whole() {
 }
 
 #[test]
-fn files_of_another_folder_are_noticed_though_they_look_the_same() {
+fn files_of_another_directory_are_noticed_though_they_look_the_same() {
     let sender = Sender::new();
     sender.send();
     let time = sender.file("b/3").metadata().unwrap().modified().unwrap();
@@ -178,20 +178,20 @@ fn other_names_of_a_file_change_with_it() {
 fn contexts_are_found_again_after_a_restart_but_not_after_one_of_the_machine() {
     let mut sender = Sender::new();
     sender.send();
-    let half = sender.folder.path().join("contexts/half.77");
+    let half = sender.dir.path().join("contexts/half.77");
     fs::create_dir_all(half.join("files")).unwrap();
     // Older versions kept hard-linked copies of a context's directories here.
-    let spares = sender.folder.path().join("contexts/spares.78");
+    let spares = sender.dir.path().join("contexts/spares.78");
     fs::create_dir_all(spares.join("files/a")).unwrap();
     fs::write(spares.join("notes"), "").unwrap();
-    let open = |sender: &Sender| Contexts::open(sender.folder.path().join("contexts")).unwrap();
+    let open = |sender: &Sender| Contexts::open(sender.dir.path().join("contexts")).unwrap();
     sender.contexts = open(&sender);
     assert!(!half.exists());
     assert!(!spares.exists());
     assert_eq!(sender.send().1.len(), 0);
-    fs::write(sender.folder.path().join("contexts/boot"), "another").unwrap();
+    fs::write(sender.dir.path().join("contexts/boot"), "another").unwrap();
     sender.contexts = open(&sender);
-    assert_eq!((sender.folders(), sender.send().1.len()), (0, 5));
+    assert_eq!((sender.dirs(), sender.send().1.len()), (0, 5));
 }
 
 #[test]
@@ -204,14 +204,14 @@ fn a_listed_context_can_be_removed_while_a_build_uses_it() {
     assert!(sender.contexts.list().is_empty());
     assert_eq!(read(&context, "z"), "z");
     drop(context);
-    assert_eq!(sender.folders(), 0);
+    assert_eq!(sender.dirs(), 0);
     assert_eq!(sender.send().1.len(), 5);
 }
 
 #[test]
 fn no_entry_leads_out_of_the_context() {
     let sender = Sender::new();
-    let outside = sender.folder.path().join("outside");
+    let outside = sender.dir.path().join("outside");
     fs::create_dir(&outside).unwrap();
     let entry = |path: &str, kind: Kind| Entry {
         path: path.into(),
@@ -231,8 +231,8 @@ fn no_entry_leads_out_of_the_context() {
         assert!(taken.is_err() || fs::read_dir(&outside).unwrap().next().is_none(), "{path}");
     }
     let context = incoming.done().unwrap();
-    let folder = context.tree().find("/folder").unwrap();
-    assert_eq!(folder.folder().own_xattrs().unwrap(), []);
+    let dir = context.tree().find("/folder").unwrap();
+    assert_eq!(dir.dir().own_xattrs().unwrap(), []);
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     let mut incoming = sender.contexts.receive("hostile link");
     incoming.entry(entry("x", Kind::HardLink("../../../../sent/z".into()))).unwrap();
@@ -249,10 +249,10 @@ fn an_archive_is_a_context_until_it_is_dropped() {
         let context = sender.contexts.unpack(tar.unwrap().stdout.as_slice()).unwrap();
         assert_eq!(digest(&context), sender.digest());
     }
-    assert_eq!(sender.folders(), 0);
+    assert_eq!(sender.dirs(), 0);
     let garbage: &[u8] = b"this is no archive, but it is long enough to be taken for one".repeat(20).leak();
     assert!(sender.contexts.unpack(garbage).is_err());
-    assert_eq!(sender.folders(), 0);
+    assert_eq!(sender.dirs(), 0);
 }
 
 #[test]
@@ -262,8 +262,8 @@ fn no_name_in_an_archive_leads_out_of_the_context() {
     tar.arg("-C").arg(sender.file("")).args(["-cP", "--transform=s,^,../../../,", "z"]);
     let refusal = sender.contexts.unpack(tar.output().unwrap().stdout.as_slice()).unwrap_err().whole();
     assert!(refusal.contains("../../../z"), "{refusal}");
-    assert!(!sender.folder.path().join("z").exists());
-    assert_eq!(sender.folders(), 0);
+    assert!(!sender.dir.path().join("z").exists());
+    assert_eq!(sender.dirs(), 0);
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn an_access_list_counts() {
 }
 
 #[test]
-fn folders_in_folders_have_a_limit() {
+fn directories_in_directories_have_a_limit() {
     let sender = Sender::new();
     fs::create_dir_all(sender.file(&"d/".repeat(300))).unwrap();
     let refusal = of_path(&sender.send().0.tree(), "/").unwrap_err().to_string();

@@ -3,12 +3,12 @@
 //! Files are written as text, a line for each: `path/ mode` is a folder, `path mode =content` a file, `path -> target` a link,
 //! `path !` the mark of a removed file. A mode of 755 for folders and 644 for files is left out, and so is the owner 0:0.
 
-use gantry_builder::files::copy::{Input, Layer, copy, make_folder};
+use gantry_builder::files::copy::{Input, Layer, copy, make_dir};
 use gantry_builder::files::digest;
 use gantry_builder::files::tree::Tree;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Item, Operation, Options, Plan, Source, parse};
-use gantry_linux::mount::Detached;
+use gantry_linux::mount::DetachedMount;
 use gantry_model::platform::Platform;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, Permissions};
@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Writes files that are given as text.
-fn write(folder: &Path, files: &str) {
-    fs::create_dir_all(folder).unwrap();
+fn write(dir: &Path, files: &str) {
+    fs::create_dir_all(dir).unwrap();
     for line in files.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (path, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let at = folder.join(path.trim_end_matches('/'));
+        let at = dir.join(path.trim_end_matches('/'));
         if let Some(target) = rest.strip_prefix("-> ") {
             symlink(target, &at).unwrap();
             continue;
@@ -51,10 +51,10 @@ fn write(folder: &Path, files: &str) {
 }
 
 /// Reads files into the same form.
-fn read(folder: &Path) -> String {
+fn read(dir: &Path) -> String {
     let (mut lines, mut ahead, mut names) = (Vec::new(), vec![PathBuf::new()], HashMap::new());
     while let Some(path) = ahead.pop() {
-        let at = folder.join(&path);
+        let at = dir.join(&path);
         let meta = at.symlink_metadata().unwrap();
         let (mut line, kind) = (path.display().to_string(), meta.file_type());
         if kind.is_dir() {
@@ -97,20 +97,20 @@ fn read(folder: &Path) -> String {
 
 /// An image that grows by one layer with each step.
 struct Image {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     layers: Vec<PathBuf>,
 }
 
 impl Image {
     /// An image with these layers, the lowest first.
-    fn of(layers: &[&str]) -> Image {
-        let mut image = Image { folder: tempfile::tempdir().unwrap(), layers: Vec::new() };
+    fn from_layers(layers: &[&str]) -> Image {
+        let mut image = Image { dir: tempfile::tempdir().unwrap(), layers: Vec::new() };
         layers.iter().for_each(|files| write(&image.add(), files));
         image
     }
 
     fn add(&mut self) -> PathBuf {
-        let layer = self.folder.path().join(format!("layer{}", self.layers.len()));
+        let layer = self.dir.path().join(format!("layer{}", self.layers.len()));
         fs::create_dir(&layer).unwrap();
         self.layers.insert(0, layer.clone());
         layer
@@ -118,17 +118,17 @@ impl Image {
 
     /// Writes the build context.
     fn context(self, files: &str) -> Image {
-        write(&self.folder.path().join("context"), files);
+        write(&self.dir.path().join("context"), files);
         self
     }
 
     fn file(&self, path: &str) -> PathBuf {
-        self.folder.path().join("context").join(path)
+        self.dir.path().join("context").join(path)
     }
 
     fn tree(&self) -> Arc<Tree> {
-        let folder = File::open(self.folder.path().join("context")).unwrap();
-        Arc::new(Tree::of_host(folder.into(), Patterns::default()))
+        let dir = File::open(self.dir.path().join("context")).unwrap();
+        Arc::new(Tree::of_host(dir.into(), Patterns::default()))
     }
 
     /// Carries out instructions that need no process.
@@ -142,7 +142,7 @@ impl Image {
                     let inputs: Vec<_> = command.items.iter().map(|_| Input::Tree(&tree)).collect();
                     copy(command, &inputs, &layer)
                 }
-                Operation::MakeFolder { path, owner } => make_folder(path, owner.as_deref(), &layer),
+                Operation::MakeDir { path, owner } => make_dir(path, owner.as_deref(), &layer),
                 other => panic!("{other:?}"),
             };
             done.map_err(|error| gantry_model::error::chain(&error))?;
@@ -153,9 +153,9 @@ impl Image {
     /// The files as the kernel joins the layers.
     fn files(&self) -> String {
         let mut layers = self.layers.clone();
-        layers.push(self.folder.path().join("empty"));
+        layers.push(self.dir.path().join("empty"));
         fs::create_dir_all(&layers[layers.len() - 1]).unwrap();
-        let mount = Detached::overlay(&layers, None, false, false).unwrap();
+        let mount = DetachedMount::overlay(&layers, None, false, false).unwrap();
         read(Path::new(&format!("/proc/self/fd/{}/", mount.as_fd().as_raw_fd())))
     }
 
@@ -179,23 +179,23 @@ fn lines(lines: &[&str]) -> String {
 }
 
 #[test]
-fn a_folder_brings_its_content_and_keeps_the_face_of_an_old_target() {
-    let image = Image::of(&["t/ 700"]).context("d/ 750\nd/empty/ 711\nd/f 600 =1");
+fn a_directory_brings_its_content_and_keeps_the_face_of_an_old_target() {
+    let image = Image::from_layers(&["t/ 700"]).context("d/ 750\nd/empty/ 711\nd/f 600 =1");
     let made = image.made("COPY d /t\nCOPY d /new\nCOPY d/ /n/x/");
     let expected = ["n/", "n/x/", "n/x/empty/ 711", "n/x/f 600 =1", "new/", "new/empty/ 711", "new/f 600 =1"];
     assert_eq!(made, lines(&[&expected[..], &["t/ 700", "t/empty/ 711", "t/f 600 =1"]].concat()));
 }
 
 #[test]
-fn wildcards_melt_folders_and_find_hidden_files() {
-    let image = Image::of(&[]).context("d1/\nd1/a =1\nd2/\nd2/b =2\nd3 =3\n.h =h\nz[0] =q");
+fn wildcards_melt_directories_and_find_hidden_files() {
+    let image = Image::from_layers(&[]).context("d1/\nd1/a =1\nd2/\nd2/b =2\nd3 =3\n.h =h\nz[0] =q");
     let made = image.made("COPY d* /x/\nCOPY ?h z[[]0] nothing* /y/");
     assert_eq!(made, lines(&["x/", "x/a =1", "x/b =2", "x/d3 =3", "y/", "y/.h =h", "y/z[0] =q"]));
 }
 
 #[test]
-fn a_slash_at_the_end_makes_a_folder() {
-    let image = Image::of(&[]).context("f =1\ng =2");
+fn a_slash_at_the_end_makes_a_directory() {
+    let image = Image::from_layers(&[]).context("f =1\ng =2");
     let made = image.made("COPY f /a\nCOPY f /b/\nCOPY f g /c");
     assert_eq!(made, lines(&["a =1", "b/", "b/f =1", "c =2"]));
 }
@@ -203,7 +203,7 @@ fn a_slash_at_the_end_makes_a_folder() {
 #[test]
 fn owner_and_mode_reach_new_parents_and_all_that_is_copied() {
     let passwd = "etc/\netc/passwd =app:x:1000:1001::/home/app:/bin/sh\netc/group =extra:x:2000:";
-    let image = Image::of(&[passwd]).context("d/\nd/f =1");
+    let image = Image::from_layers(&[passwd]).context("d/\nd/f =1");
     let made = image.made(
         "COPY --chown=5:6 --chmod=600 d /n/g\nCOPY --chown=app d/f /1\nCOPY --chown=7:extra d/f /2\n\
          COPY --chown=nobody d/f /3\nCOPY --chown=1000 d/f /4",
@@ -215,7 +215,8 @@ fn owner_and_mode_reach_new_parents_and_all_that_is_copied() {
 
 #[test]
 fn links_of_the_target_are_followed_and_stay_in_the_image() {
-    let image = Image::of(&["real/\nl -> real\nup -> ../../real\nfile =0\nlf -> file"]).context("a =1");
+    let image =
+        Image::from_layers(&["real/\nl -> real\nup -> ../../real\nfile =0\nlf -> file"]).context("a =1");
     let made = image.made("COPY a /l/\nCOPY a /up/b\nCOPY a /lf");
     let expected =
         ["file =1", "l -> real", "lf -> file", "real/", "real/a =1", "real/b =1", "up -> ../../real"];
@@ -224,15 +225,15 @@ fn links_of_the_target_are_followed_and_stay_in_the_image() {
 
 #[test]
 fn links_of_the_source_are_followed_only_at_its_end() {
-    let image =
-        Image::of(&[]).context("a =1\nl -> a\nout -> /../../a\nd/\nd/abs -> /abs\nd/up -> ../a\nld -> d");
+    let image = Image::from_layers(&[])
+        .context("a =1\nl -> a\nout -> /../../a\nd/\nd/abs -> /abs\nd/up -> ../a\nld -> d");
     let made = image.made("COPY l /1\nCOPY ld /2\nCOPY out /3\nCOPY ../../a /4");
     assert_eq!(made, lines(&["1 =1", "2/", "2/abs -> /abs", "2/up -> ../a", "3 =1", "4 =1"]));
 }
 
 #[test]
 fn special_files_times_and_hard_links_survive() {
-    let image = Image::of(&[]).context("d/\nd/a 4711 12:13 =1\nd/t/ 1777");
+    let image = Image::from_layers(&[]).context("d/\nd/a 4711 12:13 =1\nd/t/ 1777");
     fs::hard_link(image.file("d/a"), image.file("d/b")).unwrap();
     let mode = rustix::fs::Mode::from_raw_mode(0o622);
     let fifo = rustix::fs::FileType::Fifo;
@@ -249,7 +250,7 @@ fn special_files_times_and_hard_links_survive() {
 #[test]
 fn parents_and_exclusions_choose_among_files() {
     let files = "a/\na/b/\na/b/c.txt =1\na/b/d.md =2\ne/\ne/f =3\ne/g/ 700\ne/g/h.txt =4";
-    let made = |instruction: &str| Image::of(&[]).context(files).made(instruction);
+    let made = |instruction: &str| Image::from_layers(&[]).context(files).made(instruction);
     assert_eq!(
         made("COPY --parents a/b/c.txt e/f /x/"),
         lines(&["x/", "x/a/", "x/a/b/", "x/a/b/c.txt =1", "x/e/", "x/e/f =3"])
@@ -266,8 +267,8 @@ fn parents_and_exclusions_choose_among_files() {
 
 #[test]
 fn what_a_layer_has_removed_does_not_come_back() {
-    let image =
-        Image::of(&["d/\nd/old =0\nd/sub/\nd/sub/older =0\nf =0", "d !\nf !"]).context("a =1\nf/\nf/a =1");
+    let image = Image::from_layers(&["d/\nd/old =0\nd/sub/\nd/sub/older =0\nf =0", "d !\nf !"])
+        .context("a =1\nf/\nf/a =1");
     let made = image.made("COPY a /d/sub/\nCOPY f /f");
     assert_eq!(made, lines(&["d/", "d/sub/", "d/sub/a =1", "f/", "f/a =1"]));
 }
@@ -275,7 +276,7 @@ fn what_a_layer_has_removed_does_not_come_back() {
 #[test]
 fn what_stands_in_the_way_is_replaced_or_named() {
     let below = "f =0\nd/\nd/x =0\nl -> d";
-    let with = || Image::of(&[below]).context("s/\ns/f/\ns/f/a =1\nt/\nt/d =1\nu/\nu/l =1\nn =1");
+    let with = || Image::from_layers(&[below]).context("s/\ns/f/\ns/f/a =1\nt/\nt/d =1\nu/\nu/l =1\nn =1");
     assert!(with().made("COPY u /").contains("l =1"));
     assert_eq!(with().build("COPY s /").unwrap_err(), "cannot copy to non-directory: /f");
     assert_eq!(with().build("COPY t /").unwrap_err(), "cannot replace to directory /d with file");
@@ -286,16 +287,16 @@ fn what_stands_in_the_way_is_replaced_or_named() {
 #[test]
 fn many_files_become_links_in_one_layer_only() {
     let context: String = (0..600).map(|number| format!("f{number} ={number}\n")).collect();
-    let folder = tempfile::tempdir().unwrap();
-    write(&folder.path().join("sent"), &context);
-    let contexts = gantry_builder::files::contexts::Contexts::open(folder.path().join("contexts")).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    write(&dir.path().join("sent"), &context);
+    let contexts = gantry_builder::files::contexts::Contexts::open(dir.path().join("contexts")).unwrap();
     let archive = std::process::Command::new("tar")
         .args(["-C"])
-        .arg(folder.path().join("sent"))
+        .arg(dir.path().join("sent"))
         .args(["-c", "."])
         .output();
     let sent = contexts.unpack(archive.unwrap().stdout.as_slice()).unwrap();
-    let mut image = Image { folder: tempfile::tempdir_in(folder.path()).unwrap(), layers: Vec::new() };
+    let mut image = Image { dir: tempfile::tempdir_in(dir.path()).unwrap(), layers: Vec::new() };
     for target in ["/one/", "/two/"] {
         let Operation::Copy(command) = operations(&format!("COPY . {target}")).remove(0) else { panic!() };
         let upper = image.add();
@@ -306,8 +307,8 @@ fn many_files_become_links_in_one_layer_only() {
         )
         .unwrap();
     }
-    let linked = |layer: usize, folder: &str| {
-        let files = fs::read_dir(image.layers[layer].join(folder)).unwrap();
+    let linked = |layer: usize, dir: &str| {
+        let files = fs::read_dir(image.layers[layer].join(dir)).unwrap();
         files.filter(|file| file.as_ref().unwrap().metadata().unwrap().nlink() > 1).count()
     };
     assert!(linked(1, "one") > 300, "{}", linked(1, "one"));
@@ -315,16 +316,16 @@ fn many_files_become_links_in_one_layer_only() {
 }
 
 #[test]
-fn many_files_of_the_host_are_copied_with_their_folders_times() {
+fn many_files_of_the_host_are_copied_with_their_directories_times() {
     let files: String = (0..600).map(|number| format!("d/f{number} 600 7:7 ={number}\n")).collect();
     // More folders than a process can have open.
-    let folders: String = (0..1500).map(|number| format!("e{number}/\ne{number}/f =x\n")).collect();
-    let mut image = Image::of(&[]).context(&format!("d/ 711\n{files}{folders}"));
+    let dirs: String = (0..1500).map(|number| format!("e{number}/\ne{number}/f =x\n")).collect();
+    let mut image = Image::from_layers(&[]).context(&format!("d/ 711\n{files}{dirs}"));
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_500_000_000);
     File::open(image.file("d")).unwrap().set_modified(time).unwrap();
     image.build("COPY . /x").unwrap();
-    let folder = image.layers[0].join("x/d");
-    assert_eq!(folder.metadata().unwrap().modified().unwrap(), time);
+    let dir = image.layers[0].join("x/d");
+    assert_eq!(dir.metadata().unwrap().modified().unwrap(), time);
     let made = image.files();
     assert_eq!(made.lines().count(), 3602);
     assert_eq!(made.lines().filter(|line| line.contains(" 600 =")).count(), 600);
@@ -332,8 +333,9 @@ fn many_files_of_the_host_are_copied_with_their_folders_times() {
 
 #[test]
 fn an_archive_is_unpacked_and_merges() {
-    let mut image = Image::of(&["x/\nx/d/ 700\nx/d/stay =0\nx/f =0\nl -> x"]).context("fake.tar =no archive");
-    let source = image.folder.path().join("packed");
+    let mut image =
+        Image::from_layers(&["x/\nx/d/ 700\nx/d/stay =0\nx/f =0\nl -> x"]).context("fake.tar =no archive");
+    let source = image.dir.path().join("packed");
     write(&source, "d/ 711\nd/n 640 7:8 =2\nf =new\nwh/\nwh/.wh.a =w");
     let packed = image.file("t.bin");
     let mut tar = std::process::Command::new("tar");
@@ -349,9 +351,9 @@ fn an_archive_is_unpacked_and_merges() {
 
 #[test]
 fn an_archive_does_not_leave_the_image_through_its_links() {
-    let mut image = Image::of(&["d/\nd/l -> ../../outside"]).context("l/\nl/f =1");
+    let mut image = Image::from_layers(&["d/\nd/l -> ../../outside"]).context("l/\nl/f =1");
     // Here the link leads if the host follows it from a layer.
-    let outside = image.folder.path().join("outside");
+    let outside = image.dir.path().join("outside");
     fs::create_dir(&outside).unwrap();
     // Without an entry for `l`, nothing replaces the link.
     let mut tar = std::process::Command::new("tar");
@@ -366,7 +368,7 @@ fn an_archive_does_not_leave_the_image_through_its_links() {
 #[test]
 fn a_digest_changes_with_what_is_copied_and_nothing_else() {
     let of = |files: &str, instruction: &str| {
-        let image = Image::of(&[]).context(files);
+        let image = Image::from_layers(&[]).context(files);
         let Operation::Copy(command) = operations(instruction).remove(0) else { panic!() };
         assert!(command.items.iter().all(|item| matches!(item, Item::Files { from: Source::Context, .. })));
         digest::of_copy(&command, &BTreeMap::from([(Source::Context, image.tree())])).unwrap()

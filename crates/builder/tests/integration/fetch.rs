@@ -1,8 +1,8 @@
 //! `ADD` of URLs and git repositories, and contexts behind URLs. These tests need root, and git.
 
 use crate::harness::engine::within;
-use crate::harness::{Lab, on_lab};
-use gantry_builder::Journal;
+use crate::harness::{TestNode, on_lab};
+use gantry_builder::ProgressWriter;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -18,28 +18,28 @@ const BASIC: &str = "Basic bWU6aHVzaC1odXNo";
 
 /// A server of files on this thread's loopback. It ends with the test's process.
 struct Server {
-    folder: PathBuf,
+    dir: PathBuf,
     address: String,
     /// Each request's path, and its status.
     seen: Arc<Mutex<Vec<(String, u16)>>>,
 }
 
 impl Server {
-    fn start(lab: &Lab) -> Server {
+    fn start(lab: &TestNode) -> Server {
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
-        let folder = lab.node.path().join("www");
-        fs::create_dir(&folder).unwrap();
+        let dir = lab.node.path().join("www");
+        fs::create_dir(&dir).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Server {
-            folder,
+            dir,
             address: format!("http://{}", listener.local_addr().unwrap()),
             seen: Arc::default(),
         };
-        let (folder, seen) = (server.folder.clone(), Arc::clone(&server.seen));
+        let (dir, seen) = (server.dir.clone(), Arc::clone(&server.seen));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // A client that goes away is none of the server's business.
-                let _ = answer(stream, &folder, &seen);
+                let _ = answer(stream, &dir, &seen);
             }
         });
         server
@@ -51,7 +51,7 @@ impl Server {
 }
 
 /// Serves one request. The tag of a file is its content's length.
-fn answer(mut stream: TcpStream, folder: &Path, seen: &Mutex<Vec<(String, u16)>>) -> std::io::Result<()> {
+fn answer(mut stream: TcpStream, dir: &Path, seen: &Mutex<Vec<(String, u16)>>) -> std::io::Result<()> {
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     let first = lines.next().unwrap_or_else(|| Ok(String::new()))?;
     let path = first.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -61,7 +61,7 @@ fn answer(mut stream: TcpStream, folder: &Path, seen: &Mutex<Vec<(String, u16)>>
             headers.insert(name.to_ascii_lowercase(), value.to_owned());
         }
     }
-    let content = fs::read(folder.join(path.split('?').next().unwrap_or_default().trim_start_matches('/')));
+    let content = fs::read(dir.join(path.split('?').next().unwrap_or_default().trim_start_matches('/')));
     let (status, content) = match content {
         _ if path.starts_with("/private")
             && headers.get("authorization").is_none_or(|h| h != "Bearer open" && h != BASIC) =>
@@ -88,18 +88,18 @@ fn a_file_behind_a_url_is_downloaded_once_and_asked_for_again() {
     on_lab(|lab| async move {
         let server = Server::start(&lab);
         let mut client = lab.client("url");
-        fs::write(server.folder.join("hello.txt"), "hello\n").unwrap();
+        fs::write(server.dir.join("hello.txt"), "hello\n").unwrap();
         let dockerfile = format!("FROM BASE\nADD {0}/hello.txt /a\nADD {0}/hello.txt /d/\n", server.address);
         let first = lab.build(&client, &dockerfile).await;
         assert_eq!(lab.read(first.built(), "/d/hello.txt").as_deref(), Some("hello\n"));
         let place = lab.tree(first.built()).find("/a").unwrap();
-        let entry = place.folder().look("a".as_ref()).unwrap().unwrap();
-        let stat = place.folder().stat(&entry).unwrap();
+        let entry = place.dir().look("a".as_ref()).unwrap().unwrap();
+        let stat = place.dir().stat(&entry).unwrap();
         assert_eq!((stat.st_mode & 0o777, stat.st_mtime), (0o600, 1_600_000_000));
         assert_eq!(server.asked(), [200]);
         assert!(lab.build(&client, &dockerfile).await.ran().is_empty());
         assert_eq!(server.asked(), [304]);
-        fs::write(server.folder.join("hello.txt"), "hello again\n").unwrap();
+        fs::write(server.dir.join("hello.txt"), "hello again\n").unwrap();
         let third = lab.build(&client, &dockerfile).await;
         assert_eq!(lab.read(third.built(), "/a").as_deref(), Some("hello again\n"));
         let wrong =
@@ -107,7 +107,7 @@ fn a_file_behind_a_url_is_downloaded_once_and_asked_for_again() {
         assert!(lab.build(&client, &wrong).await.error().starts_with("digest mismatch sha256:"));
         let missing = lab.build(&client, &format!("FROM BASE\nADD {}/none /a\n", server.address)).await;
         assert!(missing.error().contains("404"), "{}", missing.error());
-        fs::write(server.folder.join("private"), "p").unwrap();
+        fs::write(server.dir.join("private"), "p").unwrap();
         let private = format!("FROM BASE\nADD {}/private /p\n", server.address);
         assert!(lab.build(&client, &private).await.error().contains("401"));
         let host = server.address.trim_start_matches("http://");
@@ -116,16 +116,16 @@ fn a_file_behind_a_url_is_downloaded_once_and_asked_for_again() {
     });
 }
 
-fn git(folder: &Path, arguments: &[&str]) -> String {
+fn git(dir: &Path, arguments: &[&str]) -> String {
     let identity = ["-c", "user.name=n", "-c", "user.email=e", "-c", "init.defaultBranch=main"];
-    let output = Command::new("git").args(identity).args(arguments).current_dir(folder).output().unwrap();
+    let output = Command::new("git").args(identity).args(arguments).current_dir(dir).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 /// A repository with two commits, a tag at the first, and a subfolder.
 fn repository(server: &Server) -> Vec<String> {
-    let source = server.folder.join("source");
+    let source = server.dir.join("source");
     fs::create_dir_all(source.join("sub")).unwrap();
     git(&source, &["init", "-q"]);
     let mut commits = Vec::new();
@@ -139,8 +139,8 @@ fn repository(server: &Server) -> Vec<String> {
             git(&source, &["tag", "-a", "-m", "first", "v1"]);
         }
     }
-    git(&server.folder, &["clone", "-q", "--bare", "source", "repo.git"]);
-    git(&server.folder.join("repo.git"), &["update-server-info"]);
+    git(&server.dir, &["clone", "-q", "--bare", "source", "repo.git"]);
+    git(&server.dir.join("repo.git"), &["update-server-info"]);
     commits
 }
 
@@ -180,21 +180,21 @@ fn a_repository_brings_its_submodules_but_none_from_the_disk_of_the_node() {
     on_lab(async |lab| {
         let server = Server::start(&lab);
         let first = repository(&server).remove(0);
-        let (listener, folder) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.folder.clone());
+        let (listener, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.dir.clone());
         let address = format!("git://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten().map(OwnedFd::from) {
                 let mut daemon = Command::new("git");
                 daemon
                     .args(["daemon", "--inetd", "--export-all"])
-                    .arg(format!("--base-path={}", folder.display()));
+                    .arg(format!("--base-path={}", dir.display()));
                 daemon.stdin(stream.try_clone().unwrap()).stdout(stream).status().unwrap();
             }
         });
-        let on_disk = server.folder.join("repo.git").display().to_string();
+        let on_disk = server.dir.join("repo.git").display().to_string();
         for (name, url) in [("near.git", "../repo.git"), ("disk.git", &on_disk)] {
-            let outer = server.folder.join(name);
-            git(&server.folder, &["init", "-q", name]);
+            let outer = server.dir.join(name);
+            git(&server.dir, &["init", "-q", name]);
             fs::write(outer.join(".gitmodules"), format!("[submodule \"m\"]\npath = m\nurl = {url}\n"))
                 .unwrap();
             git(&outer, &["add", "."]);
@@ -215,7 +215,7 @@ fn a_private_repository_gets_the_login_of_the_client() {
     on_lab(async |lab| {
         let server = Server::start(&lab);
         repository(&server);
-        fs::rename(server.folder.join("repo.git"), server.folder.join("private.git")).unwrap();
+        fs::rename(server.dir.join("repo.git"), server.dir.join("private.git")).unwrap();
         let text = format!("FROM BASE\nADD {}/private.git /r/\n", server.address);
         let mut client = lab.client("c");
         client.secrets.insert("GIT_AUTH_HEADER.example.org".into(), b"Bearer open".to_vec());
@@ -247,8 +247,8 @@ fn no_program_of_git_outlives_a_build_that_is_given_up() {
 fn an_archive_behind_a_url_is_unpacked_only_on_demand() {
     on_lab(async |lab| {
         let server = Server::start(&lab);
-        fs::write(server.folder.join("in"), "inside").unwrap();
-        let packed = Command::new("tar").args(["-czf", "a.tgz", "in"]).current_dir(&server.folder).status();
+        fs::write(server.dir.join("in"), "inside").unwrap();
+        let packed = Command::new("tar").args(["-czf", "a.tgz", "in"]).current_dir(&server.dir).status();
         assert!(packed.unwrap().success());
         let text = format!(
             "FROM BASE\nADD {0}/a.tgz /packed/\nADD --unpack=true {0}/a.tgz /open/\n",
@@ -267,7 +267,7 @@ fn what_has_the_given_checksum_is_added() {
         const SUM: &str = "5891b5b522d5df086d0ff0b110fbd9d21bb4fc7163af34d08286a2e846f6be03";
         let server = Server::start(&lab);
         let (commits, address) = (repository(&server), &server.address);
-        fs::write(server.folder.join("hello.txt"), "hello\n").unwrap();
+        fs::write(server.dir.join("hello.txt"), "hello\n").unwrap();
         // The tag is an object of its own, and the sum is that of its commit. The start of a commit is enough.
         let dockerfile = format!(
             "FROM BASE\nADD --checksum=sha256:{SUM} {address}/hello.txt /file\n\
@@ -289,12 +289,12 @@ fn a_context_may_be_a_repository_an_archive_or_a_dockerfile() {
         repository(&server);
         let packed = Command::new("tar")
             .args(["-czf", "c.tgz", "-C", "source", "a"])
-            .current_dir(&server.folder)
+            .current_dir(&server.dir)
             .status();
         assert!(packed.unwrap().success());
-        fs::write(server.folder.join("plain"), "FROM scratch\n").unwrap();
+        fs::write(server.dir.join("plain"), "FROM scratch\n").unwrap();
         let inputs = lab.session(&lab.client("remote"));
-        let journal = Journal::new(|_| {});
+        let progress = ProgressWriter::new(|_| {});
         for (path, file, expected) in [
             ("repo.git#v1", "/a", "1"),
             ("repo.git#:sub", "/b", "b"),
@@ -302,7 +302,7 @@ fn a_context_may_be_a_repository_an_archive_or_a_dockerfile() {
             ("plain", "/Dockerfile", "FROM scratch\n"),
         ] {
             let url = format!("{}/{path}", server.address);
-            let context = lab.builder.remote_context(&url, false, &*inputs, &journal).await;
+            let context = lab.builder.remote_context(&url, false, &*inputs, &progress).await;
             let context = context.unwrap_or_else(|error| panic!("{path}: {}", error.whole()));
             let text = context.tree().read(file, 100).unwrap().unwrap();
             assert_eq!(String::from_utf8(text).unwrap(), expected, "{path}");
@@ -315,14 +315,14 @@ fn a_context_may_be_a_repository_an_archive_or_a_dockerfile() {
 fn the_password_of_a_url_is_sent_and_neither_shown_nor_kept() {
     on_lab(async |lab| {
         let server = Server::start(&lab);
-        fs::write(server.folder.join("private"), "one").unwrap();
+        fs::write(server.dir.join("private"), "one").unwrap();
         let url = server.address.replace("://", "://me:hush-hush@");
         let outcome = lab.build(&lab.client("c"), &format!("FROM scratch\nADD {url}/private /f\n")).await;
         let failed = lab.build(&lab.client("d"), &format!("FROM scratch\nADD {url}/missing /f\n")).await;
         let shown = format!("{} {:?} {:?}", failed.error(), outcome.events, outcome.built().config);
         assert!(shown.contains(&server.address) && !shown.contains("hush-hush"), "{shown}");
         let (signed, inputs) = (format!("{url}/private?token=hush-hush"), lab.session(&lab.client("e")));
-        lab.builder.remote_context(&signed, false, &*inputs, &Journal::new(|_| {})).await.unwrap();
+        lab.builder.remote_context(&signed, false, &*inputs, &ProgressWriter::new(|_| {})).await.unwrap();
         let kept = Command::new("grep").args(["-rl", "hush-hush"]).arg(lab.node.path()).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&kept.stdout), "");
     });
@@ -332,9 +332,9 @@ fn the_password_of_a_url_is_sent_and_neither_shown_nor_kept() {
 fn a_build_that_looks_into_a_cache_asks_for_a_url_once() {
     on_lab(|lab| async move {
         let (server, mut client) = (Server::start(&lab), lab.client("once"));
-        fs::write(server.folder.join("f"), "once").unwrap();
-        let manifest = gantry_model::digest::Digest::of(b"none");
-        client.cache_from = vec![gantry_builder::CacheSource::Folder { path: "none".to_owned(), manifest }];
+        fs::write(server.dir.join("f"), "once").unwrap();
+        let manifest = gantry_model::digest::Digest::from_content(b"none");
+        client.cache_from = vec![gantry_builder::CacheSource::Dir { path: "none".to_owned(), manifest }];
         let text = format!("FROM scratch AS a\nADD {}/f /\nFROM BASE\nCOPY --from=a /f /\n", server.address);
         let outcome = lab.build(&client, &text).await;
         assert_eq!(lab.read(outcome.built(), "/f").as_deref(), Some("once"));

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-struct Quiet;
+struct NullSink;
 
-impl ProgressSink for Quiet {
+impl ProgressSink for NullSink {
     fn report(&self, _: Progress) {}
 }
 
@@ -33,7 +33,7 @@ fn a_built_image_goes_to_a_registry_and_comes_back_as_a_base() {
         let put = move || images.put_built(&built.config, &built.layers, &names, &Default::default());
         tokio::task::spawn_blocking(put).await.unwrap().unwrap();
         let images = &lab.node.images;
-        images.push(&name, None, None, &Arc::new(Registries::default()), Arc::new(Quiet)).await.unwrap();
+        images.push(&name, None, None, &Arc::new(Registries::default()), Arc::new(NullSink)).await.unwrap();
         images.remove(&name.to_string(), true, &|_| Vec::new()).unwrap();
         assert!(images.resolve(&name.to_string()).is_err());
         let second = lab.build(&client, &format!("FROM {name}\nRUN cat /made; echo $X\n")).await;

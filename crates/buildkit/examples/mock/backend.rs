@@ -3,10 +3,11 @@
 use super::step;
 use bytes::Bytes;
 use futures_util::stream;
-use gantry_buildkit::options::{Context, Question};
+use gantry_buildkit::options::{Context, Subrequest};
 use gantry_buildkit::session::{Entry, Kind, Receiver, Selection, Tree};
 use gantry_buildkit::{
-    Answer, Backend, Build, Exported, Failure, Image, Prune, Record, Request, Subject, Target, Usage, Worker,
+    Backend, Build, Exported, Failure, Image, Prune, Record, Request, SolveOutput, SolveTarget, Target,
+    Usage, Worker,
 };
 use gantry_model::build::{Event, Report, Step, Transfer};
 use gantry_model::digest::Digest;
@@ -60,9 +61,9 @@ impl Files {
     }
 }
 
-struct Sending(std::vec::IntoIter<(Entry, Vec<u8>)>);
+struct FileSender(std::vec::IntoIter<(Entry, Vec<u8>)>);
 
-impl Tree for Sending {
+impl Tree for FileSender {
     type File = Vec<u8>;
     type Content = io::Cursor<Vec<u8>>;
 
@@ -96,7 +97,7 @@ pub async fn told<T>(
     name: &str,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let digest = Digest::of(format!("{}{name}", build.id()).as_bytes());
+    let digest = Digest::from_content(format!("{}{name}", build.id()).as_bytes());
     let mut step = Step {
         digest,
         name: name.to_owned(),
@@ -123,7 +124,8 @@ async fn directory(
     name: &str,
     follow: &[&str],
 ) -> Result<Files, Failure> {
-    let session = build.session_with(name, &request.options).await.map_err(|error| Failure::of(&error))?;
+    let session =
+        build.session_with(name, &request.options).await.map_err(|error| Failure::from_error(&error))?;
     let selection = Selection {
         directory: name.to_owned(),
         follow: follow.iter().map(|path| (*path).to_owned()).collect(),
@@ -131,11 +133,11 @@ async fn directory(
     };
     let started = Timestamp::now();
     let mut files = Files::default();
-    session.receive(&selection, &mut files).await.map_err(|error| Failure::of(&error))?;
+    session.receive(&selection, &mut files).await.map_err(|error| Failure::from_error(&error))?;
     let step =
         if name == "dockerfile" { "load build definition from Dockerfile" } else { "load build context" };
     build.progress().send(Event::Transfer(Transfer {
-        step: Digest::of(format!("{}[internal] {step}", build.id()).as_bytes()),
+        step: Digest::from_content(format!("{}[internal] {step}", build.id()).as_bytes()),
         id: format!("transferring {name}:"),
         current: files.size() as u64,
         total: 0,
@@ -146,17 +148,17 @@ async fn directory(
 }
 
 async fn plan(build: &Build, request: &Request<Plan>) -> Result<Plan, Failure> {
-    if let Subject::Source(_) = &request.subject {
+    if let SolveTarget::Source(_) = &request.subject {
         return Err(Failure::unsupported("the mock fetches nothing"));
     }
     let dockerfile = request.options.dockerfile.clone();
     let mut files = Files::default();
     let text = match &request.options.context {
         Context::Upload(id) => {
-            let session = build.session().await.map_err(|error| Failure::of(&error))?;
-            let mut archive = session.upload(id).await.map_err(|error| Failure::of(&error))?;
+            let session = build.session().await.map_err(|error| Failure::from_error(&error))?;
+            let mut archive = session.upload(id).await.map_err(|error| Failure::from_error(&error))?;
             let mut bytes = Vec::new();
-            archive.read_to_end(&mut bytes).await.map_err(|error| Failure::of(&error))?;
+            archive.read_to_end(&mut bytes).await.map_err(|error| Failure::from_error(&error))?;
             format!("FROM scratch\nRUN archive of {} bytes\n", bytes.len())
         }
         _ => {
@@ -192,7 +194,7 @@ impl Backend for Mock {
         }
     }
 
-    async fn solve(&self, build: &Build, request: Request<Plan>) -> Result<Answer<Plan>, Failure> {
+    async fn solve(&self, build: &Build, request: Request<Plan>) -> Result<SolveOutput<Plan>, Failure> {
         if let Some(mut watcher) = build.progress().watch() {
             let (news, id) = (Arc::clone(&self.news), build.id().to_owned());
             tokio::spawn(async move {
@@ -203,12 +205,12 @@ impl Backend for Mock {
         }
         let text = plan(build, &request).await?;
         if let Some(question) = request.options.question {
-            return Ok(Answer::Report(step::answer(question, &text)));
+            return Ok(SolveOutput::Report(step::answer(question, &text)));
         }
         step::check(&text)?;
         if request.options.platforms.len() < 2 {
             let config = br#"{"architecture":"amd64","os":"linux"}"#.to_vec();
-            return Ok(Answer::Images(vec![Image {
+            return Ok(SolveOutput::Images(vec![Image {
                 platform: None,
                 config,
                 base_config: None,
@@ -221,7 +223,7 @@ impl Backend for Mock {
             let config = serde_json::to_vec(platform).unwrap();
             images.push(Image { platform: Some(platform.clone()), config, base_config: None, output });
         }
-        Ok(Answer::Images(images))
+        Ok(SolveOutput::Images(images))
     }
 
     async fn evaluate(&self, build: &Build, image: &Image<Plan>) -> Result<(), Failure> {
@@ -232,10 +234,12 @@ impl Backend for Mock {
         for image in &images {
             step::run(build, image).await?;
         }
-        let mut exported =
-            Exported { digest: Some(Digest::of(images[0].output.text.as_bytes())), ..Exported::default() };
-        for exporter in &build.order().exporters {
-            let session = build.session().await.map_err(|error| Failure::of(&error))?;
+        let mut exported = Exported {
+            digest: Some(Digest::from_content(images[0].output.text.as_bytes())),
+            ..Exported::default()
+        };
+        for exporter in &build.request().exporters {
+            let session = build.session().await.map_err(|error| Failure::from_error(&error))?;
             let files = images[0].output.files.0.values().cloned().collect::<Vec<_>>();
             let name = format!(
                 "exporting to {}",
@@ -253,7 +257,7 @@ impl Backend for Mock {
                 let sent = match exporter.target {
                     Target::Images { .. } => Ok(()),
                     Target::Directory => {
-                        session.send_directory(exporter.number, &mut Sending(files.into_iter())).await
+                        session.send_directory(exporter.number, &mut FileSender(files.into_iter())).await
                     }
                     _ => {
                         let breaks = images[0].output.text.contains("break the output");
@@ -263,7 +267,7 @@ impl Backend for Mock {
                         session.send_file(exporter.number, stream::iter(chunks.chain(end))).await
                     }
                 };
-                sent.map_err(|error| Failure::of(&error))
+                sent.map_err(|error| Failure::from_error(&error))
             })
             .await?;
         }
@@ -307,10 +311,10 @@ impl Backend for Mock {
 }
 
 /// An answer in JSON without more.
-pub fn report(question: Question, json: serde_json::Value) -> Report {
+pub fn report(question: Subrequest, json: serde_json::Value) -> Report {
     Report {
         json: json.to_string(),
         text: format!("{question:?}\n"),
-        status: u8::from(question == Question::Lint),
+        status: u8::from(question == Subrequest::Lint),
     }
 }

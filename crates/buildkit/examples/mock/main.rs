@@ -6,7 +6,7 @@ mod backend;
 mod step;
 
 use backend::Mock;
-use gantry_buildkit::{Offer, Server};
+use gantry_buildkit::{Server, SessionHandshake};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONNECTION, UPGRADE};
@@ -50,7 +50,7 @@ async fn answer(
     eprintln!("{} {path}", request.method());
     let end = path.rsplit('/').next().unwrap_or_default();
     if end == "grpc" || end == "session" {
-        let offer = Offer::read(request.headers());
+        let offer = SessionHandshake::read(request.headers());
         let upgraded = hyper::upgrade::on(&mut request);
         let is_session = end == "session";
         tokio::spawn(async move {

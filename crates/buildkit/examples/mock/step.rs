@@ -1,7 +1,7 @@
 //! A line of the mock's Dockerfile. `RUN` knows a few words that show what a session can do.
 
 use super::backend::{Plan, report, told};
-use gantry_buildkit::options::Question;
+use gantry_buildkit::options::Subrequest;
 use gantry_buildkit::session::Store;
 use gantry_buildkit::{Build, Excerpt, Failure, Image};
 use gantry_model::build::{Event, Output, Report, Warning};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Answers `--check` and `--call`.
-pub fn answer(question: Question, plan: &Plan) -> Report {
+pub fn answer(question: Subrequest, plan: &Plan) -> Report {
     let warning = json!({
         "ruleName": "MaintainerDeprecated",
         "description": "the mock finds this",
@@ -22,12 +22,14 @@ pub fn answer(question: Question, plan: &Plan) -> Report {
     });
     let source = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, &plan.text);
     let json = match question {
-        Question::Lint => {
+        Subrequest::Lint => {
             json!({ "warnings": [warning], "sources": [{ "filename": plan.dockerfile, "data": source }] })
         }
-        Question::Outline => json!({ "name": "outline", "sources": [source] }),
-        Question::Targets => json!({ "targets": [{ "name": "one", "default": true }], "sources": [source] }),
-        Question::Questions => {
+        Subrequest::Outline => json!({ "name": "outline", "sources": [source] }),
+        Subrequest::Targets => {
+            json!({ "targets": [{ "name": "one", "default": true }], "sources": [source] })
+        }
+        Subrequest::Describe => {
             json!([{ "name": "frontend.lint", "description": "lint", "version": "1.0.0" }])
         }
     };
@@ -56,7 +58,7 @@ pub async fn run(build: &Build, image: &Image<Plan>) -> Result<(), Failure> {
     let count = plan.text.lines().count();
     for (number, line) in (1..).zip(plan.text.lines()) {
         let name = format!("[{platform}{number}/{count}] {line}");
-        let step = Digest::of(format!("{}{name}", build.id()).as_bytes());
+        let step = Digest::from_content(format!("{}{name}", build.id()).as_bytes());
         told(build, &name, async {
             if line.starts_with("MAINTAINER") {
                 build.progress().send(Event::Warning(warning(plan, step, number)));
@@ -100,33 +102,35 @@ async fn command_output(
     line: u32,
     step: Digest,
 ) -> Result<String, Failure> {
-    let session = build.session().await.map_err(|error| Failure::of(&error))?;
+    let session = build.session().await.map_err(|error| Failure::from_error(&error))?;
     let (word, argument) = command.split_once(' ').unwrap_or((command, ""));
     match word {
         "sleep" => tokio::time::sleep(Duration::from_secs(argument.parse().unwrap_or(1))).await,
         "secret" => {
-            let secret = session.secret(argument).await.map_err(|error| Failure::of(&error))?;
+            let secret = session.secret(argument).await.map_err(|error| Failure::from_error(&error))?;
             let text = secret.map(|secret| String::from_utf8_lossy(secret.reveal()).into_owned());
             return Ok(format!("the secret {argument} is {text:?}\n"));
         }
         "blob" => {
             let store = Store::Cache(argument.to_owned());
-            let digest = Digest::of(b"a blob of two parts");
+            let digest = Digest::from_content(b"a blob of two parts");
             let parts = ["a blob of ", "two parts"].map(|part| Ok(part.into()));
             let wrote = session.write_blob(&store, &digest, 19, futures_util::stream::iter(parts)).await;
-            wrote.map_err(|error| Failure::of(&error))?;
-            let size = session.blob_size(&store, &digest).await.map_err(|error| Failure::of(&error))?;
+            wrote.map_err(|error| Failure::from_error(&error))?;
+            let size =
+                session.blob_size(&store, &digest).await.map_err(|error| Failure::from_error(&error))?;
             let mut text = String::new();
-            let mut blob = session.read_blob(&store, &digest).await.map_err(|error| Failure::of(&error))?;
-            blob.read_to_string(&mut text).await.map_err(|error| Failure::of(&error))?;
+            let mut blob =
+                session.read_blob(&store, &digest).await.map_err(|error| Failure::from_error(&error))?;
+            blob.read_to_string(&mut text).await.map_err(|error| Failure::from_error(&error))?;
             return Ok(format!("the blob has {size:?} bytes: {text}\n"));
         }
         "login" => {
-            let login = session.credentials(argument).await.map_err(|error| Failure::of(&error))?;
+            let login = session.credentials(argument).await.map_err(|error| Failure::from_error(&error))?;
             return Ok(format!("the login is {login:?}\n"));
         }
         "ssh" => {
-            session.check_agent("default").await.map_err(|error| Failure::of(&error))?;
+            session.check_agent("default").await.map_err(|error| Failure::from_error(&error))?;
             let (mut program, connection) = tokio::io::duplex(4096);
             // The agent protocol's request for a list of keys: a length of 1, then its number.
             let ask = async move {
@@ -140,7 +144,7 @@ async fn command_output(
         }
         "print" => {
             for number in 0..argument.parse().unwrap_or(1) {
-                build.progress().room().await;
+                build.progress().wait_for_capacity().await;
                 print(build, step, format!("line {number} of the output of a program that says much\n"));
             }
         }

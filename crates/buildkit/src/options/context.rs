@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The address of what the client was given on its standard input, up to the path.
-pub(crate) const UPLOAD: &str = "http://buildkit-session/";
+pub(crate) const UPLOAD_URL_PREFIX: &str = "http://buildkit-session/";
 
 /// Where files or an image come from.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,9 +25,9 @@ pub enum Context {
 impl Context {
     /// Reads the value of `context` or `context:NAME`.
     pub(super) fn read(text: &str) -> Context {
-        type Make = fn(String) -> Context;
-        let forms: [(&str, Make); 5] = [
-            (UPLOAD, Context::Upload),
+        type Constructor = fn(String) -> Context;
+        let forms: [(&str, Constructor); 5] = [
+            (UPLOAD_URL_PREFIX, Context::Upload),
             ("local:", Context::Directory),
             ("input:", Context::Input),
             ("docker-image://", Context::Image),

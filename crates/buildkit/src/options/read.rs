@@ -1,6 +1,6 @@
 //! Reading options: each has a name of BuildKit's Dockerfile front end.
 
-use super::{Cache, CacheUse, Context, Network, Options, Question};
+use super::{Cache, CacheUse, Context, Network, Options, Subrequest};
 use gantry_model::platform::Platform;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Options {
         match name {
             "context" => self.context = Context::read(value),
             "contextkey" => self.context = Context::Directory(value.to_owned()),
-            "contextsubdir" => self.context_folder = text(),
+            "contextsubdir" => self.context_dir = text(),
             "dockerfilekey" => {
                 (self.dockerfile_directory, self.has_own_dockerfile) = (value.to_owned(), true)
             }
@@ -116,9 +116,9 @@ fn caches(text: &str) -> Result<Vec<Cache>, &'static str> {
 }
 
 fn host(text: &str) -> Result<(String, std::net::IpAddr), &'static str> {
-    const WANTED: &str = "a list of hosts such as db=10.0.0.1,web=::1";
-    let (name, address) = text.split_once('=').ok_or(WANTED)?;
-    let address = address.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| WANTED)?;
+    const EXPECTED: &str = "a list of hosts such as db=10.0.0.1,web=::1";
+    let (name, address) = text.split_once('=').ok_or(EXPECTED)?;
+    let address = address.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| EXPECTED)?;
     Ok((name.to_owned(), address))
 }
 
@@ -132,18 +132,18 @@ fn network(text: &str) -> Result<Network, &'static str> {
 }
 
 fn ulimit(text: &str) -> Result<(String, i64, i64), &'static str> {
-    const WANTED: &str = "a list of limits such as nofile=1024:2048";
-    let (name, limits) = text.split_once('=').ok_or(WANTED)?;
+    const EXPECTED: &str = "a list of limits such as nofile=1024:2048";
+    let (name, limits) = text.split_once('=').ok_or(EXPECTED)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    Ok((name.to_owned(), soft.parse().map_err(|_| WANTED)?, hard.parse().map_err(|_| WANTED)?))
+    Ok((name.to_owned(), soft.parse().map_err(|_| EXPECTED)?, hard.parse().map_err(|_| EXPECTED)?))
 }
 
-fn question(text: &str) -> Result<Question, &'static str> {
+fn question(text: &str) -> Result<Subrequest, &'static str> {
     match text {
-        "frontend.lint" => Ok(Question::Lint),
-        "frontend.outline" => Ok(Question::Outline),
-        "frontend.targets" => Ok(Question::Targets),
-        "frontend.subrequests.describe" => Ok(Question::Questions),
+        "frontend.lint" => Ok(Subrequest::Lint),
+        "frontend.outline" => Ok(Subrequest::Outline),
+        "frontend.targets" => Ok(Subrequest::Targets),
+        "frontend.subrequests.describe" => Ok(Subrequest::Describe),
         _ => Err("a question that this builder answers: lint, outline or targets"),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A client plays BuildKit's front end: it has a Dockerfile solved, may look at the result, and returns it to be exported.
 
-use super::running::{Running, Solved};
+use super::running_build::{RunningBuild, SolveResult};
 use super::{Server, control, results};
 use crate::backend::{Backend, Image};
 use crate::failure::Failure;
@@ -25,13 +25,13 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Names the build that a call belongs to.
-const BUILD: &str = "buildkit-controlapi-buildid";
+const BUILD_ID_HEADER: &str = "buildkit-controlapi-buildid";
 
 /// The most that a client reads of a file in one call. Definitions and policies are far smaller.
-const LARGEST_READ: u64 = 16 << 20;
+const MAX_READ_SIZE: u64 = 16 << 20;
 
 /// What clients ask for before they use it, of the front end.
-const FRONTEND: &[&str] = &[
+const FRONTEND_CAPS: &[&str] = &[
     "solve.base",
     "return",
     "returnmap",
@@ -49,7 +49,7 @@ const FRONTEND: &[&str] = &[
 ];
 
 /// The same of the graph and the exporters.
-const LLB: &[&str] = &[
+const LLB_CAPS: &[&str] = &[
     "source.local",
     "source.local.unique",
     "source.local.sessionid",
@@ -87,8 +87,8 @@ const LLB: &[&str] = &[
 
 impl<B: Backend> Server<B> {
     /// The build that a call belongs to.
-    async fn running<T>(&self, request: &Request<T>) -> Result<Arc<Running<B::Output>>, Status> {
-        let id = request.metadata().get(BUILD).and_then(|id| id.to_str().ok());
+    async fn running<T>(&self, request: &Request<T>) -> Result<Arc<RunningBuild<B::Output>>, Status> {
+        let id = request.metadata().get(BUILD_ID_HEADER).and_then(|id| id.to_str().ok());
         let id =
             id.ok_or_else(|| Status::invalid_argument("the call does not say which build it belongs to"))?;
         let running = self.0.space.builds.wait(id).await;
@@ -104,8 +104,8 @@ impl<B: Backend> LlbBridge for Server<B> {
             names.iter().map(|id| Capability { id: (*id).to_owned(), enabled: true }).collect::<Vec<_>>()
         };
         Ok(Response::new(PongResponse {
-            frontend: able(FRONTEND),
-            llb: able(LLB),
+            frontend: able(FRONTEND_CAPS),
+            llb: able(LLB_CAPS),
             workers: vec![control::worker(self.0.backend.worker())],
         }))
     }
@@ -118,7 +118,7 @@ impl<B: Backend> LlbBridge for Server<B> {
                 if request.frontend_inputs.is_empty() { &running.inputs } else { &request.frontend_inputs };
             let solved =
                 shared.solve(&running, &request.frontend_opt, request.definition.as_ref(), inputs).await?;
-            if let (true, Solved::Images(images)) = (request.evaluate, &solved) {
+            if let (true, SolveResult::Images(images)) = (request.evaluate, &solved) {
                 for (_, image) in images {
                     shared.evaluate(&running, Arc::clone(image)).await?;
                 }
@@ -146,7 +146,7 @@ impl<B: Backend> LlbBridge for Server<B> {
             Some(error) => Err(Failure::from_wire(error)),
             None => ids(request.result).iter().map(|id| self.0.space.results.get(id)).collect(),
         };
-        running.give_back(returned);
+        running.set_result(returned);
         Ok(Response::new(Empty {}))
     }
 
@@ -195,7 +195,7 @@ impl<B: Backend> LlbBridge for Server<B> {
 
 fn read(file: &File, (offset, length): (u64, u64)) -> std::io::Result<Vec<u8>> {
     let length = length.min(file.metadata()?.len().saturating_sub(offset));
-    if length > LARGEST_READ {
+    if length > MAX_READ_SIZE {
         return Err(std::io::ErrorKind::FileTooLarge.into());
     }
     let mut data = vec![0; usize::try_from(length).unwrap_or_default()];
@@ -213,14 +213,14 @@ fn ids(result: Option<Wire>) -> Vec<String> {
 }
 
 /// What a solve gave, as clients read it.
-fn wire<O>(solved: Solved<O>, several: bool) -> Wire {
+fn wire<O>(solved: SolveResult<O>, several: bool) -> Wire {
     match solved {
-        Solved::Report(report) => Wire { result: None, metadata: answers(report) },
-        Solved::Images(images) if images.len() == 1 && !several => {
+        SolveResult::Report(report) => Wire { result: None, metadata: answers(report) },
+        SolveResult::Images(images) if images.len() == 1 && !several => {
             let (id, image) = &images[0];
             Wire { result: Some(Refs::Ref(reference(id))), metadata: configurations(image, "") }
         }
-        Solved::Images(images) => {
+        SolveResult::Images(images) => {
             let (mut refs, mut metadata, mut platforms) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
             for (id, image) in images {
                 let platform = image.platform.as_ref();

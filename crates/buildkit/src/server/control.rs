@@ -12,7 +12,7 @@ use crate::proto::moby::buildkit::v1::{
     StatusRequest, StatusResponse, UpdateBuildHistoryRequest, UsageRecord, WorkerRecord,
 };
 use crate::proto::pb;
-use crate::session::Offer;
+use crate::session::SessionHandshake;
 use crate::status;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
@@ -21,8 +21,8 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Clients look for this label. With it they allow archives with images, several platforms, cache export and direct push.
-const IMAGE_STORE: &str = "org.mobyproject.buildkit.worker.snapshotter";
-const HOST_GATEWAY: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
+const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
+const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 
 type StatusStream = BoxStream<'static, Result<StatusResponse, Status>>;
 
@@ -63,7 +63,7 @@ impl<B: Backend> Control for Server<B> {
         request: Request<Streaming<BytesMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let (metadata, _, incoming) = request.into_parts();
-        let offer = Offer::read(&metadata.into_headers());
+        let offer = SessionHandshake::read(&metadata.into_headers());
         Ok(Response::new(tunnel::serve(self.0.space.sessions.clone(), offer, incoming).boxed()))
     }
 
@@ -122,10 +122,10 @@ pub(super) async fn watch<B: Backend>(shared: Arc<Shared<B>>, id: String) -> Res
     let running = shared.space.builds.wait(&id).await.ok_or_else(missing)?;
     let watcher = running.build.progress().watch();
     let watcher = watcher.ok_or_else(|| Status::resource_exhausted("too many clients watch this build"))?;
-    Ok(news(watcher).boxed())
+    Ok(status_stream(watcher).boxed())
 }
 
-fn news(watcher: Watcher) -> impl Stream<Item = Result<StatusResponse, Status>> {
+fn status_stream(watcher: Watcher) -> impl Stream<Item = Result<StatusResponse, Status>> {
     stream::unfold(watcher, |mut watcher| async {
         let events = watcher.next().await?;
         Some((Ok(status::message(events)), watcher))
@@ -139,9 +139,9 @@ pub(super) fn worker(worker: Worker) -> WorkerRecord {
         os: platform.os,
         variant: platform.variant.unwrap_or_default(),
     };
-    let mut labels = BTreeMap::from([(IMAGE_STORE.to_owned(), "gantry".to_owned())]);
+    let mut labels = BTreeMap::from([(SNAPSHOTTER_LABEL.to_owned(), "gantry".to_owned())]);
     if let Some(address) = worker.host_gateway {
-        labels.insert(HOST_GATEWAY.to_owned(), address.to_string());
+        labels.insert(HOST_GATEWAY_LABEL.to_owned(), address.to_string());
     }
     WorkerRecord {
         id: worker.id,

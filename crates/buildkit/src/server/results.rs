@@ -38,7 +38,7 @@ impl<O> Results<O> {
     /// Gives an image an id that nobody can guess.
     pub(super) fn add(&self, image: Arc<Image<O>>) -> Result<String, Failure> {
         let mut random = [0; 16];
-        getrandom::fill(&mut random).map_err(|error| Failure::of(&error))?;
+        getrandom::fill(&mut random).map_err(|error| Failure::from_error(&error))?;
         let id = format!("{:032x}", u128::from_be_bytes(random));
         self.lock().insert(id.clone(), image);
         Ok(id)
@@ -73,10 +73,10 @@ impl<O> Results<O> {
 pub(super) fn graph(id: &str) -> Definition {
     let source = SourceOp { identifier: format!("{SCHEME}{id}"), attrs: BTreeMap::new() };
     let source = Op { op: Some(op::Op::Source(source)), ..Op::default() }.encode_to_vec();
-    let digest = Digest::of(&source).to_string();
+    let digest = Digest::from_content(&source).to_string();
     let end =
         Op { inputs: vec![Input { digest: digest.clone(), index: 0 }], ..Op::default() }.encode_to_vec();
-    let end_digest = Digest::of(&end).to_string();
+    let end_digest = Digest::from_content(&end).to_string();
     let metadata = [digest, end_digest].map(|digest| (digest, OpMetadata::default()));
     Definition { def: vec![source, end], metadata: metadata.into() }
 }
@@ -86,7 +86,7 @@ pub(super) fn graph(id: &str) -> Definition {
 fn chain(graph: &Definition) -> Option<(SourceOp, Vec<FileActionCopy>)> {
     let operations = graph.def.iter().map(|bytes| Op::decode(bytes.as_slice()).ok());
     let operations = operations.collect::<Option<Vec<Op>>>()?;
-    let follows = |(before, operation): (&Vec<u8>, &Op)| matches!(operation.inputs.as_slice(), [input] if input.digest == Digest::of(before).to_string());
+    let follows = |(before, operation): (&Vec<u8>, &Op)| matches!(operation.inputs.as_slice(), [input] if input.digest == Digest::from_content(before).to_string());
     let [Op { op: Some(op::Op::Source(source)), .. }, between @ .., _] = operations.as_slice() else {
         return None;
     };

@@ -1,7 +1,7 @@
 //! A tunnel is a session within `Control/Session`: the bytes that `/session` would carry travel in the messages of one call.
 
 use crate::proto::gantry::buildkit::BytesMessage;
-use crate::session::{Offer, Sessions};
+use crate::session::{SessionHandshake, Sessions};
 use bytes::Bytes;
 use futures_util::{SinkExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
 use std::io;
@@ -14,7 +14,7 @@ use tonic::{Status, Streaming};
 /// Serves the session as long as the client keeps the call. The stream is what goes to the client.
 pub(super) fn serve(
     sessions: Sessions,
-    offer: Offer,
+    offer: SessionHandshake,
     incoming: Streaming<BytesMessage>,
 ) -> impl Stream<Item = Result<BytesMessage, Status>> {
     let (sender, receiver) = mpsc::channel::<Bytes>(16);

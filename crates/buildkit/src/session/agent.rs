@@ -9,16 +9,16 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 const METHOD: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
-const CHUNK: usize = 32 << 10;
+const CHUNK_SIZE: usize = 32 << 10;
 
 impl Session {
     /// An error unless the client forwards the agent with this id (`--ssh ID`; without a name it is `default`).
     pub async fn check_agent(&self, id: &str) -> Result<(), SessionError> {
-        let act = format!("ask for the ssh agent {id:?}");
-        self.require(&act, METHOD)?;
+        let operation = format!("ask for the ssh agent {id:?}");
+        self.require(&operation, METHOD)?;
         let mut client = SshClient::with_origin(self.0.channel.clone(), channel::origin());
         let request = CheckAgentRequest { id: id.to_owned() };
-        client.check_agent(request).await.map_err(|status| SessionError::of(&act, &status))?;
+        client.check_agent(request).await.map_err(|status| SessionError::from_status(&operation, &status))?;
         Ok(())
     }
 
@@ -28,8 +28,8 @@ impl Session {
         id: &str,
         program: impl AsyncRead + AsyncWrite + Send,
     ) -> Result<(), SessionError> {
-        let act = format!("use the ssh agent {id:?}");
-        self.require(&act, METHOD)?;
+        let operation = format!("use the ssh agent {id:?}");
+        self.require(&operation, METHOD)?;
         let mut metadata = MetadataMap::new();
         if let Ok(id) = AsciiMetadataValue::try_from(id) {
             metadata.insert("buildkit.ssh.id", id);
@@ -38,7 +38,7 @@ impl Session {
         let (mut read, mut write) = tokio::io::split(program);
         let to_agent = async {
             loop {
-                let mut buffer = BytesMut::with_capacity(CHUNK);
+                let mut buffer = BytesMut::with_capacity(CHUNK_SIZE);
                 if read.read_buf(&mut buffer).await? == 0 {
                     break;
                 }
@@ -50,9 +50,10 @@ impl Session {
             std::io::Result::Ok(())
         };
         let to_program = async {
-            let mut incoming = reply.await.map_err(|status| SessionError::of(&act, &status))?;
+            let mut incoming =
+                reply.await.map_err(|status| SessionError::from_status(&operation, &status))?;
             while let Some(message) =
-                incoming.message().await.map_err(|status| SessionError::of(&act, &status))?
+                incoming.message().await.map_err(|status| SessionError::from_status(&operation, &status))?
             {
                 // A program that has heard enough just goes.
                 if write.write_all(&message.data).await.is_err() {
@@ -63,7 +64,7 @@ impl Session {
         };
         tokio::select! {
             end = to_program => end,
-            Err(source) = to_agent => Err(SessionError::Local { act: act.clone(), source }),
+            Err(source) = to_agent => Err(SessionError::Local { operation: operation.clone(), source }),
         }
     }
 }

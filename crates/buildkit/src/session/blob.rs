@@ -1,6 +1,6 @@
 //! A blob is a file named by its digest in a folder of the client: an OCI layout that a build starts from, or a build cache.
 
-use super::file::LARGEST;
+use super::file::MAX_CHUNK_SIZE;
 use super::{Session, SessionError, channel, upload};
 use crate::proto::containerd::services::content::v1::content_client::ContentClient;
 use crate::proto::containerd::services::content::v1::write_request::Action;
@@ -33,7 +33,7 @@ pub enum Store {
 impl Store {
     fn metadata(&self) -> MetadataMap {
         let id = match self {
-            Store::Cache(folder) => format!("local:{folder}"),
+            Store::Cache(dir) => format!("local:{dir}"),
             Store::Layout(name) => format!("oci:{name}"),
             Store::Export => "export".to_owned(),
         };
@@ -54,8 +54,8 @@ impl Store {
 impl Session {
     /// How large a blob is; `None` if the client does not have it.
     pub async fn blob_size(&self, store: &Store, digest: &Digest) -> Result<Option<u64>, SessionError> {
-        let act = format!("look for {digest} at the client");
-        self.require(&act, READ)?;
+        let operation = format!("look for {digest} at the client");
+        self.require(&operation, READ)?;
         let mut client = ContentClient::with_origin(self.0.channel.clone(), channel::origin());
         match client.info(store.request(InfoRequest { digest: digest.to_string() })).await {
             Ok(answer) => {
@@ -63,7 +63,7 @@ impl Session {
                 Ok(u64::try_from(size).ok())
             }
             Err(status) if status.code() == Code::NotFound => Ok(None),
-            Err(status) => Err(SessionError::of(&act, &status)),
+            Err(status) => Err(SessionError::from_status(&operation, &status)),
         }
     }
 
@@ -73,12 +73,13 @@ impl Session {
         store: &Store,
         digest: &Digest,
     ) -> Result<impl AsyncBufRead + Send + Unpin + use<>, SessionError> {
-        let act = format!("read {digest} from the client");
-        self.require(&act, READ)?;
+        let operation = format!("read {digest} from the client");
+        self.require(&operation, READ)?;
         let mut client = ContentClient::with_origin(self.0.channel.clone(), channel::origin());
         let request = store.request(ReadRequest { digest: digest.to_string(), offset: 0, size: 0 });
-        let incoming = client.read(request).await.map_err(|status| SessionError::of(&act, &status))?;
-        Ok(upload::reader(incoming.into_inner(), act, (), |message| message.data))
+        let incoming =
+            client.read(request).await.map_err(|status| SessionError::from_status(&operation, &status))?;
+        Ok(upload::reader(incoming.into_inner(), operation, (), |message| message.data))
     }
 
     /// Writes a blob, unless the client has it.
@@ -89,13 +90,13 @@ impl Session {
         size: u64,
         content: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<(), SessionError> {
-        let act = format!("write {digest} at the client");
-        self.require(&act, WRITE)?;
+        let operation = format!("write {digest} at the client");
+        self.require(&operation, WRITE)?;
         match self.write(store, digest, size, content).await {
             Ok(()) => Ok(()),
-            Err(Stopped::Status(status)) if status.code() == Code::AlreadyExists => Ok(()),
-            Err(Stopped::Status(status)) => Err(SessionError::of(&act, &status)),
-            Err(Stopped::Content(source)) => Err(SessionError::Local { act, source }),
+            Err(WriteError::Status(status)) if status.code() == Code::AlreadyExists => Ok(()),
+            Err(WriteError::Status(status)) => Err(SessionError::from_status(&operation, &status)),
+            Err(WriteError::Content(source)) => Err(SessionError::Local { operation, source }),
         }
     }
 
@@ -106,7 +107,7 @@ impl Session {
         digest: &Digest,
         size: u64,
         content: impl Stream<Item = io::Result<Bytes>> + Send,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), WriteError> {
         let (outgoing, reply) = self.call::<WriteRequest, WriteResponse>(WRITE, store.metadata(), 1);
         let total = i64::try_from(size).unwrap_or(i64::MAX);
         let message = |action: Action, offset, data| WriteRequest {
@@ -124,7 +125,7 @@ impl Session {
         let mut offset = 0;
         while let Some(mut data) = content.next().await.transpose()? {
             while !data.is_empty() {
-                let part = data.split_to(data.len().min(LARGEST));
+                let part = data.split_to(data.len().min(MAX_CHUNK_SIZE));
                 let length = part.len();
                 outgoing.send(message(Action::Write, offset, part)).await;
                 answers.message().await?;
@@ -138,19 +139,19 @@ impl Session {
     }
 }
 
-enum Stopped {
+enum WriteError {
     Status(Status),
     Content(io::Error),
 }
 
-impl From<Status> for Stopped {
-    fn from(status: Status) -> Stopped {
-        Stopped::Status(status)
+impl From<Status> for WriteError {
+    fn from(status: Status) -> WriteError {
+        WriteError::Status(status)
     }
 }
 
-impl From<io::Error> for Stopped {
-    fn from(error: io::Error) -> Stopped {
-        Stopped::Content(error)
+impl From<io::Error> for WriteError {
+    fn from(error: io::Error) -> WriteError {
+        WriteError::Content(error)
     }
 }

@@ -65,11 +65,11 @@ impl Session {
     }
 
     /// An error unless the client answers this method.
-    pub(super) fn require(&self, act: &str, method: &str) -> Result<(), SessionError> {
+    pub(super) fn require(&self, operation: &str, method: &str) -> Result<(), SessionError> {
         if self.offers(method) {
             return Ok(());
         }
         let message = format!("{method} is not offered in this session");
-        Err(SessionError::Client { act: act.to_owned(), message })
+        Err(SessionError::Client { operation: operation.to_owned(), message })
     }
 }

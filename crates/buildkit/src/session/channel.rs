@@ -1,6 +1,6 @@
 //! A channel carries calls to a client over the one connection that the client has opened for them.
 
-use super::paced::Paced;
+use super::read_batching::BatchedConnection;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::BodyExt as _;
@@ -16,18 +16,18 @@ use tonic::body::Body;
 use tower::Service;
 
 /// Unread bytes of one call: a large context crosses a slow line no faster than this for each round trip.
-const CALL_WINDOW: u32 = 8 << 20;
+const STREAM_WINDOW_SIZE: u32 = 8 << 20;
 /// Unread bytes of all calls, so that one that stands still leaves room for others.
-const WINDOW: u32 = 32 << 20;
-const FRAME: u32 = 1 << 20;
+const CONNECTION_WINDOW_SIZE: u32 = 32 << 20;
+const MAX_FRAME_SIZE: u32 = 1 << 20;
 /// Headers of one call or answer. Clients put whole stack traces into those of an error.
-pub(crate) const HEADERS: u32 = 256 << 10;
+pub(crate) const MAX_HEADER_LIST_SIZE: u32 = 256 << 10;
 /// A client that answers no ping for so long has gone, though its connection still seems to stand.
-pub(crate) const SILENCE: Duration = Duration::from_secs(90);
-pub(crate) const PING: Duration = Duration::from_secs(20);
+pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Error details in JSON, which nothing here reads. tonic panics when they are not base64.
-const DETAILS: &str = "grpc-status-details-bin";
+const STATUS_DETAILS_HEADER: &str = "grpc-status-details-bin";
 
 /// A way to call the client; copies share the connection.
 #[derive(Clone)]
@@ -39,14 +39,14 @@ pub(crate) async fn open(
 ) -> Result<(Channel, impl Future<Output = Result<(), hyper::Error>>), hyper::Error> {
     let (sender, driver) = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .initial_stream_window_size(CALL_WINDOW)
-        .initial_connection_window_size(WINDOW)
-        .max_frame_size(FRAME)
-        .max_header_list_size(HEADERS)
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(SILENCE)
+        .initial_stream_window_size(STREAM_WINDOW_SIZE)
+        .initial_connection_window_size(CONNECTION_WINDOW_SIZE)
+        .max_frame_size(MAX_FRAME_SIZE)
+        .max_header_list_size(MAX_HEADER_LIST_SIZE)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
-        .handshake(TokioIo::new(Paced::new(connection)))
+        .handshake(TokioIo::new(BatchedConnection::new(connection)))
         .await?;
     Ok((Channel(sender), driver))
 }
@@ -59,7 +59,7 @@ pub(crate) fn origin() -> Uri {
 type Filter = fn(Frame<Bytes>) -> Frame<Bytes>;
 
 fn without_details(headers: &mut HeaderMap) {
-    headers.remove(DETAILS);
+    headers.remove(STATUS_DETAILS_HEADER);
 }
 
 fn filter(mut frame: Frame<Bytes>) -> Frame<Bytes> {

@@ -17,7 +17,7 @@ const CHARACTER: u32 = 1 << 21;
 /// Each special permission as Go and as Unix has it.
 const SPECIAL: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 
-/// Reads what the other side sent. The paths are checked elsewhere ([`super::order`]).
+/// Reads what the other side sent. The paths are checked elsewhere ([`super::entry_order`]).
 pub(super) fn read(stat: Stat) -> Option<Entry> {
     let path = |bytes: Vec<u8>| PathBuf::from(OsString::from_vec(bytes));
     let device = (u32::try_from(stat.major), u32::try_from(stat.minor));

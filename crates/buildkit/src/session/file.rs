@@ -11,7 +11,7 @@ use tonic::metadata::MetadataMap;
 pub(super) const METHOD: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 
 /// Old clients take messages of 4 MiB.
-pub(super) const LARGEST: usize = 1 << 20;
+pub(super) const MAX_CHUNK_SIZE: usize = 1 << 20;
 
 /// Tells the client which of its outputs this is for.
 pub(super) fn metadata(exporter: u32) -> MetadataMap {
@@ -27,14 +27,14 @@ impl Session {
         exporter: u32,
         content: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<(), SessionError> {
-        let act = format!("send an archive to output {exporter} of the client");
-        self.require(&act, METHOD)?;
+        let operation = format!("send an archive to output {exporter} of the client");
+        self.require(&operation, METHOD)?;
         let (outgoing, reply) = self.call::<BytesMessage, BytesMessage>(METHOD, metadata(exporter), 4);
         let write = async {
             let mut content = pin!(content);
             while let Some(mut data) = content.next().await.transpose()? {
                 while !data.is_empty() {
-                    let data = data.split_to(data.len().min(LARGEST));
+                    let data = data.split_to(data.len().min(MAX_CHUNK_SIZE));
                     if !outgoing.send(BytesMessage { data }).await {
                         return Ok(());
                     }
@@ -49,8 +49,8 @@ impl Session {
             Ok(())
         };
         tokio::select! {
-            end = read => end.map_err(|status| SessionError::of(&act, &status)),
-            Err(source) = write => Err(SessionError::Local { act: act.clone(), source }),
+            end = read => end.map_err(|status| SessionError::from_status(&operation, &status)),
+            Err(source) = write => Err(SessionError::Local { operation: operation.clone(), source }),
         }
     }
 }

@@ -46,7 +46,7 @@ impl Session {
         let answer = client
             .credentials(CredentialsRequest { host: host.to_owned() })
             .await
-            .map_err(|status| SessionError::of(&format!("ask for the login of {host}"), &status))?
+            .map_err(|status| SessionError::from_status(&format!("ask for the login of {host}"), &status))?
             .into_inner();
         let credentials =
             Credentials { username: answer.username, secret: Secret::new(answer.secret.into_bytes()) };
@@ -55,8 +55,8 @@ impl Session {
 
     /// A token that the client fetches from a registry's token server, so that its password stays with it.
     pub async fn token(&self, request: TokenRequest) -> Result<Token, SessionError> {
-        let act = format!("have the client fetch a token for {}", request.host);
-        self.require(&act, "/moby.filesync.v1.Auth/FetchToken")?;
+        let operation = format!("have the client fetch a token for {}", request.host);
+        self.require(&operation, "/moby.filesync.v1.Auth/FetchToken")?;
         let mut client = AuthClient::with_origin(self.0.channel.clone(), channel::origin());
         let request = FetchTokenRequest {
             client_id: "gantry".to_owned(),
@@ -65,8 +65,11 @@ impl Session {
             service: request.service,
             scopes: request.scopes,
         };
-        let answer =
-            client.fetch_token(request).await.map_err(|status| SessionError::of(&act, &status))?.into_inner();
+        let answer = client
+            .fetch_token(request)
+            .await
+            .map_err(|status| SessionError::from_status(&operation, &status))?
+            .into_inner();
         let lifetime = u64::try_from(answer.expires_in).ok().filter(|seconds| *seconds > 0);
         Ok(Token {
             token: Secret::new(answer.token.into_bytes()),

@@ -5,7 +5,7 @@
 
 use super::call::Outgoing;
 use super::entry;
-use super::order::{Disorder, Order};
+use super::entry_order::{OrderError, OrderValidator};
 use super::{Session, SessionError};
 use crate::proto::moby::filesync::v1::Packet;
 use crate::proto::moby::filesync::v1::packet::Type;
@@ -21,10 +21,10 @@ use tonic::metadata::{Ascii, AsciiMetadataValue, MetadataKey, MetadataMap};
 const METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 
 /// Files asked for and not complete. Clients read four at a time.
-const OPEN: usize = 256;
+const MAX_PENDING_FILES: usize = 256;
 /// A file may grow while it is sent, as logs do. One that grows more never ends.
-const GROWTH: u64 = 256 << 20;
-const MOST_ENTRIES: u32 = 8_000_000;
+const MAX_FILE_GROWTH: u64 = 256 << 20;
+const MAX_ENTRIES: u32 = 8_000_000;
 
 /// Which part of which directory is wanted. Patterns are those of `.dockerignore`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub trait Receiver: Send {
 pub enum Violation {
     /// An entry is out of order.
     #[error(transparent)]
-    Disorder(#[from] Disorder),
+    Disorder(#[from] OrderError),
     /// An entry has a negative size or device number.
     #[error("the client sends an entry with a negative number")]
     Entry,
@@ -97,21 +97,23 @@ impl Session {
         selection: &Selection,
         receiver: &mut R,
     ) -> Result<(), SessionError> {
-        let act = format!("receive the directory {:?}", selection.directory);
-        self.require(&act, METHOD)?;
-        let (requests, reply) = self.call::<Packet, Packet>(METHOD, metadata(selection), OPEN + 2);
-        let mut packets = reply.await.map_err(|status| SessionError::of(&act, &status))?;
+        let operation = format!("receive the directory {:?}", selection.directory);
+        self.require(&operation, METHOD)?;
+        let (requests, reply) =
+            self.call::<Packet, Packet>(METHOD, metadata(selection), MAX_PENDING_FILES + 2);
+        let mut packets = reply.await.map_err(|status| SessionError::from_status(&operation, &status))?;
         let mut transfer = Transfer::new(receiver, requests);
         loop {
-            let packet = packets.message().await.map_err(|status| SessionError::of(&act, &status))?;
+            let packet =
+                packets.message().await.map_err(|status| SessionError::from_status(&operation, &status))?;
             let taken = match packet {
                 Some(packet) => transfer.take(packet).await,
-                None => Err(Trouble::Violation(Violation::Short)),
+                None => Err(TransferError::Violation(Violation::Short)),
             };
             match taken {
                 Ok(Next::More) => {}
                 Ok(Next::End) => break,
-                Err(trouble) => return Err(trouble.during(act)),
+                Err(trouble) => return Err(trouble.during(operation)),
             }
         }
         transfer.requests.finish();
@@ -127,39 +129,39 @@ enum Next {
 }
 
 /// Why an exchange with the client can't go on.
-pub(super) enum Trouble {
+pub(super) enum TransferError {
     Violation(Violation),
     Client(String),
     Local(io::Error),
 }
 
-impl Trouble {
-    pub(super) fn during(self, act: String) -> SessionError {
+impl TransferError {
+    pub(super) fn during(self, operation: String) -> SessionError {
         match self {
-            Trouble::Violation(source) => SessionError::Violation { act, source },
-            Trouble::Client(message) => SessionError::Client { act, message },
-            Trouble::Local(source) => SessionError::Local { act, source },
+            TransferError::Violation(source) => SessionError::Violation { operation, source },
+            TransferError::Client(message) => SessionError::Client { operation, message },
+            TransferError::Local(source) => SessionError::Local { operation, source },
         }
     }
 }
 
-impl From<Violation> for Trouble {
-    fn from(violation: Violation) -> Trouble {
-        Trouble::Violation(violation)
+impl From<Violation> for TransferError {
+    fn from(violation: Violation) -> TransferError {
+        TransferError::Violation(violation)
     }
 }
 
 /// A wanted file: how many bytes may still come, and what the receiver keeps.
-type Wanted<F> = (u64, F);
+type PendingFile<F> = (u64, F);
 
 struct Transfer<'a, R: Receiver> {
     receiver: &'a mut R,
     requests: Outgoing<Packet>,
-    order: Order,
+    order: OrderValidator,
     /// The number of the next entry; none after the last.
     next: Option<u32>,
-    waiting: VecDeque<(u32, Wanted<R::File>)>,
-    open: HashMap<u32, Wanted<R::File>>,
+    waiting: VecDeque<(u32, PendingFile<R::File>)>,
+    open: HashMap<u32, PendingFile<R::File>>,
     finished: bool,
 }
 
@@ -168,7 +170,7 @@ impl<'a, R: Receiver> Transfer<'a, R> {
         Transfer {
             receiver,
             requests,
-            order: Order::default(),
+            order: OrderValidator::default(),
             next: Some(0),
             waiting: VecDeque::new(),
             open: HashMap::new(),
@@ -176,14 +178,14 @@ impl<'a, R: Receiver> Transfer<'a, R> {
         }
     }
 
-    async fn take(&mut self, packet: Packet) -> Result<Next, Trouble> {
+    async fn take(&mut self, packet: Packet) -> Result<Next, TransferError> {
         match Type::try_from(packet.r#type) {
             Ok(Type::Stat) => self.entry(packet).await?,
             Ok(Type::Data) => self.data(packet.id, packet.data).await?,
             Ok(Type::Fin) if self.finished => return Ok(Next::End),
             Ok(Type::Err) => {
                 let text = String::from_utf8_lossy(&packet.data);
-                return Err(Trouble::Client(text.chars().take(super::LONGEST_MESSAGE).collect()));
+                return Err(TransferError::Client(text.chars().take(super::MAX_ERROR_LEN).collect()));
             }
             _ => return Err(Violation::Message.into()),
         }
@@ -191,43 +193,43 @@ impl<'a, R: Receiver> Transfer<'a, R> {
         Ok(Next::More)
     }
 
-    async fn entry(&mut self, packet: Packet) -> Result<(), Trouble> {
+    async fn entry(&mut self, packet: Packet) -> Result<(), TransferError> {
         let number = self.next.ok_or(Violation::Message)?;
         let Some(stat) = packet.stat else {
             self.next = None;
             return Ok(());
         };
-        if number == MOST_ENTRIES {
+        if number == MAX_ENTRIES {
             return Err(Violation::Endless.into());
         }
         self.next = Some(number + 1);
         let entry = entry::read(stat).ok_or(Violation::Entry)?;
         self.order.check(&entry).map_err(Violation::from)?;
         let size = match entry.kind {
-            Kind::File(size) => Some(size.saturating_add(GROWTH)),
+            Kind::File(size) => Some(size.saturating_add(MAX_FILE_GROWTH)),
             _ => None,
         };
-        let wanted = self.receiver.entry(entry).await.map_err(Trouble::Local)?;
+        let wanted = self.receiver.entry(entry).await.map_err(TransferError::Local)?;
         if let (Some(size), Some(file)) = (size, wanted) {
             self.waiting.push_back((number, (size, file)));
         }
         Ok(())
     }
 
-    async fn data(&mut self, number: u32, data: Bytes) -> Result<(), Trouble> {
+    async fn data(&mut self, number: u32, data: Bytes) -> Result<(), TransferError> {
         if data.is_empty() {
             let (_, file) = self.open.remove(&number).ok_or(Violation::Unasked)?;
-            return self.receiver.finish(file).await.map_err(Trouble::Local);
+            return self.receiver.finish(file).await.map_err(TransferError::Local);
         }
         let (left, file) = self.open.get_mut(&number).ok_or(Violation::Unasked)?;
         *left = left.checked_sub(data.len() as u64).ok_or(Violation::Grown)?;
-        self.receiver.write(file, data).await.map_err(Trouble::Local)
+        self.receiver.write(file, data).await.map_err(TransferError::Local)
     }
 
     /// Asks for the next files, and says so when all are there. There is always room for these messages: one for each open file. To wait
     /// for room could wait for ever, since the client may wait for us to read.
     fn ask(&mut self) {
-        while self.open.len() < OPEN
+        while self.open.len() < MAX_PENDING_FILES
             && let Some((id, file)) = self.waiting.pop_front()
         {
             self.open.insert(id, file);

@@ -37,7 +37,7 @@ impl Session {
         match client.get_secret(GetSecretRequest { id: id.to_owned() }).await {
             Ok(answer) => Ok(Some(Secret(answer.into_inner().data))),
             Err(status) if status.code() == Code::NotFound => Ok(None),
-            Err(status) => Err(SessionError::of(&format!("ask for the secret {id:?}"), &status)),
+            Err(status) => Err(SessionError::from_status(&format!("ask for the secret {id:?}"), &status)),
         }
     }
 }

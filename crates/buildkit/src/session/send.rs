@@ -2,7 +2,7 @@
 
 use super::call::Outgoing;
 use super::entry;
-use super::receive::{Trouble, Violation};
+use super::receive::{TransferError, Violation};
 use super::{Session, SessionError, file};
 use crate::proto::moby::filesync::v1::Packet;
 use crate::proto::moby::filesync::v1::packet::Type;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-const CHUNK: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 
 /// A directory to send.
 pub trait Tree: Send {
@@ -36,8 +36,8 @@ pub trait Tree: Send {
 impl Session {
     /// Sends a directory for the exporter with this number. The client makes itself the owner of the files.
     pub async fn send_directory(&self, exporter: u32, tree: &mut impl Tree) -> Result<(), SessionError> {
-        let act = format!("send a directory to output {exporter} of the client");
-        self.require(&act, file::METHOD)?;
+        let operation = format!("send a directory to output {exporter} of the client");
+        self.require(&operation, file::METHOD)?;
         let mut metadata = file::metadata(exporter);
         // All platforms come in this one directory, which clients need to know before they delete what is not in it.
         metadata.insert(
@@ -50,36 +50,36 @@ impl Session {
         let outcome = tokio::select! {
             end = listen(reply, asked, &listed) => end,
             // Without an error the client still has to say that it is content.
-            Err(trouble) = answer(tree, &packets, requests, &listed) => Err(Heard::Trouble(trouble)),
+            Err(trouble) = answer(tree, &packets, requests, &listed) => Err(SendError::Transfer(trouble)),
         };
         let mut incoming = match outcome {
             Ok(incoming) => incoming,
-            Err(Heard::Status(status)) => return Err(SessionError::of(&act, &status)),
-            Err(Heard::Trouble(trouble)) => return Err(trouble.during(act)),
+            Err(SendError::Status(status)) => return Err(SessionError::from_status(&operation, &status)),
+            Err(SendError::Transfer(trouble)) => return Err(trouble.during(operation)),
         };
         packets.send(packet(Type::Fin, 0, Bytes::new())).await;
         packets.finish();
         match incoming.message().await {
-            Err(status) => Err(SessionError::of(&act, &status)),
+            Err(status) => Err(SessionError::from_status(&operation, &status)),
             Ok(_) => Ok(()),
         }
     }
 }
 
-enum Heard {
+enum SendError {
     Status(Status),
-    Trouble(Trouble),
+    Transfer(TransferError),
 }
 
-impl From<Status> for Heard {
-    fn from(status: Status) -> Heard {
-        Heard::Status(status)
+impl From<Status> for SendError {
+    fn from(status: Status) -> SendError {
+        SendError::Status(status)
     }
 }
 
-impl From<Violation> for Heard {
-    fn from(violation: Violation) -> Heard {
-        Heard::Trouble(violation.into())
+impl From<Violation> for SendError {
+    fn from(violation: Violation) -> SendError {
+        SendError::Transfer(violation.into())
     }
 }
 
@@ -93,7 +93,7 @@ async fn listen(
     reply: impl Future<Output = Result<Streaming<Packet>, Status>>,
     asked: mpsc::UnboundedSender<u32>,
     listed: &AtomicU32,
-) -> Result<Streaming<Packet>, Heard> {
+) -> Result<Streaming<Packet>, SendError> {
     let mut incoming = reply.await?;
     let mut count = 0;
     while let Some(packet) = incoming.message().await? {
@@ -106,7 +106,7 @@ async fn listen(
             Ok(Type::Fin) => return Ok(incoming),
             Ok(Type::Err) => {
                 let message = String::from_utf8_lossy(&packet.data).into_owned();
-                return Err(Heard::Trouble(Trouble::Client(message)));
+                return Err(SendError::Transfer(TransferError::Client(message)));
             }
             _ => return Err(Violation::Message.into()),
         }
@@ -120,10 +120,10 @@ async fn answer<T: Tree>(
     packets: &Outgoing<Packet>,
     mut requests: mpsc::UnboundedReceiver<u32>,
     listed: &AtomicU32,
-) -> Result<(), Trouble> {
+) -> Result<(), TransferError> {
     let mut files = HashMap::new();
     let mut number = 0;
-    while let Some((entry, file)) = tree.next().await.map_err(Trouble::Local)? {
+    while let Some((entry, file)) = tree.next().await.map_err(TransferError::Local)? {
         let is_file = matches!(entry.kind, Kind::File(_));
         if let (true, Some(file)) = (is_file, file) {
             files.insert(number, file);
@@ -138,10 +138,10 @@ async fn answer<T: Tree>(
     packets.send(packet(Type::Stat, 0, Bytes::new())).await;
     while let Some(id) = requests.recv().await {
         let file = files.remove(&id).ok_or(Violation::Unasked)?;
-        let mut content = tree.open(file).await.map_err(Trouble::Local)?;
+        let mut content = tree.open(file).await.map_err(TransferError::Local)?;
         loop {
-            let mut buffer = BytesMut::with_capacity(CHUNK);
-            let length = content.read_buf(&mut buffer).await.map_err(Trouble::Local)?;
+            let mut buffer = BytesMut::with_capacity(CHUNK_SIZE);
+            let length = content.read_buf(&mut buffer).await.map_err(TransferError::Local)?;
             if !packets.send(packet(Type::Data, id, buffer.freeze())).await {
                 return Ok(());
             }

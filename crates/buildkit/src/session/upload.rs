@@ -15,33 +15,34 @@ const METHOD: &str = "/moby.upload.v1.Upload/Pull";
 impl Session {
     /// The archive with the id that [`crate::options::Context::Upload`] has. It can be read once.
     pub async fn upload(&self, id: &str) -> Result<impl AsyncBufRead + Send + Unpin + use<>, SessionError> {
-        let act = "read the context that the client was given".to_owned();
-        self.require(&act, METHOD)?;
+        let operation = "read the context that the client was given".to_owned();
+        self.require(&operation, METHOD)?;
         let mut metadata = MetadataMap::new();
         if let Ok(path) = AsciiMetadataValue::try_from(format!("/{id}")) {
             metadata.insert("urlpath", path);
         }
         metadata.insert("urlhost", AsciiMetadataValue::from_static("buildkit-session"));
         let (outgoing, reply) = self.call::<BytesMessage, BytesMessage>(METHOD, metadata, 1);
-        let incoming = reply.await.map_err(|status| SessionError::of(&act, &status))?;
+        let incoming = reply.await.map_err(|status| SessionError::from_status(&operation, &status))?;
         // Nothing is sent, but the end of our side would end the call.
-        Ok(reader(incoming, act, outgoing, |message| message.data))
+        Ok(reader(incoming, operation, outgoing, |message| message.data))
     }
 }
 
 /// Reads the bytes that come in messages. Something else lives as long as they do.
 pub(super) fn reader<M: 'static, K: Send + 'static>(
     incoming: Streaming<M>,
-    act: String,
+    operation: String,
     keep: K,
     data: fn(M) -> Bytes,
 ) -> impl AsyncBufRead + Send + Unpin + use<M, K> {
-    let chunks = stream::unfold((incoming, act, keep), move |(mut incoming, act, keep)| async move {
-        let chunk = match incoming.message().await {
-            Ok(message) => Ok(data(message?)),
-            Err(status) => Err(io::Error::other(SessionError::of(&act, &status))),
-        };
-        Some((chunk, (incoming, act, keep)))
-    });
+    let chunks =
+        stream::unfold((incoming, operation, keep), move |(mut incoming, operation, keep)| async move {
+            let chunk = match incoming.message().await {
+                Ok(message) => Ok(data(message?)),
+                Err(status) => Err(io::Error::other(SessionError::from_status(&operation, &status))),
+            };
+            Some((chunk, (incoming, operation, keep)))
+        });
     StreamReader::new(chunks.boxed())
 }

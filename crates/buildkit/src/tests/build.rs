@@ -1,8 +1,8 @@
 //! Whole builds: the calls of a client, in good and bad order.
 
 use super::backend::Mock;
-use super::client::{Client, order, within};
-use super::offered::{Offered, honest};
+use super::client::{Client, solve_request, within};
+use super::fake_session::{FakeSession, honest};
 use crate::progress::CANCELED;
 use crate::proto::gantry::buildkit::{BytesMessage, Status as WireStatus};
 use crate::proto::moby::buildkit::v1::frontend::result::Result as Refs;
@@ -22,7 +22,7 @@ use tonic::{Code, Request, Status};
 
 async fn server(dockerfile: &'static [(&'static str, &'static str)]) -> Server<Mock> {
     let server = Server::new(Mock::default());
-    let offered = Offered { directory: honest(dockerfile), secret: Some("geheim") };
+    let offered = FakeSession { directory: honest(dockerfile), secret: Some("geheim") };
     offered.open(server.sessions(), "s").await;
     server
 }
@@ -47,7 +47,7 @@ async fn calls_of_a_build_may_come_before_it() {
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        control.solve(order("b")).await
+        control.solve(solve_request("b")).await
     };
     let (steps, returned, answer) = tokio::join!(client.steps("b"), solve_and_return(&client, "b"), late);
     assert!(returned.is_ok());
@@ -61,10 +61,10 @@ async fn the_status_of_a_build_can_be_asked_just_after_its_end() {
     let server = server(&[("Dockerfile", "FROM a\n")]).await;
     let client = Client::new(&server).await;
     let mut control = client.control.clone();
-    let (answer, _) = tokio::join!(control.solve(order("b")), solve_and_return(&client, "b"));
+    let (answer, _) = tokio::join!(control.solve(solve_request("b")), solve_and_return(&client, "b"));
     assert!(answer.is_ok());
     assert_eq!(client.steps("b").await.len(), 3);
-    let refused = SolveRequestOfControl { exporters: vec![Exporter::default()], ..order("c") };
+    let refused = SolveRequestOfControl { exporters: vec![Exporter::default()], ..solve_request("c") };
     assert!(control.solve(refused).await.is_err());
     assert!(client.steps("c").await.is_empty());
 }
@@ -75,7 +75,7 @@ async fn a_build_stops_when_its_client_goes() {
     let (client, watcher) = (Client::new(&server).await, Client::new(&server).await);
     let build = tokio::spawn(async move {
         let mut control = client.control.clone();
-        tokio::join!(control.solve(order("b")), solve_and_return(&client, "b")).0.is_ok()
+        tokio::join!(control.solve(solve_request("b")), solve_and_return(&client, "b")).0.is_ok()
     });
     let is_sleeping = |step: &Vertex| step.name.contains("sleep") && step.started.is_some();
     let steps = watcher.steps_until("b", is_sleeping, || build.abort()).await;
@@ -89,7 +89,7 @@ async fn a_fault_of_the_builder_is_only_an_error() {
     let client = Client::new(&server).await;
     let mut control = client.control.clone();
     let (steps, _, answer) =
-        tokio::join!(client.steps("b"), solve_and_return(&client, "b"), control.solve(order("b")));
+        tokio::join!(client.steps("b"), solve_and_return(&client, "b"), control.solve(solve_request("b")));
     assert!(answer.unwrap_err().message().contains("fault"));
     assert!(steps.iter().all(|step| step.completed.is_some()));
 }
@@ -101,7 +101,7 @@ async fn an_error_that_the_client_returns_is_the_build_s() {
     let (mut control, mut bridge) = (client.control.clone(), client.bridge.clone());
     let error = WireStatus { code: 2, message: "no".to_owned(), details: Vec::new() };
     let returned = ReturnRequest { result: None, error: Some(error) };
-    let (answer, _) = tokio::join!(control.solve(order("b")), bridge.r#return(within("b", returned)));
+    let (answer, _) = tokio::join!(control.solve(solve_request("b")), bridge.r#return(within("b", returned)));
     let status = answer.unwrap_err();
     assert_eq!((status.code(), status.message()), (Code::Unknown, "no"));
 }
@@ -113,7 +113,7 @@ async fn a_client_that_only_asks_for_capabilities_gets_an_empty_answer() {
     let (mut control, mut bridge) = (client.control.clone(), client.bridge.clone());
     let empty = Wire { result: Some(Refs::Ref(Ref::default())), metadata: BTreeMap::new() };
     let returned = ReturnRequest { result: Some(empty), error: None };
-    let (answer, _) = tokio::join!(control.solve(order("b")), bridge.r#return(within("b", returned)));
+    let (answer, _) = tokio::join!(control.solve(solve_request("b")), bridge.r#return(within("b", returned)));
     assert!(answer.unwrap().into_inner().exporter_response.is_empty());
 }
 
@@ -129,11 +129,11 @@ async fn the_result_of_one_build_goes_into_another() {
         let inputs = BTreeMap::from([("x".to_owned(), base.def.unwrap())]);
         let second = SolveRequest { frontend_inputs: inputs, ..SolveRequest::default() };
         let mut other = client.control.clone();
-        let _build = tokio::spawn(async move { other.solve(order("two")).await.is_ok() });
+        let _build = tokio::spawn(async move { other.solve(solve_request("two")).await.is_ok() });
         bridge.solve(within("two", second)).await.unwrap();
         bridge.r#return(within("one", ReturnRequest { result: solved, error: None })).await.unwrap();
     };
-    let (answer, ()) = tokio::join!(control.solve(order("one")), first);
+    let (answer, ()) = tokio::join!(control.solve(solve_request("one")), first);
     assert!(answer.is_ok());
 }
 
@@ -143,11 +143,11 @@ async fn a_session_may_come_through_the_builder_s_own_connection() {
     let client = Client::new(&server).await;
     let (sender, receiver) = mpsc::channel::<Bytes>(4);
     let mut request = Request::new(ReceiverStream::new(receiver).map(|data| BytesMessage { data }));
-    *request.metadata_mut() = MetadataMap::from_headers(super::offered::headers("t"));
+    *request.metadata_mut() = MetadataMap::from_headers(super::fake_session::headers("t"));
     let incoming = client.control.clone().session(request).await.unwrap().into_inner();
     let read = StreamReader::new(incoming.map_ok(|message| message.data).map_err(io::Error::other));
     let write = PollSender::new(sender).sink_map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe));
-    let offered = Offered { secret: Some("geheim"), ..Offered::default() };
+    let offered = FakeSession { secret: Some("geheim"), ..FakeSession::default() };
     let serving =
         tokio::spawn(offered.serve(tokio::io::join(read, SinkWriter::new(CopyToBytes::new(write)))));
     let session = server.sessions().wait("t").await.unwrap();

@@ -67,7 +67,7 @@ pub fn within<T>(build: &str, message: T) -> Request<T> {
 }
 
 /// The order of `docker build -t a`.
-pub fn order(build: &str) -> SolveRequest {
+pub fn solve_request(build: &str) -> SolveRequest {
     SolveRequest {
         r#ref: build.to_owned(),
         session: "s".to_owned(),

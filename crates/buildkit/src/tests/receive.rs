@@ -1,13 +1,13 @@
 //! A directory comes from a client that may be hostile.
 
 use super::backend::Files;
-use super::offered::{Offered, Script, entry, honest, packet, stubborn};
+use super::fake_session::{FakeSession, Script, entry, honest, packet, stubborn};
 use crate::proto::moby::filesync::v1::packet::Type;
 use crate::session::{Selection, SessionError, Sessions, Violation};
 use tonic::Status;
 
 async fn receive(directory: Script) -> Result<Files, SessionError> {
-    let session = Offered { directory, ..Offered::default() }.open(&Sessions::default(), "s").await;
+    let session = FakeSession { directory, ..FakeSession::default() }.open(&Sessions::default(), "s").await;
     let mut files = Files::default();
     session.receive(&Selection::default(), &mut files).await.map(|()| files)
 }
@@ -44,8 +44,8 @@ async fn what_does_not_belong_there_is_refused() {
     let two_ends = || vec![packet(Type::Stat, 0, b""), packet(Type::Stat, 0, b"")];
     assert_eq!(violation(two_ends).await, Violation::Message);
     // A folder has no content that one could ask for.
-    let folder = || vec![entry("a", 1 << 31, 0), packet(Type::Data, 0, b"x")];
-    assert_eq!(violation(folder).await, Violation::Unasked);
+    let dir = || vec![entry("a", 1 << 31, 0), packet(Type::Data, 0, b"x")];
+    assert_eq!(violation(dir).await, Violation::Unasked);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Results go to a client.
 
-use crate::session::{Offer, Session, SessionError, Sessions};
+use crate::session::{Session, SessionError, SessionHandshake, Sessions};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{Request, Response};
@@ -26,7 +26,7 @@ async fn open(sessions: &Sessions) -> (Session, mpsc::UnboundedReceiver<Option<u
     });
     let http = Builder::new(TokioExecutor::new());
     tokio::spawn(http.serve_connection(TokioIo::new(client), service));
-    let (serving, offer) = (sessions.clone(), Offer::read(&super::offered::headers("s")));
+    let (serving, offer) = (sessions.clone(), SessionHandshake::read(&super::fake_session::headers("s")));
     tokio::spawn(async move { serving.serve(daemon, offer).await });
     (sessions.wait("s").await.unwrap(), calls)
 }
@@ -54,7 +54,7 @@ async fn a_file_that_breaks_off_is_not_taken_for_whole() {
 async fn a_session_ends_with_its_connection() {
     let sessions = Sessions::default();
     let (client, daemon) = tokio::io::duplex(1024);
-    let offer = Offer::read(&super::offered::headers("s"));
+    let offer = SessionHandshake::read(&super::fake_session::headers("s"));
     let serving = tokio::spawn({
         let sessions = sessions.clone();
         async move { sessions.serve(daemon, offer).await }

@@ -60,11 +60,11 @@ fn config(tls: &Tls) -> Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
-        .map_err(|source| Error::Tls { act: "choose the TLS version".into(), source })?;
+        .map_err(|source| Error::Tls { operation: "choose the TLS version".into(), source })?;
     let builder = if tls.verify {
         builder.with_root_certificates(roots(tls)?)
     } else {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Unverified(provider)))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider)))
     };
     match &tls.identity {
         None => Ok(builder.with_no_client_auth()),
@@ -72,7 +72,7 @@ fn config(tls: &Tls) -> Result<ClientConfig> {
             let key_der = PrivateKeyDer::from_pem_file(key)
                 .map_err(|e| Error::invalid(format!("{} holds no private key: {e}", key.display())))?;
             builder.with_client_auth_cert(certificates(cert)?, key_der).map_err(|source| Error::Tls {
-                act: format!("use the certificate {} with the key {}", cert.display(), key.display()),
+                operation: format!("use the certificate {} with the key {}", cert.display(), key.display()),
                 source,
             })
         }
@@ -91,7 +91,7 @@ fn roots(tls: &Tls) -> Result<RootCertStore> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|e| Error::Io {
-        act: format!("read certificates of {}", path.display()),
+        operation: format!("read certificates of {}", path.display()),
         source: io::Error::other(e),
     })
 }
@@ -99,9 +99,9 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 /// `--tls` without `--tlsverify`: the connection is encrypted, but any daemon is accepted. Docker offers
 /// this, so Gantry does too.
 #[derive(Debug)]
-struct Unverified(Arc<CryptoProvider>);
+struct NoCertVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Unverified {
+impl ServerCertVerifier for NoCertVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

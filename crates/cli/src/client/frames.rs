@@ -82,13 +82,13 @@ pub struct Documents<T = Value> {
 impl Documents {
     /// Reads from a response's body.
     pub fn new(body: Incoming) -> Documents {
-        Documents::of(body)
+        Documents::from_body(body)
     }
 }
 
 impl<T: DeserializeOwned> Documents<T> {
     /// Reads documents of one type from a response's body.
-    pub fn of(body: Incoming) -> Documents<T> {
+    pub fn from_body(body: Incoming) -> Documents<T> {
         Documents { body, buffer: BytesMut::new(), ended: false, kind: PhantomData }
     }
 
@@ -113,7 +113,7 @@ impl<T: DeserializeOwned> Documents<T> {
                     }
                 }
                 Some(Err(source)) => {
-                    return Err(Error::Http { act: "read the daemon's stream".into(), source });
+                    return Err(Error::Http { operation: "read the daemon's stream".into(), source });
                 }
             }
             if self.buffer.len() > MAX_DOCUMENT {
@@ -133,7 +133,7 @@ fn take_document<T: DeserializeOwned>(buffer: &mut BytesMut) -> Result<Option<T>
             Ok(Some(value))
         }
         Some(Err(error)) if error.is_eof() => Ok(None),
-        Some(Err(source)) => Err(Error::Answer { act: "read the daemon's stream".into(), source }),
+        Some(Err(source)) => Err(Error::Answer { operation: "read the daemon's stream".into(), source }),
     }
 }
 

@@ -11,9 +11,9 @@
 mod agent;
 mod cache;
 mod classic;
-mod deliver;
 mod direct;
-mod ignored;
+mod export;
+mod ignored_flags;
 mod layers;
 mod layout;
 mod login;
@@ -21,25 +21,25 @@ mod options;
 mod output;
 mod pack;
 mod progress;
-mod question;
 mod secret;
 mod source;
+mod subrequest;
 mod unpack;
 
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use crate::terminal::{interrupted, stdout_is_terminal};
 use clap::Args;
-use gantry_api::build::{BuildOrder, BuiltImage};
+use gantry_api::build::{BuildBody, BuiltImage};
 use gantry_model::build::Report;
 use output::Outputs;
 use progress::{Mode, Progress};
-use question::Question;
 use serde_json::{Value, json};
 use source::Source;
 use std::path::PathBuf;
+use subrequest::Subrequest;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -143,14 +143,14 @@ pub struct Arguments {
     #[arg(long)]
     ulimit: Vec<String>,
     #[command(flatten)]
-    ignored: ignored::Ignored,
+    ignored: ignored_flags::IgnoredFlags,
     /// Folder or URL with the files, or - for an archive or a Dockerfile on STDIN
     #[arg(value_name = "PATH | URL | -")]
     context: String,
 }
 
 /// The result of a build.
-pub enum Built {
+pub enum BuildOutcome {
     /// An image.
     Image(BuiltImage),
     /// The answer to a question.
@@ -158,10 +158,10 @@ pub enum Built {
 }
 
 /// What becomes of the result.
-struct Wanted {
+struct OutputOptions {
     outputs: Outputs,
     /// A question in place of a build.
-    question: Option<Question>,
+    question: Option<Subrequest>,
     mode: Mode,
 }
 
@@ -172,7 +172,7 @@ fn variable(name: &str) -> Option<String> {
 
 /// Builds an image.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let wanted = Wanted::of(&arguments)?;
+    let wanted = OutputOptions::from_arguments(&arguments)?;
     for warning in arguments.ignored.warnings()? {
         eprintln!("WARNING: {warning}");
     }
@@ -181,22 +181,24 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         let _ = std::fs::remove_file(path);
     }
     let source = Source::find(&arguments.context, arguments.file.as_deref(), &mut std::io::stdin())?;
-    let agents = agent::Agents::of(&arguments.ssh, &variable)?;
-    let order =
-        BuildOrder { agents: agents.sockets.clone(), ..arguments.order(&source, &wanted, context).await? };
-    let known = if wanted.outputs.is_kept { Vec::new() } else { deliver::known(context).await? };
+    let agents = agent::Agents::parse(&arguments.ssh, &variable)?;
+    let order = BuildBody {
+        agents: agents.sockets.clone(),
+        ..arguments.build_request(&source, &wanted, context).await?
+    };
+    let known = if wanted.outputs.is_kept { Vec::new() } else { export::known(context).await? };
     // The end of the connection stops the build.
     let built = tokio::select! {
         built = build(order, source, &arguments, wanted.mode, context) => built?,
         error = interrupted() => return Err(error),
     };
     match (built, &wanted.question) {
-        (Built::Image(image), _) => {
+        (BuildOutcome::Image(image), _) => {
             wanted.deliver(&image, &known, context).await?;
-            arguments.tell(&image, &wanted)
+            arguments.report_image(&image, &wanted)
         }
-        (Built::Report(report), Some(question)) => question.answer(&report),
-        (Built::Report(report), None) => {
+        (BuildOutcome::Report(report), Some(question)) => question.answer(&report),
+        (BuildOutcome::Report(report), None) => {
             Err(Error::Stream(format!("nobody has asked for this: {}", report.text)))
         }
     }
@@ -204,28 +206,28 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// Sends the order and waits for the result.
 async fn build(
-    mut order: BuildOrder,
+    mut order: BuildBody,
     source: Source,
     arguments: &Arguments,
     mode: Mode,
     context: &Context,
-) -> Result<Built> {
-    let mut folders = direct::Folders::default();
-    folders.add_named(&arguments.build_context, &mut order)?;
-    cache::add(&arguments.cache_from, &arguments.cache_to, &mut folders, &mut order)?;
-    folders.add_source(&source, context.client.is_local(), &mut order)?;
-    let Some(built) = direct::build(&order, (&source, &folders), &mut Progress::new(mode)?, context).await?
+) -> Result<BuildOutcome> {
+    let mut dirs = direct::Dirs::default();
+    dirs.add_named(&arguments.build_context, &mut order)?;
+    cache::add(&arguments.cache_from, &arguments.cache_to, &mut dirs, &mut order)?;
+    dirs.add_source(&source, context.client.is_local(), &mut order)?;
+    let Some(built) = direct::build(&order, (&source, &dirs), &mut Progress::new(mode)?, context).await?
     else {
         return classic::build(&order, source, mode, context).await;
     };
-    if let Built::Image(image) = &built {
+    if let BuildOutcome::Image(image) = &built {
         cache::finish(&order.cache_to, &image.caches)?;
     }
     Ok(built)
 }
 
-impl Wanted {
-    fn of(arguments: &Arguments) -> Result<Wanted> {
+impl OutputOptions {
+    fn from_arguments(arguments: &Arguments) -> Result<OutputOptions> {
         let outputs = Outputs::parse(&arguments.output, &arguments.tag, arguments.push, arguments.load)?;
         if outputs.has_stdout() && stdout_is_terminal() {
             let advice = "name a file with dest=, or redirect the output";
@@ -243,15 +245,15 @@ impl Wanted {
         if is_asked && !has_image {
             eprintln!("WARNING: --provenance and --sbom have no effect on a build that gives no image");
         }
-        let question = Question::parse(if arguments.check { "check" } else { &arguments.call })?;
-        Ok(Wanted { outputs, question, mode: arguments.mode()? })
+        let question = Subrequest::parse(if arguments.check { "check" } else { &arguments.call })?;
+        Ok(OutputOptions { outputs, question, mode: arguments.mode()? })
     }
 
     /// Writes the files that are made of the image. `known` are the images from before the build.
     async fn deliver(&self, image: &BuiltImage, known: &[String], context: &Context) -> Result<()> {
         let all = async {
             for output in &self.outputs.files {
-                deliver::deliver(image, output, context).await?;
+                export::export(image, output, context).await?;
             }
             Ok(())
         };
@@ -262,7 +264,7 @@ impl Wanted {
         if !self.outputs.is_kept {
             let all = async {
                 for id in image.others.iter().chain([&image.id]) {
-                    deliver::forget(id, known, context).await;
+                    export::forget(id, known, context).await;
                 }
             };
             tokio::select! {
@@ -282,7 +284,12 @@ impl Arguments {
     }
 
     /// What the daemon has to know beside the files.
-    async fn order(&self, source: &Source, wanted: &Wanted, context: &Context) -> Result<BuildOrder> {
+    async fn build_request(
+        &self,
+        source: &Source,
+        wanted: &OutputOptions,
+        context: &Context,
+    ) -> Result<BuildBody> {
         let config = context.config()?;
         let proxies = config.proxies(&context.client.host().to_string());
         let mut options = options::options(self, &variable, proxies)?;
@@ -299,7 +306,7 @@ impl Arguments {
         if self.network == "host" {
             entitlements.push("network.host".to_owned());
         }
-        let text = if let Source::Folder { recipe, .. } | Source::RemoteFiles { recipe, .. } = source {
+        let text = if let Source::Dir { recipe, .. } | Source::RemoteFiles { recipe, .. } = source {
             recipe.text.as_str()
         } else {
             ""
@@ -307,7 +314,7 @@ impl Arguments {
         let texts = self.build_arg.iter().chain(&self.build_context).chain(&self.tag).chain(&self.output);
         let texts = texts.chain(&self.cache_from).chain(&self.cache_to);
         let mentioned: Vec<&str> = texts.map(String::as_str).chain([text]).collect();
-        Ok(BuildOrder {
+        Ok(BuildBody {
             options,
             secrets: self.secret.iter().map(|text| secret::secret(text, &variable)).collect::<Result<_>>()?,
             logins: login::logins(&config, &mentioned),
@@ -315,12 +322,12 @@ impl Arguments {
             names: wanted.outputs.names.clone(),
             push: wanted.outputs.pushed == wanted.outputs.names,
             push_only: wanted.outputs.pushed.clone(),
-            ..BuildOrder::default()
+            ..BuildBody::default()
         })
     }
 
     /// Tells the image's id, in all the ways that were asked for.
-    fn tell(&self, image: &BuiltImage, wanted: &Wanted) -> Result<()> {
+    fn report_image(&self, image: &BuiltImage, wanted: &OutputOptions) -> Result<()> {
         let id = image.id.as_str();
         if let Some(path) = &self.iidfile {
             std::fs::write(path, id)

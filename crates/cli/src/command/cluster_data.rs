@@ -5,7 +5,7 @@ pub mod inspect;
 pub mod list;
 pub mod rm;
 
-use crate::command::inspect::Typed;
+use crate::command::inspect::KindArgs;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
@@ -16,7 +16,7 @@ pub enum Secret {
     /// Create a secret from a file or STDIN as content
     Create(create::Arguments),
     /// Display detailed information on one or more secrets
-    Inspect(Typed),
+    Inspect(KindArgs),
     /// List secrets
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
@@ -31,7 +31,7 @@ pub enum Config {
     /// Create a config from a file or STDIN
     Create(create::Arguments),
     /// Display detailed information on one or more configs
-    Inspect(Typed),
+    Inspect(KindArgs),
     /// List configs
     #[command(visible_alias = "list")]
     Ls(list::Arguments),

@@ -2,7 +2,7 @@
 //!
 //! The services of an application are services of the cluster. A node that is in none is a cluster of its own.
 
-mod build_words;
+mod build_args;
 mod change;
 pub mod config;
 pub mod containers;
@@ -10,18 +10,19 @@ mod create;
 mod deployment;
 mod digests;
 mod down;
-mod each;
+mod dry_run;
 mod events;
 mod exec;
-mod grace;
-mod here;
+mod exit_condition;
+mod grace_period;
 mod images;
 mod list;
+mod local_host;
 mod logs;
 mod models;
-mod one;
 mod output;
 mod package;
+mod per_container;
 pub mod ports;
 mod preview;
 pub(crate) mod project;
@@ -29,20 +30,19 @@ mod provider;
 mod ps;
 mod publish;
 mod pull;
-mod refusal;
-mod rehearsal;
 pub mod releases;
 mod remote;
 mod report;
+mod resources;
 mod restart;
 mod rm;
 mod rollout;
 mod run;
 mod scale;
-mod seen;
+mod service_status;
+mod single_container;
 mod stop;
-mod tidy;
-mod until;
+mod unsupported;
 pub mod up;
 mod volumes;
 mod wait;
@@ -52,9 +52,9 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Args, Subcommand};
-use gantry_compose::{Request, Unused};
-use refusal::refuse;
+use gantry_compose::{Request, UnusedResources};
 use std::path::{Path, PathBuf};
+use unsupported::refuse;
 
 /// Arguments of `gantry compose`.
 #[derive(Debug, Args)]
@@ -84,29 +84,29 @@ pub enum Action {
     /// Run a command in a container of a service
     Exec(exec::Arguments),
     /// Join the terminal to a container of a service
-    Attach(one::Attach),
+    Attach(single_container::Attach),
     /// Make an image of a container of a service
-    Commit(one::Commit),
+    Commit(single_container::Commit),
     /// Show what happens to containers
     Events(events::Arguments),
     /// Show what containers use of the machine
-    Stats(each::Stats),
+    Stats(per_container::Stats),
     /// Copy files between this machine and containers of a service
-    Cp(each::Copy),
+    Cp(per_container::Copy),
     /// Show the processes of containers
-    Top(each::Services),
+    Top(per_container::Services),
     /// Show where a port of a service is published
-    Port(each::Port),
+    Port(per_container::Port),
     /// List the images of services
-    Images(each::Images),
+    Images(per_container::Images),
     /// List the volumes of an application
     Volumes(volumes::Arguments),
     /// Send a signal to containers
-    Kill(each::Kill),
+    Kill(per_container::Kill),
     /// Freeze containers
-    Pause(each::Services),
+    Pause(per_container::Services),
     /// Let frozen containers go on
-    Unpause(each::Services),
+    Unpause(per_container::Services),
     /// Show the version
     Version(Version),
     /// Run a command in a new container that is like those of a service
@@ -116,7 +116,7 @@ pub enum Action {
     /// End the containers of services
     Stop(stop::Stop),
     /// Run the containers of stopped services again
-    Start(stop::Which),
+    Start(stop::ServiceSelection),
     /// Wait until containers of services end
     Wait(wait::Arguments),
     /// Remove services that are stopped
@@ -128,9 +128,9 @@ pub enum Action {
     /// Carry changes of source files into the running containers
     Watch(watch::Arguments),
     /// List the releases of an application
-    Releases(releases::Show),
+    Releases(releases::ListArgs),
     /// Return to an earlier release
-    Rollback(releases::Back),
+    Rollback(releases::RollbackArgs),
     /// Write an application with its images, or the files of a container, into one file
     Export(package::Export),
     /// Run an application from such a file, also without a network
@@ -148,23 +148,23 @@ pub enum Action {
     Config(Box<config::Arguments>),
     /// Docker's translation into the files of other systems
     #[command(hide = true)]
-    Bridge(Elsewhere),
+    Bridge(UnsupportedArgs),
     /// Docker's experiments
     #[command(hide = true)]
-    Alpha(Elsewhere),
+    Alpha(UnsupportedArgs),
 }
 
 /// Arguments of a command that only docker compose has.
 #[derive(Debug, Args)]
-pub struct Elsewhere {
+pub struct UnsupportedArgs {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     words: Vec<String>,
 }
 
-impl Elsewhere {
-    fn refuse(self, group: &str, why: &str) -> Result<()> {
+impl UnsupportedArgs {
+    fn refuse(self, group: &str, reason: &str) -> Result<()> {
         let command = std::iter::once(group.to_owned()).chain(self.words).collect::<Vec<_>>().join(" ");
-        Err(Error::invalid(format!("gantry compose {command}: {why}")))
+        Err(Error::invalid(format!("gantry compose {command}: {reason}")))
     }
 }
 
@@ -219,7 +219,7 @@ pub struct Releases {
     #[command(flatten)]
     project: Files,
     #[command(flatten)]
-    arguments: releases::Show,
+    arguments: releases::ListArgs,
 }
 
 /// Arguments of `gantry rollback`.
@@ -228,7 +228,7 @@ pub struct Rollback {
     #[command(flatten)]
     project: Files,
     #[command(flatten)]
-    arguments: releases::Back,
+    arguments: releases::RollbackArgs,
 }
 
 /// Arguments of `gantry down`.
@@ -277,7 +277,7 @@ impl Down {
 pub struct Files {
     /// Where the files are searched, if not in the current folder.
     #[arg(skip)]
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
     /// Compose file; later ones change what earlier ones say [default: compose.yaml here or above]
     #[arg(short, long)]
     file: Vec<String>,
@@ -310,8 +310,8 @@ pub struct Files {
 
 impl Files {
     /// The Compose files of a folder, for an application with this name.
-    pub fn of_folder(folder: &Path, name: String) -> Files {
-        Files { folder: Some(folder.to_owned()), ..Files::named(name) }
+    pub fn of_dir(dir: &Path, name: String) -> Files {
+        Files { dir: Some(dir.to_owned()), ..Files::named(name) }
     }
 
     /// One Compose file, for an application with this name.
@@ -349,19 +349,19 @@ impl Files {
     /// The request for these services, or for all.
     fn request(self, services: Vec<String>) -> Result<Request> {
         let here = || std::env::current_dir().map_err(Error::io("find the current folder"));
-        let folder = self.folder.map_or_else(here, Ok)?;
-        let folder = folder.into_os_string().into_string().map_err(|folder| {
-            Error::invalid(format!("the path of the current folder is not UTF-8: {}", folder.display()))
+        let dir = self.dir.map_or_else(here, Ok)?;
+        let dir = dir.into_os_string().into_string().map_err(|dir| {
+            Error::invalid(format!("the path of the current folder is not UTF-8: {}", dir.display()))
         })?;
         Ok(Request {
-            folder,
+            dir,
             files: self.file,
-            project_folder: self.project_directory,
+            project_dir: self.project_directory,
             name: self.project_name,
             env_files: self.env_file,
             profiles: self.profile,
             services,
-            unused: if self.all_resources { Unused::Keep } else { Unused::Remove },
+            unused: if self.all_resources { UnusedResources::Keep } else { UnusedResources::Remove },
             ..Request::default()
         })
     }
@@ -386,20 +386,20 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Action::Ps(ps) => ps::run(ps, files, context).await,
         Action::Logs(logs) => logs::run(logs, files, context).await,
         Action::Exec(exec) => exec::run(exec, files, context).await,
-        Action::Attach(attach) => one::attach(attach, files, context).await,
-        Action::Commit(commit) => one::commit(commit, files, context).await,
+        Action::Attach(attach) => single_container::attach(attach, files, context).await,
+        Action::Commit(commit) => single_container::commit(commit, files, context).await,
         Action::Events(events) => events::run(events, files, context).await,
-        Action::Stats(stats) => each::stats(stats, files, context).await,
+        Action::Stats(stats) => per_container::stats(stats, files, context).await,
         Action::Volumes(volumes) => volumes::run(volumes, files, context).await,
         Action::Wait(wait) => wait::run(wait, files, context).await,
         Action::Rm(rm) => rm::run(rm, files, context).await,
-        Action::Cp(copy) => each::copy(copy, files, context).await,
-        Action::Top(services) => each::top(services, files, context).await,
-        Action::Port(port) => each::port(port, files, context).await,
-        Action::Images(images) => each::images(images, files, context).await,
-        Action::Kill(kill) => each::kill(kill, files, context).await,
-        Action::Pause(services) => each::pause(services, files, context).await,
-        Action::Unpause(services) => each::unpause(services, files, context).await,
+        Action::Cp(copy) => per_container::copy(copy, files, context).await,
+        Action::Top(services) => per_container::top(services, files, context).await,
+        Action::Port(port) => per_container::port(port, files, context).await,
+        Action::Images(images) => per_container::images(images, files, context).await,
+        Action::Kill(kill) => per_container::kill(kill, files, context).await,
+        Action::Pause(services) => per_container::pause(services, files, context).await,
+        Action::Unpause(services) => per_container::unpause(services, files, context).await,
         Action::Version(version) => version.print(),
         Action::Run(arguments) => run::run(*arguments, files, context).await,
         Action::Stop(arguments) => stop::stop(arguments, files, context).await,

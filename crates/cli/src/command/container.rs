@@ -50,7 +50,7 @@ pub enum Container {
     /// Export a container's filesystem as a tar archive
     Export(export::Arguments),
     /// Display detailed information on one or more containers
-    Inspect(inspect::Typed),
+    Inspect(inspect::KindArgs),
     /// Kill one or more running containers
     Kill(kill::Arguments),
     /// Fetch the logs of a container
@@ -109,7 +109,9 @@ impl Container {
             Container::Ls(arguments) => ps::run(arguments, context).await,
             Container::Pause(arguments) => pause::run(arguments, context).await,
             Container::Port(arguments) => port::run(arguments, context).await,
-            Container::Prune(arguments) => prune::run(arguments, prune::What::Containers, context).await,
+            Container::Prune(arguments) => {
+                prune::run(arguments, prune::PruneTarget::Containers, context).await
+            }
             Container::Rename(arguments) => rename::run(arguments, context).await,
             Container::Restart(arguments) => restart::run(arguments, context).await,
             Container::Rm(arguments) => rm::run(arguments, context).await,

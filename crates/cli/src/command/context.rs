@@ -4,7 +4,7 @@ mod change;
 mod list;
 
 use crate::auth::{self, ConfigFile};
-use crate::endpoint::{self, Choice, DEFAULT, archive};
+use crate::endpoint::{self, DEFAULT, EndpointOptions, archive};
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Subcommand;
@@ -58,7 +58,7 @@ pub enum Contexts {
 
 impl Contexts {
     /// Runs the command.
-    pub fn run(self, choice: &Choice) -> Result<()> {
+    pub fn run(self, choice: &EndpointOptions) -> Result<()> {
         match self {
             Contexts::Create(arguments) => change::create(&arguments, choice),
             Contexts::Export { context, file } => export(&context, file, choice),
@@ -87,12 +87,12 @@ impl Contexts {
 }
 
 /// Prints the name for scripts, and a sentence for people.
-fn done(act: &str, name: &str) {
+fn done(operation: &str, name: &str) {
     table::line(name);
-    eprintln!("Successfully {act} context {name:?}");
+    eprintln!("Successfully {operation} context {name:?}");
 }
 
-fn export(name: &str, file: Option<PathBuf>, choice: &Choice) -> Result<()> {
+fn export(name: &str, file: Option<PathBuf>, choice: &EndpointOptions) -> Result<()> {
     let packed = archive::pack(&choice.entry(name)?).map_err(Error::io(format!("pack context {name:?}")))?;
     let file = file.unwrap_or_else(|| format!("{name}.dockercontext").into());
     if file == Path::new("-") {
@@ -113,7 +113,7 @@ fn export(name: &str, file: Option<PathBuf>, choice: &Choice) -> Result<()> {
     Ok(())
 }
 
-fn import(name: &str, file: &Path, choice: &Choice) -> Result<()> {
+fn import(name: &str, file: &Path, choice: &EndpointOptions) -> Result<()> {
     let read = match file.to_str() {
         Some("-") => archive::unpack(std::io::stdin()),
         _ => std::fs::File::open(file).and_then(archive::unpack),
@@ -125,9 +125,9 @@ fn import(name: &str, file: &Path, choice: &Choice) -> Result<()> {
     Ok(())
 }
 
-fn remove(name: &str, force: bool, choice: &Choice) -> Result<()> {
-    let mut config = ConfigFile::read(&choice.config_folder)?;
-    let is_configured = config.setting(endpoint::SETTING) == Some(name);
+fn remove(name: &str, force: bool, choice: &EndpointOptions) -> Result<()> {
+    let mut config = ConfigFile::read(&choice.config_dir)?;
+    let is_configured = config.setting(endpoint::CURRENT_CONTEXT_KEY) == Some(name);
     let refusal = match () {
         () if name == DEFAULT => Some("cannot be removed"),
         () if force => None,
@@ -139,17 +139,17 @@ fn remove(name: &str, force: bool, choice: &Choice) -> Result<()> {
         return Err(Error::invalid(format!("context {name:?} {refusal}")));
     }
     if is_configured {
-        config.set(endpoint::SETTING, None)?;
+        config.set(endpoint::CURRENT_CONTEXT_KEY, None)?;
     }
     choice.store().remove(name)?;
     table::line(name);
     Ok(())
 }
 
-fn switch(name: &str, choice: &Choice) -> Result<()> {
+fn switch(name: &str, choice: &EndpointOptions) -> Result<()> {
     choice.entry(name)?;
-    ConfigFile::read(&choice.config_folder)?
-        .set(endpoint::SETTING, Some(name).filter(|name| *name != DEFAULT))?;
+    ConfigFile::read(&choice.config_dir)?
+        .set(endpoint::CURRENT_CONTEXT_KEY, Some(name).filter(|name| *name != DEFAULT))?;
     table::line(name);
     eprintln!("Current context is now {name:?}");
     if choice.current() != name {

@@ -14,7 +14,7 @@ use crate::client::Call;
 use crate::command::compose::releases::Origin;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use recipe::Recipe;
@@ -25,13 +25,13 @@ use std::path::{Path, PathBuf};
 /// The service of an application without a Compose file.
 const SERVICE: &str = "web";
 /// Names under which `gantry up` finds a Compose file.
-const COMPOSE: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 pub use source::{Source, sources};
 
 /// The Compose file of a folder.
-pub fn compose_file(folder: &Path) -> Option<PathBuf> {
-    COMPOSE.iter().map(|name| folder.join(name)).find(|file| file.is_file())
+pub fn compose_file(dir: &Path) -> Option<PathBuf> {
+    COMPOSE_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file())
 }
 
 /// Arguments.
@@ -65,11 +65,11 @@ pub struct Arguments {
 
 /// Builds the source and runs it.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    if let Some(folder) = &arguments.receive {
-        return receive::prepare(folder, &arguments, context);
+    if let Some(dir) = &arguments.receive {
+        return receive::prepare(dir, &arguments, context);
     }
     let source = Source::find(&arguments.source, arguments.name.as_deref())?;
-    let has_file = compose_file(&source.folder).is_some();
+    let has_file = compose_file(&source.dir).is_some();
     let origin = Origin { text: source.origin.clone(), has_made_file: !has_file };
     if has_file && !arguments.show_dockerfile {
         let alone = [
@@ -80,10 +80,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if let Some((flag, _)) = alone.iter().find(|(_, is_given)| *is_given) {
             return Err(Error::invalid(format!("{flag}: this source has a Compose file, which says that")));
         }
-        let files = Files::of_folder(&source.folder, source.name);
+        let files = Files::of_dir(&source.dir, source.name);
         return up::deploy_source(files, arguments.quiet, origin, context).await;
     }
-    let recipe = Recipe::find(&source.folder)?;
+    let recipe = Recipe::find(&source.dir)?;
     if arguments.show_dockerfile {
         table::out(&recipe.dockerfile);
         return Ok(());
@@ -91,7 +91,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if !arguments.quiet {
         eprintln!("{}: {}", source.name, recipe.kind);
     }
-    for name in recipe.copied_secrets(&source.folder) {
+    for name in recipe.copied_secrets(&source.dir) {
         eprintln!(
             "WARNING: the Dockerfile copies {name} with the whole folder. Name it in .dockerignore to keep it out of the image"
         );
@@ -103,7 +103,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let file = project(&arguments, &source, &recipe)?;
     let files = Files::of_file(file.path(), source.name.clone());
     up::deploy_source(files, arguments.quiet, origin, context).await?;
-    tell_address(&source.name, context).await
+    report_address(&source.name, context).await
 }
 
 /// The port at which the application answers already. It keeps it.
@@ -142,7 +142,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         environment.insert(name.to_owned(), value.replace('$', "$$").into());
     }
-    let mut build = json!({"context": source.folder});
+    let mut build = json!({"context": source.dir});
     if !recipe.is_own {
         build["dockerfile_inline"] = recipe.dockerfile.replace('$', "$$").into();
     }
@@ -155,7 +155,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
         "init": true,
     });
     let text = json!({"services": {SERVICE: service}}).to_string();
-    let failed = |act| Error::io(act);
+    let failed = |operation| Error::io(operation);
     let mut file =
         tempfile::Builder::new().suffix(".yaml").tempfile().map_err(failed("make a Compose file"))?;
     file.write_all(text.as_bytes()).map_err(failed("write a Compose file"))?;
@@ -163,7 +163,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
 }
 
 /// Tells where the application answers.
-async fn tell_address(name: &str, context: &Context) -> Result<()> {
+async fn report_address(name: &str, context: &Context) -> Result<()> {
     let service: Value = context.client.json(Call::get(format!("/services/{name}_{SERVICE}"))).await?;
     let node = ports::host(context).await?;
     for port in service.list("Endpoint.Ports") {
@@ -174,9 +174,9 @@ async fn tell_address(name: &str, context: &Context) -> Result<()> {
 
 /// The name of the application that `gantry deploy` makes of the current folder, if no Compose file describes it.
 pub fn name_here(files: &[String]) -> Option<String> {
-    let folder = std::env::current_dir().ok().filter(|_| files.is_empty())?;
-    Recipe::find(&folder).ok()?;
-    Some(name_of(&folder)).filter(|name| !name.is_empty())
+    let dir = std::env::current_dir().ok().filter(|_| files.is_empty())?;
+    Recipe::find(&dir).ok()?;
+    Some(name_of(&dir)).filter(|name| !name.is_empty())
 }
 
 /// The name of an application from that of a folder or repository.
@@ -194,10 +194,10 @@ mod tests {
 
     #[test]
     fn the_port_leads_to_where_the_program_is_told_to_listen() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("Dockerfile"), "FROM a").unwrap();
-        let source = Source::find(&folder.path().display().to_string(), Some("app")).unwrap();
-        let recipe = Recipe::find(&source.folder).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("Dockerfile"), "FROM a").unwrap();
+        let source = Source::find(&dir.path().display().to_string(), Some("app")).unwrap();
+        let recipe = Recipe::find(&source.dir).unwrap();
         for (words, target) in
             [("-q", 8080), ("-e PORT=90", 90), ("-e PORT=90 -p 1", 90), ("-e PORT=90 -p 1:2", 2)]
         {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_application_is_called_like_its_folder() {
+    fn an_application_is_called_like_its_directory() {
         for (path, name) in [("/home/me/My.Shop", "myshop"), ("shop.git", "shop"), ("_x", "x"), ("/", "")] {
             assert_eq!(name_of(Path::new(path)), name, "{path}");
         }

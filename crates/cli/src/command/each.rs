@@ -5,10 +5,13 @@ use crate::error::{Error, Result};
 use crate::table;
 
 /// Runs `act` for each operand and prints what it returns.
-pub async fn each(operands: &[String], act: impl AsyncFn(&str) -> Result<Option<String>>) -> Result<()> {
+pub async fn each(
+    operands: &[String],
+    operation: impl AsyncFn(&str) -> Result<Option<String>>,
+) -> Result<()> {
     let mut failed = 0;
     for operand in operands {
-        match act(operand).await {
+        match operation(operand).await {
             Ok(Some(text)) => table::line(&text),
             Ok(None) => {}
             Err(error) => {

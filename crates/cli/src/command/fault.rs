@@ -7,7 +7,7 @@ mod list;
 mod report;
 
 use crate::client::{Call, Query, segment};
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Subcommand;
@@ -21,7 +21,7 @@ pub enum Fault {
     /// Create a fault, which begins at once and ends by itself
     Create(create::Arguments),
     /// Display detailed information on one or more faults
-    Inspect(Typed),
+    Inspect(KindArgs),
     /// List faults
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
@@ -80,16 +80,20 @@ pub async fn follow_file(
         wanted.iter().filter(|new| known.iter().all(|old| old.spec != **new)).collect();
     // A mistake in a changed fault must not end the old one. Names are looked at last.
     for new in &new {
-        match context.client.act(Call::post(FAULTS).query(Query::new().flag("check", true)).json(new)).await {
+        match context
+            .client
+            .execute(Call::post(FAULTS).query(Query::new().flag("check", true)).json(new))
+            .await
+        {
             Err(Error::Daemon { status: 409, .. }) if known.iter().any(|old| old.spec.name == new.name) => {}
             other => other?,
         }
     }
     for old in known.iter().filter(|old| !wanted.contains(&old.spec)) {
-        context.client.act(Call::delete(path(old.id.as_str(), ""))).await?;
+        context.client.execute(Call::delete(path(old.id.as_str(), ""))).await?;
     }
     for new in new {
-        context.client.act(Call::post(FAULTS).json(new)).await?;
+        context.client.execute(Call::post(FAULTS).json(new)).await?;
         if !is_quiet {
             eprintln!("The fault {0} begins. `gantry fault report {0}` tells what it does.", new.name);
         }

@@ -33,7 +33,7 @@ pub enum Image {
     /// Import the contents from a tarball to create a filesystem image
     Import(import::Arguments),
     /// Display detailed information on one or more images
-    Inspect(inspect::Typed),
+    Inspect(inspect::KindArgs),
     /// Load an image from a tar archive or STDIN
     Load(load::Arguments),
     /// List images
@@ -66,7 +66,7 @@ impl Image {
             Image::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Image, context).await,
             Image::Load(arguments) => load::run(arguments, context).await,
             Image::Ls(arguments) => list::run(arguments, context).await,
-            Image::Prune(arguments) => prune::run(arguments, prune::What::Images, context).await,
+            Image::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Images, context).await,
             Image::Pull(arguments) => pull::run(arguments, context).await,
             Image::Push(arguments) => push::run(arguments, context).await,
             Image::Rm(arguments) => rm::run(arguments, context).await,

@@ -29,7 +29,7 @@ pub struct Arguments {
 
 /// Arguments of `gantry KIND inspect`.
 #[derive(Debug, Args)]
-pub struct Typed {
+pub struct KindArgs {
     /// Format output: 'json' or a Go template
     #[arg(short, long)]
     pub format: Option<String>,
@@ -106,13 +106,13 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         Kind::Plugin => Call::get(format!("/plugins/{}/json", image_path(name))),
         Kind::Node if name == "self" => {
             let info: Value = context.client.get("/info").await?;
-            let id = crate::json::At::text(&info, "Swarm.NodeID").to_owned();
+            let id = crate::json::JsonPath::text(&info, "Swarm.NodeID").to_owned();
             Call::get(format!("/nodes/{}", segment(if id.is_empty() { name } else { &id })))
         }
         Kind::Node => Call::get(format!("/nodes/{}", segment(name))),
         Kind::Service => Call::get(format!("/services/{}", segment(name))),
         Kind::Job => Call::get(super::job::path(name, "")),
-        Kind::Class => Call::get(super::class::path(name)),
+        Kind::Class => Call::get(super::qos_class::path(name)),
         Kind::Quota => Call::get(super::quota::QUOTAS.path(name)),
         Kind::Maintenance => Call::get(super::maintenance::WINDOWS.path(name)),
         Kind::Fault => Call::get(super::fault::path(name, "")),
@@ -163,7 +163,7 @@ async fn first_of(kinds: &[Kind], name: &str, size: bool, context: &Context) -> 
 }
 
 /// `gantry KIND inspect`.
-pub async fn typed(arguments: Typed, kind: Kind, context: &Context) -> Result<()> {
+pub async fn typed(arguments: KindArgs, kind: Kind, context: &Context) -> Result<()> {
     let mut found = Vec::new();
     let mut missing = Vec::new();
     for name in &arguments.names {

@@ -12,7 +12,7 @@ mod settings;
 mod update;
 
 use crate::client::segment;
-use crate::command::inspect::Typed;
+use crate::command::inspect::KindArgs;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
@@ -31,7 +31,7 @@ pub enum Job {
     /// List the runs of a job, or the attempts of one run
     History(history::Arguments),
     /// Display detailed information on one or more jobs
-    Inspect(Typed),
+    Inspect(KindArgs),
     /// Fetch the log of a run
     Logs(logs::Arguments),
     /// List jobs

@@ -1,11 +1,11 @@
 //! `gantry maintenance …`
 
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::job::local;
 use crate::command::settings::{Collection, Listing};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table::List;
 use crate::units;
 use clap::{Args, Subcommand};
@@ -21,7 +21,7 @@ pub enum Maintenance {
     /// Plan a window: its nodes are drained in time, and come back by themselves
     Create(Arguments),
     /// Display detailed information on one or more windows
-    Inspect(Typed),
+    Inspect(KindArgs),
     /// List windows
     #[command(visible_alias = "list")]
     Ls(Listing),

@@ -12,22 +12,21 @@ pub struct Arguments {
     #[arg(long)]
     date: String,
     /// Folder, which must exist
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// Writes `gantry.1`, `gantry-run.1`, `gantry-container-ls.1` and so on.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut command = App::command();
     command.build();
-    write(&command, arguments)
-        .map_err(Error::io(format!("write man pages into {}", arguments.folder.display())))
+    write(&command, arguments).map_err(Error::io(format!("write man pages into {}", arguments.dir.display())))
 }
 
 fn write(command: &clap::Command, arguments: &Arguments) -> std::io::Result<()> {
     let page = clap_mangen::Man::new(command.clone()).date(&arguments.date);
     page.source(concat!("Gantry ", env!("CARGO_PKG_VERSION")))
         .manual("Gantry Manual")
-        .generate_to(&arguments.folder)?;
+        .generate_to(&arguments.dir)?;
     command
         .get_subcommands()
         .filter(|below| !below.is_hide_set())

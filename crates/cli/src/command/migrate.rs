@@ -4,7 +4,7 @@ use super::prompt;
 use crate::client::{Call, Query, frames::Documents};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::{self, Show};
+use crate::progress::{self, ProgressOutput};
 use crate::{table, terminal, units};
 use clap::{Args, ValueEnum};
 use gantry_api::migration::{Phase, Plan, Request, Status};
@@ -12,7 +12,7 @@ use gantry_model::secret::DataSpec;
 use std::path::{Path, PathBuf};
 
 const PATH: &str = "/gantry/migration";
-const ENDS: &str = "`gantry migrate --back` gives everything back to Docker.\n\
+const NEXT_STEPS_HINT: &str = "`gantry migrate --back` gives everything back to Docker.\n\
     `gantry migrate --finish` frees Docker's room on the disk, when you are sure. Don't purge Docker's package before that.";
 
 /// Arguments.
@@ -187,13 +187,13 @@ async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
         return Err(Error::Exit(1));
     }
     follow(Call::post(PATH).json(&request), context).await?;
-    table::line(ENDS);
+    table::line(NEXT_STEPS_HINT);
     Ok(())
 }
 
 async fn follow(call: Call, context: &Context) -> Result<()> {
     let documents = Documents::new(context.client.send_unversioned(call).await?.into_body());
-    progress::follow(documents, Show::Stdout, |_| {}).await
+    progress::follow(documents, ProgressOutput::Stdout, |_| {}).await
 }
 
 fn json(value: &impl serde::Serialize) -> String {
@@ -245,7 +245,9 @@ fn describe(status: Option<&Status>) -> String {
         Phase::Switching => {
             format!("Gantry is taking over {things} from the Docker in {root}, since {since}.")
         }
-        Phase::Switched => format!("Gantry took over {things} from the Docker in {root} at {since}.\n{ENDS}"),
+        Phase::Switched => {
+            format!("Gantry took over {things} from the Docker in {root} at {since}.\n{NEXT_STEPS_HINT}")
+        }
         Phase::Returning => format!("Gantry is giving {things} back to the Docker in {root}, since {since}."),
         Phase::Finishing => format!("Gantry is removing what Docker has left in {root}, since {since}."),
         Phase::Finished => format!("The migration from the Docker in {root} was finished at {since}."),

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::Value;

@@ -21,7 +21,7 @@ pub enum Network {
     /// Disconnect a container from a network
     Disconnect(disconnect::Arguments),
     /// Display detailed information on one or more networks
-    Inspect(inspect::Typed),
+    Inspect(inspect::KindArgs),
     /// List networks
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
@@ -41,7 +41,7 @@ impl Network {
             Network::Disconnect(arguments) => disconnect::run(arguments, context).await,
             Network::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Network, context).await,
             Network::Ls(arguments) => list::run(arguments, context).await,
-            Network::Prune(arguments) => prune::run(arguments, prune::What::Networks, context).await,
+            Network::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Networks, context).await,
             Network::Rm(arguments) => rm::run(arguments, context).await,
         }
     }

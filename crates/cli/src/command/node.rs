@@ -18,7 +18,7 @@ pub enum Node {
     /// Demote one or more nodes from manager in the swarm
     Demote(role::Arguments),
     /// Display detailed information on one or more nodes
-    Inspect(crate::command::inspect::Typed),
+    Inspect(crate::command::inspect::KindArgs),
     /// List nodes in the swarm
     #[command(visible_alias = "list")]
     Ls(list::Arguments),

@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::playground::{self, Options, Playground};
-use crate::table::{self, List, Shape};
+use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 
 /// Arguments.
@@ -111,5 +111,5 @@ fn status(arguments: &Status) -> Result<()> {
             ("Data", report.node.data.display().to_string()),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: false })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })
 }

@@ -9,7 +9,7 @@ use crate::command::each::each;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::Result;
-use crate::progress::{self, Show};
+use crate::progress::{self, ProgressOutput};
 use crate::table;
 use clap::Subcommand;
 
@@ -35,7 +35,7 @@ pub enum Plugin {
         plugin: String,
     },
     /// Display detailed information on one or more plugins
-    Inspect(inspect::Typed),
+    Inspect(inspect::KindArgs),
     /// Install a plugin from a registry
     Install(install::Install),
     /// List plugins
@@ -78,7 +78,7 @@ async fn enable(name: &str, timeout: u32, context: &Context) -> Result<()> {
 }
 
 async fn set(name: &str, settings: &[String], context: &Context) -> Result<()> {
-    context.client.act(Call::post(path(name, "/set")).json(&settings)).await
+    context.client.execute(Call::post(path(name, "/set")).json(&settings)).await
 }
 
 /// Adds the credentials for the registry of a name.
@@ -87,7 +87,12 @@ fn signed_in(call: Call, name: &str, context: &Context) -> Result<Call> {
 }
 
 async fn transfer(call: Call, context: &Context) -> Result<()> {
-    progress::follow(Documents::new(context.client.send(call).await?.into_body()), Show::Stdout, |_| {}).await
+    progress::follow(
+        Documents::new(context.client.send(call).await?.into_body()),
+        ProgressOutput::Stdout,
+        |_| {},
+    )
+    .await
 }
 
 impl Plugin {
@@ -113,7 +118,7 @@ impl Plugin {
                 each(&plugins, async |name| {
                     context
                         .client
-                        .act(Call::delete(path(name, "")).query(Query::new().flag("force", force)))
+                        .execute(Call::delete(path(name, "")).query(Query::new().flag("force", force)))
                         .await?;
                     Ok(Some(name.to_owned()))
                 })

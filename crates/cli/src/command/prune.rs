@@ -4,7 +4,7 @@ use crate::client::{Call, Query};
 use crate::command::prompt;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use crate::units;
 use clap::Args;
@@ -51,14 +51,14 @@ pub struct WithStorage {
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
-    room: Room,
+    room: CacheLimits,
     #[command(flatten)]
     common: Common,
 }
 
 /// How much of the build cache stays.
 #[derive(Debug, Default, Args)]
-struct Room {
+struct CacheLimits {
     /// Amount of disk space always allowed to keep for cache
     #[arg(long, visible_alias = "keep-storage", value_name = "BYTES")]
     reserved_space: Option<String>,
@@ -75,25 +75,25 @@ struct Room {
 pub struct Request {
     all: bool,
     volumes: bool,
-    room: Room,
+    room: CacheLimits,
     common: Common,
 }
 
 impl From<Common> for Request {
     fn from(common: Common) -> Self {
-        Self { all: false, volumes: false, room: Room::default(), common }
+        Self { all: false, volumes: false, room: CacheLimits::default(), common }
     }
 }
 
 impl From<WithAll> for Request {
     fn from(WithAll { all, common }: WithAll) -> Self {
-        Self { all, volumes: false, room: Room::default(), common }
+        Self { all, volumes: false, room: CacheLimits::default(), common }
     }
 }
 
 impl From<WithVolumes> for Request {
     fn from(WithVolumes { all, volumes, common }: WithVolumes) -> Self {
-        Self { all, volumes, room: Room::default(), common }
+        Self { all, volumes, room: CacheLimits::default(), common }
     }
 }
 
@@ -105,7 +105,7 @@ impl From<WithStorage> for Request {
 
 /// What is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum What {
+pub enum PruneTarget {
     /// Stopped containers.
     Containers,
     /// Unused images.
@@ -120,25 +120,25 @@ pub enum What {
     System,
 }
 
-fn warning(what: What, request: &Request) -> String {
+fn warning(what: PruneTarget, request: &Request) -> String {
     let text = match (what, request.all) {
-        (What::Containers, _) => "WARNING! This will remove all stopped containers.",
-        (What::Images, false) => "WARNING! This will remove all dangling images.",
-        (What::Images, true) => {
+        (PruneTarget::Containers, _) => "WARNING! This will remove all stopped containers.",
+        (PruneTarget::Images, false) => "WARNING! This will remove all dangling images.",
+        (PruneTarget::Images, true) => {
             "WARNING! This will remove all images without at least one container associated to them."
         }
-        (What::Networks, _) => {
+        (PruneTarget::Networks, _) => {
             "WARNING! This will remove all custom networks not used by at least one container."
         }
-        (What::Volumes, false) => {
+        (PruneTarget::Volumes, false) => {
             "WARNING! This will remove anonymous local volumes not used by at least one container."
         }
-        (What::Volumes, true) => {
+        (PruneTarget::Volumes, true) => {
             "WARNING! This will remove all local volumes not used by at least one container."
         }
-        (What::BuildCache, false) => "WARNING! This will remove all dangling build cache.",
-        (What::BuildCache, true) => "WARNING! This will remove all build cache.",
-        (What::System, _) => {
+        (PruneTarget::BuildCache, false) => "WARNING! This will remove all dangling build cache.",
+        (PruneTarget::BuildCache, true) => "WARNING! This will remove all build cache.",
+        (PruneTarget::System, _) => {
             let volumes = if request.volumes {
                 "\n  - all anonymous volumes not used by at least one container"
             } else {
@@ -159,7 +159,7 @@ fn warning(what: What, request: &Request) -> String {
 }
 
 /// Asks and removes.
-pub async fn run(request: impl Into<Request>, what: What, context: &Context) -> Result<()> {
+pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Context) -> Result<()> {
     let request = request.into();
     if !request.common.force && !prompt::confirmed(&warning(what, &request))? {
         println!("Total reclaimed space: 0B");
@@ -168,13 +168,14 @@ pub async fn run(request: impl Into<Request>, what: What, context: &Context) -> 
     let mut reclaimed = 0;
     // The build cache has no labels, so a filter by label keeps all of it.
     let is_by_label = request.common.filter.iter().any(|filter| filter.starts_with("label"));
-    let is_meant = |step: &&Step| what != What::System || step.what != What::BuildCache || !is_by_label;
+    let is_meant =
+        |step: &&Step| what != PruneTarget::System || step.what != PruneTarget::BuildCache || !is_by_label;
     for step in steps(what, request.volumes).iter().filter(is_meant) {
         let answer: Value = context.client.json(Call::post(step.path).query(query(*step, &request)?)).await?;
         reclaimed += answer.int("SpaceReclaimed");
         table::out(&report(*step, &answer));
     }
-    if what != What::Networks {
+    if what != PruneTarget::Networks {
         table::line(&format!("Total reclaimed space: {}", units::size4(reclaimed)));
     }
     Ok(())
@@ -182,46 +183,54 @@ pub async fn run(request: impl Into<Request>, what: What, context: &Context) -> 
 
 #[derive(Debug, Clone, Copy)]
 struct Step {
-    what: What,
+    what: PruneTarget,
     path: &'static str,
     field: &'static str,
     head: &'static str,
 }
 
 const CONTAINERS: Step = Step {
-    what: What::Containers,
+    what: PruneTarget::Containers,
     path: "/containers/prune",
     field: "ContainersDeleted",
     head: "Deleted Containers:",
 };
 const NETWORKS: Step = Step {
-    what: What::Networks,
+    what: PruneTarget::Networks,
     path: "/networks/prune",
     field: "NetworksDeleted",
     head: "Deleted Networks:",
 };
-const VOLUMES: Step =
-    Step { what: What::Volumes, path: "/volumes/prune", field: "VolumesDeleted", head: "Deleted Volumes:" };
-const IMAGES: Step =
-    Step { what: What::Images, path: "/images/prune", field: "ImagesDeleted", head: "Deleted Images:" };
+const VOLUMES: Step = Step {
+    what: PruneTarget::Volumes,
+    path: "/volumes/prune",
+    field: "VolumesDeleted",
+    head: "Deleted Volumes:",
+};
+const IMAGES: Step = Step {
+    what: PruneTarget::Images,
+    path: "/images/prune",
+    field: "ImagesDeleted",
+    head: "Deleted Images:",
+};
 
 const BUILD_CACHE: Step = Step {
-    what: What::BuildCache,
+    what: PruneTarget::BuildCache,
     path: "/build/prune",
     field: "CachesDeleted",
     head: "Deleted build cache objects:",
 };
 
 /// Containers go first, because they use all the others.
-fn steps(what: What, volumes: bool) -> &'static [Step] {
+fn steps(what: PruneTarget, volumes: bool) -> &'static [Step] {
     match what {
-        What::Containers => &[CONTAINERS],
-        What::Images => &[IMAGES],
-        What::Networks => &[NETWORKS],
-        What::Volumes => &[VOLUMES],
-        What::BuildCache => &[BUILD_CACHE],
-        What::System if volumes => &[CONTAINERS, NETWORKS, VOLUMES, IMAGES, BUILD_CACHE],
-        What::System => &[CONTAINERS, NETWORKS, IMAGES, BUILD_CACHE],
+        PruneTarget::Containers => &[CONTAINERS],
+        PruneTarget::Images => &[IMAGES],
+        PruneTarget::Networks => &[NETWORKS],
+        PruneTarget::Volumes => &[VOLUMES],
+        PruneTarget::BuildCache => &[BUILD_CACHE],
+        PruneTarget::System if volumes => &[CONTAINERS, NETWORKS, VOLUMES, IMAGES, BUILD_CACHE],
+        PruneTarget::System => &[CONTAINERS, NETWORKS, IMAGES, BUILD_CACHE],
     }
 }
 
@@ -229,16 +238,16 @@ fn query(step: Step, request: &Request) -> Result<Query> {
     let mut filters = request.common.filter.clone();
     let mut query = Query::new();
     match step.what {
-        What::Images => filters.push(format!("dangling={}", !request.all)),
-        What::Volumes => {
+        PruneTarget::Images => filters.push(format!("dangling={}", !request.all)),
+        PruneTarget::Volumes => {
             // Volumes have no age: Docker refuses `until` for them.
             filters.retain(|filter| !filter.starts_with("until="));
             if request.all {
                 filters.push("all=true".to_owned());
             }
         }
-        What::BuildCache => {
-            let Room { reserved_space, max_used_space, min_free_space } = &request.room;
+        PruneTarget::BuildCache => {
+            let CacheLimits { reserved_space, max_used_space, min_free_space } = &request.room;
             query = query.flag("all", request.all);
             // Older daemons know the first only by this name.
             for (name, size) in [
@@ -275,7 +284,7 @@ mod tests {
     #[test]
     fn the_build_cache_keeps_some_storage() {
         let common = Common { filter: vec!["until=1h".into()], force: true };
-        let room = Room { reserved_space: Some("1k".into()), ..Room::default() };
+        let room = CacheLimits { reserved_space: Some("1k".into()), ..CacheLimits::default() };
         let request = WithStorage { all: true, room, common }.into();
         let query = format!("{:?}", query(BUILD_CACHE, &request).unwrap());
         assert!(query.contains(r#"("all", "1"), ("keep-storage", "1024")"#), "{query}");

@@ -1,10 +1,10 @@
 //! `gantry quota …`
 
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::settings::{Collection, Listing};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table::List;
 use crate::units;
 use clap::{Args, Subcommand};
@@ -17,7 +17,7 @@ pub const QUOTAS: Collection = Collection("/gantry/quotas");
 /// A column's field, the API's figure, and how that is written.
 type Figure = (&'static str, &'static str, fn(i64) -> String);
 
-const FIGURES: [Figure; 4] = [
+const METRICS: [Figure; 4] = [
     ("CPU", "NanoCPUs", |nanos| (nanos as f64 / 1e9).to_string()),
     ("Memory", "MemoryBytes", units::bytes),
     ("Storage", "StorageBytes", units::bytes),
@@ -30,7 +30,7 @@ pub enum Quota {
     /// Limit the services and jobs with the label gantry.owner=OWNER
     Create(Arguments),
     /// Display detailed information on one or more owners
-    Inspect(Typed),
+    Inspect(KindArgs),
     /// List owners: what they use, and their limits
     #[command(visible_alias = "list")]
     Ls(Listing),
@@ -86,7 +86,7 @@ impl Quota {
 /// What of an owner is outside its quota.
 fn warnings(standing: &Value) -> impl Iterator<Item = String> {
     let owner = standing.text("Name");
-    let above = FIGURES.into_iter().filter_map(move |(field, key, show)| {
+    let above = METRICS.into_iter().filter_map(move |(field, key, show)| {
         let (used, limit) = (standing.at("Used").int(key), standing.at("Limits").at(key).as_i64()?);
         let (field, text) = (field.to_lowercase(), format!("{} of {}", show(used), show(limit)));
         (used > limit).then(|| {
@@ -115,11 +115,11 @@ fn list(standings: &Value) -> List {
     ];
     let mut list = List::new(&columns, "Name");
     for standing in standings.list("") {
-        let figures = FIGURES.map(|(field, key, show)| {
+        let metrics = METRICS.map(|(field, key, show)| {
             let limit = standing.at("Limits").at(key).as_i64().map(|limit| format!(" / {}", show(limit)));
             (field, show(standing.at("Used").int(key)) + &limit.unwrap_or_default())
         });
-        list.push(figures.into_iter().chain([
+        list.push(metrics.into_iter().chain([
             ("Name", standing.text("Name").to_owned()),
             ("Weight", standing.int("Weight").to_string()),
             ("Share", format!("{:.0}%", standing.at("Share").as_f64().unwrap_or_default() * 100.0)),

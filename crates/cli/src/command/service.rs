@@ -31,7 +31,7 @@ pub enum Service {
     /// List the host names for which services answer
     Hosts(hosts::Arguments),
     /// Display detailed information on one or more services
-    Inspect(crate::command::inspect::Typed),
+    Inspect(crate::command::inspect::KindArgs),
     /// Fetch the logs of a service or task
     Logs(logs::Arguments),
     /// List services

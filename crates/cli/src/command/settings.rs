@@ -5,8 +5,8 @@ use crate::command::compose::project::ensure_cluster;
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{self, Shape};
+use crate::json::JsonPath;
+use crate::table::{self, ListOptions};
 use clap::Args;
 use http::Method;
 use serde::Serialize;
@@ -25,8 +25,8 @@ pub struct Listing {
 
 impl Listing {
     /// How the list is printed.
-    pub fn shape(&self) -> Shape<'_> {
-        Shape { format: self.format.as_deref(), quiet: self.quiet }
+    pub fn shape(&self) -> ListOptions<'_> {
+        ListOptions { format: self.format.as_deref(), quiet: self.quiet }
     }
 }
 
@@ -44,7 +44,7 @@ impl Collection {
     pub async fn create(self, name: &str, flags: &impl Serialize, context: &Context) -> Result<Value> {
         ensure_cluster(context).await?;
         let body = json!({"Name": name, "Settings": merged(&Value::Null, flags)});
-        context.client.act(Call::post(self.0).json(&body)).await?;
+        context.client.execute(Call::post(self.0).json(&body)).await?;
         table::line(name);
         context.client.get(self.path(name)).await
     }
@@ -53,7 +53,7 @@ impl Collection {
     pub async fn update(self, name: &str, flags: &impl Serialize, context: &Context) -> Result<Value> {
         let old: Value = context.client.get(self.path(name)).await?;
         let body = json!({"Settings": merged(old.at("Settings"), flags)});
-        context.client.act(Call::new(Method::PUT, self.path(name)).json(&body)).await?;
+        context.client.execute(Call::new(Method::PUT, self.path(name)).json(&body)).await?;
         table::line(name);
         context.client.get(self.path(name)).await
     }
@@ -61,7 +61,7 @@ impl Collection {
     /// Removes settings.
     pub async fn remove(self, names: &[String], context: &Context) -> Result<()> {
         each(names, async |name| {
-            context.client.act(Call::delete(self.path(name))).await.map(|()| Some(name.to_owned()))
+            context.client.execute(Call::delete(self.path(name))).await.map(|()| Some(name.to_owned()))
         })
         .await
     }

@@ -19,7 +19,7 @@ pub enum Volume {
     /// Create a volume
     Create(create::Arguments),
     /// Display detailed information on one or more volumes
-    Inspect(inspect::Typed),
+    Inspect(inspect::KindArgs),
     /// List volumes
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
@@ -40,7 +40,7 @@ impl Volume {
             Volume::Create(arguments) => create::run(arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,
-            Volume::Prune(arguments) => prune::run(arguments, prune::What::Volumes, context).await,
+            Volume::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Volumes, context).await,
             Volume::Restore(arguments) => restore::run(arguments, context).await,
             Volume::Rm(arguments) => rm::run(arguments, context).await,
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 /// 1 January 2025: certificates made before it would be wrong for every peer.
-const SANE: Duration = Duration::from_secs(1_735_689_600);
+const MIN_VALID_TIME: Duration = Duration::from_secs(1_735_689_600);
 const GIB: u64 = 1 << 30;
 
 /// All findings of this group.
@@ -25,7 +25,7 @@ pub fn not_root() -> Finding {
 
 fn clock() -> Finding {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    if since < SANE {
+    if since < MIN_VALID_TIME {
         return Finding::fail(
             "host clock",
             "it stands before 2025",
@@ -41,9 +41,9 @@ fn clock() -> Finding {
             "times in logs of different nodes do not compare; after a long drift certificates are refused",
             "run an NTP client (systemd-timesyncd, chrony)",
         ),
-        Err(why) => Finding::warn(
+        Err(reason) => Finding::warn(
             "host clock",
-            format!("ask the kernel: {why}"),
+            format!("ask the kernel: {reason}"),
             "its state is not known",
             "look at it by hand",
         ),
@@ -54,8 +54,8 @@ fn disk(data_root: &Path) -> Vec<Finding> {
     let place = data_root.ancestors().find(|p| p.is_dir()).unwrap_or(Path::new("/"));
     let stat = match rustix::fs::statvfs(place) {
         Ok(stat) => stat,
-        Err(why) => {
-            let what = format!("look at the disk under {}: {why}", place.display());
+        Err(reason) => {
+            let what = format!("look at the disk under {}: {reason}", place.display());
             return vec![Finding::fail(
                 "host disk",
                 what,

@@ -2,7 +2,7 @@
 
 use super::Finding;
 use gantry_linux::cgroup::{Hierarchies, Layout};
-use gantry_linux::mount::Detached;
+use gantry_linux::mount::DetachedMount;
 use gantry_model::error::chain;
 use std::path::Path;
 
@@ -70,29 +70,29 @@ fn namespaces() -> Vec<Finding> {
 /// Really mounts an overlay, without attaching it to any path.
 pub fn overlay(data_root: &Path) -> Finding {
     let place = data_root.ancestors().find(|p| p.is_dir()).unwrap_or(Path::new("/"));
-    let folder = place.join(format!(".gantry-doctor-{}", std::process::id()));
-    let outcome = try_overlay(&folder);
+    let dir = place.join(format!(".gantry-doctor-{}", std::process::id()));
+    let outcome = try_overlay(&dir);
     // If it is left behind, it is only an empty hidden folder. The finding matters more.
-    let _ = std::fs::remove_dir_all(&folder);
+    let _ = std::fs::remove_dir_all(&dir);
     match outcome {
         Ok(()) => {
             Finding::ok("kernel overlayfs", format!("mounts with upper and work on {}", place.display()))
         }
-        Err(why) => Finding::fail(
+        Err(reason) => Finding::fail(
             "kernel overlayfs",
-            why,
+            reason,
             "containers do not start: their root is an overlay",
             "put the data root on ext4, xfs or btrfs, and use a kernel with CONFIG_OVERLAY_FS",
         ),
     }
 }
 
-fn try_overlay(folder: &Path) -> std::result::Result<(), String> {
-    let (lower, upper, work) = (folder.join("lower"), folder.join("upper"), folder.join("work"));
+fn try_overlay(dir: &Path) -> std::result::Result<(), String> {
+    let (lower, upper, work) = (dir.join("lower"), dir.join("upper"), dir.join("work"));
     for path in [&lower, &upper, &work] {
         std::fs::create_dir_all(path).map_err(|e| format!("make {}: {e}", path.display()))?;
     }
-    Detached::overlay(&[lower], Some((&upper, &work)), false, false).map(drop).map_err(|e| chain(&e))
+    DetachedMount::overlay(&[lower], Some((&upper, &work)), false, false).map(drop).map_err(|e| chain(&e))
 }
 
 fn seccomp() -> Finding {
@@ -111,9 +111,9 @@ fn pidfd() -> Finding {
     let own = rustix::process::getpid().as_raw_nonzero().get();
     match gantry_linux::process::pidfd(own) {
         Ok(_) => Finding::ok("kernel pidfd", "pidfd_open works"),
-        Err(why) => Finding::fail(
+        Err(reason) => Finding::fail(
             "kernel pidfd",
-            why.to_string(),
+            reason.to_string(),
             "containers do not start",
             "use a kernel of 5.4 or newer, and no sandbox that hides pidfd_open(2)",
         ),
@@ -132,10 +132,10 @@ fn cgroups() -> Vec<Finding> {
                 remedy,
             )];
         }
-        Err(why) => {
+        Err(reason) => {
             return vec![Finding::fail(
                 "cgroups",
-                chain(&why),
+                chain(&reason),
                 "no limits, no stats, containers do not start",
                 remedy,
             )];

@@ -28,10 +28,10 @@ pub fn findings(daemon_runs: bool) -> Vec<Finding> {
 }
 
 /// Name, what it is for, and the try.
-type Try = (&'static str, &'static str, fn() -> Result<(), Error>);
+type Probe = (&'static str, &'static str, fn() -> Result<(), Error>);
 
 fn tries() -> Vec<Finding> {
-    let all: [Try; 4] = [
+    let all: [Probe; 4] = [
         ("network bridge", "networks between containers", || request(NewLink::new("doctor0", Kind::Bridge))),
         ("network veth", "every network but host and none", || {
             request(NewLink::new(
@@ -53,10 +53,10 @@ fn tries() -> Vec<Finding> {
     ];
     let netns = match NetNs::anonymous() {
         Ok(netns) => netns,
-        Err(why) => {
+        Err(reason) => {
             return vec![Finding::fail(
                 "network namespace",
-                chain(&why),
+                chain(&reason),
                 "containers get no network of their own",
                 "run this as root; use a kernel with CONFIG_NET_NS",
             )];
@@ -65,16 +65,16 @@ fn tries() -> Vec<Finding> {
     all.iter()
         .map(|(name, purpose, attempt)| match netns.run(attempt) {
             Ok(Ok(())) => Finding::ok(name, format!("works; for {purpose}")),
-            Ok(Err(why)) => lacks(name, purpose, &chain(&why)),
-            Err(why) => lacks(name, purpose, &chain(&why)),
+            Ok(Err(reason)) => lacks(name, purpose, &chain(&reason)),
+            Err(reason) => lacks(name, purpose, &chain(&reason)),
         })
         .collect()
 }
 
-fn lacks(name: &str, purpose: &str, why: &str) -> Finding {
+fn lacks(name: &str, purpose: &str, reason: &str) -> Finding {
     let remedy =
         "load the module (bridge, veth, vxlan, nf_tables with nft_chain_nat) or use a kernel that has it";
-    Finding::fail(name, why, &format!("not available: {purpose}"), remedy)
+    Finding::fail(name, reason, &format!("not available: {purpose}"), remedy)
 }
 
 fn request(link: NewLink<'_>) -> Result<(), Error> {
@@ -167,7 +167,9 @@ fn uplink() -> Finding {
             "containers reach nothing outside; the daemon cannot guess its address for a cluster",
             "add a default route, or give --advertise-addr to swarm init and join",
         ),
-        Err(why) => Finding::warn("network uplink", chain(&why), "its MTU is not known", "run this as root"),
+        Err(reason) => {
+            Finding::warn("network uplink", chain(&reason), "its MTU is not known", "run this as root")
+        }
     }
 }
 
@@ -176,13 +178,13 @@ fn ports() -> Vec<Finding> {
     let udp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 4789)).map(drop);
     let finding = |name: &str, port: &str, outcome: std::io::Result<()>, cost: &str| match outcome {
         Ok(()) => Finding::ok(name, format!("{port} is free")),
-        Err(why) if why.kind() == ErrorKind::AddrInUse => Finding::warn(
+        Err(reason) if reason.kind() == ErrorKind::AddrInUse => Finding::warn(
             name,
             format!("{port} is in use"),
             cost,
             "stop what listens there, or choose another port",
         ),
-        Err(why) => Finding::warn(name, format!("try {port}: {why}"), cost, "run this as root"),
+        Err(reason) => Finding::warn(name, format!("try {port}: {reason}"), cost, "run this as root"),
     };
     vec![
         finding(

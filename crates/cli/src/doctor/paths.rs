@@ -83,10 +83,10 @@ impl Daemon {
     pub fn findings(&self) -> Vec<Finding> {
         let info = match &self.info {
             Ok(info) => info,
-            Err(why) => {
+            Err(reason) => {
                 return vec![Finding::warn(
                     "daemon",
-                    why.clone(),
+                    reason.clone(),
                     "nothing runs here",
                     "start it: gantry daemon",
                 )];
@@ -189,7 +189,7 @@ fn text(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::Verdict;
+    use crate::doctor::Severity;
     use serde_json::json;
 
     #[test]
@@ -200,8 +200,8 @@ mod tests {
             json!({"ID": "b", "Description": {"Hostname": "two"}, "Status": {"State": "ready"}}),
         ];
         let found: Vec<Finding> = nodes.iter().flat_map(|n| node_findings(n, &nodes)).collect();
-        let seen: Vec<(&str, Verdict)> = found.iter().map(|f| (f.name.as_str(), f.verdict)).collect();
-        assert_eq!(seen, [("path one → two", Verdict::Fail), ("path two → one", Verdict::Ok)]);
+        let seen: Vec<(&str, Severity)> = found.iter().map(|f| (f.name.as_str(), f.verdict)).collect();
+        assert_eq!(seen, [("path one → two", Severity::Fail), ("path two → one", Severity::Ok)]);
         assert!(found[0].what.contains("4789"));
     }
 
@@ -217,9 +217,9 @@ mod tests {
         let found = of_alert(&alert("CertificateRefused")).expect("a finding");
         assert_eq!(
             (found.verdict, found.what.as_str(), found.remedy.as_str()),
-            (Verdict::Warn, "It is so.", "Do this")
+            (Severity::Warn, "It is so.", "Do this")
         );
-        assert_eq!(of_alert(&alert("FrontDoorClosed")).map(|found| found.verdict), Some(Verdict::Fail));
+        assert_eq!(of_alert(&alert("FrontDoorClosed")).map(|found| found.verdict), Some(Severity::Fail));
         assert!(of_alert(&alert("DiskFull")).is_none());
     }
 
@@ -229,6 +229,6 @@ mod tests {
             json!({"ID": "a", "Description": {"Hostname": "one"}, "Status": {"State": "down", "Message": "heartbeat failure"}}),
         ];
         let found = node_findings(&nodes[0], &nodes);
-        assert_eq!((found.len(), found[0].verdict), (1, Verdict::Fail));
+        assert_eq!((found.len(), found[0].verdict), (1, Severity::Fail));
     }
 }

@@ -4,7 +4,7 @@ use super::Finding;
 use gantry_linux::userns::subordinate;
 use std::path::PathBuf;
 
-const COST: &str = "a daemon without root does not start";
+const IMPACT: &str = "a daemon without root does not start";
 
 /// Where such a daemon keeps its data.
 pub fn data_root() -> PathBuf {
@@ -34,7 +34,7 @@ fn ids(path: &str) -> Finding {
     match ranges.iter().map(|(_, count)| u64::from(*count)).sum::<u64>() {
         0 => {
             let remedy = format!("let root add a line such as {name}:100000:65536");
-            Finding::fail("rootless ids", format!("{path} has none for {name}"), COST, &remedy)
+            Finding::fail("rootless ids", format!("{path} has none for {name}"), IMPACT, &remedy)
         }
         count => Finding::ok("rootless ids", format!("{count} in {path}")),
     }
@@ -47,7 +47,7 @@ fn namespaces() -> Finding {
         Some(name) => Finding::fail(
             "rootless namespaces",
             format!("{name} is 0"),
-            COST,
+            IMPACT,
             "let root raise it with sysctl",
         ),
         None => Finding::ok("rootless namespaces", "ordinary users may make them"),
@@ -55,11 +55,11 @@ fn namespaces() -> Finding {
 }
 
 fn program(name: &str, package: &str) -> Finding {
-    let (title, folders) = (format!("rootless {name}"), std::env::var_os("PATH").unwrap_or_default());
-    match std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file()) {
+    let (title, dirs) = (format!("rootless {name}"), std::env::var_os("PATH").unwrap_or_default());
+    match std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file()) {
         Some(path) => Finding::ok(&title, path.display().to_string()),
         None => {
-            Finding::fail(&title, "it is not in PATH", COST, &format!("install Debian's package {package}"))
+            Finding::fail(&title, "it is not in PATH", IMPACT, &format!("install Debian's package {package}"))
         }
     }
 }

@@ -4,7 +4,7 @@ use super::store::{Entry, META};
 use std::io::{self, Read};
 
 /// An archive comes from somebody else. Docker's client reads as much.
-const LARGEST: u64 = 10 << 20;
+const MAX_ARCHIVE_SIZE: u64 = 10 << 20;
 
 /// Packs a context.
 pub fn pack(entry: &Entry) -> io::Result<Vec<u8>> {
@@ -25,7 +25,7 @@ pub fn pack(entry: &Entry) -> io::Result<Vec<u8>> {
 /// Reads a context. It keeps the name that it had.
 pub fn unpack(input: impl Read) -> io::Result<Entry> {
     let mut bytes = Vec::new();
-    if input.take(LARGEST + 1).read_to_end(&mut bytes)? as u64 > LARGEST {
+    if input.take(MAX_ARCHIVE_SIZE + 1).read_to_end(&mut bytes)? as u64 > MAX_ARCHIVE_SIZE {
         return Err(io::Error::other("it has more than 10 MiB"));
     }
     if bytes.starts_with(b"PK\x03\x04") {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_file_of_an_archive_leaves_its_folder() {
+    fn no_file_of_an_archive_leaves_its_directory() {
         let mut entry = Entry::new("aa");
         entry.files.entry("xx".to_owned()).or_default().insert("key.pem".to_owned(), b"k".to_vec());
         let mut bytes = pack(&entry).unwrap();

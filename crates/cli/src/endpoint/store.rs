@@ -4,7 +4,7 @@
 use super::DEFAULT;
 use crate::auth;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_model::digest::Digest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -33,7 +33,7 @@ pub struct Entry {
 
 /// The files from which a context takes its TLS material.
 #[derive(Debug, Default)]
-pub struct Material {
+pub struct TlsFiles {
     /// The trust root.
     pub ca: Option<PathBuf>,
     /// The client's certificate and key.
@@ -72,7 +72,7 @@ impl Entry {
     }
 
     /// Gives it another daemon, and copies of the files.
-    pub fn point_at(&mut self, address: &str, skips_verification: bool, material: &Material) -> Result<()> {
+    pub fn point_at(&mut self, address: &str, skips_verification: bool, material: &TlsFiles) -> Result<()> {
         let (cert, key) = material.identity.clone().unzip();
         let mut files = BTreeMap::new();
         for (name, path) in [("ca.pem", material.ca.clone()), ("cert.pem", cert), ("key.pem", key)] {
@@ -103,28 +103,28 @@ pub struct Store(PathBuf);
 
 impl Store {
     /// The contexts beside this folder's config.json.
-    pub fn new(config_folder: &Path) -> Store {
-        Store(config_folder.join("contexts"))
+    pub fn new(config_dir: &Path) -> Store {
+        Store(config_dir.join("contexts"))
     }
 
     /// The folder of a context's description.
-    pub fn meta_folder(&self, name: &str) -> PathBuf {
-        self.0.join("meta").join(Digest::of(name.as_bytes()).hex())
+    pub fn meta_dir(&self, name: &str) -> PathBuf {
+        self.0.join("meta").join(Digest::from_content(name.as_bytes()).hex())
     }
 
     /// The folder of a context's certificates and keys.
-    pub fn tls_folder(&self, name: &str) -> PathBuf {
-        self.0.join("tls").join(Digest::of(name.as_bytes()).hex())
+    pub fn tls_dir(&self, name: &str) -> PathBuf {
+        self.0.join("tls").join(Digest::from_content(name.as_bytes()).hex())
     }
 
     /// Whether there is such a context.
     pub fn has(&self, name: &str) -> bool {
-        self.meta_folder(name).join(META).exists()
+        self.meta_dir(name).join(META).exists()
     }
 
     /// All contexts, without their files. One that can't be read is an error of its own.
     pub fn list(&self) -> Result<Vec<Result<Entry>>> {
-        let files = children(&self.0.join("meta"))?.into_iter().map(|(_, folder)| folder.join(META));
+        let files = children(&self.0.join("meta"))?.into_iter().map(|(_, dir)| dir.join(META));
         Ok(files.filter(|file| file.exists()).map(|file| read_meta(&file)).collect())
     }
 
@@ -136,9 +136,9 @@ impl Store {
                 self.0.display()
             )));
         }
-        let mut entry = read_meta(&self.meta_folder(name).join(META))?;
-        for (endpoint, folder) in children(&self.tls_folder(name))? {
-            for (file, path) in children(&folder)? {
+        let mut entry = read_meta(&self.meta_dir(name).join(META))?;
+        for (endpoint, dir) in children(&self.tls_dir(name))? {
+            for (file, path) in children(&dir)? {
                 let content = fs::read(&path).map_err(Error::io(format!("read {}", path.display())))?;
                 entry.files.entry(endpoint.clone()).or_default().insert(file, content);
             }
@@ -158,23 +158,23 @@ impl Store {
     /// Writes a context. Its description comes after its files, so a new one appears whole or not at all. Old files go last,
     /// so an interrupted change never leaves a context without TLS that should have it.
     pub fn write(&self, entry: &Entry) -> Result<()> {
-        let tls = self.tls_folder(&entry.name);
+        let tls = self.tls_dir(&entry.name);
         for (endpoint, files) in &entry.files {
-            let folder = tls.join(endpoint);
-            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-            made.map_err(Error::io(format!("make {}", folder.display())))?;
-            files.iter().try_for_each(|(name, content)| auth::replace(&folder.join(name), content))?;
+            let dir = tls.join(endpoint);
+            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+            made.map_err(Error::io(format!("make {}", dir.display())))?;
+            files.iter().try_for_each(|(name, content)| auth::replace(&dir.join(name), content))?;
         }
         auth::replace(
-            &self.meta_folder(&entry.name).join(META),
+            &self.meta_dir(&entry.name).join(META),
             &serde_json::to_vec(entry).unwrap_or_default(),
         )?;
-        for (endpoint, folder) in children(&tls)? {
+        for (endpoint, dir) in children(&tls)? {
             let Some(kept) = entry.files.get(&endpoint) else {
-                remove_folder(&folder)?;
+                remove_dir(&dir)?;
                 continue;
             };
-            for (_, path) in children(&folder)?.into_iter().filter(|(name, _)| !kept.contains_key(name)) {
+            for (_, path) in children(&dir)?.into_iter().filter(|(name, _)| !kept.contains_key(name)) {
                 fs::remove_file(&path).map_err(Error::io(format!("remove {}", path.display())))?;
             }
         }
@@ -183,8 +183,8 @@ impl Store {
 
     /// Removes a context, if it exists.
     pub fn remove(&self, name: &str) -> Result<()> {
-        remove_folder(&self.meta_folder(name))?;
-        remove_folder(&self.tls_folder(name))
+        remove_dir(&self.meta_dir(name))?;
+        remove_dir(&self.tls_dir(name))
     }
 }
 
@@ -212,17 +212,17 @@ fn read_meta(path: &Path) -> Result<Entry> {
 }
 
 /// Names and paths of what is in a folder. A missing folder is an empty one.
-fn children(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
+fn children(dir: &Path) -> Result<Vec<(String, PathBuf)>> {
     let named = |child: fs::DirEntry| (child.file_name().to_string_lossy().into_owned(), child.path());
-    match fs::read_dir(folder).and_then(|all| all.map(|child| child.map(named)).collect()) {
+    match fs::read_dir(dir).and_then(|all| all.map(|child| child.map(named)).collect()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        listed => listed.map_err(Error::io(format!("list {}", folder.display()))),
+        listed => listed.map_err(Error::io(format!("list {}", dir.display()))),
     }
 }
 
-fn remove_folder(folder: &Path) -> Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove_dir(dir: &Path) -> Result<()> {
+    match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(Error::io(format!("remove {}", folder.display()))),
+        removed => removed.map_err(Error::io(format!("remove {}", dir.display()))),
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const MANAGERS: usize = 3;
 const PORT: u16 = 2377;
 /// Nanoseconds between heartbeats. On one machine, a lost node can be noticed sooner than with Docker's 5 s.
-const HEARTBEAT: u64 = 2_000_000_000;
+const HEARTBEAT_NANOS: u64 = 2_000_000_000;
 
 /// Initialises the cluster on the first node, and lets the others join.
 pub(super) fn form(playground: &Playground, say: &dyn Fn(&str)) -> Result<(), Error> {
@@ -20,7 +20,7 @@ pub(super) fn form(playground: &Playground, say: &dyn Fn(&str)) -> Result<(), Er
         "ListenAddr": format!("{}:{PORT}", first.address),
         "AdvertiseAddr": format!("{}:{PORT}", first.address),
         "DataPathAddr": first.address.to_string(),
-        "Spec": {"Dispatcher": {"HeartbeatPeriod": HEARTBEAT}},
+        "Spec": {"Dispatcher": {"HeartbeatPeriod": HEARTBEAT_NANOS}},
     });
     request(first, "initialise the cluster", || Call::post("/swarm/init").json(&init))?;
     say(&format!("{} initialised the cluster", first.hostname));
@@ -51,8 +51,8 @@ fn wait_until_ready(playground: &Playground) -> Result<(), Error> {
             return Ok(());
         }
         if start.elapsed() > Duration::from_secs(60) {
-            let why = format!("only {count} of {} nodes are ready after a minute", playground.nodes.len());
-            return Err(daemon_error(first, why));
+            let reason = format!("only {count} of {} nodes are ready after a minute", playground.nodes.len());
+            return Err(daemon_error(first, reason));
         }
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -86,16 +86,20 @@ fn answers_text(node: &Node) -> bool {
     block_on(async { Client::new(Host::Unix(node.socket.clone())).send(Call::get("/_ping")).await.is_ok() })
 }
 
-fn daemon_error(node: &Node, why: String) -> Error {
+fn daemon_error(node: &Node, reason: String) -> Error {
     let text = std::fs::read_to_string(&node.log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     let tail = lines[lines.len().saturating_sub(12)..].join("\n");
-    Error::Daemon { node: node.hostname.clone(), why, log: node.log.clone(), tail }
+    Error::Daemon { node: node.hostname.clone(), reason, log: node.log.clone(), tail }
 }
 
-fn request(node: &Node, act: &'static str, call: impl Fn() -> Call + Send + Sync) -> Result<Value, Error> {
+fn request(
+    node: &Node,
+    operation: &'static str,
+    call: impl Fn() -> Call + Send + Sync,
+) -> Result<Value, Error> {
     let outcome = block_on(async { Client::new(Host::Unix(node.socket.clone())).json(call()).await });
-    outcome.map_err(|error| Error::Request { act, node: node.hostname.clone(), why: chain(&error) })
+    outcome.map_err(|error| Error::Request { operation, node: node.hostname.clone(), reason: chain(&error) })
 }
 
 /// Runs a future on a runtime of its own, even if the caller is already inside one.

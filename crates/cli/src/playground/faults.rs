@@ -9,12 +9,12 @@ use std::net::Ipv4Addr;
 /// UDP in the IP header.
 const UDP: u8 = 17;
 /// Runs before everything else that looks at packets (`NF_IP_PRI_RAW`).
-const FIRST: i32 = -300;
+const RAW_PRIORITY: i32 = -300;
 
 impl Playground {
     /// `kill -9` of a node's daemon. Its containers keep running.
     pub fn kill_daemon(&self, number: usize) -> Result<(), Error> {
-        self.node(number)?.daemon.as_ref().map_or(Ok(()), processes::Recorded::end)
+        self.node(number)?.daemon.as_ref().map_or(Ok(()), processes::ProcessId::end)
     }
 
     /// The node dies: the link goes down, and SIGKILL ends the daemon and everything that it runs.
@@ -78,7 +78,7 @@ impl Playground {
                 at.holder.netns()?,
                 "make a fault",
                 |t| {
-                    t.fresh_table().base_chain("input", ChainKind::Filter, Hook::Prerouting, FIRST);
+                    t.fresh_table().base_chain("input", ChainKind::Filter, Hook::Prerouting, RAW_PRIORITY);
                     t.rule("input", &narrow(Rule::new().saddr(source)).drop());
                 },
                 &table,
@@ -94,7 +94,7 @@ fn table_for(from: usize) -> String {
 
 fn commit(
     netns: gantry_linux::netns::NetNs,
-    act: &str,
+    operation: &str,
     fill: impl FnOnce(&mut Transaction) + Send,
     table: &str,
 ) -> Result<(), Error> {
@@ -103,5 +103,5 @@ fn commit(
         fill(&mut transaction);
         Socket::netfilter().and_then(|mut socket| transaction.commit(&mut socket))
     })?;
-    outcome.map_err(|source| Error::Link { act: act.to_owned(), source })
+    outcome.map_err(|source| Error::Link { operation: operation.to_owned(), source })
 }

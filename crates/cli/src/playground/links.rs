@@ -26,7 +26,7 @@ impl Subnet {
 
     /// The first of 10.223.0.0/24 … that no route of this host leads to.
     pub(super) fn find_free() -> Result<Self, Error> {
-        let fail = |source| Error::Link { act: "list the routes of this host".to_owned(), source };
+        let fail = |source| Error::Link { operation: "list the routes of this host".to_owned(), source };
         let routes = Socket::route().and_then(|mut s| s.routes()).map_err(fail)?;
         let taken = |third: u8| {
             routes.iter().any(|r| r.destination == Ipv4Addr::new(10, 223, third, 0) && r.prefix == PREFIX)
@@ -90,7 +90,7 @@ pub(super) fn remove_host_end(name: &str) -> Result<(), Error> {
     match outcome {
         // It went between the look and the removal.
         Err(error) if error.is_missing() => Ok(()),
-        other => other.map_err(|source| Error::Link { act: format!("remove {link}"), source }),
+        other => other.map_err(|source| Error::Link { operation: format!("remove {link}"), source }),
     }
 }
 
@@ -126,9 +126,9 @@ fn index(socket: &mut Socket, name: &str) -> Result<u32, NetlinkError> {
 /// Runs requests with a socket inside a namespace.
 pub(super) fn inside(
     netns: &NetNs,
-    act: &str,
+    operation: &str,
     requests: impl FnOnce(&mut Socket) -> Result<(), NetlinkError> + Send,
 ) -> Result<(), Error> {
     let outcome = netns.run(|| Socket::route().and_then(|mut socket| requests(&mut socket)))?;
-    outcome.map_err(|source| Error::Link { act: act.to_owned(), source })
+    outcome.map_err(|source| Error::Link { operation: operation.to_owned(), source })
 }

@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 
 /// A process, identified by its id and its start time. The id alone may now belong to another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Recorded {
+pub(super) struct ProcessId {
     pub(super) pid: i32,
     started: u64,
 }
 
-impl Recorded {
-    fn of(pid: i32) -> Option<Self> {
+impl ProcessId {
+    fn from_pid(pid: i32) -> Option<Self> {
         process::start_time(pid).map(|started| Self { pid, started })
     }
 
@@ -66,7 +66,7 @@ pub fn hold() -> ! {
 
 /// Starts a process that holds a new network namespace. With a host name, it also holds a mount and a UTS
 /// namespace.
-pub(super) fn start_holder(gantry: &Path, log: &Path, hostname: Option<&str>) -> Result<Recorded, Error> {
+pub(super) fn start_holder(gantry: &Path, log: &Path, hostname: Option<&str>) -> Result<ProcessId, Error> {
     on_thread(|| {
         let kinds = if hostname.is_some() {
             Namespaces::NETWORK | Namespaces::MOUNT | Namespaces::UTS
@@ -85,11 +85,11 @@ pub(super) fn start_holder(gantry: &Path, log: &Path, hostname: Option<&str>) ->
 
 /// Starts a program in the namespaces that `holder` holds.
 pub(super) fn start_inside(
-    holder: &Recorded,
+    holder: &ProcessId,
     program: &Path,
     args: &[String],
     log: &Path,
-) -> Result<Recorded, Error> {
+) -> Result<ProcessId, Error> {
     on_thread(|| {
         enter(holder)?;
         spawn(program, args, log)
@@ -97,7 +97,7 @@ pub(super) fn start_inside(
 }
 
 /// Moves the calling thread into the holder's namespaces. The thread ends soon.
-fn enter(holder: &Recorded) -> Result<(), Error> {
+fn enter(holder: &ProcessId) -> Result<(), Error> {
     let open = |kind: &str| {
         let path = format!("/proc/{}/ns/{kind}", holder.pid);
         namespace::open(Path::new(&path)).map_err(failed(format!("open {path}")))
@@ -121,22 +121,23 @@ pub(super) fn on_thread<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send)
 }
 
 fn keep_mounts_private() -> Result<(), Error> {
-    let act = "make the mounts of a node private";
+    let operation = "make the mounts of a node private";
     let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC;
-    let root = rustix::fs::open("/", flags, rustix::fs::Mode::empty()).map_err(|e| failed(act)(e.into()))?;
+    let root =
+        rustix::fs::open("/", flags, rustix::fs::Mode::empty()).map_err(|e| failed(operation)(e.into()))?;
     let private = mount::Attributes::propagation(mount::Propagation::Private);
     mount::set_attributes(rustix::fd::AsFd::as_fd(&root), mount::Depth::Recursive, private)
-        .map_err(failed(act))
+        .map_err(failed(operation))
 }
 
-pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Recorded, Error> {
-    let act = || format!("start {}", program.display());
+pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<ProcessId, Error> {
+    let operation = || format!("start {}", program.display());
     let output = File::options()
         .create(true)
         .append(true)
         .open(log)
         .map_err(failed(format!("open {}", log.display())))?;
-    let copy = output.try_clone().map_err(failed(act()))?;
+    let copy = output.try_clone().map_err(failed(operation()))?;
     let mut child = Command::new(program)
         .args(args)
         .stdin(Stdio::null())
@@ -145,9 +146,10 @@ pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Recor
         // A Ctrl-C at the terminal is meant for the command, not for the nodes.
         .process_group(0)
         .spawn()
-        .map_err(failed(act()))?;
+        .map_err(failed(operation()))?;
     let pid = child.id().cast_signed();
-    let recorded = Recorded::of(pid).ok_or_else(|| failed(act())(io::ErrorKind::NotFound.into()))?;
+    let recorded =
+        ProcessId::from_pid(pid).ok_or_else(|| failed(operation())(io::ErrorKind::NotFound.into()))?;
     // As long as this process lives, it is the parent and must collect the exit status.
     std::thread::spawn(move || child.wait());
     Ok(recorded)
@@ -171,8 +173,11 @@ pub(super) fn end_strays(name: &str) -> Result<(), Error> {
 /// checks.
 fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
     for _ in 0..20 {
-        let found: Vec<Recorded> =
-            pids().filter(|pid| chosen(*pid)).filter_map(Recorded::of).filter(Recorded::is_alive).collect();
+        let found: Vec<ProcessId> = pids()
+            .filter(|pid| chosen(*pid))
+            .filter_map(ProcessId::from_pid)
+            .filter(ProcessId::is_alive)
+            .collect();
         if found.is_empty() {
             return Ok(());
         }
@@ -183,7 +188,7 @@ fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
             }
         }
         found.iter().for_each(|process| thaw(process.pid));
-        found.iter().try_for_each(Recorded::end)?;
+        found.iter().try_for_each(ProcessId::end)?;
     }
     Err(failed("end the processes of a node")(io::Error::other("new ones appear again and again")))
 }
@@ -229,8 +234,8 @@ pub(super) fn remove_cgroups(name: &str) -> Result<(), Error> {
     let hierarchies = Hierarchies::detect().map_err(fail)?;
     let prefix = cgroup_prefix(name);
     let root = Cgroup::at(&hierarchies, "/").map_err(fail)?;
-    for folder in root.folders() {
-        let entries = fs::read_dir(&folder.path).into_iter().flatten().flatten();
+    for dir in root.dirs() {
+        let entries = fs::read_dir(&dir.path).into_iter().flatten().flatten();
         for entry in entries.filter(|e| e.file_name().to_string_lossy().starts_with(&prefix)) {
             remove_tree(&entry.path())?;
         }
@@ -240,19 +245,19 @@ pub(super) fn remove_cgroups(name: &str) -> Result<(), Error> {
 
 /// Removes a cgroup and those beneath it, deepest first. A process that has just died may keep one busy for a
 /// moment.
-fn remove_tree(folder: &Path) -> Result<(), Error> {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn remove_tree(dir: &Path) -> Result<(), Error> {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|t| t.is_dir()) {
             remove_tree(&entry.path())?;
         }
     }
     let start = Instant::now();
     loop {
-        match fs::remove_dir(folder) {
+        match fs::remove_dir(dir) {
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) if start.elapsed() > Duration::from_secs(5) => {
-                return Err(failed(format!("remove cgroup {}", folder.display()))(error));
+                return Err(failed(format!("remove cgroup {}", dir.display()))(error));
             }
             Err(_) => std::thread::sleep(Duration::from_millis(10)),
         }

@@ -15,7 +15,8 @@ pub fn parse(text: &str) -> Result<Mount> {
     for field in fields(text)? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
         let has_value = field.contains('=');
-        let bad = |why: &str| Error::invalid(format!("invalid field '{field}' in --mount {text:?}: {why}"));
+        let bad =
+            |reason: &str| Error::invalid(format!("invalid field '{field}' in --mount {text:?}: {reason}"));
         match key.to_lowercase().as_str() {
             "readonly" | "ro" => mount.read_only = boolean(key, value)?,
             "volume-nocopy" => volume.no_copy = boolean(key, value)?,

@@ -13,7 +13,7 @@ type Ports = BTreeMap<String, Empty>;
 
 /// One published range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Published {
+struct PublishedRange {
     ip: String,
     host: Option<(u16, u16)>,
     container: (u16, u16),
@@ -21,14 +21,14 @@ struct Published {
 }
 
 fn range(text: &str, whole: &str) -> Result<(u16, u16)> {
-    let bad = |why: &str| Error::invalid(format!("invalid port {text:?} in {whole:?}: {why}"));
+    let bad = |reason: &str| Error::invalid(format!("invalid port {text:?} in {whole:?}: {reason}"));
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let number = |text: &str| text.parse::<u16>().map_err(|_| bad("expected a number from 0 to 65535"));
     let (first, last) = (number(first)?, number(last)?);
     if last < first { Err(bad("the range ends before it begins")) } else { Ok((first, last)) }
 }
 
-fn parse(text: &str) -> Result<Published> {
+fn parse(text: &str) -> Result<PublishedRange> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let known = Transport::parse(protocol).filter(|_| !protocol.is_empty());
     let protocol = known
@@ -53,7 +53,7 @@ fn parse(text: &str) -> Result<Published> {
     if container.0 == 0 {
         return Err(Error::invalid(format!("invalid containerPort: {text}")));
     }
-    Ok(Published { ip: ip.to_owned(), host, container, protocol })
+    Ok(PublishedRange { ip: ip.to_owned(), host, container, protocol })
 }
 
 /// Exposed ports and bindings of a container.
@@ -84,10 +84,10 @@ pub fn bindings(publish: &[String], expose: &[String]) -> Result<(Ports, PortMap
     Ok((exposed, map))
 }
 
-fn long_binding(text: &str) -> Result<Published> {
+fn long_binding(text: &str) -> Result<PublishedRange> {
     let port = long(text)?;
     let host = (port.published_port != 0).then_some((port.published_port, port.published_port));
-    Ok(Published {
+    Ok(PublishedRange {
         ip: String::new(),
         host,
         container: (port.target_port, port.target_port),

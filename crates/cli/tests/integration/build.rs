@@ -1,6 +1,6 @@
 //! `gantry build` against a small daemon on a unix socket: what is sent, what is shown, and the exit status.
 
-use gantry_api::build::{BuildOrder, BuiltImage, News};
+use gantry_api::build::{BuildBody, BuildMessage, BuiltImage};
 use gantry_model::build::{Event, Output, Step};
 use gantry_model::digest::Digest;
 use http::{Request, Response};
@@ -38,7 +38,7 @@ fn gantry() {
 
 /// What the daemon got: the line of the request, the body, and the file `name` in the context.
 #[derive(Debug, Default, Clone)]
-struct Asked {
+struct RecordedRequest {
     line: String,
     body: Vec<u8>,
     seen: Option<String>,
@@ -48,18 +48,18 @@ type Answers = BTreeMap<String, Vec<u8>>;
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 struct Daemon {
-    folder: tempfile::TempDir,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    dir: tempfile::TempDir,
+    asked: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl Daemon {
     /// Answers by method and path, without the version and the query. An answer without an end keeps the connection open.
     fn start<const N: usize>(answers: [(&str, Vec<u8>); N]) -> Daemon {
         let answers: Answers = answers.into_iter().map(|(line, text)| (line.to_owned(), text)).collect();
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("context")).unwrap();
-        let asked = Arc::<Mutex<Vec<Asked>>>::default();
-        let (socket, log) = (folder.path().join("socket"), Arc::clone(&asked));
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("context")).unwrap();
+        let asked = Arc::<Mutex<Vec<RecordedRequest>>>::default();
+        let (socket, log) = (dir.path().join("socket"), Arc::clone(&asked));
         let listener = std::os::unix::net::UnixListener::bind(socket).unwrap();
         listener.set_nonblocking(true).unwrap();
         std::thread::spawn(move || {
@@ -68,11 +68,11 @@ impl Daemon {
                 serve(UnixListener::from_std(listener).unwrap(), Arc::new(answers), log).await
             });
         });
-        Daemon { folder, asked }
+        Daemon { dir, asked }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -87,7 +87,7 @@ impl Daemon {
             .args(["--exact", "build::gantry", "--nocapture", "--quiet"])
             .env(ARGUMENTS, words.join("\n"))
             .env_remove("BUILDKIT_PROGRESS")
-            .current_dir(self.folder.path())
+            .current_dir(self.dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -104,12 +104,12 @@ impl Daemon {
         (output.status.code().unwrap(), stdout, text(output.stderr))
     }
 
-    fn asked(&self) -> Vec<Asked> {
+    fn asked(&self) -> Vec<RecordedRequest> {
         self.asked.lock().unwrap().clone()
     }
 }
 
-async fn serve(listener: UnixListener, answers: Arc<Answers>, log: Arc<Mutex<Vec<Asked>>>) {
+async fn serve(listener: UnixListener, answers: Arc<Answers>, log: Arc<Mutex<Vec<RecordedRequest>>>) {
     loop {
         let (stream, _) = listener.accept().await.unwrap();
         let process = stream.peer_cred().unwrap().pid().unwrap();
@@ -126,18 +126,18 @@ async fn answer(
     request: Request<Incoming>,
     process: i32,
     answers: Arc<Answers>,
-    log: Arc<Mutex<Vec<Asked>>>,
+    log: Arc<Mutex<Vec<RecordedRequest>>>,
 ) -> Result<Response<Body>, Infallible> {
     let target = request.uri().to_string();
     let target = target.strip_prefix("/v1.51").unwrap_or(&target).to_owned();
     let key = format!("{} {}", request.method(), target.split('?').next().unwrap());
     let line = format!("{} {target}", request.method());
     let body = request.into_body().collect().await.unwrap().to_bytes().to_vec();
-    let order: Option<BuildOrder> = serde_json::from_slice(&body).ok();
-    let seen = order.and_then(|order| order.context).and_then(|folder| {
-        std::fs::read_to_string(format!("/proc/{process}/fd/{}/name", folder.descriptor)).ok()
-    });
-    log.lock().unwrap().push(Asked { line, body, seen });
+    let order: Option<BuildBody> = serde_json::from_slice(&body).ok();
+    let seen = order
+        .and_then(|order| order.context)
+        .and_then(|dir| std::fs::read_to_string(format!("/proc/{process}/fd/{}/name", dir.descriptor)).ok());
+    log.lock().unwrap().push(RecordedRequest { line, body, seen });
     let found = answers.get(&key).cloned();
     let status = if found.is_some() || key.ends_with("_ping") { 200 } else { 404 };
     let text = found.unwrap_or_else(|| br#"{"message":"page not found"}"#.to_vec());
@@ -157,7 +157,7 @@ fn at(seconds: f64) -> Timestamp {
 
 fn step(number: u8, name: &str, end: Option<f64>) -> Step {
     Step {
-        digest: Digest::of(&[number]),
+        digest: Digest::from_content(&[number]),
         name: name.to_owned(),
         inputs: Vec::new(),
         started: Some(at(0.0)),
@@ -167,12 +167,12 @@ fn step(number: u8, name: &str, end: Option<f64>) -> Step {
     }
 }
 
-fn lines(news: &[News]) -> Vec<u8> {
+fn lines(news: &[BuildMessage]) -> Vec<u8> {
     news.iter().flat_map(|news| [serde_json::to_vec(news).unwrap(), b"\n".to_vec()].concat()).collect()
 }
 
-fn image() -> News {
-    News::Image(BuiltImage {
+fn image() -> BuildMessage {
+    BuildMessage::Image(BuiltImage {
         others: Vec::new(),
         id: ID.to_owned(),
         pushed: None,
@@ -181,9 +181,10 @@ fn image() -> News {
 }
 
 #[test]
-fn the_daemon_gets_an_order_and_an_open_folder_and_the_user_sees_the_steps() {
+fn the_daemon_gets_an_order_and_an_open_directory_and_the_user_sees_the_steps() {
     let cached = Step { cached: true, ..step(1, "[1/1] FROM a", Some(0.0)) };
-    let daemon = Daemon::start([("POST /gantry/build", lines(&[News::Event(Event::Step(cached)), image()]))]);
+    let daemon =
+        Daemon::start([("POST /gantry/build", lines(&[BuildMessage::Event(Event::Step(cached)), image()]))]);
     daemon.write("context/Dockerfile", "FROM a\n");
     daemon.write("context/name", "mine");
     daemon.write("value", "secret");
@@ -199,7 +200,7 @@ fn the_daemon_gets_an_order_and_an_open_folder_and_the_user_sees_the_steps() {
     // There is no other request: no look at the daemon's version.
     assert_eq!((asked.len(), asked[0].line.as_str()), (1, "POST /gantry/build"));
     assert_eq!(asked[0].seen.as_deref(), Some("mine"));
-    let order: BuildOrder = serde_json::from_slice(&asked[0].body).unwrap();
+    let order: BuildBody = serde_json::from_slice(&asked[0].body).unwrap();
     assert_eq!((order.dockerfile.as_str(), order.options["filename"].as_str()), ("FROM a\n", "Dockerfile"));
     assert_eq!(
         (order.names[0].as_str(), order.secrets["s"].0.as_str()),
@@ -213,16 +214,20 @@ fn the_daemon_gets_an_order_and_an_open_folder_and_the_user_sees_the_steps() {
 #[test]
 fn a_failed_build_shows_the_last_output_the_lines_to_blame_and_the_reason() {
     let make = "[2/2] RUN make";
-    let output =
-        Output { step: Digest::of(&[1]), is_error: true, data: b"no rule\n".to_vec(), time: at(0.5) };
+    let output = Output {
+        step: Digest::from_content(&[1]),
+        is_error: true,
+        data: b"no rule\n".to_vec(),
+        time: at(0.5),
+    };
     let failed = Step { error: Some("exit code: 2".to_owned()), ..step(1, make, Some(1.0)) };
-    let failure = News::Failure {
+    let failure = BuildMessage::Failure {
         message: "process \"make\" did not complete successfully: exit code: 2".to_owned(),
         excerpt: "Dockerfile:2\n".to_owned(),
         exit_code: Some(2),
     };
     let events = [Event::Step(step(1, make, None)), Event::Output(output), Event::Step(failed)];
-    let news: Vec<News> = events.into_iter().map(News::Event).chain([failure]).collect();
+    let news: Vec<BuildMessage> = events.into_iter().map(BuildMessage::Event).chain([failure]).collect();
     let daemon = Daemon::start([("POST /gantry/build", lines(&news))]);
     daemon.write("context/Dockerfile", "FROM a\nRUN make\n");
     let tail = "\
@@ -287,7 +292,7 @@ fn an_image_that_is_only_wanted_for_its_files_does_not_stay() {
     let asked = daemon.asked();
     assert_eq!(asked.last().unwrap().line, format!("DELETE /images/{ID}"));
     let order = asked.iter().find(|asked| asked.line == "POST /gantry/build").unwrap();
-    assert!(serde_json::from_slice::<BuildOrder>(&order.body).unwrap().names.is_empty());
+    assert!(serde_json::from_slice::<BuildBody>(&order.body).unwrap().names.is_empty());
 }
 
 fn append(builder: &mut tar::Builder<Vec<u8>>, name: &str, content: &[u8]) {
@@ -301,7 +306,8 @@ fn append(builder: &mut tar::Builder<Vec<u8>>, name: &str, content: &[u8]) {
 #[test]
 fn an_interrupt_ends_the_command_and_so_the_connection() {
     let begun =
-        [lines(&[News::Event(Event::Step(step(1, "[1/1] RUN sleep", None)))]), b"...".to_vec()].concat();
+        [lines(&[BuildMessage::Event(Event::Step(step(1, "[1/1] RUN sleep", None)))]), b"...".to_vec()]
+            .concat();
     let daemon = Daemon::start([("POST /gantry/build", begun)]);
     daemon.write("context/Dockerfile", "FROM a\n");
     let mut child = daemon.spawn(&[]);

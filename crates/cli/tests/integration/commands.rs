@@ -17,17 +17,17 @@ enum Answer {
 }
 
 /// A daemon that answers from a table and records its requests.
-struct Scripted {
+struct ScriptedDaemon {
     socket: PathBuf,
     asked: Arc<Mutex<Vec<String>>>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
-impl Scripted {
+impl ScriptedDaemon {
     /// Answers by method and path, without the version and the query.
-    fn start(answers: &[(&'static str, Answer)]) -> Scripted {
-        let folder = tempfile::tempdir().expect("temporary folder");
-        let socket = folder.path().join("d.sock");
+    fn start(answers: &[(&'static str, Answer)]) -> ScriptedDaemon {
+        let dir = tempfile::tempdir().expect("temporary folder");
+        let socket = dir.path().join("d.sock");
         let listener = UnixListener::bind(&socket).expect("socket");
         let asked = Arc::new(Mutex::new(Vec::new()));
         let table: HashMap<&'static str, Answer> = answers.iter().cloned().collect();
@@ -38,12 +38,12 @@ impl Scripted {
                 std::thread::spawn(move || serve(stream, &table, &log));
             }
         });
-        Scripted { socket, asked, _folder: folder }
+        ScriptedDaemon { socket, asked, _dir: dir }
     }
 
     fn run(&self, words: &[&str]) -> ExitCode {
         let host = format!("unix://{}", self.socket.display());
-        let config = self._folder.path().display().to_string();
+        let config = self._dir.path().display().to_string();
         let all = ["gantry", "--config", &config, "-H", &host];
         gantry_cli::main(all.iter().chain(words).map(|word| (*word).into()))
     }
@@ -101,7 +101,7 @@ const CREATED: Answer = Answer::Plain(201, r#"{"Id":"abc","Warnings":[]}"#);
 
 #[test]
 fn run_attaches_and_waits_before_it_starts_and_exits_as_the_container() {
-    let daemon = Scripted::start(&[
+    let daemon = ScriptedDaemon::start(&[
         ("POST /containers/create", CREATED),
         ("POST /containers/abc/attach", Answer::Upgrade(b"\x01\0\0\0\0\0\0\x03hi\n".to_vec())),
         ("POST /containers/abc/wait", Answer::Plain(200, r#"{"StatusCode":7}"#)),
@@ -119,7 +119,7 @@ fn run_attaches_and_waits_before_it_starts_and_exits_as_the_container() {
 
 #[test]
 fn a_command_that_is_missing_exits_with_127() {
-    let daemon = Scripted::start(&[
+    let daemon = ScriptedDaemon::start(&[
         ("POST /containers/create", CREATED),
         ("POST /containers/abc/attach", Answer::Upgrade(Vec::new())),
         ("POST /containers/abc/wait", Answer::Plain(200, r#"{"StatusCode":127}"#)),
@@ -136,7 +136,7 @@ fn a_command_that_is_missing_exits_with_127() {
 
 #[test]
 fn a_missing_image_is_pulled_once_and_a_failed_pull_exits_with_125() {
-    let daemon = Scripted::start(&[
+    let daemon = ScriptedDaemon::start(&[
         ("POST /containers/create", Answer::Plain(404, r#"{"message":"No such image: img:latest"}"#)),
         ("POST /images/create", Answer::Plain(200, "{\"status\":\"Pulling\"}\r\n{\"error\":\"denied\"}\r\n")),
     ]);
@@ -152,7 +152,7 @@ fn a_missing_image_is_pulled_once_and_a_failed_pull_exits_with_125() {
 
 #[test]
 fn usage_errors_exit_with_125_for_run_and_1_elsewhere() {
-    let daemon = Scripted::start(&[]);
+    let daemon = ScriptedDaemon::start(&[]);
     assert_eq!(daemon.run(&["run", "--frobnicate", "img"]), ExitCode::from(125));
     assert_eq!(daemon.run(&["run", "-p", "x:y:z:1", "img"]), ExitCode::from(125));
     assert_eq!(daemon.run(&["ps", "--frobnicate"]), ExitCode::from(1));
@@ -164,7 +164,7 @@ fn usage_errors_exit_with_125_for_run_and_1_elsewhere() {
 
 #[test]
 fn an_exec_exits_as_its_process() {
-    let daemon = Scripted::start(&[
+    let daemon = ScriptedDaemon::start(&[
         ("POST /containers/web/exec", Answer::Plain(201, r#"{"Id":"e1"}"#)),
         ("POST /exec/e1/start", Answer::Upgrade(b"\x02\0\0\0\0\0\0\x04oops".to_vec())),
         ("GET /exec/e1/json", Answer::Plain(200, r#"{"ExitCode":3,"Running":false}"#)),
@@ -174,7 +174,7 @@ fn an_exec_exits_as_its_process() {
 
 #[test]
 fn each_operand_is_tried_and_one_failure_fails_the_command() {
-    let daemon = Scripted::start(&[("POST /containers/b/stop", Answer::Plain(204, ""))]);
+    let daemon = ScriptedDaemon::start(&[("POST /containers/b/stop", Answer::Plain(204, ""))]);
     assert_eq!(daemon.run(&["stop", "-t", "3", "a", "b"]), ExitCode::from(1));
     assert!(daemon.asked().iter().any(|line| line.contains("/containers/b/stop?t=3")));
     assert_eq!(daemon.run(&["rm", "-f", "missing"]), ExitCode::SUCCESS);
@@ -183,7 +183,7 @@ fn each_operand_is_tried_and_one_failure_fails_the_command() {
 
 #[test]
 fn a_broken_daemon_is_an_error_and_never_a_panic() {
-    let daemon = Scripted::start(&[
+    let daemon = ScriptedDaemon::start(&[
         ("GET /containers/json", Answer::Plain(200, "{nonsense")),
         ("GET /images/json", Answer::Plain(500, "<html>")),
         ("GET /networks", Answer::Plain(200, r#"{"an":"object"}"#)),
@@ -207,7 +207,7 @@ fn a_broken_daemon_is_an_error_and_never_a_panic() {
 
 #[test]
 fn names_of_operands_cannot_change_the_request() {
-    let daemon = Scripted::start(&[]);
+    let daemon = ScriptedDaemon::start(&[]);
     daemon.run(&["start", "../images/prune?x="]);
     let asked = daemon.asked();
     assert!(

@@ -5,19 +5,19 @@ use std::process::ExitCode;
 
 /// What the first thread of a process has. The threads of tests have less, too little for code without
 /// optimisation.
-const STACK: usize = 8 << 20;
+const STACK_SIZE: usize = 8 << 20;
 
 /// Whether the command succeeds.
 fn gantry(words: &[&str]) -> bool {
     let words: Vec<OsString> = std::iter::once(&"gantry").chain(words).map(|word| (*word).into()).collect();
-    let command = std::thread::Builder::new().stack_size(STACK).spawn(|| gantry_cli::main(words));
+    let command = std::thread::Builder::new().stack_size(STACK_SIZE).spawn(|| gantry_cli::main(words));
     command.expect("a thread").join().expect("it ends") == ExitCode::SUCCESS
 }
 
 #[test]
 fn config_writes_what_several_files_mean_together() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| dir.path().join(name).display().to_string();
     let (first, second, output) = (path("first.yaml"), path("second.yaml"), path("out.yaml"));
     std::fs::write(&first, "name: shop\nservices: {web: {image: 'web:1', ports: ['80:80']}}\n")
         .expect("written");

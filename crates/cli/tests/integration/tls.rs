@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 /// A CA, a server's and a client's certificate, as files `ca.pem`, `cert.pem`, `key.pem`, `server.pem`,
 /// `server-key.pem`.
-fn write_certificates(folder: &Path) {
+fn write_certificates(dir: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca_key = KeyPair::generate().expect("key");
     let ca = params.self_signed(&ca_key).expect("CA");
     let issuer = Issuer::new(params, ca_key);
-    let write = |name: &str, text: String| std::fs::write(folder.join(name), text).expect("write");
+    let write = |name: &str, text: String| std::fs::write(dir.join(name), text).expect("write");
     write("ca.pem", ca.pem());
     for (certificate, key_file) in [("server.pem", "server-key.pem"), ("cert.pem", "key.pem")] {
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
@@ -31,15 +31,15 @@ fn write_certificates(folder: &Path) {
 }
 
 /// A server that requires a client certificate, and answers every request with an empty list.
-fn serve(folder: &Path) -> u16 {
+fn serve(dir: &Path) -> u16 {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(folder.join("ca.pem")).expect("CA")).expect("root");
+    roots.add(CertificateDer::from_pem_file(dir.join("ca.pem")).expect("CA")).expect("root");
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
         .expect("verifier");
-    let chain = vec![CertificateDer::from_pem_file(folder.join("server.pem")).expect("certificate")];
-    let key = PrivateKeyDer::from_pem_file(folder.join("server-key.pem")).expect("key");
+    let chain = vec![CertificateDer::from_pem_file(dir.join("server.pem")).expect("certificate")];
+    let key = PrivateKeyDer::from_pem_file(dir.join("server-key.pem")).expect("key");
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
@@ -80,42 +80,42 @@ fn ps(port: u16, flags: &[String]) -> ExitCode {
 
 #[test]
 fn both_sides_of_a_tls_connection_are_verified() {
-    let folder = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("folder");
     let stranger = tempfile::tempdir().expect("folder");
-    write_certificates(folder.path());
+    write_certificates(dir.path());
     write_certificates(stranger.path());
-    let port = serve(folder.path());
-    let flag = |name: &str, folder: &Path, file: &str| format!("--{name}={}", folder.join(file).display());
+    let port = serve(dir.path());
+    let flag = |name: &str, dir: &Path, file: &str| format!("--{name}={}", dir.join(file).display());
     let identity = |of: &Path| [flag("tlscert", of, "cert.pem"), flag("tlskey", of, "key.pem")];
     let verify = |ca: &Path, own: &Path| {
         let mut flags = vec!["--tlsverify".to_owned(), flag("tlscacert", ca, "ca.pem")];
         flags.extend(identity(own));
         flags
     };
-    assert_eq!(ps(port, &verify(folder.path(), folder.path())), ExitCode::SUCCESS);
+    assert_eq!(ps(port, &verify(dir.path(), dir.path())), ExitCode::SUCCESS);
     assert_eq!(
-        ps(port, &verify(stranger.path(), folder.path())),
+        ps(port, &verify(stranger.path(), dir.path())),
         ExitCode::from(1),
         "a foreign CA is not believed"
     );
     assert_eq!(
-        ps(port, &verify(folder.path(), stranger.path())),
+        ps(port, &verify(dir.path(), stranger.path())),
         ExitCode::from(1),
         "a foreign client is not let in"
     );
     let mut unverified = vec!["--tls".to_owned()];
-    unverified.extend(identity(folder.path()));
+    unverified.extend(identity(dir.path()));
     assert_eq!(ps(port, &unverified), ExitCode::SUCCESS);
     assert_eq!(ps(port, &[]), ExitCode::from(1), "plain text is no TLS");
-    let missing = vec!["--tlsverify".to_owned(), flag("tlscacert", folder.path(), "none.pem")];
+    let missing = vec!["--tlsverify".to_owned(), flag("tlscacert", dir.path(), "none.pem")];
     assert_eq!(ps(port, &missing), ExitCode::from(1));
 }
 
 #[test]
 fn a_context_brings_its_certificates() {
-    let folder = tempfile::tempdir().expect("folder");
-    write_certificates(folder.path());
-    let (port, at) = (serve(folder.path()), folder.path().display());
+    let dir = tempfile::tempdir().expect("folder");
+    write_certificates(dir.path());
+    let (port, at) = (serve(dir.path()), dir.path().display());
     let run = |line: &str| {
         gantry_cli::main(format!("gantry --config {at}/config {line}").split(' ').map(Into::into))
     };

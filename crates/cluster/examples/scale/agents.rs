@@ -27,13 +27,13 @@ mod proto {
 }
 
 /// So many agents join at the same time.
-const JOINING: usize = 64;
+const JOIN_CONCURRENCY: usize = 64;
 
 /// Runs agents until the process is killed.
 pub async fn run(leader: &str, token: &str, numbers: std::ops::Range<u32>) -> Outcome {
     let mut client = IdentityClient::new(connect(leader, tls::unverified_config()?).await?);
     let root = client.get_root(RootRequest {}).await?.into_inner().root_pem;
-    let (door, mut agents) = (Arc::new(Semaphore::new(JOINING)), tokio::task::JoinSet::new());
+    let (door, mut agents) = (Arc::new(Semaphore::new(JOIN_CONCURRENCY)), tokio::task::JoinSet::new());
     for number in numbers {
         let (turn, leader) = (Arc::clone(&door).acquire_owned().await?, leader.to_owned());
         let (root, token) = (root.clone(), token.to_owned());
@@ -144,7 +144,7 @@ async fn report(
 #[derive(Deserialize)]
 struct Tasks {
     #[serde(default, rename = "Tasks", alias = "put")]
-    list: Vec<Told>,
+    list: Vec<AssignedTask>,
 }
 
 #[derive(Deserialize)]
@@ -154,7 +154,7 @@ struct Changes {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Told {
+struct AssignedTask {
     #[serde(rename = "ID")]
     id: TaskId,
     desired_state: TaskState,
@@ -168,7 +168,7 @@ fn statuses(message: &SessionMessage) -> Outcome<Option<Vec<(TaskId, TaskStatus)
         ([], changes) => serde_json::from_slice::<Changes>(changes)?.tasks,
         (whole, _) => serde_json::from_slice(whole)?,
     };
-    let status = |task: Told| {
+    let status = |task: AssignedTask| {
         let state = task.desired_state.min(TaskState::Shutdown);
         let timestamp = Some(jiff::Timestamp::now().into());
         let status = TaskStatus { state, timestamp, message: state.to_string(), ..TaskStatus::default() };

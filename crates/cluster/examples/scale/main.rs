@@ -27,11 +27,11 @@ use std::time::{Duration, Instant};
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// A lost node's tasks move after four of these.
-const HEARTBEAT: Duration = Duration::from_millis(1500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
 /// One service has a twentieth of the tasks, and a twentieth of the nodes is lost.
-const PARTS: u32 = 20;
-const REST: Duration = Duration::from_secs(10);
-const WRITING: Duration = Duration::from_secs(5);
+const SAMPLE_DIVISOR: u32 = 20;
+const IDLE_DURATION: Duration = Duration::from_secs(10);
+const WRITE_DURATION: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() -> Outcome {
@@ -84,14 +84,14 @@ async fn follow(leader: &str, token: &str) -> Outcome {
 }
 
 async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
-    println!("\n### {store}: {agents} agents, {tasks} tasks, a heartbeat every {HEARTBEAT:?}\n");
+    println!("\n### {store}: {agents} agents, {tasks} tasks, a heartbeat every {HEARTBEAT_INTERVAL:?}\n");
     // The folders of the children are removed with this one.
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let etcd = (store == "etcd").then(|| lab::new_etcd(&[]));
     let leader = Machine::with("leader", Timing::default()).await;
     let cluster = &leader.cluster;
     let mut spec = SwarmSpec { name: "default".into(), ..SwarmSpec::default() };
-    spec.dispatcher.heartbeat_period = HEARTBEAT.as_nanos().try_into()?;
+    spec.dispatcher.heartbeat_period = HEARTBEAT_INTERVAL.as_nanos().try_into()?;
     let (listen_addr, advertise_addr) = (leader.addr.clone(), leader.addr.clone());
     let store = etcd.as_deref().map_or_else(StoreSpec::default, lab::spec_of);
     let availability = Availability::Drain;
@@ -112,7 +112,7 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
         let step = Step::begin()?;
         let mut command = Command::new(std::env::current_exe()?);
         managers.push(Process(
-            command.args(["manager", &leader.addr, &tokens.manager]).env("TMPDIR", folder.path()).spawn()?,
+            command.args(["manager", &leader.addr, &tokens.manager]).env("TMPDIR", dir.path()).spawn()?,
         ));
         until(cluster, |state| {
             state.nodes().iter().filter(|node| node.manager_status.is_some()).count() == count
@@ -122,7 +122,7 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
     }
     write(cluster).await?;
 
-    let (step, lost) = (Step::begin()?, agents / PARTS);
+    let (step, lost) = (Step::begin()?, agents / SAMPLE_DIVISOR);
     let crowd = |from: u32, to: u32| {
         Process::start(&["agents", &leader.addr, &tokens.worker, &from.to_string(), &to.to_string()])
     };
@@ -132,9 +132,9 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
     run_tasks(cluster, tasks).await?;
 
     let step = Step::begin()?;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(IDLE_DURATION).await;
     step.end("heartbeats only")?;
-    update(cluster, tasks / PARTS).await?;
+    update(cluster, tasks / SAMPLE_DIVISOR).await?;
 
     let step = Step::begin()?;
     drop(doomed);
@@ -155,14 +155,14 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
 /// Users' writes, which the leader takes one at a time.
 async fn write(cluster: &Cluster) -> Outcome {
     let (step, mut count) = (Step::begin()?, 0);
-    while step.at.elapsed() < WRITING {
+    while step.at.elapsed() < WRITE_DURATION {
         let id = cluster
             .create_config(DataSpec { name: "one".into(), data: "eA==".into(), ..DataSpec::default() })
             .await?;
         cluster.remove_config(id.as_str()).await?;
         count += 2;
     }
-    step.end(&format!("{} writes a second, one after the other", count / WRITING.as_secs()))
+    step.end(&format!("{} writes a second, one after the other", count / WRITE_DURATION.as_secs()))
 }
 
 fn service(number: u32, image: &str, replicas: u32) -> ServiceSpec {
@@ -173,11 +173,11 @@ fn service(number: u32, image: &str, replicas: u32) -> ServiceSpec {
 
 async fn run_tasks(cluster: &Cluster, tasks: u32) -> Outcome {
     let step = Step::begin()?;
-    for number in 0..PARTS {
-        cluster.create_service(service(number, "first", tasks / PARTS)).await?;
+    for number in 0..SAMPLE_DIVISOR {
+        cluster.create_service(service(number, "first", tasks / SAMPLE_DIVISOR)).await?;
     }
     until(cluster, |state| have(state, tasks, TaskState::Running)).await?;
-    step.end(&format!("{tasks} tasks of {PARTS} services run"))
+    step.end(&format!("{tasks} tasks of {SAMPLE_DIVISOR} services run"))
 }
 
 async fn update(cluster: &Cluster, replicas: u32) -> Outcome {
@@ -209,7 +209,7 @@ async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcom
         let looked = Instant::now();
         if cluster.log_state().is_some_and(|log| log.leads) {
             led = looked;
-        } else if led.elapsed() > REST {
+        } else if led.elapsed() > IDLE_DURATION {
             return Err("another manager leads now".into());
         }
         if cluster.known_state().is_some_and(|state| is_reached(&state)) {

@@ -6,11 +6,11 @@
 //! `agent.json`, the complete state is written again. It names a new log, so records of the old log are
 //! ignored.
 
-use super::{Agent, Received};
+use super::{Agent, ReceivedAssignment};
 use crate::assignment::AssignmentChange;
 use crate::error::{Error, Result};
 use crate::identity::files;
-use crate::identity::vault::Vault;
+use crate::identity::keystore::Keystore;
 use gantry_model::format;
 use gantry_model::id::TaskId;
 use gantry_model::task::TaskStatus;
@@ -25,18 +25,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The names under which the vault seals the file and its records. They are part of the format.
-const ASSIGNMENT: &str = "this node's orders";
-const RECORD: &str = "a change of this node's orders";
+const ASSIGNMENT_SEAL_LABEL: &str = "this node's orders";
+const RECORD_SEAL_LABEL: &str = "a change of this node's orders";
 /// Version of the format, for the log's records too.
 const FORMAT: u32 = 1;
 /// Reports within this time are written together.
-const GROUP: Duration = Duration::from_millis(100);
+const WRITE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// A log that is shorter than this never causes a new complete file.
-const SHORT: usize = 64 << 10;
+const MIN_COMPACTION_BYTES: usize = 64 << 10;
 
 /// The content of `agent.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Saved<A = Assignment> {
+pub struct AgentFile<A = Assignment> {
     /// Version of the format.
     pub format: u32,
     /// The last assignment.
@@ -61,29 +61,31 @@ struct Record {
 
 /// The last content that this process has written to disk, if it is known.
 #[derive(Default)]
-pub struct Disk(Option<Written>);
+pub struct Disk(Option<PersistedState>);
 
-struct Written {
-    received: Arc<Received>,
+struct PersistedState {
+    received: Arc<ReceivedAssignment>,
     statuses: BTreeMap<TaskId, TaskStatus>,
     log: String,
     file: File,
     /// How many more bytes the log may get.
-    room: usize,
+    remaining_bytes: usize,
 }
 
 /// Reads the files, if there are any. Blocks.
-pub fn load(folder: &Path, vault: &Vault) -> Result<Option<Saved>> {
-    let path = folder.join("agent.json");
-    let act = || format!("read {}", path.display());
-    let Some(bytes) = read(&path).map_err(|e| Error::trouble(act(), &e))? else { return Ok(None) };
-    let bytes = vault.unseal(ASSIGNMENT, bytes).map_err(|e| Error::trouble(act(), &e))?;
-    let mut saved: Saved = format::read(&bytes, FORMAT).map_err(|e| Error::trouble(act(), &e))?;
-    let log = log_path(folder);
-    let records = read(&log).map_err(|e| Error::trouble(format!("read {}", log.display()), &e))?;
+pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<AgentFile>> {
+    let path = dir.join("agent.json");
+    let operation = || format!("read {}", path.display());
+    let Some(bytes) = read(&path).map_err(|e| Error::from_cause(operation(), &e))? else { return Ok(None) };
+    let bytes =
+        keystore.unseal(ASSIGNMENT_SEAL_LABEL, bytes).map_err(|e| Error::from_cause(operation(), &e))?;
+    let mut saved: AgentFile =
+        format::read(&bytes, FORMAT).map_err(|e| Error::from_cause(operation(), &e))?;
+    let log = log_path(dir);
+    let records = read(&log).map_err(|e| Error::from_cause(format!("read {}", log.display()), &e))?;
     let mut rest = records.as_deref().unwrap_or_default();
     // The last record may be incomplete. Then its write was never confirmed to anyone.
-    while let Some(record) = next_record(&mut rest, vault).filter(|record| record.log == saved.log) {
+    while let Some(record) = next_record(&mut rest, keystore).filter(|record| record.log == saved.log) {
         record.assignment.apply(&mut saved.assignment);
         for (task, status) in record.statuses {
             match status {
@@ -103,16 +105,16 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-fn log_path(folder: &Path) -> PathBuf {
-    folder.join("agent.log")
+fn log_path(dir: &Path) -> PathBuf {
+    dir.join("agent.log")
 }
 
 /// A record is its length and its sealed bytes.
-fn next_record(rest: &mut &[u8], vault: &Vault) -> Option<Record> {
+fn next_record(rest: &mut &[u8], keystore: &Keystore) -> Option<Record> {
     let (length, behind) = rest.split_first_chunk::<4>()?;
     let (sealed, behind) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     *rest = behind;
-    crate::json::from_slice(&vault.unseal(RECORD, sealed.to_vec()).ok()?).ok()
+    crate::json::from_slice(&keystore.unseal(RECORD_SEAL_LABEL, sealed.to_vec()).ok()?).ok()
 }
 
 /// Writes the newest assignment and reports. Returns when they are durable. Only one writer runs at a time,
@@ -122,52 +124,53 @@ pub async fn save(agent: &Agent) -> Result<()> {
     let mut disk = Arc::clone(&shared.disk).lock_owned().await;
     let Some(received) = shared.assignment.borrow().clone() else { return Ok(()) };
     let statuses = shared.reports.all();
-    let (folder, vault) = (shared.config.folder.clone(), shared.config.vault.clone());
-    let written = gantry_task::spawn_blocking(move || disk.write(&folder, &vault, received, statuses));
-    written.await.map_err(|e| Error::trouble("write the agent's file", &e))?
+    let (dir, keystore) = (shared.config.dir.clone(), shared.config.keystore.clone());
+    let written = gantry_task::spawn_blocking(move || disk.write(&dir, &keystore, received, statuses));
+    written.await.map_err(|e| Error::from_cause("write the agent's file", &e))?
 }
 
 impl Disk {
     fn write(
         &mut self,
-        folder: &Path,
-        vault: &Vault,
-        received: Arc<Received>,
+        dir: &Path,
+        keystore: &Keystore,
+        received: Arc<ReceivedAssignment>,
         statuses: BTreeMap<TaskId, TaskStatus>,
     ) -> Result<()> {
         // After a failure the content of the disk is unknown, so the next call writes the complete state.
         let written = match self.0.take() {
-            Some(written) if written.room > 0 => written.go_on(vault, received, statuses),
-            _ => Written::begin(folder, vault, received, statuses),
+            Some(written) if written.remaining_bytes > 0 => written.append(keystore, received, statuses),
+            _ => PersistedState::begin(dir, keystore, received, statuses),
         };
-        self.0 = Some(written.map_err(|e| Error::trouble("write the agent's file", &e))?);
+        self.0 = Some(written.map_err(|e| Error::from_cause("write the agent's file", &e))?);
         Ok(())
     }
 }
 
-impl Written {
+impl PersistedState {
     fn begin(
-        folder: &Path,
-        vault: &Vault,
-        received: Arc<Received>,
+        dir: &Path,
+        keystore: &Keystore,
+        received: Arc<ReceivedAssignment>,
         statuses: BTreeMap<TaskId, TaskStatus>,
     ) -> io::Result<Self> {
         let random = crate::identity::random::<17>().map_err(io::Error::other)?;
         let log = TaskId::from_random(random).to_string();
-        let saved = Saved { format: FORMAT, assignment: &received.assignment, statuses, log };
-        let bytes = vault.seal(ASSIGNMENT, &serde_json::to_vec(&saved)?).map_err(io::Error::other)?;
-        files::make_folder(folder).map_err(io::Error::other)?;
-        files::replace(&folder.join("agent.json"), &bytes).map_err(io::Error::other)?;
-        let Saved { statuses, log, .. } = saved;
+        let saved = AgentFile { format: FORMAT, assignment: &received.assignment, statuses, log };
+        let bytes =
+            keystore.seal(ASSIGNMENT_SEAL_LABEL, &serde_json::to_vec(&saved)?).map_err(io::Error::other)?;
+        files::make_dir(dir).map_err(io::Error::other)?;
+        files::replace(&dir.join("agent.json"), &bytes).map_err(io::Error::other)?;
+        let AgentFile { statuses, log, .. } = saved;
         let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600).open(log_path(folder))?;
-        Ok(Self { received, statuses, log, file, room: bytes.len().max(SHORT) })
+        let file = options.write(true).create(true).truncate(true).mode(0o600).open(log_path(dir))?;
+        Ok(Self { received, statuses, log, file, remaining_bytes: bytes.len().max(MIN_COMPACTION_BYTES) })
     }
 
-    fn go_on(
+    fn append(
         mut self,
-        vault: &Vault,
-        received: Arc<Received>,
+        keystore: &Keystore,
+        received: Arc<ReceivedAssignment>,
         statuses: BTreeMap<TaskId, TaskStatus>,
     ) -> io::Result<Self> {
         let assignment = AssignmentChange::between(&self.received.assignment, &received.assignment);
@@ -177,11 +180,12 @@ impl Written {
         let changed: BTreeMap<_, _> = changed.chain(gone.map(|task| (task.clone(), None))).collect();
         if !assignment.is_empty() || !changed.is_empty() {
             let record = Record { log: self.log.clone(), assignment, statuses: changed };
-            let sealed = vault.seal(RECORD, &serde_json::to_vec(&record)?).map_err(io::Error::other)?;
+            let sealed =
+                keystore.seal(RECORD_SEAL_LABEL, &serde_json::to_vec(&record)?).map_err(io::Error::other)?;
             let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
             self.file.write_all(&[&length.to_le_bytes()[..], &sealed].concat())?;
             self.file.sync_data()?;
-            self.room = self.room.saturating_sub(sealed.len());
+            self.remaining_bytes = self.remaining_bytes.saturating_sub(sealed.len());
         }
         Ok(Self { received, statuses, ..self })
     }
@@ -196,7 +200,7 @@ pub async fn keep(agent: Agent) {
             changed = changes.changed() => if changed.is_err() { return },
             () = agent.shared.stop.cancelled() => return,
         }
-        tokio::time::sleep(GROUP).await;
+        tokio::time::sleep(WRITE_BATCH_DELAY).await;
         changes.borrow_and_update();
         if let Err(error) = save(&agent).await {
             tracing::error!(%error, "this node would start with old reports");
@@ -209,11 +213,11 @@ mod tests {
     use super::*;
     use gantry_model::task::{Task, TaskState};
 
-    fn received(tasks: u32) -> Arc<Received> {
+    fn received(tasks: u32) -> Arc<ReceivedAssignment> {
         let mut assignment = Assignment::default();
         let task = |n| Task { id: TaskId::parse(&format!("t{n:05}")).expect("an id"), ..Task::default() };
         assignment.tasks = (0..tasks).map(|n| task(n).into()).collect();
-        Arc::new(Received { assignment, index: 1 })
+        Arc::new(ReceivedAssignment { assignment, index: 1 })
     }
 
     fn statuses(tasks: u32, state: TaskState) -> BTreeMap<TaskId, TaskStatus> {
@@ -223,34 +227,34 @@ mod tests {
 
     #[test]
     fn one_task_more_is_written_in_as_few_bytes_among_a_thousand_and_read_again() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let vault = Vault::open(folder.path(), None).expect("a vault");
+        let dir = tempfile::tempdir().expect("a folder");
+        let keystore = Keystore::open(dir.path(), None).expect("a vault");
         let mut disk = Disk::default();
         let mut save = |tasks, state| {
-            disk.write(folder.path(), &vault, received(tasks), statuses(tasks, state)).expect("written");
-            std::fs::metadata(log_path(folder.path())).expect("a log").len()
+            disk.write(dir.path(), &keystore, received(tasks), statuses(tasks, state)).expect("written");
+            std::fs::metadata(log_path(dir.path())).expect("a log").len()
         };
         assert_eq!(save(1000, TaskState::Running), 0, "the whole");
         let one = save(1001, TaskState::Running);
         assert!((1..3000).contains(&one), "{one} bytes for one task");
         assert_eq!(save(1001, TaskState::Running), one, "nothing new");
         save(999, TaskState::Running);
-        let read = load(folder.path(), &vault).expect("read").expect("something");
+        let read = load(dir.path(), &keystore).expect("read").expect("something");
         assert_eq!(
             (read.assignment, read.statuses),
             (received(999).assignment.clone(), statuses(999, TaskState::Running))
         );
         // A process that dies during a write leaves an incomplete record.
-        let log = std::fs::read(log_path(folder.path())).expect("the log");
-        std::fs::write(log_path(folder.path()), &log[..log.len() - 5]).expect("cut");
-        let read = load(folder.path(), &vault).expect("read").expect("something");
+        let log = std::fs::read(log_path(dir.path())).expect("the log");
+        std::fs::write(log_path(dir.path()), &log[..log.len() - 5]).expect("cut");
+        let read = load(dir.path(), &keystore).expect("read").expect("something");
         assert_eq!(read.assignment, received(1001).assignment);
         // The log does not grow for ever, and old records do not count after a new complete file.
         for round in 0..20 {
             let state = if round % 2 == 0 { TaskState::Starting } else { TaskState::Running };
             assert!(save(1000, state) < 2 << 20);
         }
-        let read = load(folder.path(), &vault).expect("read").expect("something");
+        let read = load(dir.path(), &keystore).expect("read").expect("something");
         assert_eq!(read.statuses, statuses(1000, TaskState::Running));
     }
 }

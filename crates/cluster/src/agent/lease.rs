@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// The longest time between two heartbeats of a node with singletons. So most of the lease is left when a leader dies.
-pub const RENEWAL: Duration = Duration::from_secs(2);
+pub const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A lease is not extended by less, and nothing starts with less left.
-const STEP: Duration = Duration::from_secs(1);
+const MIN_EXTENSION: Duration = Duration::from_secs(1);
 
 /// The end of the lease. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -16,7 +16,7 @@ pub struct Lease(watch::Sender<Option<Instant>>);
 impl Lease {
     /// Takes what the leader has granted.
     pub fn extend(&self, until: Instant, executor: &dyn Executor) {
-        if self.0.borrow().is_some_and(|end| until < end + STEP) {
+        if self.0.borrow().is_some_and(|end| until < end + MIN_EXTENSION) {
             return;
         }
         match executor.extend_lease(until) {
@@ -28,6 +28,6 @@ impl Lease {
     /// Waits until the node has a lease.
     pub async fn held(&self) {
         // This is a sender, so the channel stays open.
-        drop(self.0.subscribe().wait_for(|end| *end > Some(Instant::now() + STEP)).await);
+        drop(self.0.subscribe().wait_for(|end| *end > Some(Instant::now() + MIN_EXTENSION)).await);
     }
 }

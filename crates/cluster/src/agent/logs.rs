@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::error::{Error, Result};
 use crate::executor::LogMessage;
-use crate::manager::logs::LogOrder;
+use crate::manager::logs::NodeLogRequest;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{LogPart, Payload};
 use futures_util::StreamExt;
@@ -17,19 +17,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 /// Messages in one part.
-const GROUP: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// Parts that may wait for a slow reader.
 const BACKLOG: usize = 8;
-/// The shortest time between two sweeps. After a long sweep, the pause is `IDLE` times as long as that.
-const SWEEP: Duration = Duration::from_secs(10);
-const IDLE: u32 = 200;
+/// The shortest time between two sweeps. After a long sweep, the pause is `SWEEP_IDLE_FACTOR` times as long as that.
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+const SWEEP_IDLE_FACTOR: u32 = 200;
 /// So many runs are asked about in one call.
-const RUNS: usize = 10_000;
+const MAX_RUNS_PER_CALL: usize = 10_000;
 
 type Messages = Pin<Box<dyn Stream<Item = LogMessage> + Send>>;
 
 /// Reads the logs and sends them, until all are sent or the reader is gone.
-pub async fn publish(agent: Agent, channel: Channel, order: LogOrder) {
+pub async fn publish(agent: Agent, channel: Channel, order: NodeLogRequest) {
     let (sender, parts) = mpsc::channel(BACKLOG);
     // The first part names the request that this answers.
     let hello = LogPart { subscription: order.subscription.clone(), messages: b"[]".to_vec() };
@@ -41,7 +41,7 @@ pub async fn publish(agent: Agent, channel: Channel, order: LogOrder) {
         for task in &order.tasks {
             all.push(read(&agent, task, &order).await);
         }
-        let mut groups = all.ready_chunks(GROUP);
+        let mut groups = all.ready_chunks(BATCH_SIZE);
         while let Some(group) = groups.next().await {
             let Ok(messages) = serde_json::to_vec(&group) else { break };
             let part = LogPart { subscription: order.subscription.clone(), messages };
@@ -62,7 +62,7 @@ pub async fn publish(agent: Agent, channel: Channel, order: LogOrder) {
     }
 }
 
-async fn read(agent: &Agent, task: &Task, order: &LogOrder) -> Messages {
+async fn read(agent: &Agent, task: &Task, order: &NodeLogRequest) -> Messages {
     let head = (agent.shared.config.node_id.clone(), task.service_id.clone(), task.id.clone());
     let stream = match agent.shared.config.executor.logs(task, &order.options).await {
         Ok(stream) => stream,
@@ -95,13 +95,13 @@ async fn read(agent: &Agent, task: &Task, order: &LogOrder) -> Messages {
 pub async fn sweep(agent: Agent) {
     let executor = &agent.shared.config.executor;
     let sweeps = async {
-        let mut pause = SWEEP;
+        let mut pause = MIN_SWEEP_INTERVAL;
         loop {
             tokio::time::sleep(pause).await;
             let begun = Instant::now();
             let logged = executor.logged_runs().await;
-            pause = SWEEP.max(begun.elapsed() * IDLE);
-            for runs in logged.chunks(RUNS) {
+            pause = MIN_SWEEP_INTERVAL.max(begun.elapsed() * SWEEP_IDLE_FACTOR);
+            for runs in logged.chunks(MAX_RUNS_PER_CALL) {
                 match past(&agent, runs).await {
                     Ok(runs) => executor.forget_runs(runs).await,
                     Err(error) => tracing::debug!(%error, "the logs of past runs stay for now"),
@@ -113,11 +113,12 @@ pub async fn sweep(agent: Agent) {
 }
 
 async fn past(agent: &Agent, runs: &[RunId]) -> Result<Vec<RunId>> {
-    let data = serde_json::to_vec(runs).map_err(|e| Error::trouble("ask for past runs", &e))?;
+    let data = serde_json::to_vec(runs).map_err(|e| Error::from_cause("ask for past runs", &e))?;
     let asked = agent.calls().call(|channel| {
         let data = data.clone();
         async move { DispatcherClient::new(channel).past_runs(Payload { data }).await }
     });
-    let reply = tokio::time::timeout(SWEEP, asked).await.map_err(|_| Error::no_leader())??;
-    crate::json::from_slice(&reply.get_ref().data).map_err(|e| Error::trouble("read the leader's answer", &e))
+    let reply = tokio::time::timeout(MIN_SWEEP_INTERVAL, asked).await.map_err(|_| Error::no_leader())??;
+    crate::json::from_slice(&reply.get_ref().data)
+        .map_err(|e| Error::from_cause("read the leader's answer", &e))
 }

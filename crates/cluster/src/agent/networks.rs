@@ -5,7 +5,7 @@ use super::Agent;
 use std::time::Duration;
 
 /// Pause before a failed attempt is repeated.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Follows the worker until the agent stops. Changes that arrive during an attempt are applied together
 /// afterwards.
@@ -30,7 +30,7 @@ pub async fn run(agent: Agent) {
                 }
             }
             tokio::select! {
-                () = tokio::time::sleep(RETRY) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
                 () = agent.shared.stop.cancelled() => return,
             }
         }

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 
 /// No decision waits for the states before `Ready`. They are told only if they last so long, because each report is an entry of
 /// the managers' log.
-const BRIEF: Duration = Duration::from_millis(100);
+const TRANSIENT_STATE_DELAY: Duration = Duration::from_millis(100);
 
 /// All reports.
 pub struct Reports {
@@ -96,7 +96,8 @@ impl Reports {
     pub async fn take(&self) -> Vec<(TaskId, TaskStatus)> {
         loop {
             self.until_unsent(TaskState::New).await;
-            let _lasts = tokio::time::timeout(BRIEF, self.until_unsent(TaskState::Ready)).await;
+            let _lasts =
+                tokio::time::timeout(TRANSIENT_STATE_DELAY, self.until_unsent(TaskState::Ready)).await;
             let mut inner = self.lock();
             let unsent = std::mem::take(&mut inner.unsent).into_iter();
             let taken: Vec<_> = unsent

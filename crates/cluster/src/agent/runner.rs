@@ -14,25 +14,25 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// Pause before a stop or removal that failed is tried again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A task that is told to stop runs on while all nodes remove it from their virtual addresses and the mesh.
 /// The leader sends the request to stop together with the new endpoints, but nodes apply them at different
 /// times. This is the least time that the task runs on…
-pub(super) const LINGER: Duration = Duration::from_millis(500);
+pub(super) const MIN_DRAIN_DELAY: Duration = Duration::from_millis(500);
 /// …and this the most, so that a node that hangs cannot delay an update for ever.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Follows the index at which the networks of all nodes match the store.
 #[derive(Debug, Clone)]
-pub struct Everywhere(pub watch::Receiver<u64>);
+pub struct SettledIndex(pub watch::Receiver<u64>);
 
-impl Everywhere {
+impl SettledIndex {
     /// Waits until no node sends requests any more to a task that was told to stop at this index.
-    async fn know(&mut self, index: u64) {
+    async fn wait_drained(&mut self, index: u64) {
         let begun = Instant::now();
-        tokio::time::sleep(LINGER).await;
-        let left = PATIENCE.saturating_sub(begun.elapsed());
+        tokio::time::sleep(MIN_DRAIN_DELAY).await;
+        let left = DRAIN_TIMEOUT.saturating_sub(begun.elapsed());
         // If the agent ends, the runner ends too.
         let _ = tokio::time::timeout(left, self.0.wait_for(|settled| *settled >= index)).await;
     }
@@ -40,14 +40,14 @@ impl Everywhere {
 
 /// A goal, and the index of the assignment that contained it.
 #[derive(Debug, Clone, Copy)]
-struct Wish {
+struct GoalUpdate {
     goal: Goal,
     index: u64,
 }
 
 /// A runner's handle.
 pub struct Runner {
-    wish: watch::Sender<Wish>,
+    goal_update: watch::Sender<GoalUpdate>,
     handle: JoinHandle<()>,
 }
 
@@ -57,21 +57,22 @@ impl Runner {
         task: Shared<Task>,
         controller: Arc<dyn TaskController>,
         reports: Arc<Reports>,
-        everywhere: Everywhere,
+        everywhere: SettledIndex,
         lease: Lease,
         goal: Goal,
     ) -> Self {
-        let (sender, wish) = watch::channel(Wish { goal, index: 0 });
-        let handle = gantry_task::spawn(Driver { task, controller, reports, everywhere, lease, wish }.run());
-        Self { wish: sender, handle }
+        let (sender, goal_update) = watch::channel(GoalUpdate { goal, index: 0 });
+        let handle =
+            gantry_task::spawn(Driver { task, controller, reports, everywhere, lease, goal_update }.run());
+        Self { goal_update: sender, handle }
     }
 
     /// Changes the goal. It only moves forward.
     pub fn want(&self, goal: Goal, index: u64) {
-        self.wish.send_if_modified(|now| {
+        self.goal_update.send_if_modified(|now| {
             let further = goal > now.goal;
             if further {
-                *now = Wish { goal, index };
+                *now = GoalUpdate { goal, index };
             }
             further
         });
@@ -87,19 +88,19 @@ struct Driver {
     task: Shared<Task>,
     controller: Arc<dyn TaskController>,
     reports: Arc<Reports>,
-    everywhere: Everywhere,
+    everywhere: SettledIndex,
     lease: Lease,
-    wish: watch::Receiver<Wish>,
+    goal_update: watch::Receiver<GoalUpdate>,
 }
 
 /// How a task's run ended.
-enum End {
+enum RunOutcome {
     /// The container ended by itself.
     Exited(TaskExit),
     /// A step failed.
     Failed(TaskState, TaskError),
     /// The task was told to stop.
-    Told,
+    StopRequested,
 }
 
 impl Driver {
@@ -112,33 +113,33 @@ impl Driver {
         // A container that ended by itself may run again: `docker restart` stops it and starts it, while its
         // replacement is already on its way.
         self.reached(Goal::Stop).await;
-        self.insist("stop", |controller| async move { controller.stop().await }).await;
+        self.retry_forever("stop", |controller| async move { controller.stop().await }).await;
         self.reached(Goal::Remove).await;
-        self.insist("remove", |controller| async move { controller.remove().await }).await;
+        self.retry_forever("remove", |controller| async move { controller.remove().await }).await;
         self.reached(Goal::Gone).await;
         self.reports.forget(&id);
     }
 
     /// Drives the task from nothing, or from the container that an earlier daemon left, to its end.
-    async fn live(&mut self, id: &TaskId) -> End {
+    async fn live(&mut self, id: &TaskId) -> RunOutcome {
         let before = self.reports.get(id).map_or(TaskState::New, |status| status.state);
         let found = self.controller.adopt().await;
         if found == Adopted::Nothing {
             if before >= TaskState::Starting {
-                return End::Failed(
+                return RunOutcome::Failed(
                     TaskState::Failed,
                     Error::not_found("the container of this task is gone").into(),
                 );
             }
             self.report(id, TaskState::Accepted, "accepted").await;
-            if self.told() {
-                return End::Told;
+            if self.stop_requested() {
+                return RunOutcome::StopRequested;
             }
             self.report(id, TaskState::Preparing, "preparing").await;
             let controller = Arc::clone(&self.controller);
-            match self.unless_told(controller.prepare()).await {
-                None => return End::Told,
-                Some(Err(error)) => return End::Failed(TaskState::Rejected, error),
+            match self.unless_stopped(controller.prepare()).await {
+                None => return RunOutcome::StopRequested,
+                Some(Err(error)) => return RunOutcome::Failed(TaskState::Rejected, error),
                 Some(Ok(())) => {}
             }
         }
@@ -147,51 +148,51 @@ impl Driver {
             self.reached(Goal::Run).await;
             if self.task.spec.singleton && found != Adopted::Running {
                 let lease = self.lease.clone();
-                self.unless_told(lease.held()).await;
+                self.unless_stopped(lease.held()).await;
             }
-            if self.told() {
-                return End::Told;
+            if self.stop_requested() {
+                return RunOutcome::StopRequested;
             }
             self.report(id, TaskState::Starting, "starting").await;
             let controller = Arc::clone(&self.controller);
-            match self.unless_told(controller.start()).await {
-                None => return End::Told,
-                Some(Err(error)) => return End::Failed(TaskState::Failed, error),
+            match self.unless_stopped(controller.start()).await {
+                None => return RunOutcome::StopRequested,
+                Some(Err(error)) => return RunOutcome::Failed(TaskState::Failed, error),
                 Some(Ok(())) => {}
             }
             self.report(id, TaskState::Running, "started").await;
         }
         let controller = Arc::clone(&self.controller);
-        match self.unless_told(controller.wait()).await {
-            None => End::Told,
-            Some(Ok(exit)) => End::Exited(exit),
-            Some(Err(error)) => End::Failed(TaskState::Failed, error),
+        match self.unless_stopped(controller.wait()).await {
+            None => RunOutcome::StopRequested,
+            Some(Ok(exit)) => RunOutcome::Exited(exit),
+            Some(Err(error)) => RunOutcome::Failed(TaskState::Failed, error),
         }
     }
 
     /// Stops the container if it still runs, and reports the end.
-    async fn finish(&mut self, id: &TaskId, end: End) {
+    async fn finish(&mut self, id: &TaskId, end: RunOutcome) {
         // This also applies after a failure: an unhealthy or half started container still runs.
-        if !matches!(end, End::Exited(_)) {
-            if matches!(end, End::Told) && self.serves(id) {
-                let told_at = self.wish.borrow().index;
-                self.everywhere.know(told_at).await;
+        if !matches!(end, RunOutcome::Exited(_)) {
+            if matches!(end, RunOutcome::StopRequested) && self.serves(id) {
+                let told_at = self.goal_update.borrow().index;
+                self.everywhere.wait_drained(told_at).await;
             }
-            self.insist("stop", |controller| async move { controller.stop().await }).await;
+            self.retry_forever("stop", |controller| async move { controller.stop().await }).await;
         }
         let mut container = self.controller.container().await;
         let (state, message, err) = match end {
-            End::Told => (TaskState::Shutdown, "shutdown", String::new()),
-            End::Exited(TaskExit { code: 0 }) => (TaskState::Complete, "finished", String::new()),
-            End::Exited(TaskExit { code }) => {
+            RunOutcome::StopRequested => (TaskState::Shutdown, "shutdown", String::new()),
+            RunOutcome::Exited(TaskExit { code: 0 }) => (TaskState::Complete, "finished", String::new()),
+            RunOutcome::Exited(TaskExit { code }) => {
                 container.get_or_insert_with(TaskContainerStatus::default).exit_code = code;
                 (TaskState::Failed, "started", format!("task: non-zero exit ({code})"))
             }
-            End::Failed(_, error) if self.controller.was_interrupted() => {
+            RunOutcome::Failed(_, error) if self.controller.was_interrupted() => {
                 (TaskState::Shutdown, "interrupted", error.to_string())
             }
-            End::Failed(state @ TaskState::Rejected, error) => (state, "preparing", error.to_string()),
-            End::Failed(state, error) => (state, "started", error.to_string()),
+            RunOutcome::Failed(state @ TaskState::Rejected, error) => (state, "preparing", error.to_string()),
+            RunOutcome::Failed(state, error) => (state, "started", error.to_string()),
         };
         self.put(
             id,
@@ -241,20 +242,20 @@ impl Driver {
         self.reports.put(id, TaskStatus { timestamp, ..status });
     }
 
-    fn told(&self) -> bool {
-        self.wish.borrow().goal >= Goal::Stop
+    fn stop_requested(&self) -> bool {
+        self.goal_update.borrow().goal >= Goal::Stop
     }
 
     /// Waits for a goal. If nobody can change it any more, this runner is about to be dropped, so it waits
     /// for ever.
     async fn reached(&mut self, goal: Goal) {
-        if self.wish.wait_for(|now| now.goal >= goal).await.is_err() {
+        if self.goal_update.wait_for(|now| now.goal >= goal).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
     /// Performs a step, but gives up if the task is told to stop first.
-    async fn unless_told<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
+    async fn unless_stopped<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.reached(Goal::Stop) => None,
@@ -263,14 +264,14 @@ impl Driver {
     }
 
     /// Repeats a step until it succeeds.
-    async fn insist<F, Fut>(&self, act: &str, step: F)
+    async fn retry_forever<F, Fut>(&self, operation: &str, step: F)
     where
         F: Fn(Arc<dyn TaskController>) -> Fut,
         Fut: Future<Output = Result<(), TaskError>>,
     {
         while let Err(error) = step(Arc::clone(&self.controller)).await {
-            tracing::warn!(task = %self.task.id, %error, "could not {act} a task; trying again");
-            tokio::time::sleep(RETRY).await;
+            tracing::warn!(task = %self.task.id, %error, "could not {operation} a task; trying again");
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -321,7 +322,7 @@ mod tests {
     /// Lets a task run, on a node without a lease.
     fn run(task: Task, controller: Arc<Stoppable>, settled: watch::Receiver<u64>) -> (Runner, Arc<Reports>) {
         let reports = Arc::new(Reports::new(Default::default()));
-        let (everywhere, lease) = (Everywhere(settled), Lease::default());
+        let (everywhere, lease) = (SettledIndex(settled), Lease::default());
         (Runner::start(task.into(), controller, Arc::clone(&reports), everywhere, lease, Goal::Run), reports)
     }
 
@@ -370,8 +371,11 @@ mod tests {
     #[tokio::test]
     async fn a_task_with_a_network_goes_on_until_nobody_is_sent_to_it() {
         let networks = vec![NetworkAttachment::default()];
-        assert!(stopped_after(networks.clone(), Duration::ZERO).await >= LINGER);
-        assert!(stopped_after(networks, LINGER * 2).await >= LINGER * 2, "a node still sends to it");
-        assert!(stopped_after(Vec::new(), Duration::ZERO).await < LINGER, "nobody is sent to it");
+        assert!(stopped_after(networks.clone(), Duration::ZERO).await >= MIN_DRAIN_DELAY);
+        assert!(
+            stopped_after(networks, MIN_DRAIN_DELAY * 2).await >= MIN_DRAIN_DELAY * 2,
+            "a node still sends to it"
+        );
+        assert!(stopped_after(Vec::new(), Duration::ZERO).await < MIN_DRAIN_DELAY, "nobody is sent to it");
     }
 }

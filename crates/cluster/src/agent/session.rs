@@ -1,17 +1,17 @@
 //! The agent's connection to the leader: one stream of assignments, with heartbeats and reports. If it
 //! breaks, the agent tries to open a new one, for ever.
 
-use super::pulse::Pulse;
-use super::{Agent, Link, Received, lease, logs, tunnel};
+use super::heartbeat::HeartbeatSender;
+use super::{Agent, ConnectionState, ReceivedAssignment, lease, logs, tunnel};
 use crate::assignment::AssignmentChange;
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::next_waiting;
 use crate::identity::ca;
-use crate::manager::logs::LogOrder;
+use crate::manager::logs::NodeLogRequest;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{HeartbeatRequest, SessionMessage, SessionRequest, StatusRequest};
-use crate::rpc::dial::LARGEST_MESSAGE;
+use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
 use gantry_model::node::{NodeDescription, NodeRole};
@@ -24,21 +24,21 @@ use tonic::transport::Channel;
 
 /// Shortest and longest pause between attempts. A node that was cut off must learn within two seconds what
 /// has changed.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
 /// How often to check whether other nodes have fallen silent. The leader learns of it at once, not with the
 /// next heartbeat.
-const LOOK: Duration = Duration::from_millis(200);
+const SILENT_NODES_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often to check whether the node is still as described.
-const DESCRIPTION: Duration = Duration::from_secs(5);
+const DESCRIBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the leader may take to open a session.
-const OPENING: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this long without a session, the agent logs a warning.
-const WORRY: Duration = Duration::from_secs(5);
+const DISCONNECTED_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// Keeps a session open until the agent stops.
 pub async fn run(agent: Agent) {
     let stop = agent.shared.stop.clone();
-    let mut pause = PAUSE.0;
+    let mut pause = RECONNECT_BACKOFF.0;
     let mut last = Instant::now();
     let mut complained = false;
     loop {
@@ -51,11 +51,11 @@ pub async fn run(agent: Agent) {
             Ok(()) => ("the leader ended the session".to_owned(), false),
             Err(error) => (error.message, error.kind == ErrorKind::PermissionDenied),
         };
-        if *agent.shared.link.borrow() == Link::Up {
+        if *agent.shared.link.borrow() == ConnectionState::Up {
             (last, complained) = (Instant::now(), false);
         }
         // A change of leader is normal. Only a node that stays without a leader is worth a warning.
-        if last.elapsed() > WORRY && !std::mem::replace(&mut complained, true) {
+        if last.elapsed() > DISCONNECTED_WARNING_DELAY && !std::mem::replace(&mut complained, true) {
             tracing::warn!(
                 reason,
                 "no leader of the swarm is heard; tasks, names and networks go on as they are"
@@ -65,12 +65,16 @@ pub async fn run(agent: Agent) {
         }
         agent.shared.link.send_modify(|link| {
             if denied {
-                *link = Link::Refused(reason);
-            } else if *link != Link::Never {
-                *link = Link::Down(reason);
+                *link = ConnectionState::Refused(reason);
+            } else if *link != ConnectionState::Never {
+                *link = ConnectionState::Down(reason);
             }
         });
-        pause = if begun.elapsed() > PAUSE.1 { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
+        pause = if begun.elapsed() > RECONNECT_BACKOFF.1 {
+            RECONNECT_BACKOFF.0
+        } else {
+            (pause * 2).min(RECONNECT_BACKOFF.1)
+        };
         tokio::select! {
             () = tokio::time::sleep(jittered(pause)) => {}
             () = stop.cancelled() => return,
@@ -89,9 +93,9 @@ async fn session(agent: &Agent) -> Result<()> {
     let described = config.executor.describe().await;
     let mut description = described.clone();
     description.tls_info =
-        ca::tls_info(&config.root_pem).map_err(|e| Error::trouble("describe the node", &e))?;
+        ca::tls_info(&config.root_pem).map_err(|e| Error::from_cause("describe the node", &e))?;
     let description =
-        serde_json::to_vec(&description).map_err(|e| Error::trouble("describe the node", &e))?;
+        serde_json::to_vec(&description).map_err(|e| Error::from_cause("describe the node", &e))?;
     let request = SessionRequest {
         description,
         addr: config.addr.clone(),
@@ -102,14 +106,14 @@ async fn session(agent: &Agent) -> Result<()> {
         let request = request.clone();
         async move {
             let mut client =
-                DispatcherClient::new(channel.clone()).max_decoding_message_size(LARGEST_MESSAGE);
+                DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
             client.session(request).await.map(|stream| (channel, stream.into_inner()))
         }
     });
-    let (channel, mut stream) = tokio::time::timeout(OPENING, opened)
+    let (channel, mut stream) = tokio::time::timeout(OPEN_TIMEOUT, opened)
         .await
         .map_err(|_| Error::unavailable("no manager answers"))??;
-    let first = tokio::time::timeout(OPENING, stream.message())
+    let first = tokio::time::timeout(OPEN_TIMEOUT, stream.message())
         .await
         .map_err(|_| Error::unavailable("the leader sends no assignment"))?
         .map_err(|s| error_of(&s).0)?
@@ -117,7 +121,7 @@ async fn session(agent: &Agent) -> Result<()> {
     let (session, opened_at) = (first.session_id.clone(), first.index);
     let (period, periods) = watch::channel(Duration::from_millis(first.heartbeat_millis.max(50)));
     take(agent, &channel, first, &period);
-    agent.shared.link.send_replace(Link::Up);
+    agent.shared.link.send_replace(ConnectionState::Up);
     agent.shared.reports.resend();
     // The session ends as soon as one of these does.
     tokio::select! {
@@ -132,7 +136,7 @@ async fn session(agent: &Agent) -> Result<()> {
 async fn changed(agent: &Agent, described: &NodeDescription) {
     let executor = &agent.shared.config.executor;
     while executor.describe().await == *described {
-        tokio::time::sleep(DESCRIPTION).await;
+        tokio::time::sleep(DESCRIBE_INTERVAL).await;
     }
 }
 
@@ -165,7 +169,7 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
     }
     match assignment(agent, &message) {
         Ok(Some(assignment)) => {
-            let received = Received { assignment, index: message.index };
+            let received = ReceivedAssignment { assignment, index: message.index };
             agent.shared.assignment.send_replace(Some(Arc::new(received)));
         }
         Ok(None) => {}
@@ -180,7 +184,7 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
         agent.shared.tasks.spawn(gantry_task::boxed(tunnel::open(agent.clone(), invitation)));
     }
     if !message.logs.is_empty() {
-        match crate::json::from_slice::<LogOrder>(&message.logs) {
+        match crate::json::from_slice::<NodeLogRequest>(&message.logs) {
             Ok(order) => drop(agent.shared.tasks.spawn(gantry_task::boxed(logs::publish(
                 agent.clone(),
                 channel.clone(),
@@ -214,8 +218,8 @@ async fn beat(
     mut period: watch::Receiver<Duration>,
 ) -> Result<()> {
     let unanswered = || Error::unavailable("the leader does not answer heartbeats");
-    let opened = tokio::time::timeout(OPENING, Pulse::open(channel)).await;
-    let mut pulse = opened.map_err(|_| unanswered())?.map_err(|s| error_of(&s).0)?;
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, HeartbeatSender::open(channel)).await;
+    let mut heartbeat = opened.map_err(|_| unanswered())?.map_err(|s| error_of(&s).0)?;
     let mut last = Instant::now();
     let mut told = Vec::new();
     let mut networked = agent.shared.networked.subscribe();
@@ -234,25 +238,25 @@ async fn beat(
             },
             () = silence_changes(agent, &told) => *period.borrow(),
             () = next_waiting(&mut waiting) => *period.borrow(),
-            () = renewal(agent, last) => lease::RENEWAL,
+            () = renewal(agent, last) => lease::MAX_RENEWAL_INTERVAL,
         };
         last = Instant::now();
         told = agent.shared.config.executor.silent_nodes();
         if let Some(leader) = agent.calls().leader().filter(|leader| told.contains(&leader.node_id)) {
             return Err(Error::unavailable(format!("nothing is heard of manager {}", leader.addr)));
         }
-        let paths = serde_json::to_vec(&agent.shared.config.executor.path_trouble())
-            .map_err(|e| Error::trouble("report the paths to other nodes", &e))?;
+        let paths = serde_json::to_vec(&agent.shared.config.executor.path_problems())
+            .map_err(|e| Error::from_cause("report the paths to other nodes", &e))?;
         let silent = told.iter().map(ToString::to_string).collect();
         let applied = *networked.borrow_and_update();
         let loads = serde_json::to_vec(&agent.shared.config.executor.loads().await)
-            .map_err(|e| Error::trouble("report the requests at this node", &e))?;
+            .map_err(|e| Error::from_cause("report the requests at this node", &e))?;
         let clock = jiff::Timestamp::now().as_millisecond();
         let request = HeartbeatRequest { session_id: session.clone(), paths, silent, applied, loads, clock };
         // An assignment from before this session may have singletons that run elsewhere by now.
         let wants_lease = has_singletons(agent) && *agent.shared.followed.borrow() >= opened_at;
-        let now = if wants_lease { now.min(lease::RENEWAL) } else { now };
-        match tokio::time::timeout(now.max(Duration::from_secs(1)) * 2, pulse.beat(request)).await {
+        let now = if wants_lease { now.min(lease::MAX_RENEWAL_INTERVAL) } else { now };
+        match tokio::time::timeout(now.max(Duration::from_secs(1)) * 2, heartbeat.beat(request)).await {
             Ok(Ok(reply)) if wants_lease => {
                 let until = last + Duration::from_millis(reply.lease_millis);
                 agent.shared.lease.extend(until, &*agent.shared.config.executor);
@@ -271,16 +275,16 @@ fn has_singletons(agent: &Agent) -> bool {
 
 /// Waits until the lease has to be extended.
 async fn renewal(agent: &Agent, last: Instant) {
-    tokio::time::sleep_until((last + lease::RENEWAL).into()).await;
+    tokio::time::sleep_until((last + lease::MAX_RENEWAL_INTERVAL).into()).await;
     while !has_singletons(agent) {
-        tokio::time::sleep(lease::RENEWAL).await;
+        tokio::time::sleep(lease::MAX_RENEWAL_INTERVAL).await;
     }
 }
 
 /// Waits until the set of silent nodes differs from the one that the leader knows.
 async fn silence_changes(agent: &Agent, told: &[NodeId]) {
     while agent.shared.config.executor.silent_nodes() == told {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(SILENT_NODES_POLL_INTERVAL).await;
     }
 }
 
@@ -297,12 +301,12 @@ async fn due(last: Instant, period: &mut watch::Receiver<Duration>) -> Option<Du
 }
 
 async fn report(agent: &Agent, channel: Channel, session: String) -> Result<()> {
-    let mut client = DispatcherClient::new(channel).max_encoding_message_size(LARGEST_MESSAGE);
+    let mut client = DispatcherClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES);
     loop {
         // The end of the session cancels this only while it waits, or while reports are on their way. Then
         // all reports are sent again.
         let reports = agent.shared.reports.take().await;
-        let updates = serde_json::to_vec(&reports).map_err(|e| Error::trouble("report", &e))?;
+        let updates = serde_json::to_vec(&reports).map_err(|e| Error::from_cause("report", &e))?;
         if let Err(status) =
             client.update_status(StatusRequest { session_id: session.clone(), updates }).await
         {

@@ -25,14 +25,15 @@ pub async fn open(agent: Agent, invitation: Invitation) {
 
 async fn carry(agent: &Agent, invitation: Invitation) -> Result<()> {
     let named = invitation.manager.ok_or_else(|| Error::internal("the invitation names no manager"))?;
-    let node_id = NodeId::parse(&named.node_id).map_err(|e| Error::trouble("read the manager's id", &e))?;
+    let node_id =
+        NodeId::parse(&named.node_id).map_err(|e| Error::from_cause("read the manager's id", &e))?;
     let manager = RemoteManager { node_id, addr: named.addr };
     // It has a connection of its own. So a client that reads slowly holds nothing else up.
     let channel = agent.calls().connect(&manager).await?;
-    let (near, far) = UnixStream::pair().map_err(|e| Error::trouble("make a socket", &e))?;
+    let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("make a socket", &e))?;
     let (sender, messages) = mpsc::channel(BACKLOG);
     let hello = Payload { data: invitation.tunnel.into_bytes() };
-    sender.send(hello).await.map_err(|e| Error::trouble("name the tunnel", &e))?;
+    sender.send(hello).await.map_err(|e| Error::from_cause("name the tunnel", &e))?;
     let answer = TunnelsClient::new(channel).open(ReceiverStream::new(messages)).await;
     let incoming = answer.map_err(|status| error_of(&status).0)?.into_inner();
     agent.shared.config.executor.serve_api(near).await;

@@ -1,8 +1,8 @@
 //! The worker makes the node's tasks match its assignment.
 
-use super::runner::{Everywhere, Runner};
-use super::{Agent, AgentConfig, Received, disk};
-use crate::executor::{FrontDoor, ImageSource, TaskContext};
+use super::runner::{Runner, SettledIndex};
+use super::{Agent, AgentConfig, ReceivedAssignment, disk};
+use crate::executor::{HttpIngressUpdate, ImageSource, TaskContext};
 use gantry_model::id::{ConfigId, SecretId, TaskId};
 use gantry_model::overlay::OverlayState;
 use gantry_model::secret::{Config, Secret};
@@ -17,7 +17,7 @@ struct Worker {
     hostname: String,
     runners: BTreeMap<TaskId, Runner>,
     /// The previous assignment.
-    before: Option<Arc<Received>>,
+    before: Option<Arc<ReceivedAssignment>>,
 }
 
 /// Follows the assignment until the agent stops.
@@ -50,7 +50,7 @@ pub async fn clear(config: &AgentConfig) {
     config.executor.retain(&[]).await;
     config.executor.forget_runs(config.executor.logged_runs().await).await;
     config.executor.learn_networks(&[]).await;
-    config.executor.learn_front(FrontDoor::default()).await;
+    config.executor.learn_http_ingress(HttpIngressUpdate::default()).await;
     let nothing = OverlayState {
         node_id: config.node_id.clone(),
         node_address: Ipv4Addr::UNSPECIFIED.into(),
@@ -65,7 +65,7 @@ pub async fn clear(config: &AgentConfig) {
 
 impl Worker {
     /// Applies one assignment.
-    async fn follow(&mut self, received: &Arc<Received>) {
+    async fn follow(&mut self, received: &Arc<ReceivedAssignment>) {
         let assignment = &received.assignment;
         // The assignment is written to disk first, because a running task must be known after a crash.
         if let Err(error) = disk::save(&self.agent).await {
@@ -79,9 +79,13 @@ impl Worker {
         if self.before.as_ref().is_none_or(|before| before.assignment.networks != *networks) {
             self.agent.shared.config.executor.learn_networks(networks).await;
         }
-        let front = FrontDoor::of(assignment);
-        if self.before.as_ref().is_none_or(|before| FrontDoor::of(&before.assignment) != front) {
-            self.agent.shared.config.executor.learn_front(front).await;
+        let http_ingress = HttpIngressUpdate::from_assignment(assignment);
+        if self
+            .before
+            .as_ref()
+            .is_none_or(|before| HttpIngressUpdate::from_assignment(&before.assignment) != http_ingress)
+        {
+            self.agent.shared.config.executor.learn_http_ingress(http_ingress).await;
         }
         self.before = Some(Arc::clone(received));
         let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
@@ -103,8 +107,8 @@ impl Worker {
         self.agent.shared.reports.retain(listed);
     }
 
-    fn task(&mut self, task: &Shared<Task>, received: &Received) {
-        let goal = Goal::of(task.desired_state);
+    fn task(&mut self, task: &Shared<Task>, received: &ReceivedAssignment) {
+        let goal = Goal::from_desired_state(task.desired_state);
         // The managers know the end of this task, but the agent does not: its file was lost. The container
         // may still exist.
         if task.status.state.is_terminal() && self.agent.shared.reports.get(&task.id).is_none() {
@@ -134,7 +138,7 @@ impl Worker {
         let images = ImageSource::new(self.agent.shared.config.calls.clone());
         let controller = self.agent.shared.config.executor.controller(context, images);
         let reports = self.agent.shared.reports.clone();
-        let everywhere = Everywhere(self.agent.shared.settled.subscribe());
+        let everywhere = SettledIndex(self.agent.shared.settled.subscribe());
         let runner = Runner::start(
             task.clone(),
             controller,

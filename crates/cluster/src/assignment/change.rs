@@ -1,7 +1,7 @@
 //! The difference between two assignments of a node. One more service in a network of a thousand adds one
 //! line. Pure.
 
-use gantry_model::front::FrontService;
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::list::ListChange;
 use gantry_model::network::Network;
 use gantry_model::overlay::change::OverlayChange;
@@ -9,7 +9,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_planner::Assignment;
-use gantry_rights::record::Entry;
+use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
 
 /// The difference between a node's assignment and a newer one.
@@ -21,7 +21,7 @@ pub struct AssignmentChange {
     overlay: OverlayChange,
     networks: ListChange<Network>,
     #[serde(default)]
-    front: ListChange<Shared<FrontService>>,
+    front: ListChange<Shared<HttpIngressService>>,
     /// With the new index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rights: Option<(u64, ListChange<Shared<Entry>>)>,
@@ -49,13 +49,14 @@ impl AssignmentChange {
 
     /// Applies the difference.
     pub fn apply(self, assignment: &mut Assignment) {
-        let Assignment { tasks, secrets, configs, overlay, networks, front, rights } = assignment;
+        let Assignment { tasks, secrets, configs, overlay, networks, front: http_ingress, rights } =
+            assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
         self.configs.apply(configs);
         self.overlay.apply(overlay);
         self.networks.apply(networks);
-        self.front.apply(front);
+        self.front.apply(http_ingress);
         if let Some((index, change)) = self.rights {
             rights.index = index;
             change.apply(&mut rights.entries);

@@ -1,12 +1,12 @@
 //! The life cycle of this node's part in a cluster: open, init, join, leave, shutdown.
 
-use super::{Cluster, Shared, Slot};
-use crate::agent::Link;
-use crate::config::{ClusterConfig, InitRequest, JoinRequest, LocalNodeState, Reach, RemoteManager};
+use super::{Cluster, Membership, Shared};
+use crate::agent::ConnectionState;
+use crate::config::{ClusterConfig, ClusterMode, InitRequest, JoinRequest, LocalNodeState, RemoteManager};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::ca::{self, Authority};
 use crate::identity::files::{self, NodeIdentity};
-use crate::identity::vault::{UnlockKey, Vault, VaultError};
+use crate::identity::keystore::{Keystore, KeystoreError, UnlockKey};
 use crate::identity::{random, token};
 use crate::manager::Manager;
 use crate::manager::events::BACKLOG;
@@ -14,7 +14,7 @@ use crate::manager::identity::new_node;
 use crate::node::{Layout, Node, Settings, address, join};
 use crate::raft::recovery;
 use crate::store::key::StoreKey;
-use crate::store::shelf::Description;
+use crate::store::store_dir::Description;
 use crate::store::{Seed, blocking};
 use gantry_model::id::{ClusterId, NetworkId, NodeId};
 use gantry_model::node::NodeRole;
@@ -27,37 +27,41 @@ use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
 /// How long a join keeps the user waiting before it continues in the background.
-const JOIN: Duration = Duration::from_secs(20);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before another attempt to start the node's part in the cluster.
-const RESTART: Duration = Duration::from_secs(2);
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Lifetime of the first certificate, until the cluster's own settings are known.
-const FIRST_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
+const INITIAL_CERT_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// The state of this node, and its problem if there is one.
 pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
-    if let Some(why) = node.manager().and_then(|manager| manager.store.stopped()) {
-        return (LocalNodeState::Error, raft_stopped(&why).message);
+    if let Some(reason) = node.manager().and_then(|manager| manager.store.stopped()) {
+        return (LocalNodeState::Error, raft_stopped(&reason).message);
     }
-    if let Some(trouble) = node.manager().and_then(|manager| manager.store.trouble()) {
+    if let Some(trouble) = node.manager().and_then(|manager| manager.store.problem()) {
         return (LocalNodeState::Active, trouble);
     }
     let link = node.agent().link().borrow().clone();
     match link {
-        Link::Up => (LocalNodeState::Active, String::new()),
-        Link::Refused(why) => (LocalNodeState::Error, why),
+        ConnectionState::Up => (LocalNodeState::Active, String::new()),
+        ConnectionState::Refused(reason) => (LocalNodeState::Error, reason),
         // A node keeps working without managers.
-        Link::Down(why) => (LocalNodeState::Active, format!("no leader of the swarm is heard: {why}")),
-        Link::Never if node.manager().is_some_and(|manager| manager.store.read().cluster().is_some()) => {
+        ConnectionState::Down(reason) => {
+            (LocalNodeState::Active, format!("no leader of the swarm is heard: {reason}"))
+        }
+        ConnectionState::Never
+            if node.manager().is_some_and(|manager| manager.store.read().cluster().is_some()) =>
+        {
             (LocalNodeState::Active, String::new())
         }
-        Link::Never => (LocalNodeState::Pending, String::new()),
+        ConnectionState::Never => (LocalNodeState::Pending, String::new()),
     }
 }
 
 /// This manager's copy of the state is old, and nothing can be written.
-pub(super) fn raft_stopped(why: &str) -> Error {
+pub(super) fn raft_stopped(reason: &str) -> Error {
     Error::unavailable(format!(
-        "this manager's part in Raft has stopped, and is started again until it runs: {why}"
+        "this manager's part in Raft has stopped, and is started again until it runs: {reason}"
     ))
 }
 
@@ -68,11 +72,11 @@ impl Cluster {
         let layout = Layout(config.state_dir.clone());
         let shared = Shared {
             layout,
-            slot: RwLock::new(Slot::Outside),
+            membership: RwLock::new(Membership::Outside),
             changing: tokio::sync::Mutex::new(()),
             events: tokio::sync::broadcast::Sender::new(BACKLOG),
             stop: CancellationToken::new(),
-            policy: super::rights::Compiled::default(),
+            policy: super::rbac::PolicyCache::default(),
             config,
         };
         let cluster = Self { shared: Arc::new(shared), trace: String::new() };
@@ -88,7 +92,7 @@ impl Cluster {
         match blocking(move || layout.load()).await? {
             Some(settings) => self.start(settings, unlock).await,
             None => {
-                self.set_slot(Slot::Outside);
+                self.set_membership(Membership::Outside);
                 Ok(())
             }
         }
@@ -96,50 +100,52 @@ impl Cluster {
 
     /// Starts with the data on disk. Without the unlock key, a locked node waits for it.
     async fn start(&self, settings: Settings, unlock: Option<UnlockKey>) -> Result<()> {
-        let folder = self.shared.layout.certificates();
-        let opened = blocking(move || Ok(Vault::open(&folder, unlock.as_ref()))).await?;
+        let dir = self.shared.layout.certificates();
+        let opened = blocking(move || Ok(Keystore::open(&dir, unlock.as_ref()))).await?;
         match opened {
-            Ok(vault) => self.start_unlocked(settings, vault).await,
-            Err(VaultError::Locked) => {
+            Ok(keystore) => self.start_unlocked(settings, keystore).await,
+            Err(KeystoreError::Locked) => {
                 tracing::warn!("this node's part in the swarm is locked: it waits for `docker swarm unlock`");
-                self.set_slot(Slot::Locked(settings));
+                self.set_membership(Membership::Locked(settings));
                 Ok(())
             }
             // The message is Docker's.
-            Err(VaultError::WrongKey) => Err(Error::invalid("invalid key")),
-            Err(error @ VaultError::Unreadable { .. }) => {
+            Err(KeystoreError::WrongKey) => Err(Error::invalid("invalid key")),
+            Err(error @ KeystoreError::Unreadable { .. }) => {
                 Err(Error::damaged("open the node's data key", &error))
             }
-            Err(error) => Err(Error::trouble("open the node's data key", &error)),
+            Err(error) => Err(Error::from_cause("open the node's data key", &error)),
         }
     }
 
-    pub(super) async fn start_unlocked(&self, settings: Settings, vault: Vault) -> Result<()> {
-        let (folder, keys) = (self.shared.layout.certificates(), vault.clone());
+    pub(super) async fn start_unlocked(&self, settings: Settings, keystore: Keystore) -> Result<()> {
+        let (dir, keys) = (self.shared.layout.certificates(), keystore.clone());
         let identity = blocking(move || {
-            NodeIdentity::load(&folder, &keys).map_err(|e| Error::damaged("read the node's certificate", &e))
+            NodeIdentity::load(&dir, &keys).map_err(|e| Error::damaged("read the node's certificate", &e))
         })
         .await?
         .ok_or_else(|| Error::internal("the node's certificate is missing"))?;
         let (config, events) = (self.shared.config.clone(), self.shared.events.clone());
-        let node = Node::start(config, settings, identity, vault, events).await?;
-        self.set_slot(Slot::Inside(node));
+        let node = Node::start(config, settings, identity, keystore, events).await?;
+        self.set_membership(Membership::Inside(node));
         Ok(())
     }
 
     pub(super) fn keep_trying(&self, unlock: Option<UnlockKey>, error: Error) {
         tracing::error!(%error, "this node's part in the swarm does not start; trying again");
-        self.set_slot(Slot::Failing(error.message));
+        self.set_membership(Membership::Failing(error.message));
         gantry_task::spawn(self.clone().restart(unlock));
     }
 
     /// Unlocks a locked node.
     pub async fn unlock(&self, key: &str) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
-        let settings = match self.slot() {
-            Slot::Locked(settings) => settings,
-            Slot::Outside | Slot::Joining => return Err(Error::not_in_swarm()),
-            Slot::Failing(_) | Slot::Inside(_) => return Err(Error::exists("swarm is not locked")),
+        let settings = match self.membership() {
+            Membership::Locked(settings) => settings,
+            Membership::Outside | Membership::Joining => return Err(Error::not_in_swarm()),
+            Membership::Failing(_) | Membership::Inside(_) => {
+                return Err(Error::exists("swarm is not locked"));
+            }
         };
         let key = UnlockKey::parse(key).ok_or_else(|| Error::invalid("invalid key"))?;
         let started = self.start(settings, Some(key.clone())).await;
@@ -154,16 +160,16 @@ impl Cluster {
     async fn restart(self, unlock: Option<UnlockKey>) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(RESTART) => {}
+                () = tokio::time::sleep(RESTART_DELAY) => {}
                 () = self.shared.stop.cancelled() => return,
             }
             let _changing = self.shared.changing.lock().await;
-            if !matches!(self.slot(), Slot::Failing(_)) {
+            if !matches!(self.membership(), Membership::Failing(_)) {
                 return;
             }
             match self.take_up(unlock.clone()).await {
                 Ok(()) => return,
-                Err(error) => self.set_slot(Slot::Failing(error.message)),
+                Err(error) => self.set_membership(Membership::Failing(error.message)),
             }
         }
     }
@@ -172,62 +178,68 @@ impl Cluster {
     /// without its lost managers.
     pub async fn init(&self, request: InitRequest) -> Result<NodeId> {
         let _changing = self.shared.changing.lock().await;
-        match self.slot() {
-            Slot::Inside(node)
+        match self.membership() {
+            Membership::Inside(node)
                 if !request.store.is_embedded()
-                    && (request.force_new_cluster || node.settings().is_alone()) =>
+                    && (request.force_new_cluster || node.settings().is_single_node()) =>
             {
                 return Err(Error::precondition(
                     "this node has a state already, so --store does not apply: leave it out and then run `gantry swarm store \
                      move`, or run `gantry swarm repair --store`",
                 ));
             }
-            Slot::Inside(node) if request.force_new_cluster => return self.recover(node, &request).await,
-            Slot::Inside(node) if request.reach == Reach::Alone => return Ok(node.settings().node_id),
-            Slot::Inside(node) if node.settings().is_alone() => {
+            Membership::Inside(node) if request.force_new_cluster => {
+                return self.recover(node, &request).await;
+            }
+            Membership::Inside(node) if request.reach == ClusterMode::SingleNode => {
+                return Ok(node.settings().node_id);
+            }
+            Membership::Inside(node) if node.settings().is_single_node() => {
                 return self.let_others_in(node, &request).await;
             }
-            Slot::Outside => {}
-            Slot::Locked(_) => return Err(Error::locked()),
-            Slot::Inside(_) | Slot::Joining | Slot::Failing(_) => return Err(Error::already_in_swarm()),
+            Membership::Outside => {}
+            Membership::Locked(_) => return Err(Error::locked()),
+            Membership::Inside(_) | Membership::Joining | Membership::Failing(_) => {
+                return Err(Error::already_in_swarm());
+            }
         }
         let mut spec = validate::swarm_spec(request.spec.clone())?;
         spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
         let addresses = match request.reach {
-            Reach::Others => Addresses::asked(&request)?,
-            Reach::Alone => Addresses::alone(),
+            ClusterMode::MultiNode => Addresses::asked(&request)?,
+            ClusterMode::SingleNode => Addresses::single_node(),
         };
-        let founding = Founding::new(&request, spec, self.shared.config.timing.certificate_validity)?;
+        let founding = BootstrapData::new(&request, spec, self.shared.config.timing.certificate_validity)?;
         let id = founding.identity.subject.node_id.clone();
         let settings = addresses.settings(&founding.identity);
         let mut store = Description::asked(&request.store, StoreKey::new(&founding.record))?;
         store.check().await?;
-        let vault = self.begin(&settings, &founding.identity).await?;
+        let keystore = self.begin(&settings, &founding.identity).await?;
         if store.etcd.is_some() {
             let seed = Seed::next(&State::default(), settings.as_only_member(), 0);
             store = store.with(&seed);
-            let shelf = self.shared.layout.shelf(&vault);
-            shelf.found(&store, &seed).await?;
+            let store_dir = self.shared.layout.store_dir(&keystore);
+            store_dir.bootstrap(&store, &seed).await?;
             let present = store.clone();
-            blocking(move || shelf.switch(&present)).await?;
+            blocking(move || store_dir.switch(&present)).await?;
         }
         let (config, events) = (self.shared.config.clone(), self.shared.events.clone());
-        let node = match Node::start(config, settings.clone(), founding.identity.clone(), vault, events).await
-        {
-            Ok(node) => node,
-            Err(error) => {
-                store.uproot().await;
-                return Err(error);
-            }
-        };
-        match self.found(&node, founding, &settings).await {
+        let node =
+            match Node::start(config, settings.clone(), founding.identity.clone(), keystore, events).await {
+                Ok(node) => node,
+                Err(error) => {
+                    store.remove_shared().await;
+                    return Err(error);
+                }
+            };
+        match self.bootstrap(&node, founding, &settings).await {
             Ok(()) => {
-                self.set_slot(Slot::Inside(node));
+                self.set_membership(Membership::Inside(node));
                 Ok(id)
             }
             Err(error) => {
                 node.shutdown().await;
-                store.uproot().await;
+                store.remove_shared().await;
                 let layout = self.shared.layout.clone();
                 blocking(move || layout.wipe()).await?;
                 Err(error)
@@ -237,37 +249,37 @@ impl Cluster {
 
     /// Writes the first batch. Only when it is committed do the settings say that this node is part of a
     /// cluster.
-    async fn found(&self, node: &Node, founding: Founding, settings: &Settings) -> Result<()> {
+    async fn bootstrap(&self, node: &Node, founding: BootstrapData, settings: &Settings) -> Result<()> {
         let manager = node.manager().ok_or_else(Error::not_manager)?;
         if let Some(raft) = manager.store.embedded() {
             raft.initialize(&settings.advertise).await?;
         }
-        manager.store.wait_leader(JOIN).await?;
+        manager.store.wait_leader(JOIN_TIMEOUT).await?;
         let first = new_node(settings.node_id.clone(), NodeRole::Manager, founding.request.availability);
         let ingress =
-            NetworkId::from_random(random().map_err(|e| Error::trouble("make the ingress network", &e))?);
+            NetworkId::from_random(random().map_err(|e| Error::from_cause("make the ingress network", &e))?);
         manager.store.propose(init::cluster_created(founding.record, first, ingress)).await?;
         node.save().await?;
         // So the user's next command finds a node that accepts tasks.
         wait_joined(node).await.map_err(|_| {
             Error::unavailable(format!(
                 "no swarm was made: this node's own manager did not answer within {} s; the daemon's log says why",
-                JOIN.as_secs()
+                JOIN_TIMEOUT.as_secs()
             ))
         })
     }
 
     /// Removes files that an earlier cluster left, makes a vault, and writes the identity.
-    pub(super) async fn begin(&self, settings: &Settings, identity: &NodeIdentity) -> Result<Vault> {
+    pub(super) async fn begin(&self, settings: &Settings, identity: &NodeIdentity) -> Result<Keystore> {
         let (layout, identity) = (self.shared.layout.clone(), identity.clone());
         tracing::info!(node = %settings.node_id, cluster = %settings.cluster_id, address = settings.advertise, "entering a swarm");
         blocking(move || {
             layout.wipe()?;
-            files::make_folder(&layout.0)
-                .map_err(VaultError::from)
-                .and_then(|()| Vault::open(&layout.certificates(), None))
-                .and_then(|vault| identity.save(&layout.certificates(), &vault).map(|()| vault))
-                .map_err(|e| Error::trouble("write the node's certificate", &e))
+            files::make_dir(&layout.0)
+                .map_err(KeystoreError::from)
+                .and_then(|()| Keystore::open(&layout.certificates(), None))
+                .and_then(|keystore| identity.save(&layout.certificates(), &keystore).map(|()| keystore))
+                .map_err(|e| Error::from_cause("write the node's certificate", &e))
         })
         .await
     }
@@ -277,7 +289,7 @@ impl Cluster {
         if node.manager().is_none() {
             return Err(Error::not_manager());
         }
-        if settings.is_alone() {
+        if settings.is_single_node() {
             return self.let_others_in(node, request).await;
         }
         if !request.listen_addr.is_empty() {
@@ -300,13 +312,18 @@ impl Cluster {
         }
         let (id, addr) = (settings.node_id.clone(), settings.advertise.clone());
         let rewrite = move || {
-            recovery::only_member(&old.shelf.folder(present.generation), old.shelf.vault(), &id, &addr)
+            recovery::only_member(
+                &old.store_dir.dir(present.generation),
+                old.store_dir.keystore(),
+                &id,
+                &addr,
+            )
         };
-        self.restart_alone(node, settings, rewrite).await
+        self.restart_single_node(node, settings, rewrite).await
     }
 
     /// Stops this node's part, changes its files, and starts it as the only manager that it knows.
-    pub(super) async fn restart_alone(
+    pub(super) async fn restart_single_node(
         &self,
         node: &Node,
         mut settings: Settings,
@@ -315,35 +332,35 @@ impl Cluster {
         settings.managers =
             vec![RemoteManager { node_id: settings.node_id.clone(), addr: settings.advertise.clone() }];
         node.shutdown().await;
-        self.set_slot(Slot::Failing("this node's part in the swarm starts again".into()));
+        self.set_membership(Membership::Failing("this node's part in the swarm starts again".into()));
         let (layout, saved) = (self.shared.layout.clone(), settings.clone());
         let changed = blocking(move || change().and_then(|()| layout.save(&saved))).await;
         // Even if the change failed, the node starts again with its old state.
         let settings = if changed.is_ok() { settings } else { node.settings() };
-        let started = self.start_unlocked(settings, node.vault().clone()).await;
+        let started = self.start_unlocked(settings, node.keystore().clone()).await;
         started.inspect_err(|error| self.keep_trying(None, error.clone()))?;
         changed?;
         let manager = self.manager()?;
-        manager.store.wait_leader(JOIN).await?;
+        manager.store.wait_leader(JOIN_TIMEOUT).await?;
         Ok(manager)
     }
 
     /// Joins an existing cluster.
     pub async fn join(&self, request: JoinRequest) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
-        match self.slot() {
-            Slot::Outside => {}
-            Slot::Inside(node) if node.settings().is_alone() => self.give_up(&node).await?,
+        match self.membership() {
+            Membership::Outside => {}
+            Membership::Inside(node) if node.settings().is_single_node() => self.give_up(&node).await?,
             _ => return Err(Error::already_in_swarm()),
         }
-        self.set_slot(Slot::Joining);
+        self.set_membership(Membership::Joining);
         match self.enter(&request).await {
             Ok(node) => {
-                self.set_slot(Slot::Inside(node.clone()));
+                self.set_membership(Membership::Inside(node.clone()));
                 wait_joined(&node).await
             }
             Err(error) => {
-                self.set_slot(Slot::Outside);
+                self.set_membership(Membership::Outside);
                 Err(error)
             }
         }
@@ -365,13 +382,13 @@ impl Cluster {
             data_path,
             managers: admission.managers,
         };
-        let vault = self.begin(&settings, &admission.identity).await?;
+        let keystore = self.begin(&settings, &admission.identity).await?;
         // The settings are written before the first task can arrive, so that the node still finds its tasks
         // after a crash.
         let (layout, saved) = (self.shared.layout.clone(), settings.clone());
         blocking(move || layout.save(&saved)).await?;
         let (config, events) = (self.shared.config.clone(), self.shared.events.clone());
-        let started = Node::start(config, settings, admission.identity, vault, events).await;
+        let started = Node::start(config, settings, admission.identity, keystore, events).await;
         if started.is_err() {
             let layout = self.shared.layout.clone();
             blocking(move || layout.wipe()).await?;
@@ -383,24 +400,24 @@ impl Cluster {
     /// available" (503).
     pub async fn leave(&self, force: bool) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
-        let node = match self.slot() {
-            Slot::Inside(node) if !node.settings().is_alone() => node,
-            Slot::Failing(_) | Slot::Locked(_) if force => {
+        let node = match self.membership() {
+            Membership::Inside(node) if !node.settings().is_single_node() => node,
+            Membership::Failing(_) | Membership::Locked(_) if force => {
                 let layout = self.shared.layout.clone();
                 blocking(move || layout.wipe()).await?;
-                self.set_slot(Slot::Outside);
+                self.set_membership(Membership::Outside);
                 return Ok(());
             }
-            Slot::Locked(_) => {
+            Membership::Locked(_) => {
                 // The message is Docker's.
                 return Err(Error::unavailable(
                     "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.",
                 ));
             }
-            Slot::Failing(why) => {
-                return Err(Error::unavailable(format!("{why}. Use `--force` to leave all the same.")));
+            Membership::Failing(reason) => {
+                return Err(Error::unavailable(format!("{reason}. Use `--force` to leave all the same.")));
             }
-            Slot::Outside | Slot::Joining | Slot::Inside(_) => {
+            Membership::Outside | Membership::Joining | Membership::Inside(_) => {
                 return Err(Error {
                     message: "This node is not part of a swarm".into(),
                     ..Error::not_in_swarm()
@@ -411,7 +428,7 @@ impl Cluster {
             return Err(Error::unavailable(leave_warning(&manager)));
         }
         let left = node.leave().await;
-        self.set_slot(Slot::Outside);
+        self.set_membership(Membership::Outside);
         left
     }
 
@@ -420,7 +437,7 @@ impl Cluster {
     pub async fn shutdown(&self) {
         self.shared.stop.cancel();
         let _changing = self.shared.changing.lock().await;
-        if let Slot::Inside(node) = self.slot() {
+        if let Membership::Inside(node) = self.membership() {
             node.shutdown().await;
         }
     }
@@ -463,22 +480,22 @@ impl Addresses {
     }
 
     /// Those of a node that nobody reaches.
-    fn alone() -> Self {
+    fn single_node() -> Self {
         let address = Ipv4Addr::LOCALHOST;
         Self { listen: None, advertise: format!("{address}:0"), data_path: address.to_string() }
     }
 }
 
 /// The first data of a new cluster.
-struct Founding {
+struct BootstrapData {
     request: InitRequest,
     record: ClusterRecord,
     identity: NodeIdentity,
 }
 
-impl Founding {
+impl BootstrapData {
     fn new(request: &InitRequest, spec: SwarmSpec, life: Option<Duration>) -> Result<Self> {
-        let failed = |e| Error::trouble("make the swarm's certificate authority", &e);
+        let failed = |e| Error::from_cause("make the swarm's certificate authority", &e);
         let now = SystemTime::now();
         let authority = Authority::generate(now).map_err(failed)?;
         let cluster_id = ClusterId::from_random(random().map_err(failed)?);
@@ -513,9 +530,9 @@ pub(super) fn first_identity(
     cluster: &ClusterId,
     life: Option<Duration>,
 ) -> Result<NodeIdentity> {
-    let failed = |e| Error::trouble("make this node's certificate", &e);
+    let failed = |e| Error::from_cause("make this node's certificate", &e);
     let (key_pem, csr_pem) = ca::request().map_err(failed)?;
-    let (now, life) = (SystemTime::now(), life.unwrap_or(FIRST_LIFE));
+    let (now, life) = (SystemTime::now(), life.unwrap_or(INITIAL_CERT_LIFETIME));
     let certificate =
         authority.sign(&csr_pem, node, NodeRole::Manager, cluster, now, life).map_err(failed)?;
     NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)
@@ -526,7 +543,7 @@ pub(super) fn first_identity(
 pub(super) async fn wait_joined(node: &Node) -> Result<()> {
     let mut link = node.agent().link();
     let joined = async {
-        link.wait_for(|link| *link == Link::Up).await.ok();
+        link.wait_for(|link| *link == ConnectionState::Up).await.ok();
         while node.manager().is_some() && !node.is_member() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -542,7 +559,7 @@ pub(super) async fn wait_joined(node: &Node) -> Result<()> {
             while is_incomplete() && applied.changed().await.is_ok() {}
         }
     };
-    if within(JOIN, joined).await {
+    if within(JOIN_TIMEOUT, joined).await {
         return Ok(());
     }
     Err(Error::unavailable(

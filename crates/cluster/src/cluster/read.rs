@@ -85,7 +85,7 @@ impl Cluster {
         if node.id != *manager.store.id() {
             return manager.connect(&node.id).await;
         }
-        let (near, far) = UnixStream::pair().map_err(|e| Error::trouble("make a socket", &e))?;
+        let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("make a socket", &e))?;
         self.shared.config.executor.serve_api(far).await;
         Ok(near)
     }

@@ -15,7 +15,7 @@ use crate::etcd::Tree;
 use crate::manager::Manager;
 use crate::node::{Node, Settings};
 use crate::store::key::StoreKey;
-use crate::store::shelf::Description;
+use crate::store::store_dir::Description;
 use crate::store::{Seed, blocking};
 use gantry_model::time::Time;
 use gantry_planner::State;
@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 
 /// A backup begins with this, the name of its key and a line feed. The rest is sealed.
 const MAGIC: &str = "gantry swarm backup ";
-const SEALED: &str = "the backup";
-const FOLLOWS: &str = "it drops its own state and follows. If it is gone for good, demote and remove it.";
+const SEAL_LABEL: &str = "the backup";
+const REJOIN_HINT: &str = "it drops its own state and follows. If it is gone for good, demote and remove it.";
 
 /// What a repair or a restore does, or has done.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -49,8 +49,8 @@ struct Backup {
 impl Backup {
     /// Blocks.
     fn write(&self) -> Result<Vec<u8>> {
-        let key = StoreKey::of(&self.state)?;
-        Ok([format!("{MAGIC}{}\n", key.name()).into_bytes(), key.seal(SEALED, self)?].concat())
+        let key = StoreKey::from_state(&self.state)?;
+        Ok([format!("{MAGIC}{}\n", key.name()).into_bytes(), key.seal(SEAL_LABEL, self)?].concat())
     }
 
     /// Blocks.
@@ -62,7 +62,7 @@ impl Backup {
         if name.trim_ascii_end() != key.name().as_bytes() {
             return Err(Error::invalid("read the backup: it is of another swarm than this store key"));
         }
-        key.unseal(SEALED, sealed)
+        key.unseal(SEAL_LABEL, sealed)
     }
 }
 
@@ -109,7 +109,7 @@ async fn supersede(old: &Manager, generation: u64) {
 
 /// What becomes of a manager that takes no part in a recovery.
 fn absent(name: &str) -> String {
-    format!("Manager {name} does not answer. If it comes back, {FOLLOWS}")
+    format!("Manager {name} does not answer. If it comes back, {REJOIN_HINT}")
 }
 
 impl Cluster {
@@ -128,17 +128,17 @@ impl Cluster {
         place: Description,
     ) -> Result<Manager> {
         let old = node.manager().ok_or_else(Error::not_manager)?;
-        let present = old.store.description().generation.max(old.store.knowledge().index);
+        let present = old.store.description().generation.max(old.store.log_progress().index);
         let seed = Seed::next(state, settings.as_only_member(), present);
         let store = place.with(&seed);
-        old.shelf.found(&store, &seed).await?;
+        old.store_dir.bootstrap(&store, &seed).await?;
         supersede(&old, store.generation).await;
         tracing::warn!(
             store = store.url(),
             generation = store.generation,
             "the swarm goes on from this manager alone"
         );
-        let manager = self.restart_alone(node, settings, move || old.shelf.switch(&store)).await?;
+        let manager = self.restart_single_node(node, settings, move || old.store_dir.switch(&store)).await?;
         wait_joined(&self.inside()?).await?;
         Ok(manager)
     }

@@ -13,9 +13,9 @@ use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// How long the managers may take to start with a new store.
-const SWITCH: Duration = Duration::from_secs(60);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a manager that has lost the leader's answer waits for a sign that the state has moved.
-const DOUBT: Duration = Duration::from_secs(3);
+const LOST_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A cluster's store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -58,13 +58,13 @@ impl StoreInfo {
     }
 }
 
-async fn survey(manager: &Manager) -> Result<StoreInfo> {
+async fn collect_info(manager: &Manager) -> Result<StoreInfo> {
     let (store, state) = (manager.store.description(), manager.store.read());
-    let mut members = manager.fellows();
+    let mut members = manager.peers();
     if members.is_empty() {
         members.push(crate::RemoteManager { node_id: manager.store.id().clone(), addr: String::new() });
     }
-    let managers = manager.standings(members).map(|(other, standing)| {
+    let managers = manager.store_statuses(members).map(|(other, standing)| {
         let hostname = state.node(&other.node_id).map(|node| node.description.hostname.clone());
         let (leader, index, error) = match standing {
             Ok(it) if it.store.generation != store.generation => {
@@ -97,7 +97,7 @@ impl Cluster {
 
     /// The store, and what each manager has of it. It needs no leader.
     pub async fn store(&self) -> Result<StoreInfo> {
-        survey(&self.any_manager()?).await
+        collect_info(&self.any_manager()?).await
     }
 
     /// How many managers must work so that the store takes writes; `None` with etcd, where any one can.
@@ -110,7 +110,7 @@ impl Cluster {
     pub fn store_key(&self) -> Result<String> {
         let store = self.any_manager()?.store;
         let known = store.description().etcd.as_ref().map(|access| access.key.clone());
-        Ok(known.map_or_else(|| StoreKey::of(&store.read()), Ok)?.reveal())
+        Ok(known.map_or_else(|| StoreKey::from_state(&store.read()), Ok)?.reveal())
     }
 
     /// Moves the state to another store, and waits until all managers work with that. With `dry_run` they only check that
@@ -132,8 +132,10 @@ impl Cluster {
                     "{}. `gantry swarm store inspect` says where the state is",
                     error.message.trim_end_matches('.')
                 );
-                let store =
-                    self.await_store(DOUBT, has_moved).await.map_err(|_| Error { message, ..error })?;
+                let store = self
+                    .await_store(LOST_REPLY_TIMEOUT, has_moved)
+                    .await
+                    .map_err(|_| Error { message, ..error })?;
                 if store.url != wanted {
                     return Err(Error::precondition(format!(
                         "another move has taken the state to {}",
@@ -147,13 +149,13 @@ impl Cluster {
         let is_done = |store: &StoreInfo| {
             has_moved(store) && store.works() && !store.managers.iter().any(|manager| is_late(&manager))
         };
-        let store = self.await_store(SWITCH, is_done).await.map_err(|store| {
+        let store = self.await_store(SWITCH_TIMEOUT, is_done).await.map_err(|store| {
             let late = store.managers.iter().filter(is_late);
             let late: String =
                 late.map(|manager| format!("; {}: {}", manager.hostname, manager.error)).collect();
             Error::unavailable(format!("the state has moved, but not all managers work with it yet{late}"))
         })?;
-        old.uproot().await;
+        old.remove_shared().await;
         Ok(store)
     }
 

@@ -13,7 +13,7 @@ use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_planner::find;
 use gantry_planner::offer::Launch;
-use gantry_rights::edit::Step;
+use gantry_rbac::edit::Step;
 
 fn unexpected() -> Error {
     Error::internal("the leader answered another request than this one")
@@ -69,8 +69,8 @@ impl Cluster {
         }
     }
 
-    /// Begins to move a task to a node (`gantry_planner::moving`). Returns the id of the new task.
-    pub async fn begin_move(&self, task: &TaskId, node: &str) -> Result<TaskId> {
+    /// Begins to move a task to a node (`gantry_planner::live_migration`). Returns the id of the new task.
+    pub async fn begin_migration(&self, task: &TaskId, node: &str) -> Result<TaskId> {
         let fresh = TaskId::from_random(crate::control::random()?);
         self.write(Request::BeginMove { task: task.clone(), node: node.to_owned(), fresh: fresh.clone() })
             .await?;
@@ -78,12 +78,12 @@ impl Cluster {
     }
 
     /// Lets the new task of a move run in place of the old one.
-    pub async fn finish_move(&self, new: &TaskId) -> Result<()> {
+    pub async fn finish_migration(&self, new: &TaskId) -> Result<()> {
         self.write(Request::FinishMove { task: new.clone() }).await.map(drop)
     }
 
     /// Removes the new task of a move. It is an error if the move is finished.
-    pub async fn give_up_move(&self, new: &TaskId) -> Result<()> {
+    pub async fn abort_migration(&self, new: &TaskId) -> Result<()> {
         self.write(Request::GiveUpMove { task: new.clone() }).await.map(drop)
     }
 
@@ -178,7 +178,7 @@ impl Cluster {
     }
 
     /// Changes users, groups, roles, tokens or sockets: all steps, or none.
-    pub async fn edit_rights(&self, steps: Vec<Step>) -> Result<()> {
+    pub async fn edit_rbac(&self, steps: Vec<Step>) -> Result<()> {
         self.write(Request::EditRights(steps)).await.map(drop)
     }
 

@@ -2,7 +2,7 @@
 //! the beginning.
 
 use super::request::{AttachRequest, Reply};
-use super::{ADDRESS, commit, random};
+use super::{ADDRESS_TIMEOUT, commit, random};
 use crate::error::{Error, Result};
 use crate::manager::Manager;
 use gantry_model::id::{NodeId, TaskId};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// How long to wait if there is no free address. The address of a container that was just removed becomes
 /// free when its node reports the end.
-const RETURN: Duration = Duration::from_secs(2);
+const ADDRESS_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Attaches a container to a network. Returns when it has its address. A repeated request returns the same
 /// attachment, with the names of the last request.
@@ -49,12 +49,12 @@ pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> 
             network: Box::new(network.network.clone()),
         }),
         found => {
-            let why = found.map(|task| task.status.err.clone()).filter(|why| !why.is_empty());
+            let reason = found.map(|task| task.status.err.clone()).filter(|reason| !reason.is_empty());
             give_up(manager, task).await;
             let name = &network.network.spec.name;
-            Err(match why {
+            Err(match reason {
                 // Repeating the request, here or at another manager, would not help.
-                Some(why) => Error::precondition(format!("attach to network {name}: {why}")),
+                Some(reason) => Error::precondition(format!("attach to network {name}: {reason}")),
                 None if waited => {
                     Error::unavailable(format!("attach to network {name}: the attachment was removed"))
                 }
@@ -75,10 +75,12 @@ async fn wait_for_address(manager: &Manager, task: &TaskId) -> bool {
         let state = manager.store.read();
         placed(&state) || refused(&state)
     });
-    if tokio::time::timeout(ADDRESS, either).await.is_err() {
+    if tokio::time::timeout(ADDRESS_TIMEOUT, either).await.is_err() {
         return false;
     }
-    tokio::time::timeout(RETURN, changes.wait_for(|_| placed(&manager.store.read()))).await.is_ok()
+    tokio::time::timeout(ADDRESS_RELEASE_TIMEOUT, changes.wait_for(|_| placed(&manager.store.read())))
+        .await
+        .is_ok()
 }
 
 fn ended(task: &Task) -> bool {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// How long the reply may wait for the subnet, so that the client sees it at once. The planner assigns it in
 /// any case.
-const ALLOCATION: Duration = Duration::from_secs(2);
+const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a network. Returns when it has its subnet.
 pub async fn create(manager: &Manager, spec: NetworkSpec) -> Result<Reply> {
@@ -26,7 +26,7 @@ pub async fn create(manager: &Manager, spec: NetworkSpec) -> Result<Reply> {
     let mut changes = manager.store.watch();
     let allocated =
         changes.wait_for(|_| manager.store.read().network(&id).is_none_or(|network| network.is_allocated()));
-    if tokio::time::timeout(ALLOCATION, allocated).await.is_err() {
+    if tokio::time::timeout(ALLOCATION_TIMEOUT, allocated).await.is_err() {
         tracing::warn!(network = %id, "a network has no subnet yet");
     }
     Ok(Reply::Network(id))

@@ -21,7 +21,7 @@ pub async fn update(manager: &Manager, id: &NodeId, version: Version, spec: Node
     commit(manager, |state| {
         let node = find::node(state, id.as_str())?;
         if version.index > node.version.index
-            || version.index < manager.hub.specified(&node.id, node.version.index)
+            || version.index < manager.sessions.specified(&node.id, node.version.index)
         {
             return Err(Error::out_of_sequence());
         }
@@ -34,7 +34,7 @@ pub async fn update(manager: &Manager, id: &NodeId, version: Version, spec: Node
     .await
     .map(|id| {
         let version = manager.store.read().node(&id).map_or(0, |node| node.version.index);
-        manager.hub.note_specified(id, version);
+        manager.sessions.record_specified(id, version);
         Reply::Done
     })
 }
@@ -68,7 +68,7 @@ pub async fn remove(manager: &Manager, id: &NodeId, force: bool) -> Result<Reply
         Ok((changes, node.id.clone()))
     })
     .await?;
-    manager.hub.dismiss(&removed);
+    manager.sessions.dismiss(&removed);
     Ok(Reply::Done)
 }
 

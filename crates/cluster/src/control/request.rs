@@ -13,7 +13,7 @@ use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
 use gantry_planner::offer::Launch;
-use gantry_rights::edit::Step;
+use gantry_rbac::edit::Step;
 use serde::{Deserialize, Serialize};
 
 /// A write.
@@ -201,11 +201,11 @@ pub struct Outcome {
 impl Request {
     /// How long a manager waits for the leader's reply. An attachment takes longer, because it waits for its
     /// address, and so does a request that waits for the nodes.
-    pub fn patience(&self, write: std::time::Duration) -> std::time::Duration {
+    pub fn timeout(&self, write: std::time::Duration) -> std::time::Duration {
         match self {
-            Self::Attach(_) => write + crate::control::ADDRESS,
-            Self::Settle => write + crate::control::SETTLED,
-            Self::MoveStore { .. } => crate::manager::moving::LONGEST,
+            Self::Attach(_) => write + crate::control::ADDRESS_TIMEOUT,
+            Self::Settle => write + crate::control::SETTLE_TIMEOUT,
+            Self::MoveStore { .. } => crate::manager::store_migration::MIGRATION_TIMEOUT,
             _ => write,
         }
     }

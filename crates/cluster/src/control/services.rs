@@ -89,12 +89,12 @@ pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
 
 /// Takes the tasks of an outside scheduler.
 pub async fn launch(manager: &Manager, wanted: &Launch) -> Result<Reply> {
-    let seed = crate::identity::random().map_err(|e| Error::trouble("make ids", &e))?;
+    let seed = crate::identity::random().map_err(|e| Error::from_cause("make ids", &e))?;
     super::change(manager, |state| offer::launch(state, wanted, manager.store.now(), &mut Ids::new(seed)))
         .await
 }
 
 /// Starts, stops, pauses or resumes a job.
-pub async fn act(manager: &Manager, name: &str, action: JobAction) -> Result<Reply> {
-    commit(manager, |state| Ok(job::act(state, name, action, manager.store.now())?)).await.map(Reply::Runs)
+pub async fn job_action(manager: &Manager, name: &str, action: JobAction) -> Result<Reply> {
+    commit(manager, |state| Ok(job::apply(state, name, action, manager.store.now())?)).await.map(Reply::Runs)
 }

@@ -4,7 +4,7 @@ use super::commit;
 use super::request::Reply;
 use crate::config::{InitRequest, Rotate};
 use crate::error::{Error, Result};
-use crate::identity::vault::UnlockKey;
+use crate::identity::keystore::UnlockKey;
 use crate::identity::{ca, token};
 use crate::manager::Manager;
 use gantry_model::service::Version;
@@ -28,7 +28,7 @@ pub fn unlock_key(spec: &SwarmSpec, present: &str, rotate: bool) -> Result<Strin
         (true, present) if !present.is_empty() && !rotate => Ok(present.to_owned()),
         (true, _) => UnlockKey::generate()
             .map(|key| key.reveal())
-            .map_err(|e| Error::trouble("make an unlock key", &e)),
+            .map_err(|e| Error::from_cause("make an unlock key", &e)),
     }
 }
 
@@ -45,9 +45,10 @@ pub async fn update(manager: &Manager, version: Version, spec: SwarmSpec, rotate
         record.secrets.unlock_key =
             unlock_key(&record.cluster.spec, &record.secrets.unlock_key, rotate.manager_unlock_key)?;
         if rotate.worker_token || rotate.manager_token {
-            let act = "make new join tokens";
-            let root = ca::der_of(&record.secrets.ca_certificate).map_err(|e| Error::trouble(act, &e))?;
-            let fresh = token::generate_pair(&root).map_err(|e| Error::trouble(act, &e))?;
+            let operation = "make new join tokens";
+            let root =
+                ca::der_of(&record.secrets.ca_certificate).map_err(|e| Error::from_cause(operation, &e))?;
+            let fresh = token::generate_pair(&root).map_err(|e| Error::from_cause(operation, &e))?;
             if rotate.worker_token {
                 record.secrets.join_tokens.worker = fresh.worker;
             }

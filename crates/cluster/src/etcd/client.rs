@@ -13,7 +13,7 @@ use super::proto::{
 };
 use super::tls;
 use crate::error::{Error, Result, chain};
-use crate::rpc::dial::LARGEST_MESSAGE;
+use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::{cause_of, is_transport};
 use crate::store::spec::{Address, StoreSpec};
 use futures_util::stream::{self, StreamExt};
@@ -33,11 +33,11 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
 /// The next member is tried after this time, while the earlier attempts go on.
-const STAGGER: Duration = Duration::from_millis(100);
+const STAGGER_DELAY: Duration = Duration::from_millis(100);
 /// How long a call may take, or a connection with its log-in.
-const CALL: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long failed calls are repeated. An election in etcd takes less.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A client. Clones share the connection.
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl Connection {
     }
 
     async fn txn(self, txn: TxnRequest) -> Result<TxnResponse, Status> {
-        let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(LARGEST_MESSAGE);
+        let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         client.txn(self.request(txn)).await.map(tonic::Response::into_inner)
     }
 }
@@ -95,10 +95,10 @@ impl Client {
     }
 
     /// Carries out `then` in one step if all conditions hold, and otherwise `otherwise`.
-    pub async fn txn(&self, when: Vec<Compare>, then: Vec<Op>, otherwise: Vec<Op>) -> Result<Answer> {
+    pub async fn txn(&self, when: Vec<Compare>, then: Vec<Op>, otherwise: Vec<Op>) -> Result<TxnOutcome> {
         let wrap = |ops: Vec<Op>| ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
         let txn = TxnRequest { compare: when, success: wrap(then), failure: wrap(otherwise) };
-        let answer = self.call(CALL, |connection| connection.txn(txn.clone())).await?;
+        let answer = self.call(CALL_TIMEOUT, |connection| connection.txn(txn.clone())).await?;
         let ranges = answer.responses.into_iter().filter_map(|response| response.response_range);
         let (mut found, mut more) = (Vec::new(), false);
         for range in ranges {
@@ -106,27 +106,27 @@ impl Client {
             more |= range.more;
         }
         let revision = answer.header.map_or(0, |header| header.revision);
-        Ok(Answer { held: answer.succeeded, revision, found, more })
+        Ok(TxnOutcome { held: answer.succeeded, revision, found, more })
     }
 
     /// Carries out operations in one step.
-    pub async fn run(&self, ops: Vec<Op>) -> Result<Answer> {
+    pub async fn run(&self, ops: Vec<Op>) -> Result<TxnOutcome> {
         self.txn(Vec::new(), ops, Vec::new()).await
     }
 
     /// Follows the keys of a folder from a revision on.
-    pub async fn watch(&self, folder: &str, start_revision: i64) -> Result<Watch> {
-        let create = WatchCreateRequest { key: folder.to_owned(), range_end: end_of(folder), start_revision };
+    pub async fn watch(&self, dir: &str, start_revision: i64) -> Result<Watch> {
+        let create = WatchCreateRequest { key: dir.to_owned(), range_end: end_of(dir), start_revision };
         let open = |connection: Connection| {
             let first = WatchRequest { create_request: Some(create.clone()) };
             let request = connection.request(stream::iter([first]).chain(stream::pending()));
             async move {
                 let mut client =
-                    WatchClient::new(connection.channel).max_decoding_message_size(LARGEST_MESSAGE);
+                    WatchClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 Ok(Watch { answers: client.watch(request).await?.into_inner(), lost: connection.lost })
             }
         };
-        self.call(CALL, open).await
+        self.call(CALL_TIMEOUT, open).await
     }
 
     /// Makes a lease that lasts at least this long.
@@ -136,7 +136,7 @@ impl Client {
             let request = connection.request(LeaseGrantRequest { ttl });
             Ok(LeaseClient::new(connection.channel).lease_grant(request).await?.into_inner().id)
         };
-        self.call(CALL, grant).await
+        self.call(CALL_TIMEOUT, grant).await
     }
 
     /// Renews a lease. Returns from when on its new life counts, or `None` if it has run out. A member that takes longer than
@@ -161,7 +161,7 @@ impl Client {
             let request = connection.request(LeaseId { id });
             LeaseClient::new(connection.channel).lease_revoke(request).await.map(drop)
         };
-        self.call(CALL, revoke).await
+        self.call(CALL_TIMEOUT, revoke).await
     }
 
     async fn call<T, F>(&self, limit: Duration, ask: impl Fn(Connection) -> F) -> Result<T>
@@ -173,7 +173,7 @@ impl Client {
             let error = match self.connection().await {
                 Ok(connection) => {
                     let (lost, member) = (connection.lost.clone(), self.name(connection.member));
-                    let why = match lost
+                    let cause = match lost
                         .run_until_cancelled(tokio::time::timeout(limit, ask(connection)))
                         .await
                     {
@@ -183,14 +183,14 @@ impl Client {
                         Some(Err(_)) | None => "no answer in time".to_owned(),
                     };
                     lost.cancel();
-                    waiting(&[(member, why)])
+                    waiting(&[(member, cause)])
                 }
                 Err(error) => error,
             };
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > RETRY_TIMEOUT {
                 return Err(error);
             }
-            tokio::time::sleep(STAGGER / 2).await;
+            tokio::time::sleep(STAGGER_DELAY / 2).await;
         }
     }
 
@@ -205,18 +205,18 @@ impl Client {
         let mut last = self.shared.last.lock().await;
         let first = match &*last {
             Some((_, Ok(connection))) if !connection.lost.is_cancelled() => return Ok(connection.clone()),
-            Some((ended, Err(error))) if *ended + STAGGER > asked => return Err(error.clone()),
+            Some((ended, Err(error))) if *ended + STAGGER_DELAY > asked => return Err(error.clone()),
             Some((_, Ok(connection))) => connection.member + 1,
             _ => 0,
         };
         let count = self.shared.address.members.len();
         let attempt = |turn: usize| async move {
             let member = (first + turn) % count;
-            tokio::time::sleep(STAGGER * u32::try_from(turn).unwrap_or(u32::MAX)).await;
-            let tried = tokio::time::timeout(CALL, self.connect(member)).await;
+            tokio::time::sleep(STAGGER_DELAY * u32::try_from(turn).unwrap_or(u32::MAX)).await;
+            let tried = tokio::time::timeout(CALL_TIMEOUT, self.connect(member)).await;
             tried
                 .unwrap_or_else(|_| Err("no answer in time".to_owned()))
-                .map_err(|why| (self.name(member), why))
+                .map_err(|reason| (self.name(member), reason))
         };
         let mut attempts: stream::FuturesUnordered<_> = (0..count).map(attempt).collect();
         let mut failures = Vec::new();
@@ -258,7 +258,9 @@ impl Client {
         let probe = RequestOp { request: Some(get(&format!("{}/", address.prefix))) };
         match connection.clone().txn(TxnRequest { success: vec![probe], ..TxnRequest::default() }).await {
             Ok(_) => Ok(connection),
-            Err(status) if address.tls || status.message().starts_with(ITS_OWN) => Err(reason(&status)),
+            Err(status) if address.tls || status.message().starts_with(SERVER_ERROR_PREFIX) => {
+                Err(reason(&status))
+            }
             Err(status) => Err(format!("{} (does it expect TLS? see --store-cacert)", reason(&status))),
         }
     }
@@ -276,7 +278,7 @@ async fn open(host: String, port: u16, tls: Option<Arc<ClientConfig>>) -> io::Re
 }
 
 /// How etcd's own errors begin.
-const ITS_OWN: &str = "etcdserver: ";
+const SERVER_ERROR_PREFIX: &str = "etcdserver: ";
 
 /// Whether another attempt may succeed, at another member or with another token.
 fn may_pass(status: &Status) -> bool {
@@ -287,7 +289,7 @@ fn may_pass(status: &Status) -> bool {
 }
 
 fn reason(status: &Status) -> String {
-    match status.message().strip_prefix(ITS_OWN) {
+    match status.message().strip_prefix(SERVER_ERROR_PREFIX) {
         Some("no leader") => "it has no majority".to_owned(),
         Some(text) => text.to_owned(),
         None => cause_of(status),
@@ -295,7 +297,7 @@ fn reason(status: &Status) -> String {
 }
 
 fn waiting(failures: &[(String, String)]) -> Error {
-    let each: Vec<String> = failures.iter().map(|(member, why)| format!("{member}: {why}")).collect();
+    let each: Vec<String> = failures.iter().map(|(member, reason)| format!("{member}: {reason}")).collect();
     Error::unavailable(format!("waiting for etcd ({})", each.join("; ")))
 }
 
@@ -314,7 +316,7 @@ fn refusal(member: &str, status: &Status) -> Error {
 }
 
 /// The outcome of a transaction.
-pub struct Answer {
+pub struct TxnOutcome {
     /// Whether its conditions held.
     pub held: bool,
     /// The revision after it.
@@ -334,7 +336,7 @@ pub struct Watch {
 impl Watch {
     /// The next changes, or why there will be none. Nothing is lost if this is cancelled.
     pub async fn next(&mut self) -> Result<Vec<Event>, String> {
-        let why = match self.lost.run_until_cancelled(self.answers.message()).await {
+        let cause = match self.lost.run_until_cancelled(self.answers.message()).await {
             Some(Ok(Some(answer))) if !answer.canceled => return Ok(answer.events),
             Some(Ok(Some(answer))) if answer.compact_revision > 0 => {
                 return Err("the history is compacted".into());
@@ -344,13 +346,13 @@ impl Watch {
             Some(Ok(None)) | None => "the connection has ended".to_owned(),
         };
         self.lost.cancel();
-        Err(why)
+        Err(cause)
     }
 }
 
 /// The first key after all those of a folder, whose name ends with a slash.
-pub fn end_of(folder: &str) -> String {
-    format!("{}0", folder.strip_suffix('/').unwrap_or(folder))
+pub fn end_of(dir: &str) -> String {
+    format!("{}0", dir.strip_suffix('/').unwrap_or(dir))
 }
 
 /// Reads a key.

@@ -13,21 +13,21 @@ use std::time::{Duration, Instant};
 
 const FILE: &str = "copy";
 /// Holds the highest index. It costs nothing, so it is fresh even if the copy is not.
-const SEEN: &str = "seen";
+const HIGHEST_INDEX_FILE: &str = "seen";
 /// The shortest time between two copies.
-const PAUSE: Duration = Duration::from_secs(1);
+const MIN_COPY_INTERVAL: Duration = Duration::from_secs(1);
 /// Copies take one part in so many of the time, as long as etcd works.
-const SHARE: u32 = 100;
+const COPY_IDLE_FACTOR: u32 = 100;
 
 /// Writes the copy. Blocks.
-pub fn write(folder: &Path, key: &StoreKey, replica: &Replica) -> Result<()> {
-    files::replace(&folder.join(FILE), &key.seal(FILE, &replica.snapshot())?)
-        .map_err(|e| Error::trouble("keep a copy of the state in etcd", &e))
+pub fn write(dir: &Path, key: &StoreKey, replica: &Replica) -> Result<()> {
+    files::replace(&dir.join(FILE), &key.seal(FILE, &replica.snapshot())?)
+        .map_err(|e| Error::from_cause("keep a copy of the state in etcd", &e))
 }
 
 /// The copy; an empty replica if there is none that can be read. Blocks.
-pub fn read(folder: &Path, key: &StoreKey) -> Replica {
-    let Ok(sealed) = std::fs::read(folder.join(FILE)) else { return Replica::default() };
+pub fn read(dir: &Path, key: &StoreKey) -> Replica {
+    let Ok(sealed) = std::fs::read(dir.join(FILE)) else { return Replica::default() };
     key.unseal::<Snapshot>(FILE, &sealed).map(Replica::from).unwrap_or_else(|error| {
         tracing::warn!(%error, "this manager's copy of the state is of no use");
         Replica::default()
@@ -35,32 +35,32 @@ pub fn read(folder: &Path, key: &StoreKey) -> Replica {
 }
 
 /// The highest index that was noted; 0 if none was. Blocks.
-pub fn seen(folder: &Path) -> u64 {
-    std::fs::read_to_string(folder.join(SEEN)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+pub fn seen(dir: &Path) -> u64 {
+    std::fs::read_to_string(dir.join(HIGHEST_INDEX_FILE)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// Keeps the copy fresh, for the last time when the manager stops.
-pub async fn run(shared: Arc<Shared>, folder: PathBuf) {
+pub async fn run(shared: Arc<Shared>, dir: PathBuf) {
     let (mut written, mut due) = (shared.view().replica.mark, Instant::now());
     let mut seen = shared.view().seen;
     loop {
-        let is_last = shared.stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none();
+        let is_last = shared.stop.run_until_cancelled(tokio::time::sleep(MIN_COPY_INTERVAL)).await.is_none();
         let replica = shared.view().replica.clone();
         let mark = replica.mark;
         if mark.index > seen {
-            let file = folder.join(SEEN);
+            let file = dir.join(HIGHEST_INDEX_FILE);
             let noted =
                 blocking(move || Ok(files::replace(&file, mark.index.to_string().as_bytes()).is_ok())).await;
             seen = if noted == Ok(true) { mark.index } else { seen };
         }
         let begun = Instant::now();
-        if mark != written && (is_last || begun >= due || shared.view().trouble().is_some()) {
-            let (folder, key) = (folder.clone(), shared.tree.key.clone());
-            match blocking(move || write(&folder, &key, &replica)).await {
+        if mark != written && (is_last || begun >= due || shared.view().problem().is_some()) {
+            let (dir, key) = (dir.clone(), shared.tree.key.clone());
+            match blocking(move || write(&dir, &key, &replica)).await {
                 Ok(()) => written = mark,
                 Err(error) => tracing::debug!(%error, "trying again"),
             }
-            due = begun + begun.elapsed() * SHARE;
+            due = begun + begun.elapsed() * COPY_IDLE_FACTOR;
         }
         if is_last {
             return;

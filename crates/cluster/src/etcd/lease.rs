@@ -1,8 +1,8 @@
 //! A manager's lease in etcd, and the notes that end with it: that it runs, that it leads, that nobody may write.
 
 use super::client::{absent, delete, leased, put};
-use super::tree::Note;
-use super::{Lease, Part, Shared};
+use super::tree::Marker;
+use super::{Lease, ProblemKind, Shared};
 use crate::error::Result;
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,11 +11,11 @@ use std::time::Instant;
 pub async fn run(shared: Arc<Shared>) {
     loop {
         let outcome = beat(&shared).await;
-        shared.report(Part::Lease, outcome.err());
+        shared.report(ProblemKind::Lease, outcome.err());
         if shared.elected().is_some() {
             shared.change(|view| view.led = Instant::now());
         }
-        drop(tokio::time::timeout(shared.timing.raft_heartbeat, shared.news.notified()).await);
+        drop(tokio::time::timeout(shared.timing.raft_heartbeat, shared.notify.notified()).await);
     }
 }
 
@@ -29,21 +29,21 @@ async fn beat(shared: &Shared) -> Result<()> {
     };
     shared.change(|view| view.lease = lease);
     let Some(Lease { id: lease, .. }) = lease else {
-        shared.news.notify_one();
+        shared.notify.notify_one();
         return Ok(());
     };
-    let present = Note::Present(shared.id.clone());
-    for note in [present, Note::Halt, Note::Leader] {
+    let present = Marker::Present(shared.id.clone());
+    for note in [present, Marker::Halt, Marker::Leader] {
         let (holder, is_wanted) = {
             let view = shared.view();
             let is_wanted = match note {
-                Note::Leader => view.may_lead(&shared.id),
-                Note::Halt => view.knows_more,
+                Marker::Leader => view.may_lead(&shared.id),
+                Marker::Halt => view.knows_more,
                 _ => true,
             };
-            (view.notes.get(&note).map(|found| found.lease), is_wanted)
+            (view.markers.get(&note).map(|found| found.lease), is_wanted)
         };
-        let key = tree.note(&note);
+        let key = tree.marker(&note);
         let (when, then) = match holder {
             None if is_wanted => (absent(&key), put(&key, shared.id.as_str(), lease)),
             Some(holder) if holder == lease && !is_wanted => (leased(&key, lease), delete(&key, "")),

@@ -4,8 +4,8 @@ use super::client::Watch;
 use super::proto::Event;
 use super::proto::event::Kind;
 use super::replica::{Entry, Record, Replica};
-use super::tree::{self, Live, Note, Overview, Saved};
-use super::{Part, Shared};
+use super::tree::{self, LiveKey, Marker, Overview, SnapshotInfo};
+use super::{ProblemKind, Shared};
 use crate::error::{Error, ErrorKind, Result};
 use crate::store::ProposeError;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 /// Proposals in one record.
-const GROUP: usize = 1024;
+const MAX_BATCH_SIZE: usize = 1024;
 /// Pause before etcd is read anew.
-const AGAIN: Duration = Duration::from_millis(50);
+const RELOAD_DELAY: Duration = Duration::from_millis(50);
 /// The same after a failure, and between attempts to write to an etcd that has refused.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// An entry that waits for its place in the log.
 pub struct Proposal {
@@ -43,14 +43,14 @@ pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposa
     loop {
         let pause = match log.read_anew().await {
             Ok(watch) => {
-                log.shared.report(Part::Reading, None);
-                let why = log.follow(watch).await;
-                tracing::debug!(why, "reading etcd anew");
-                AGAIN
+                log.shared.report(ProblemKind::Reading, None);
+                let reason = log.follow(watch).await;
+                tracing::debug!(reason, "reading etcd anew");
+                RELOAD_DELAY
             }
             Err(error) => {
-                log.shared.report(Part::Reading, Some(error));
-                RETRY
+                log.shared.report(ProblemKind::Reading, Some(error));
+                RETRY_DELAY
             }
         };
         tokio::time::sleep(pause).await;
@@ -66,7 +66,7 @@ impl Log {
             Ok((self.replica_at(&overview).await?, overview))
         };
         let read: Result<_> = read.await;
-        let (replica, Overview { revision, notes, .. }) = read.map_err(|error| {
+        let (replica, Overview { revision, markers, .. }) = read.map_err(|error| {
             if error.kind == ErrorKind::Unavailable {
                 return error;
             }
@@ -76,9 +76,9 @@ impl Log {
         shared.publish(replica);
         shared.change(|view| {
             (view.is_sound, view.was_sound, view.knows_more) = (true, true, false);
-            view.notes = notes.into_iter().collect();
+            view.markers = markers.into_iter().collect();
         });
-        shared.news.notify_one();
+        shared.notify.notify_one();
         shared.tree.client.watch(&shared.tree.live(), revision + 1).await
     }
 
@@ -88,7 +88,7 @@ impl Log {
         if there < known {
             // The lease's task decides by these notes whether it has to halt the others.
             self.shared.change(|view| {
-                (view.knows_more, view.notes) = (true, overview.notes.iter().cloned().collect())
+                (view.knows_more, view.markers) = (true, overview.markers.iter().cloned().collect())
             });
             return Err(Error::precondition(format!(
                 "etcd has lost the last {} changes that this manager has seen, as after a restore from a backup",
@@ -110,22 +110,22 @@ impl Log {
     async fn follow(&mut self, mut watch: Watch) -> String {
         let mut group = Vec::new();
         loop {
-            let is_refused = self.shared.view().troubles.contains_key(&Part::Writing);
+            let is_refused = self.shared.view().problems.contains_key(&ProblemKind::Writing);
             let step = tokio::select! {
                 events = watch.next() => match events {
                     Ok(events) => self.learn(events).await.map_err(|error| error.message),
-                    Err(why) => Err(why),
+                    Err(reason) => Err(reason),
                 },
-                1.. = self.proposals.recv_many(&mut group, GROUP) => self.append(std::mem::take(&mut group)).await,
+                1.. = self.proposals.recv_many(&mut group, MAX_BATCH_SIZE) => self.append(std::mem::take(&mut group)).await,
                 // Otherwise the trouble would be shown until the next write.
-                () = tokio::time::sleep(RETRY), if is_refused => {
+                () = tokio::time::sleep(RETRY_DELAY), if is_refused => {
                     let entry = Entry::Members(self.shared.view().replica.members.clone());
                     let (answer, _waiting) = oneshot::channel();
                     self.append(vec![Proposal { entry, answer }]).await
                 }
             };
-            if let Err(why) = step {
-                return why;
+            if let Err(reason) = step {
+                return reason;
             }
         }
     }
@@ -136,24 +136,24 @@ impl Log {
             let is_gone = event.kind() == Kind::Delete;
             let Some(found) = event.kv else { continue };
             match shared.tree.classify(&found.key) {
-                Some(Live::Record(index)) if !is_gone && index > shared.view().replica.mark.index => {
+                Some(LiveKey::Record(index)) if !is_gone && index > shared.view().replica.mark.index => {
                     self.unsaved += found.value.len();
                     let record = shared.tree.record(found, 0).await?;
                     let mut replica = shared.view().replica.clone();
                     replica.follow(&record)?;
                     shared.publish(replica);
                 }
-                Some(Live::Note(Note::Saved)) if is_gone => {
+                Some(LiveKey::Marker(Marker::Saved)) if is_gone => {
                     return Err(Error::internal("the keys are deleted"));
                 }
-                Some(Live::Note(note)) => {
-                    if note == Note::Saved {
+                Some(LiveKey::Marker(note)) => {
+                    if note == Marker::Saved {
                         self.unsaved = 0;
                     }
                     shared.change(|view| {
-                        if is_gone { view.notes.remove(&note) } else { view.notes.insert(note, found) }
+                        if is_gone { view.markers.remove(&note) } else { view.markers.insert(note, found) }
                     });
-                    shared.news.notify_one();
+                    shared.notify.notify_one();
                 }
                 _ => {}
             }
@@ -165,7 +165,7 @@ impl Log {
     async fn append(&mut self, mut group: Vec<Proposal>) -> Result<(), String> {
         let shared = Arc::clone(&self.shared);
         let Some(lease) = shared.leading_lease() else {
-            shared.report(Part::Writing, None);
+            shared.report(ProblemKind::Writing, None);
             return Ok(());
         };
         group.retain(|proposal| !proposal.answer.is_closed());
@@ -188,11 +188,11 @@ impl Log {
                     for (answer, _) in answers.into_iter().filter(|_| is_final) {
                         drop(answer.send(Err(ProposeError::Failed(error.message.clone()))));
                     }
-                    shared.report(Part::Writing, Some(error.clone()));
+                    shared.report(ProblemKind::Writing, Some(error.clone()));
                     return Err(error.message);
                 }
             }
-            shared.report(Part::Writing, None);
+            shared.report(ProblemKind::Writing, None);
             shared.publish(replica);
         }
         for (answer, outcome) in answers {
@@ -207,8 +207,8 @@ impl Log {
     fn save_if_due(&mut self) {
         while self.saving.try_join_next().is_some() {}
         let (view, timing) = (self.shared.view(), &self.shared.timing);
-        let Some(note) = view.notes.get(&Note::Saved).filter(|_| self.saving.is_empty()) else { return };
-        let saved: Saved = crate::json::from_slice(&note.value).unwrap_or_default();
+        let Some(note) = view.markers.get(&Marker::Saved).filter(|_| self.saving.is_empty()) else { return };
+        let saved: SnapshotInfo = crate::json::from_slice(&note.value).unwrap_or_default();
         let is_long = view.replica.mark.index.saturating_sub(saved.index) > timing.snapshot_every;
         if (is_long || self.unsaved > timing.snapshot_bytes) && self.unsaved > saved.size {
             self.unsaved = 0;

@@ -3,13 +3,13 @@
 use crate::error::{Error, Result};
 use crate::store::{Command, Members, Seed};
 use gantry_planner::State;
-use gantry_planner::change::Refused;
+use gantry_planner::change::RejectedBatch;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// A place in the log. The stamp tells apart two logs that have grown from the same backup of etcd.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct LogPosition {
     /// Index of the last entry.
     pub index: u64,
     /// Drawn for each record.
@@ -30,7 +30,7 @@ pub enum Entry {
 #[derive(Serialize, Deserialize)]
 pub struct Record {
     /// The end of the record before it.
-    pub after: Mark,
+    pub after: LogPosition,
     /// Its own stamp.
     pub stamp: u64,
     /// Its entries. None of them was refused.
@@ -41,7 +41,7 @@ pub struct Record {
 #[derive(Clone, Default)]
 pub struct Replica {
     /// How far it goes.
-    pub mark: Mark,
+    pub mark: LogPosition,
     /// The managers.
     pub members: Members,
     /// The state.
@@ -50,7 +50,7 @@ pub struct Replica {
 
 /// A replica as it is saved.
 #[derive(Serialize, Deserialize)]
-pub struct Snapshot(Mark, Members, State);
+pub struct Snapshot(LogPosition, Members, State);
 
 impl From<Snapshot> for Replica {
     fn from(Snapshot(mark, members, state): Snapshot) -> Self {
@@ -61,7 +61,7 @@ impl From<Snapshot> for Replica {
 impl Replica {
     /// The beginning of a generation.
     pub fn first(seed: &Seed) -> Self {
-        let mark = Mark { index: seed.state.index(), stamp: 0 };
+        let mark = LogPosition { index: seed.state.index(), stamp: 0 };
         Snapshot(mark, seed.members.clone(), seed.state.clone()).into()
     }
 
@@ -71,7 +71,7 @@ impl Replica {
     }
 
     /// Applies the next entry, and returns its index.
-    pub fn apply(&mut self, entry: &Entry) -> Result<u64, Refused> {
+    pub fn apply(&mut self, entry: &Entry) -> Result<u64, RejectedBatch> {
         let index = self.mark.index + 1;
         match entry {
             Entry::Batch(command) => command.apply(Arc::make_mut(&mut self.state), index)?,
@@ -84,13 +84,14 @@ impl Replica {
     /// Applies a record that a leader has written. After an error the replica is of no use.
     pub fn follow(&mut self, record: &Record) -> Result<()> {
         let place = self.mark.index;
-        let strange =
-            |why: String| Error::internal(format!("follow the log in etcd after change {place}: {why}"));
+        let strange = |reason: String| {
+            Error::internal(format!("follow the log in etcd after change {place}: {reason}"))
+        };
         if record.after != self.mark {
             return Err(strange("the next record belongs to another history".into()));
         }
         for entry in &record.entries {
-            self.apply(entry).map_err(|refused| strange(refused.why.to_string()))?;
+            self.apply(entry).map_err(|refused| strange(refused.reason.to_string()))?;
         }
         self.mark.stamp = record.stamp;
         Ok(())

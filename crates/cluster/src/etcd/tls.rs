@@ -8,8 +8,8 @@ use rustls::{ClientConfig, RootCertStore};
 use std::fmt::Display;
 use std::sync::Arc;
 
-fn unusable(what: &str, why: impl Display) -> Error {
-    Error::invalid(format!("use {what} for etcd: {why}"))
+fn unusable(what: &str, reason: impl Display) -> Error {
+    Error::invalid(format!("use {what} for etcd: {reason}"))
 }
 
 fn certificates(pem: &str, what: &str) -> Result<Vec<CertificateDer<'static>>> {
@@ -26,7 +26,7 @@ pub fn config(spec: &StoreSpec) -> Result<Arc<ClientConfig>> {
     });
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|e| Error::trouble("configure TLS for etcd", &e))?
+        .map_err(|e| Error::from_cause("configure TLS for etcd", &e))?
         .with_root_certificates(roots);
     let mut config = if spec.cert.is_empty() {
         builder.with_no_client_auth()

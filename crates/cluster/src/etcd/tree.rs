@@ -6,15 +6,15 @@
 //!   GENERATION/snapshot            a replica, sealed
 //!   GENERATION/parts/INDEX/…       the pieces of a snapshot or a record that is too large for one request
 //!   GENERATION/live/log/INDEX      the records after the snapshot, sealed, each under the index of its last entry
-//!   GENERATION/live/notes/…        small keys that all managers follow ([`Note`])
+//!   GENERATION/live/notes/…        small keys that all managers follow ([`Marker`])
 //! ```
 //!
 //! A key for each object would not do: a transaction has at most 128 operations, and one plan may place ten thousand tasks.
 
 use super::Access;
-use super::client::{Answer, Client, absent, delete, end_of, get, holds, leased, put, range};
+use super::client::{Client, TxnOutcome, absent, delete, end_of, get, holds, leased, put, range};
 use super::proto::KeyValue;
-use super::replica::{Mark, Record, Replica, Snapshot};
+use super::replica::{LogPosition, Record, Replica, Snapshot};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::random;
 use crate::store::key::StoreKey;
@@ -24,19 +24,19 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The largest value. etcd takes requests of 1.5 MiB unless it is told otherwise.
-const PART: usize = 512 << 10;
+const MAX_VALUE_BYTES: usize = 512 << 10;
 /// Values in one answer.
-const PAGE: i64 = 64;
+const PAGE_SIZE: i64 = 64;
 /// The first byte of a value that only names its parts. Sealed data begins with another.
-const IN_PARTS: u8 = b'@';
+const CHUNKED_TAG: u8 = b'@';
 const SNAPSHOT: &str = "snapshot";
 const LIVE: &str = "live/";
 const LOG: &str = "live/log/";
-const NOTES: &str = "live/notes/";
+const MARKERS: &str = "live/notes/";
 
 /// The small keys. All but the last two end with the lease of their writer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Note {
+pub enum Marker {
     /// The id of the manager that leads.
     Leader,
     /// The id of a manager that knows more than etcd. Nobody writes while it exists.
@@ -51,7 +51,7 @@ pub enum Note {
 
 /// What the snapshot covers.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct Saved {
+pub struct SnapshotInfo {
     /// Index of its last entry.
     pub index: u64,
     /// Its size in bytes.
@@ -59,11 +59,11 @@ pub struct Saved {
 }
 
 /// What a key below `live/` is.
-pub enum Live {
+pub enum LiveKey {
     /// The record that ends with this index.
     Record(u64),
     /// A small key.
-    Note(Note),
+    Marker(Marker),
 }
 
 /// The small keys of a generation at one revision.
@@ -71,20 +71,20 @@ pub struct Overview {
     /// The revision.
     pub revision: i64,
     /// The end of the log.
-    pub head: Mark,
+    pub head: LogPosition,
     /// The notes.
-    pub notes: Vec<(Note, KeyValue)>,
+    pub markers: Vec<(Marker, KeyValue)>,
 }
 
 impl Overview {
     /// Whether a repair or a restore has replaced the generation.
     pub fn is_superseded(&self) -> bool {
-        self.notes.iter().any(|(note, _)| *note == Note::Successor)
+        self.markers.iter().any(|(note, _)| *note == Marker::Successor)
     }
 
     /// A manager that runs, if there is one.
     pub fn present(&self) -> Option<&NodeId> {
-        self.notes.iter().find_map(|(note, _)| if let Note::Present(id) = note { Some(id) } else { None })
+        self.markers.iter().find_map(|(note, _)| if let Marker::Present(id) = note { Some(id) } else { None })
     }
 }
 
@@ -104,18 +104,18 @@ fn number(index: u64) -> String {
     format!("{index:020}")
 }
 
-fn text_of(mark: Mark) -> String {
+fn text_of(mark: LogPosition) -> String {
     format!("{} {}", mark.index, mark.stamp)
 }
 
-fn mark_of(head: &KeyValue) -> Option<Mark> {
+fn mark_of(head: &KeyValue) -> Option<LogPosition> {
     let (index, stamp) = str::from_utf8(&head.value).ok()?.split_once(' ')?;
-    Some(Mark { index: index.parse().ok()?, stamp: stamp.parse().ok()? })
+    Some(LogPosition { index: index.parse().ok()?, stamp: stamp.parse().ok()? })
 }
 
 /// A random number.
 pub fn stamp() -> Result<u64> {
-    random().map(u64::from_le_bytes).map_err(|e| Error::trouble("stamp a record", &e))
+    random().map(u64::from_le_bytes).map_err(|e| Error::from_cause("stamp a record", &e))
 }
 
 impl Tree {
@@ -154,28 +154,28 @@ impl Tree {
     }
 
     /// The key of a note.
-    pub fn note(&self, note: &Note) -> String {
+    pub fn marker(&self, note: &Marker) -> String {
         self.path(&match note {
-            Note::Leader => format!("{NOTES}leader"),
-            Note::Halt => format!("{NOTES}halt"),
-            Note::Saved => format!("{NOTES}saved"),
-            Note::Successor => format!("{NOTES}successor"),
-            Note::Present(id) => format!("{NOTES}present/{id}"),
+            Marker::Leader => format!("{MARKERS}leader"),
+            Marker::Halt => format!("{MARKERS}halt"),
+            Marker::Saved => format!("{MARKERS}saved"),
+            Marker::Successor => format!("{MARKERS}successor"),
+            Marker::Present(id) => format!("{MARKERS}present/{id}"),
         })
     }
 
     /// What a key is; `None` for those of newer releases.
-    pub fn classify(&self, key: &str) -> Option<Live> {
+    pub fn classify(&self, key: &str) -> Option<LiveKey> {
         let name = key.strip_prefix(&self.path(""))?;
         if let Some(index) = name.strip_prefix(LOG) {
-            return index.parse().ok().map(Live::Record);
+            return index.parse().ok().map(LiveKey::Record);
         }
-        Some(Live::Note(match name.strip_prefix(NOTES)? {
-            "leader" => Note::Leader,
-            "halt" => Note::Halt,
-            "saved" => Note::Saved,
-            "successor" => Note::Successor,
-            other => Note::Present(NodeId::parse(other.strip_prefix("present/")?).ok()?),
+        Some(LiveKey::Marker(match name.strip_prefix(MARKERS)? {
+            "leader" => Marker::Leader,
+            "halt" => Marker::Halt,
+            "saved" => Marker::Saved,
+            "successor" => Marker::Successor,
+            other => Marker::Present(NodeId::parse(other.strip_prefix("present/")?).ok()?),
         }))
     }
 
@@ -192,7 +192,7 @@ impl Tree {
     }
 
     /// Writes the beginning of the generation.
-    pub async fn plant(&self, seed: &Seed) -> Result<()> {
+    pub async fn initialize(&self, seed: &Seed) -> Result<()> {
         let replica = Replica::first(seed);
         let mut ops = self.stage_snapshot(&replica).await?;
         ops.push(put(&self.head(), text_of(replica.mark), 0));
@@ -202,7 +202,7 @@ impl Tree {
 
     /// Ends all writes to the generation, whoever leads it. One that is deleted gets no key.
     pub async fn supersede(&self, by: u64) -> Result<()> {
-        let note = put(&self.note(&Note::Successor), by.to_string(), 0);
+        let note = put(&self.marker(&Marker::Successor), by.to_string(), 0);
         self.client.txn(vec![absent(&self.head())], Vec::new(), vec![note]).await.map(drop)
     }
 
@@ -214,18 +214,18 @@ impl Tree {
 
     /// Reads the head and the notes.
     pub async fn overview(&self) -> Result<Overview> {
-        let notes = self.path(NOTES);
-        let Answer { revision, found, .. } =
+        let notes = self.path(MARKERS);
+        let TxnOutcome { revision, found, .. } =
             self.client.run(vec![get(&self.head()), range(&notes, &end_of(&notes), 0, 0)]).await?;
         let head =
             found.first().filter(|first| first.key == self.head()).and_then(mark_of).ok_or_else(|| {
                 Error::precondition(format!("etcd has lost the swarm: there is no key {}", self.head()))
             })?;
         let note = |found: KeyValue| match self.classify(&found.key)? {
-            Live::Note(note) => Some((note, found)),
-            Live::Record(_) => None,
+            LiveKey::Marker(note) => Some((note, found)),
+            LiveKey::Record(_) => None,
         };
-        Ok(Overview { revision, head, notes: found.into_iter().filter_map(note).collect() })
+        Ok(Overview { revision, head, markers: found.into_iter().filter_map(note).collect() })
     }
 
     /// Reads the newest state.
@@ -248,7 +248,8 @@ impl Tree {
         let end = end_of(&self.path(LOG));
         while replica.mark != overview.head {
             let next = format!("{LOG}{}", number(replica.mark.index + 1));
-            let page = self.client.run(vec![range(&self.path(&next), &end, PAGE, overview.revision)]).await?;
+            let page =
+                self.client.run(vec![range(&self.path(&next), &end, PAGE_SIZE, overview.revision)]).await?;
             if page.found.is_empty() {
                 return Err(self.missing(&next));
             }
@@ -270,15 +271,15 @@ impl Tree {
     }
 
     /// Appends a record if the log still ends before it, and this lease leads. Returns its size if it is in the log.
-    pub async fn append(&self, record: &Record, end: Mark, lease: i64) -> Result<Option<usize>> {
+    pub async fn append(&self, record: &Record, end: LogPosition, lease: i64) -> Result<Option<usize>> {
         let name = format!("{LOG}{}", number(end.index));
         let sealed = self.key.seal(&self.sealed_as(&name), record)?;
         let (size, head) = (sealed.len(), self.head());
         let when = vec![
             holds(&head, text_of(record.after)),
-            leased(&self.note(&Note::Leader), lease),
-            absent(&self.note(&Note::Halt)),
-            absent(&self.note(&Note::Successor)),
+            leased(&self.marker(&Marker::Leader), lease),
+            absent(&self.marker(&Marker::Halt)),
+            absent(&self.marker(&Marker::Successor)),
         ];
         let then = vec![
             put(&self.path(&name), self.stage(sealed, end.index).await?, 0),
@@ -296,27 +297,27 @@ impl Tree {
         ops.push(delete(&self.path(LOG), &self.path(&format!("{LOG}{}", number(index + 1)))));
         // This includes the parts that a dead leader has left.
         ops.push(delete(&self.path("parts/"), &self.path(&format!("parts/{}", number(index)))));
-        self.client.txn(vec![holds(&self.note(&Note::Saved), before)], ops, Vec::new()).await.map(drop)
+        self.client.txn(vec![holds(&self.marker(&Marker::Saved), before)], ops, Vec::new()).await.map(drop)
     }
 
     /// Writes the parts of a snapshot. Returns the operations that make it count.
     async fn stage_snapshot(&self, replica: &Replica) -> Result<Vec<super::proto::request_op::Request>> {
         let (key, name, snapshot) = (self.key.clone(), self.sealed_as(SNAPSHOT), replica.snapshot());
         let sealed = blocking(move || key.seal(&name, &snapshot)).await?;
-        let saved = Saved { index: replica.mark.index, size: sealed.len() };
-        let note = serde_json::to_vec(&saved).map_err(|e| Error::trouble("describe a snapshot", &e))?;
+        let saved = SnapshotInfo { index: replica.mark.index, size: sealed.len() };
+        let note = serde_json::to_vec(&saved).map_err(|e| Error::from_cause("describe a snapshot", &e))?;
         let value = self.stage(sealed, saved.index).await?;
-        Ok(vec![put(&self.path(SNAPSHOT), value, 0), put(&self.note(&Note::Saved), note, 0)])
+        Ok(vec![put(&self.path(SNAPSHOT), value, 0), put(&self.marker(&Marker::Saved), note, 0)])
     }
 
     /// The value for sealed data: the data itself, or the name of its parts, which are written now.
     async fn stage(&self, sealed: Vec<u8>, index: u64) -> Result<Vec<u8>> {
-        if sealed.len() <= PART {
+        if sealed.len() <= MAX_VALUE_BYTES {
             return Ok(sealed);
         }
-        let folder = format!("parts/{}/{}/", number(index), stamp()?);
-        let all = self.path(&folder);
-        for (place, part) in sealed.chunks(PART).enumerate() {
+        let dir = format!("parts/{}/{}/", number(index), stamp()?);
+        let all = self.path(&dir);
+        for (place, part) in sealed.chunks(MAX_VALUE_BYTES).enumerate() {
             if let Err(error) = self.client.run(vec![put(&format!("{all}{place:08}"), part, 0)]).await {
                 // An etcd that is full still deletes. Otherwise the next snapshot does it.
                 if error.kind != ErrorKind::Unavailable {
@@ -325,16 +326,16 @@ impl Tree {
                 return Err(error);
             }
         }
-        Ok([&[IN_PARTS], folder.as_bytes()].concat())
+        Ok([&[CHUNKED_TAG], dir.as_bytes()].concat())
     }
 
     /// The sealed data of a value. The seal shows whether a part is missing.
     async fn whole(&self, value: Vec<u8>, revision: i64) -> Result<Vec<u8>> {
-        let Some((&IN_PARTS, folder)) = value.split_first() else { return Ok(value) };
-        let mut from = self.path(&String::from_utf8_lossy(folder));
+        let Some((&CHUNKED_TAG, dir)) = value.split_first() else { return Ok(value) };
+        let mut from = self.path(&String::from_utf8_lossy(dir));
         let (end, mut sealed) = (end_of(&from), Vec::new());
         loop {
-            let page = self.client.run(vec![range(&from, &end, PAGE / 8, revision)]).await?;
+            let page = self.client.run(vec![range(&from, &end, PAGE_SIZE / 8, revision)]).await?;
             for part in page.found {
                 sealed.extend(part.value);
                 from = part.key + "\0";

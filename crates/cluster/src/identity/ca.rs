@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Lifetime of the CA, the same as SwarmKit's.
-const CA_LIFE: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
 /// The authority with its key. It is stored in the replicated state.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,8 +30,8 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-fn failed(act: &'static str) -> impl Fn(rcgen::Error) -> IdentityError {
-    move |cause| IdentityError::Certificate { act, cause }
+fn failed(operation: &'static str) -> impl Fn(rcgen::Error) -> IdentityError {
+    move |cause| IdentityError::Certificate { operation, cause }
 }
 
 impl Authority {
@@ -44,7 +44,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now - BACKDATE);
-        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now + CA_LIFE);
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now + CA_LIFETIME);
         params.serial_number = Some(serial()?);
         let certificate = params.self_signed(&key).map_err(failed("sign the certificate authority"))?;
         Ok(Self { root_pem: certificate.pem(), key_pem: key.serialize_pem() })

@@ -1,7 +1,7 @@
 //! The node's identity on disk: the CA certificate, and one file with key and certificate, so that a renewal
-//! is a single rename. The key is sealed under the data key of the [`Vault`].
+//! is a single rename. The key is sealed under the data key of the [`Keystore`].
 
-use super::vault::{Vault, VaultError};
+use super::keystore::{Keystore, KeystoreError};
 use super::{IdentityError, Subject, ca};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The name under which the vault seals the key.
-const KEY: &str = "the node's private key";
+const KEY_SEAL_LABEL: &str = "the node's private key";
 const KEY_BEGIN: &str = "-----BEGIN GANTRY SEALED KEY-----";
 const KEY_END: &str = "-----END GANTRY SEALED KEY-----";
 
@@ -42,8 +42,8 @@ impl NodeIdentity {
     }
 
     /// Reads the identity, if there is one.
-    pub fn load(folder: &Path, vault: &Vault) -> Result<Option<Self>, VaultError> {
-        let (root, node) = (root_path(folder), node_path(folder));
+    pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<Self>, KeystoreError> {
+        let (root, node) = (root_path(dir), node_path(dir));
         if !node.exists() || !root.exists() {
             return Ok(None);
         }
@@ -52,38 +52,39 @@ impl NodeIdentity {
             .find("-----BEGIN CERTIFICATE-----")
             .ok_or_else(|| IdentityError::Unreadable(format!("{} holds no certificate", node.display())))?;
         let (key, certificate) = pair.split_at(split);
-        let unreadable = |why: &str| IdentityError::Unreadable(format!("{}: {why}", node.display()));
+        let unreadable = |reason: &str| IdentityError::Unreadable(format!("{}: {reason}", node.display()));
         let key = match key.trim().strip_prefix(KEY_BEGIN).and_then(|text| text.strip_suffix(KEY_END)) {
             // This file was written before keys were sealed.
             None => key.to_owned(),
             Some(text) => {
                 let sealed = STANDARD.decode(text.trim()).map_err(|_| unreadable("the key is no base64"))?;
-                String::from_utf8(vault.unseal(KEY, sealed)?).map_err(|_| unreadable("the key is no text"))?
+                String::from_utf8(keystore.unseal(KEY_SEAL_LABEL, sealed)?)
+                    .map_err(|_| unreadable("the key is no text"))?
             }
         };
         Ok(Some(Self::new(root_pem, certificate.to_owned(), key)?))
     }
 
     /// Writes the identity. After a crash either the old or the new one exists.
-    pub fn save(&self, folder: &Path, vault: &Vault) -> Result<(), VaultError> {
-        make_folder(folder)?;
-        replace(&root_path(folder), self.root_pem.as_bytes())?;
-        let key = STANDARD.encode(vault.seal(KEY, self.key_pem.as_bytes())?);
+    pub fn save(&self, dir: &Path, keystore: &Keystore) -> Result<(), KeystoreError> {
+        make_dir(dir)?;
+        replace(&root_path(dir), self.root_pem.as_bytes())?;
+        let key = STANDARD.encode(keystore.seal(KEY_SEAL_LABEL, self.key_pem.as_bytes())?);
         let pair = format!("{KEY_BEGIN}\n{key}\n{KEY_END}\n{}", self.certificate_pem);
-        replace(&node_path(folder), pair.as_bytes()).map_err(Into::into)
+        replace(&node_path(dir), pair.as_bytes()).map_err(Into::into)
     }
 }
 
-fn root_path(folder: &Path) -> PathBuf {
-    folder.join("swarm-root-ca.crt")
+fn root_path(dir: &Path) -> PathBuf {
+    dir.join("swarm-root-ca.crt")
 }
 
-fn node_path(folder: &Path) -> PathBuf {
-    folder.join("swarm-node.pem")
+fn node_path(dir: &Path) -> PathBuf {
+    dir.join("swarm-node.pem")
 }
 
-fn failed<'a>(act: &'static str, path: &'a Path) -> impl Fn(std::io::Error) -> IdentityError + 'a {
-    move |cause| IdentityError::File { act, path: path.display().to_string(), cause }
+fn failed<'a>(operation: &'static str, path: &'a Path) -> impl Fn(std::io::Error) -> IdentityError + 'a {
+    move |cause| IdentityError::File { operation, path: path.display().to_string(), cause }
 }
 
 fn read(path: &Path) -> Result<String, IdentityError> {
@@ -91,12 +92,8 @@ fn read(path: &Path) -> Result<String, IdentityError> {
 }
 
 /// Creates a folder that only root can enter.
-pub fn make_folder(folder: &Path) -> Result<(), IdentityError> {
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)
-        .map_err(failed("make folder", folder))
+pub fn make_dir(dir: &Path) -> Result<(), IdentityError> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed("make folder", dir))
 }
 
 /// Replaces a file atomically and durably; only root can read it.
@@ -113,8 +110,8 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
         .map_err(failed("create", &temporary))?;
     file.write_all(content).and_then(|()| file.sync_all()).map_err(failed("write", &temporary))?;
     std::fs::rename(&temporary, path).map_err(failed("replace", path))?;
-    if let Some(folder) = path.parent() {
-        std::fs::File::open(folder).and_then(|f| f.sync_all()).map_err(failed("flush", folder))?;
+    if let Some(dir) = path.parent() {
+        std::fs::File::open(dir).and_then(|f| f.sync_all()).map_err(failed("flush", dir))?;
     }
     Ok(())
 }
@@ -128,9 +125,9 @@ mod tests {
 
     #[test]
     fn an_identity_comes_back_from_disk() {
-        let folder = tempfile::tempdir().expect("folder");
-        let vault = Vault::open(folder.path(), None).expect("vault");
-        assert_eq!(NodeIdentity::load(folder.path(), &vault).expect("load"), None);
+        let dir = tempfile::tempdir().expect("folder");
+        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        assert_eq!(NodeIdentity::load(dir.path(), &keystore).expect("load"), None);
         let now = SystemTime::now();
         let authority = ca::Authority::generate(now).expect("authority");
         let (key, csr) = ca::request().expect("request");
@@ -139,20 +136,20 @@ mod tests {
             .sign(&csr, &node, NodeRole::Worker, &cluster, now, Duration::from_secs(3600))
             .expect("sign");
         let identity = NodeIdentity::new(authority.root_pem.clone(), pem, key).expect("identity");
-        identity.save(folder.path(), &vault).expect("save");
-        let loaded = NodeIdentity::load(folder.path(), &vault).expect("load").expect("there");
+        identity.save(dir.path(), &keystore).expect("save");
+        let loaded = NodeIdentity::load(dir.path(), &keystore).expect("load").expect("there");
         assert_eq!(loaded.subject, identity.subject);
         assert_eq!(loaded.certificate_pem, identity.certificate_pem);
         assert_eq!(loaded.key_pem.trim_end(), identity.key_pem.trim_end());
         use std::os::unix::fs::PermissionsExt;
-        let written = std::fs::read_to_string(node_path(folder.path())).expect("file");
+        let written = std::fs::read_to_string(node_path(dir.path())).expect("file");
         assert!(!written.contains("PRIVATE KEY"), "{written}");
         // The format of an earlier version.
         let bare = format!("{}\n{}", identity.key_pem.trim_end(), identity.certificate_pem);
-        replace(&node_path(folder.path()), bare.as_bytes()).expect("write");
-        let loaded = NodeIdentity::load(folder.path(), &vault).expect("load").expect("there");
+        replace(&node_path(dir.path()), bare.as_bytes()).expect("write");
+        let loaded = NodeIdentity::load(dir.path(), &keystore).expect("load").expect("there");
         assert_eq!(loaded.key_pem.trim_end(), identity.key_pem.trim_end());
-        let mode = std::fs::metadata(node_path(folder.path())).expect("metadata").permissions().mode();
+        let mode = std::fs::metadata(node_path(dir.path())).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 }

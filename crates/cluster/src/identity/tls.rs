@@ -45,8 +45,8 @@ impl Credentials {
     }
 }
 
-fn failed(act: &'static str) -> impl Fn(rustls::Error) -> IdentityError {
-    move |cause| IdentityError::Tls { act, cause }
+fn failed(operation: &'static str) -> impl Fn(rustls::Error) -> IdentityError {
+    move |cause| IdentityError::Tls { operation, cause }
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How often to check without a change in the store, which does not know the reachability.
-const TICK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub async fn run(term: Term) {
     let mut changes = term.manager.store.watch();
@@ -31,11 +31,11 @@ pub async fn run(term: Term) {
                 "this manager reaches etcd, but most nodes do not reach it; another one is to lead"
             );
             drop(term.manager.store.hand_over().await);
-            term.pause(TICK).await;
+            term.pause(POLL_INTERVAL).await;
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(TICK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = term.end.cancelled() => return,
         }
     }
@@ -49,7 +49,7 @@ fn is_cut_off(term: &Term) -> bool {
     let (manager, span) = (&term.manager, term.manager.heartbeat() * 2);
     let mut others = manager.store.reachable();
     others.remove(manager.store.id());
-    let is_heard = |id: &NodeId| manager.hub.last_heard(id).unwrap_or(term.since).elapsed() < span;
+    let is_heard = |id: &NodeId| manager.sessions.last_heard(id).unwrap_or(term.since).elapsed() < span;
     if others.is_empty() || others.iter().any(is_heard) {
         return false;
     }

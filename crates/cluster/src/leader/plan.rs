@@ -4,24 +4,24 @@
 use super::Term;
 use crate::store::ProposeError;
 use futures_util::future::OptionFuture;
-use gantry_planner::change::Expect;
+use gantry_planner::change::Precondition;
 use gantry_planner::{Change, Ids, Object, Planner};
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
 /// Pause after a refusal: someone else was faster, and their change will be visible in a moment.
-const REFUSED: Duration = Duration::from_millis(5);
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(5);
 /// Pause when the store cannot be written.
-const STUCK: Duration = Duration::from_millis(200);
+const WRITE_FAILURE_BACKOFF: Duration = Duration::from_millis(200);
 /// New tasks in one batch: about a megabyte.
-const NEW_TASKS: usize = 1000;
+const MAX_NEW_TASKS: usize = 1000;
 /// Longest sleep: a clock that jumps must not stop the cluster.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_SLEEP: Duration = Duration::from_secs(30);
 /// After a plan without changes, news wait so many times as long as it took. Otherwise the planner would use a whole
 /// processor as long as the tasks of large services report.
-const REST: u32 = 5;
+const IDLE_FACTOR: u32 = 5;
 /// A shorter rest is left out, and a longer one is cut.
-const RESTS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const IDLE_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 pub async fn run(term: Term) {
     let seed = match crate::identity::random() {
@@ -47,13 +47,14 @@ pub async fn run(term: Term) {
             Err(error) => {
                 tracing::error!(%error, "planning failed");
                 mind = (Planner::default(), Ids::new(crate::identity::random().unwrap_or(seed)));
-                term.pause(STUCK).await;
+                term.pause(WRITE_FAILURE_BACKOFF).await;
                 continue;
             }
         };
         if plan.changes.is_empty() {
-            let sleep = plan.wake_at.map_or(LONGEST, |at| until(at, term.manager.store.now()));
-            let rest = Some((took * REST).min(RESTS.1)).filter(|rest| *rest > RESTS.0);
+            let sleep = plan.wake_at.map_or(MAX_SLEEP, |at| until(at, term.manager.store.now()));
+            let rest =
+                Some((took * IDLE_FACTOR).min(IDLE_DELAY_RANGE.1)).filter(|rest| *rest > IDLE_DELAY_RANGE.0);
             let news = async {
                 OptionFuture::from(rest.map(tokio::time::sleep)).await;
                 changes.changed().await
@@ -69,12 +70,14 @@ pub async fn run(term: Term) {
             Ok(()) => {}
             Err(ProposeError::Refused(refused)) => {
                 tracing::debug!(error = %crate::error::chain(&refused), "the plan is overtaken; planning again");
-                term.pause(REFUSED).await;
+                term.pause(CONFLICT_BACKOFF).await;
             }
             Err(error) => {
                 tracing::debug!(error = %crate::error::chain(&error), "the plan could not be written");
                 // The plan may still be committed. The state is certain only after a later, empty batch.
-                while term.pause(STUCK).await && term.manager.store.propose(Vec::new()).await.is_err() {}
+                while term.pause(WRITE_FAILURE_BACKOFF).await
+                    && term.manager.store.propose(Vec::new()).await.is_err()
+                {}
             }
         }
     }
@@ -96,8 +99,8 @@ async fn write(term: &Term, changes: Vec<Change>) -> Result<(), ProposeError> {
 fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
     let (mut batches, mut count) = (vec![Vec::new()], 0);
     for change in changes {
-        let can_wait = matches!(&change, Change::Put { object: Object::Task(task), expect: Expect::Absent } if task.work.is_none());
-        let place = if can_wait { count / NEW_TASKS } else { 0 };
+        let can_wait = matches!(&change, Change::Put { object: Object::Task(task), expect: Precondition::Absent } if task.work.is_none());
+        let place = if can_wait { count / MAX_NEW_TASKS } else { 0 };
         count += usize::from(can_wait);
         batches.resize_with(batches.len().max(place + 1), Vec::new);
         batches[place].push(change);
@@ -106,7 +109,7 @@ fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
 }
 
 fn until(time: Timestamp, now: Timestamp) -> Duration {
-    Duration::try_from(time.duration_since(now)).unwrap_or_default().min(LONGEST)
+    Duration::try_from(time.duration_since(now)).unwrap_or_default().min(MAX_SLEEP)
 }
 
 #[cfg(test)]

@@ -12,51 +12,53 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often to look for such runs.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a hook may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first pause after a refusal. Each later one is twice as long.
-const PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// How long after the end of its run a message is given up.
-const LONGEST: Duration = Duration::from_secs(600);
+const MAX_MESSAGE_AGE: Duration = Duration::from_secs(600);
 
 pub async fn run(term: Term) {
     let (mut telling, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
         tokio::select! {
             Some(job) = telling.next() => drop(busy.remove(&job)),
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = term.end.cancelled() => return,
         }
-        let mut untold: Vec<Arc<Run>> = term.manager.store.read().untold_runs().cloned().collect();
+        let mut unnotified: Vec<Arc<Run>> = term.manager.store.read().unnotified_runs().cloned().collect();
         // Each hook gets one message at a time, the oldest first.
-        untold.sort_unstable_by_key(|run| run.number);
-        for run in untold.into_iter().filter(|run| busy.insert(run.job_id.clone())) {
+        unnotified.sort_unstable_by_key(|run| run.number);
+        for run in unnotified.into_iter().filter(|run| busy.insert(run.job_id.clone())) {
             let term = &term;
             telling.push(async move {
-                tell(term, &run).await;
-                while mark_told(term, &run.id).await.is_err() && term.pause(PAUSE).await {}
+                notify(term, &run).await;
+                while mark_notified(term, &run.id).await.is_err() && term.pause(INITIAL_BACKOFF).await {}
                 run.job_id.clone()
             });
         }
     }
 }
 
-async fn tell(term: &Term, run: &Run) {
+async fn notify(term: &Term, run: &Run) {
     let store = &term.manager.store;
     // Chat systems show the field `text`.
     let text = format!("Run {} of job {} has ended as {}: {}", run.number, run.job, run.state, run.reason);
-    let message = serde_json::json!({"text": text, "Run": Run { untold: false, ..run.clone() }}).to_string();
-    let address = || Some(JobSpec::of(&store.read().service(&run.job_id)?.spec).ok()??.webhook);
+    let message =
+        serde_json::json!({"text": text, "Run": Run { unnotified: false, ..run.clone() }}).to_string();
+    let address = || Some(JobSpec::from_service(&store.read().service(&run.job_id)?.spec).ok()??.webhook);
     let is_fresh =
-        || run.ended_at.is_some_and(|end| store.now().duration_since(end).unsigned_abs() < LONGEST);
+        || run.ended_at.is_some_and(|end| store.now().duration_since(end).unsigned_abs() < MAX_MESSAGE_AGE);
     // Otherwise messages could pile up faster than a hook that hangs lets them go. A new leader gives each one a try.
-    if !is_fresh() && term.since.elapsed() > LONGEST {
+    if !is_fresh() && term.since.elapsed() > MAX_MESSAGE_AGE {
         return tracing::warn!(job = run.job, run = run.number, "a web hook is too far behind to be told");
     }
-    let mut pause = PAUSE;
+    let mut pause = INITIAL_BACKOFF;
     while let Some(address) = address().filter(|address| !address.is_empty()) {
-        let told = tokio::time::timeout(PATIENCE, term.manager.executor.tell(&address, message.clone()));
+        let told =
+            tokio::time::timeout(SEND_TIMEOUT, term.manager.executor.send_webhook(&address, message.clone()));
         let error = match told.await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
@@ -70,9 +72,10 @@ async fn tell(term: &Term, run: &Run) {
     }
 }
 
-async fn mark_told(term: &Term, id: &RunId) -> crate::Result<()> {
+async fn mark_notified(term: &Term, id: &RunId) -> crate::Result<()> {
     control::commit(&term.manager, |state| {
-        let told = state.run(id).map(|run| Object::Run(Box::new(Run { untold: false, ..Run::clone(run) })));
+        let told =
+            state.run(id).map(|run| Object::Run(Box::new(Run { unnotified: false, ..Run::clone(run) })));
         Ok((told.map(Change::replace).into_iter().collect(), ()))
     })
     .await

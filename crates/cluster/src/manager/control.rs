@@ -13,7 +13,7 @@ use std::pin::Pin;
 use tonic::{Request, Response, Status};
 
 /// Log messages in one part.
-const LOG_GROUP: usize = 64;
+const LOG_BATCH_SIZE: usize = 64;
 
 /// Answers other managers.
 pub struct ControlService {
@@ -42,15 +42,15 @@ impl ControlService {
     /// remains valid for months.
     fn admit_manager<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.admit(request)?;
-        self.admit_fellow(request)
+        self.admit_peer(request)
     }
 
     /// The same, whether this manager leads or not.
-    fn admit_fellow<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    fn admit_peer<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let subject = status::manager(request)?;
         if self.manager.store.read().cluster().is_none() {
-            let why = self.manager.store.trouble().unwrap_or_else(|| "it is catching up".into());
-            return Err(status(Error::unavailable(format!("it has no state: {why}"))));
+            let reason = self.manager.store.problem().unwrap_or_else(|| "it is catching up".into());
+            return Err(status(Error::unavailable(format!("it has no state: {reason}"))));
         }
         let role = self.manager.store.read().node(&subject.node_id).map(|node| node.spec.role);
         let member = self.manager.store.members().iter().any(|member| member.node_id == subject.node_id);
@@ -129,12 +129,12 @@ impl Control for ControlService {
     }
 
     async fn standing(&self, request: Request<Empty>) -> Result<Response<Payload>, Status> {
-        self.admit_fellow(&request)?;
-        Ok(Response::new(Payload { data: status::json(&self.manager.standing(), "the answer")? }))
+        self.admit_peer(&request)?;
+        Ok(Response::new(Payload { data: status::json(&self.manager.store_status(), "the answer")? }))
     }
 
     async fn prepare(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
-        self.admit_fellow(&request)?;
+        self.admit_peer(&request)?;
         let step = status::parse(&request.get_ref().data, "a step of a move")?;
         self.manager.take_step(step).await.map_err(status)?;
         Ok(Response::new(Empty {}))
@@ -143,7 +143,7 @@ impl Control for ControlService {
     async fn logs(&self, request: Request<Payload>) -> Result<Response<Self::LogsStream>, Status> {
         self.admit_manager(&request)?;
         let wanted: LogRequest = status::parse(&request.get_ref().data, "a request for logs")?;
-        let parts = self.manager.gather(wanted).ready_chunks(LOG_GROUP).map(|messages| {
+        let parts = self.manager.gather(wanted).ready_chunks(LOG_BATCH_SIZE).map(|messages| {
             let data = status::json(&messages, "log messages")?;
             Ok(Payload { data })
         });

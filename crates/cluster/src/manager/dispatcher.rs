@@ -3,7 +3,7 @@
 
 use super::Manager;
 use crate::assignment::{AssignmentChange, stops_serving};
-use crate::config::LEASE;
+use crate::config::LEASE_DURATION;
 use crate::control::request::{AttachRequest, Request as Write};
 use crate::error::Error;
 use crate::identity::Subject;
@@ -17,9 +17,9 @@ use crate::store::ProposeError;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
-use gantry_model::node::{Node, NodeDescription, NodeState, PathTrouble};
+use gantry_model::node::{Node, NodeDescription, NodeState, PathProblem};
 use gantry_model::task::TaskStatus;
-use gantry_planner::{Assignment, Change, Concerned, Object, Revision};
+use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// Messages that may wait for a slow agent.
 const BACKLOG: usize = 16;
 /// How often a change to a node is repeated if the node changed meanwhile.
-const TRIES: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 /// Answers agents.
 pub struct DispatcherService {
@@ -78,7 +78,7 @@ impl Manager {
     /// Brings the assignments to the present state, and wakes the sessions that this concerns, or all of them.
     pub fn announce(&self, is_for_all: bool) {
         self.assignments.advance(&self.store.read(), |index, concerned| {
-            self.hub.announce(index, if is_for_all { Concerned::All } else { concerned });
+            self.sessions.announce(index, if is_for_all { AffectedNodes::All } else { concerned });
         });
     }
 
@@ -89,7 +89,7 @@ impl Manager {
         change: impl Fn(&mut Node) -> bool,
     ) -> Result<(), ProposeError> {
         let mut result = Ok(());
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let Some(node) = self.store.read().node(id).cloned() else { return Ok(()) };
             let mut node = Node::clone(&node);
             if !change(&mut node) {
@@ -135,22 +135,22 @@ impl Manager {
     /// Takes one heartbeat of a node.
     async fn beat(&self, id: &NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
         let node = self.admit(id)?;
-        if !self.hub.heard(id, &beat.session_id) {
+        if !self.sessions.heard(id, &beat.session_id) {
             return Err(status(Error::precondition("this session is not open here")));
         }
         if let Ok(time) = Timestamp::from_millisecond(beat.clock)
             && time != Timestamp::UNIX_EPOCH
         {
-            self.store.clocks().note(id, time);
+            self.store.clocks().record(id, time);
         }
         let silent = beat.silent.iter().filter_map(|id| NodeId::parse(id).ok()).collect();
-        self.hub.note_silent(id, silent);
-        self.hub.applied(id, &beat.session_id, beat.applied);
+        self.sessions.record_silent(id, silent);
+        self.sessions.applied(id, &beat.session_id, beat.applied);
         if !beat.loads.is_empty() {
             let loads = status::parse(&beat.loads, "the requests at a node")?;
-            self.hub.note_loads(id, loads);
+            self.sessions.record_loads(id, loads);
         }
-        let paths: Vec<PathTrouble> = status::parse(&beat.paths, "the paths of a node")?;
+        let paths: Vec<PathProblem> = status::parse(&beat.paths, "the paths of a node")?;
         if node.paths != paths || node.status.state != NodeState::Ready {
             for trouble in paths.iter().filter(|trouble| !node.paths.contains(trouble)) {
                 tracing::warn!(node = %id, peer = %trouble.peer, "{}", trouble.detail);
@@ -166,7 +166,7 @@ impl Manager {
             Box::pin(changed).await.map_err(|e| self.refused(e))?;
         }
         let heartbeat_millis = u64::try_from(self.heartbeat().as_millis()).unwrap_or(u64::MAX);
-        Ok(HeartbeatReply { heartbeat_millis, lease_millis: LEASE.as_secs() * 1000 })
+        Ok(HeartbeatReply { heartbeat_millis, lease_millis: LEASE_DURATION.as_secs() * 1000 })
     }
 
     fn refused(&self, error: ProposeError) -> Status {
@@ -179,7 +179,7 @@ impl Manager {
 
 /// What a node already learned in its session.
 #[derive(Default)]
-struct Told {
+struct SentState {
     revision: Option<Revision>,
     assignment: Option<Assignment>,
     managers: Vec<KnownManager>,
@@ -189,7 +189,7 @@ struct Told {
     stops: Vec<u64>,
 }
 
-impl Told {
+impl SentState {
     /// Adds the changes of a node's assignment to a message. Returns whether there are any.
     fn take_assignment(
         &mut self,
@@ -214,7 +214,7 @@ impl Told {
     }
 
     /// Adds changes of the managers and of the node's role. Returns whether there are any.
-    fn take_surroundings(
+    fn take_managers_and_role(
         &mut self,
         message: &mut SessionMessage,
         managers: Vec<KnownManager>,
@@ -248,30 +248,30 @@ fn json_of(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// The task that serves one session.
-struct Follower {
+struct SessionTask {
     manager: Manager,
     node: NodeId,
     session: String,
     takes_changes: bool,
-    sender: super::hub::SessionSender,
+    sender: super::sessions::SessionSender,
     end: CancellationToken,
     /// Says that there may be news for the node.
-    news: Arc<Notify>,
+    notify: Arc<Notify>,
 }
 
-impl Follower {
+impl SessionTask {
     /// Sends the node its assignment whenever it changes, until the session ends.
     async fn run(self) {
-        let Self { manager, node, session, sender, end, news, .. } = &self;
-        let mut settled = manager.hub.settled();
-        let mut told = Told::default();
+        let Self { manager, node, session, sender, end, notify, .. } = &self;
+        let mut settled = manager.sessions.settled();
+        let mut told = SentState::default();
         let mut for_others = Some(sender.clone());
         loop {
             // One session at a time, and others run in between. Otherwise a change for all nodes would put seconds of work
             // before the next heartbeat and the next message of the store. News that come meanwhile are sent together.
-            let turn = manager.turn.lock().await;
+            let turn = manager.dispatch_lock.lock().await;
             let reached = *settled.borrow_and_update();
-            let Some(message) = self.news(&mut told, reached) else { break };
+            let Some(message) = self.next_message(&mut told, reached) else { break };
             tokio::task::yield_now().await;
             drop(turn);
             if let Some(message) = message {
@@ -283,23 +283,23 @@ impl Follower {
                     break;
                 }
                 if let Some(sender) = for_others.take() {
-                    manager.hub.greeted(node, session, sender);
+                    manager.sessions.greeted(node, session, sender);
                 }
             }
             tokio::select! {
-                () = news.notified() => {}
+                () = notify.notified() => {}
                 () = wait_for_index(&mut settled, told.stops.first()) => {}
                 () = end.cancelled() => break,
                 () = sender.closed() => break,
             }
         }
-        manager.hub.close(node, session);
+        manager.sessions.close(node, session);
     }
 
     /// What the node does not know yet. The outer `None` means that the node no longer exists, or that the term is over.
-    fn news(&self, told: &mut Told, settled: u64) -> Option<Option<SessionMessage>> {
+    fn next_message(&self, told: &mut SentState, settled: u64) -> Option<Option<SessionMessage>> {
         let manager = &self.manager;
-        let (state, assignment) = manager.assignments.of(&self.node, told.revision.as_ref())?;
+        let (state, assignment) = manager.assignments.for_node(&self.node, told.revision.as_ref())?;
         let object = state.node(&self.node)?;
         let mut message = SessionMessage {
             session_id: self.session.clone(),
@@ -313,11 +313,11 @@ impl Follower {
             news = told.take_assignment(&mut message, new, self.takes_changes);
         }
         // A node with an older version does not report what it has applied.
-        manager.hub.looked(&self.node, &self.session, message.index, news && self.takes_changes);
+        manager.sessions.looked(&self.node, &self.session, message.index, news && self.takes_changes);
         let members = manager.store.members().into_iter();
         let managers =
             members.map(|m| KnownManager { node_id: m.node_id.to_string(), addr: m.addr }).collect();
-        news |= told.take_surroundings(&mut message, managers, object.spec.role.as_str());
+        news |= told.take_managers_and_role(&mut message, managers, object.spec.role.as_str());
         news |= told.take_settled(&mut message, settled);
         Some(news.then_some(message))
     }
@@ -344,19 +344,20 @@ impl Dispatcher for DispatcherService {
         // A new leader may not have applied the last tasks that the old one gave out. A node that is told an assignment without them
         // removes them, and then runs them a second time.
         self.manager.store.confirm().await.map_err(status)?;
-        self.manager.hub.expect(&subject.node_id);
+        self.manager.sessions.expect(&subject.node_id);
         self.manager.node_arrived(&subject, request.get_ref()).await?;
         let session =
-            crate::identity::random::<17>().map_err(|e| status(Error::trouble("open a session", &e)))?;
+            crate::identity::random::<17>().map_err(|e| status(Error::from_cause("open a session", &e)))?;
         let session = TaskId::from_random(session).to_string();
         let (sender, stream) = mpsc::channel(BACKLOG);
         let end = self.manager.stopped().child_token();
         // The first message must not be older than what was just confirmed.
         self.manager.announce(false);
-        let news = self.manager.hub.open(subject.node_id.clone(), session.clone(), end.clone());
+        let notify = self.manager.sessions.open(subject.node_id.clone(), session.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
         let (manager, takes_changes) = (self.manager.clone(), request.get_ref().takes_changes);
-        let follower = Follower { manager, node: subject.node_id, session, takes_changes, sender, end, news };
+        let follower =
+            SessionTask { manager, node: subject.node_id, session, takes_changes, sender, end, notify };
         self.manager.tasks.spawn(gantry_task::boxed(follower.run()));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -408,7 +409,7 @@ impl Dispatcher for DispatcherService {
                 None => parts.message().await?,
                 Some(sender) => tokio::select! {
                     part = parts.message() => part?,
-                    () = super::hub::LogSender::closed(sender) => break,
+                    () = super::sessions::LogSender::closed(sender) => break,
                 },
             };
             let Some(part) = part else {
@@ -420,10 +421,10 @@ impl Dispatcher for DispatcherService {
             };
             if reader.is_none() {
                 name.clone_from(&part.subscription);
-                reader = self.manager.hub.reader(&name, &subject.node_id);
+                reader = self.manager.sessions.reader(&name, &subject.node_id);
                 // Without this sender in the hub, the reader's stream ends when this node has sent
                 // everything.
-                self.manager.hub.unsubscribe(&name);
+                self.manager.sessions.unsubscribe(&name);
             }
             let Some(sender) = &reader else { break };
             let mut messages: Vec<crate::executor::LogMessage> =
@@ -461,7 +462,7 @@ impl Dispatcher for DispatcherService {
 
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
-        self.manager.hub.dismiss(&subject.node_id);
+        self.manager.sessions.dismiss(&subject.node_id);
         let changed = self.manager.change_node(&subject.node_id, |node| {
             node.status.state = NodeState::Down;
             node.status.message = "the node left the swarm".into();

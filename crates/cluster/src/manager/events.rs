@@ -162,7 +162,7 @@ impl Events {
 mod tests {
     use super::*;
     use gantry_model::id::ConfigId;
-    use gantry_planner::{Change, Expect, Object};
+    use gantry_planner::{Change, Object, Precondition};
     use jiff::Timestamp;
 
     #[test]
@@ -178,9 +178,10 @@ mod tests {
             next.apply(index, Timestamp::UNIX_EPOCH, changes).expect("fits");
             next
         };
-        let put = |name: &str, label: &str| Change::Put { object: config(name, label), expect: Expect::Any };
+        let put =
+            |name: &str, label: &str| Change::Put { object: config(name, label), expect: Precondition::Any };
         let old = after(&State::default(), 1, &[put("a", "1"), put("b", "1"), put("c", "1")]);
-        let delete = Change::Delete { object: config("c", "1").reference(), expect: Expect::Any };
+        let delete = Change::Delete { object: config("c", "1").reference(), expect: Precondition::Any };
         let new = after(&old, 2, &[delete, put("b", "2"), put("d", "1")]);
         let told = compare(&old, &new);
         let mut told: Vec<(&str, &str)> = told.iter().map(|e| (e.action, e.name.as_str())).collect();

@@ -12,14 +12,14 @@ use crate::rpc::status::{self, status};
 use crate::store::ProposeError;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node, NodeRole, NodeSpec, NodeState, NodeStatus};
-use gantry_model::words::UnknownWord;
+use gantry_model::string_enum::UnknownVariant;
 use gantry_planner::{Change, ClusterRecord, Object};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::{Request, Response, Status};
 
 /// Lifetime of a certificate if the cluster's specification names none: 90 days.
-const DEFAULT_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
+const DEFAULT_CERT_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// Answers requests for certificates.
 pub struct IdentityService {
@@ -46,7 +46,7 @@ impl IdentityService {
         let authority =
             Authority::from_parts(record.secrets.ca_certificate.clone(), record.secrets.ca_key.clone());
         let expiry = u64::try_from(record.cluster.spec.ca_config.node_cert_expiry).unwrap_or(0);
-        let by_spec = if expiry == 0 { DEFAULT_LIFE } else { Duration::from_nanos(expiry) };
+        let by_spec = if expiry == 0 { DEFAULT_CERT_LIFETIME } else { Duration::from_nanos(expiry) };
         let life = self.manager.timing.certificate_validity.unwrap_or(by_spec);
         let now =
             UNIX_EPOCH + Duration::from_millis(self.manager.store.now().as_millisecond().unsigned_abs());
@@ -80,7 +80,7 @@ pub fn new_node(id: NodeId, role: NodeRole, availability: Availability) -> Node 
 impl Identity for IdentityService {
     async fn get_root(&self, _: Request<RootRequest>) -> Result<Response<RootReply>, Status> {
         let root_pem = self.cluster()?.secrets.ca_certificate.clone();
-        ca::der_of(&root_pem).map_err(|e| status(Error::trouble("read the CA", &e)))?;
+        ca::der_of(&root_pem).map_err(|e| status(Error::from_cause("read the CA", &e)))?;
         Ok(Response::new(RootReply { root_pem }))
     }
 
@@ -97,12 +97,12 @@ impl Identity for IdentityService {
         })?;
         let availability = match request.availability.as_str() {
             "" => Availability::default(),
-            word => word.parse().map_err(|e: UnknownWord| status(Error::invalid(e.to_string())))?,
+            word => word.parse().map_err(|e: UnknownVariant| status(Error::invalid(e.to_string())))?,
         };
-        let id = NodeId::from_random(random().map_err(|e| status(Error::trouble("make a node id", &e)))?);
+        let id = NodeId::from_random(random().map_err(|e| status(Error::from_cause("make a node id", &e)))?);
         // This comes first, because a request that cannot be signed must not leave a node behind.
         let reply = self.sign(&record, &request.csr_pem, &id, role)?;
-        self.manager.hub.expect(&id);
+        self.manager.sessions.expect(&id);
         let change = Change::create(Object::Node(Box::new(new_node(id.clone(), role, availability))));
         match self.manager.store.propose(vec![change]).await {
             Ok(_) => {

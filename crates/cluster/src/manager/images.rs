@@ -44,10 +44,10 @@ impl Images for ImagesService {
 
     async fn needed(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         status::subject(&request)?;
-        let failed = |error: serde_json::Error| status(Error::trouble("tell what services need", &error));
+        let failed = |error: serde_json::Error| status(Error::from_cause("tell what services need", &error));
         let names = crate::json::from_slice(&request.get_ref().data).map_err(failed)?;
         let state = self.manager.current_state().await.map_err(status)?;
-        let data = serde_json::to_vec(&crate::needs::of(&state, &names)).map_err(failed)?;
+        let data = serde_json::to_vec(&crate::gc_roots::from_state(&state, &names)).map_err(failed)?;
         Ok(Response::new(Payload { data }))
     }
 }

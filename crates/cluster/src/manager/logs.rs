@@ -23,9 +23,9 @@ use tokio_stream::wrappers::ReceiverStream;
 /// Messages that may wait for a slow reader.
 const BACKLOG: usize = 64;
 /// How soon a node or a leader that gave no answer is asked again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a reader waits for the next leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A reader's request for logs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -43,16 +43,16 @@ pub struct LogRequest {
     /// Which output to read.
     pub options: LogOptions,
     /// What the reader already has.
-    #[serde(default, skip_serializing_if = "Marks::is_empty")]
-    pub marks: Marks,
+    #[serde(default, skip_serializing_if = "LogCursors::is_empty")]
+    pub marks: LogCursors,
 }
 
 /// The last output that a reader has of each task: its time, and how many messages have this time.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Marks(BTreeMap<TaskId, (Timestamp, u64)>);
+pub struct LogCursors(BTreeMap<TaskId, (Timestamp, u64)>);
 
-impl Marks {
-    fn note(&mut self, message: &LogMessage) {
+impl LogCursors {
+    fn record(&mut self, message: &LogMessage) {
         let mark = self.0.entry(message.task_id.clone()).or_insert((message.time, 0));
         *mark = (message.time, if mark.0 == message.time { mark.1 + 1 } else { 1 });
     }
@@ -68,7 +68,7 @@ impl Marks {
 
 /// The leader's request to a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct LogOrder {
+pub struct NodeLogRequest {
     /// The name under which the node answers.
     pub subscription: String,
     /// The tasks.
@@ -124,7 +124,7 @@ impl Manager {
             loop {
                 match messages.next().await {
                     Some(Ok(message)) => {
-                        request.marks.note(&message);
+                        request.marks.record(&message);
                         return Some((Ok(message), (manager, request, Some(messages))));
                     }
                     None if request.is_over(&manager.store.read()) => return None,
@@ -143,11 +143,11 @@ impl Manager {
         let (stopped, began) = (self.stopped(), Instant::now());
         loop {
             tokio::select! {
-                () = tokio::time::sleep(AGAIN) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
                 () = stopped.cancelled() => return Err(Error::unavailable("the logs end, because this manager stops")),
             }
             match self.logs_of_leader(request).await {
-                Err(error) if began.elapsed() > PATIENCE => {
+                Err(error) if began.elapsed() > LEADER_WAIT_TIMEOUT => {
                     return Err(Error::unavailable(format!(
                         "the logs end, because no leader answers: {error}"
                     )));
@@ -163,12 +163,12 @@ impl Manager {
         if leader.node_id == *self.store.id() {
             return Ok(Box::pin(self.gather(request.clone()).map(Ok)));
         }
-        let act = "ask the leader for logs";
+        let operation = "ask the leader for logs";
         let channel = self
             .dialer
             .channel(&leader.addr, &Callee::Node(leader.node_id))
-            .map_err(|e| Error::trouble(act, &e))?;
-        let data = serde_json::to_vec(request).map_err(|e| Error::trouble(act, &e))?;
+            .map_err(|e| Error::from_cause(operation, &e))?;
+        let data = serde_json::to_vec(request).map_err(|e| Error::from_cause(operation, &e))?;
         let stream = ControlClient::new(channel)
             .logs(Payload { data })
             .await
@@ -178,7 +178,7 @@ impl Manager {
             let messages: Vec<Result<LogMessage>> = match part {
                 Ok(part) => match crate::json::from_slice::<Vec<LogMessage>>(&part.data) {
                     Ok(messages) => messages.into_iter().map(Ok).collect(),
-                    Err(error) => vec![Err(Error::trouble("read log messages", &error))],
+                    Err(error) => vec![Err(Error::from_cause("read log messages", &error))],
                 },
                 Err(status) => vec![Err(error_of(&status).0)],
             };
@@ -204,7 +204,7 @@ impl Manager {
 async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Sender<Vec<LogMessage>>) {
     let mut changes = manager.store.watch();
     let mut asked: BTreeSet<TaskId> = BTreeSet::new();
-    let mut answers: JoinSet<Answer> = JoinSet::new();
+    let mut answers: JoinSet<NodeOutcome> = JoinSet::new();
     let stopped = manager.stopped();
     loop {
         changes.borrow_and_update();
@@ -234,7 +234,7 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
         }
         if !request.options.follow {
             while let Some(answer) = answers.join_next().await {
-                if let Ok(Answer { node, tasks, is_whole: false, .. }) = answer {
+                if let Ok(NodeOutcome { node, tasks, is_whole: false, .. }) = answer {
                     drop(sender.send(missing(&state, &node, tasks, "the node does not answer")).await);
                 }
             }
@@ -256,10 +256,10 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
                     }
                 }
                 if may_go_on {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
         if !manager.store.leads() {
             return;
@@ -269,7 +269,7 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
 }
 
 /// Tells a reader that the logs of tasks can't be had, so that they are not taken for empty.
-fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, why: &str) -> Vec<LogMessage> {
+fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, reason: &str) -> Vec<LogMessage> {
     let name = state.node(node).map_or(node.as_str(), |node| &node.description.hostname);
     let note = |(task_id, _)| LogMessage {
         node_id: node.clone(),
@@ -277,17 +277,17 @@ fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, why: &
         task_id,
         time: Timestamp::now(),
         source: LogSource::Stderr,
-        data: format!("gantry: read the log on {name}: {why}\n").into(),
+        data: format!("gantry: read the log on {name}: {reason}\n").into(),
     };
     tasks.into_iter().map(note).collect()
 }
 
 /// What came of a node's answer.
-struct Answer {
+struct NodeOutcome {
     node: NodeId,
     /// Each with the state that it had when the node was asked.
     tasks: Vec<(TaskId, TaskState)>,
-    marks: Marks,
+    marks: LogCursors,
     /// The node has sent everything, and the answer did not break off.
     is_whole: bool,
 }
@@ -297,9 +297,9 @@ async fn pass_on(
     mut messages: mpsc::Receiver<Vec<LogMessage>>,
     node: NodeId,
     tasks: Vec<(TaskId, TaskState)>,
-    mut marks: Marks,
+    mut marks: LogCursors,
     sender: mpsc::Sender<Vec<LogMessage>>,
-) -> Answer {
+) -> NodeOutcome {
     let mut known = marks.clone();
     let mut is_whole = false;
     loop {
@@ -316,12 +316,12 @@ async fn pass_on(
             }
             _ => true,
         });
-        group.iter().for_each(|message| marks.note(message));
+        group.iter().for_each(|message| marks.record(message));
         if !group.is_empty() && sender.send(group).await.is_err() {
             break;
         }
     }
-    Answer { node, tasks, marks, is_whole }
+    NodeOutcome { node, tasks, marks, is_whole }
 }
 
 /// Asks a node for the logs of its tasks. If the reader has some of them, `since` is the time of the last.
@@ -332,28 +332,29 @@ async fn ask_node(
     since: Option<Timestamp>,
     tasks: Vec<Task>,
 ) -> Result<mpsc::Receiver<Vec<LogMessage>>> {
-    let session = manager.hub.sender(node).ok_or_else(|| Error::unavailable("the node is not connected"))?;
-    let name = crate::identity::random::<17>().map_err(|e| Error::trouble("name a subscription", &e))?;
+    let session =
+        manager.sessions.sender(node).ok_or_else(|| Error::unavailable("the node is not connected"))?;
+    let name = crate::identity::random::<17>().map_err(|e| Error::from_cause("name a subscription", &e))?;
     let subscription = TaskId::from_random(name).to_string();
     let mut options = options.clone();
     if since.is_some() {
         (options.since, options.tail) = (since, None);
     }
-    let order = LogOrder { subscription: subscription.clone(), tasks, options };
-    let logs = serde_json::to_vec(&order).map_err(|e| Error::trouble("ask for logs", &e))?;
+    let order = NodeLogRequest { subscription: subscription.clone(), tasks, options };
+    let logs = serde_json::to_vec(&order).map_err(|e| Error::from_cause("ask for logs", &e))?;
     let (sender, messages) = mpsc::channel(1);
-    manager.hub.subscribe(subscription.clone(), node.clone(), sender);
+    manager.sessions.subscribe(subscription.clone(), node.clone(), sender);
     let message = SessionMessage { logs, ..SessionMessage::default() };
     let sent = tokio::time::timeout(Duration::from_secs(2), session.send(Ok(message))).await;
     if !matches!(sent, Ok(Ok(()))) {
-        manager.hub.unsubscribe(&subscription);
+        manager.sessions.unsubscribe(&subscription);
         return Err(Error::unavailable("the node does not take messages"));
     }
     // A node that never answers must not keep the reader waiting.
-    let hub = std::sync::Arc::clone(&manager.hub);
+    let sessions = std::sync::Arc::clone(&manager.sessions);
     gantry_task::spawn(async move {
         tokio::time::sleep(Duration::from_secs(10)).await;
-        hub.unsubscribe(&subscription);
+        sessions.unsubscribe(&subscription);
     });
     Ok(messages)
 }

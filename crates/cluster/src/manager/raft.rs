@@ -5,9 +5,9 @@ use super::Manager;
 use crate::error::Error;
 use crate::proto::Payload;
 use crate::proto::raft_server::Raft;
-use crate::raft::appended::Appended;
-use crate::raft::machine::Snapshot;
-use crate::raft::network::{GENERATION, SnapshotHead};
+use crate::raft::append_response::AppendResponse;
+use crate::raft::network::{GENERATION_HEADER, SnapshotHead};
+use crate::raft::state_machine::Snapshot;
 use crate::raft::store::Embedded;
 use crate::rpc::status;
 use bytes::BytesMut;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Largest accepted snapshot, compressed.
-const LARGEST_SNAPSHOT: usize = 2 << 30;
+const MAX_SNAPSHOT_BYTES: usize = 2 << 30;
 
 /// Answers Raft's calls from other managers.
 pub struct RaftService {
@@ -38,7 +38,8 @@ impl RaftService {
             return Err(status::status(Error::denied(text)));
         }
         // The logs of two generations have nothing in common, whatever their terms say.
-        let generation = request.metadata().get(GENERATION).and_then(|text| text.to_str().ok()?.parse().ok());
+        let generation =
+            request.metadata().get(GENERATION_HEADER).and_then(|text| text.to_str().ok()?.parse().ok());
         let store = &self.manager.store;
         let embedded = store.embedded().filter(|_| generation.unwrap_or(0) == store.description().generation);
         embedded.ok_or_else(|| {
@@ -49,7 +50,7 @@ impl RaftService {
     /// The same for calls that only a member with its complete log may answer.
     fn admit_to_vote<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let store = self.admit(request)?;
-        if store.novice().is_waiting() {
+        if store.rejoin_guard().is_waiting() {
             let text = "this manager has not read yet that it was added, and does not vote";
             return Err(status::status(Error::unavailable(text)));
         }
@@ -60,7 +61,7 @@ impl RaftService {
 fn answer<T: Serialize, E: std::error::Error + 'static>(
     result: Result<T, E>,
 ) -> Result<Response<Payload>, Status> {
-    let value = result.map_err(|e| status::status(Error::trouble("Raft", &e)))?;
+    let value = result.map_err(|e| status::status(Error::from_cause("Raft", &e)))?;
     Ok(Response::new(Payload { data: status::json(&value, "Raft's answer")? }))
 }
 
@@ -69,8 +70,8 @@ impl Raft for RaftService {
     async fn append(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let store = self.admit(&request)?;
         let rpc = status::parse(&request.get_ref().data, "Raft's entries")?;
-        let appended = store.raft().append_entries(rpc).await.map(Appended::from);
-        if appended.as_ref().is_ok_and(|reply| !matches!(reply, Appended::HigherVote(_))) {
+        let appended = store.raft().append_entries(rpc).await.map(AppendResponse::from);
+        if appended.as_ref().is_ok_and(|reply| !matches!(reply, AppendResponse::HigherVote(_))) {
             store.heard_leader();
         }
         answer(appended)
@@ -102,7 +103,7 @@ impl Raft for RaftService {
         let head: SnapshotHead = status::parse(&head.data, "the head of a snapshot")?;
         let mut body = BytesMut::new();
         while let Some(part) = parts.message().await? {
-            if body.len() + part.data.len() > LARGEST_SNAPSHOT {
+            if body.len() + part.data.len() > MAX_SNAPSHOT_BYTES {
                 return Err(Status::resource_exhausted("the snapshot is too large"));
             }
             body.extend_from_slice(&part.data);

@@ -6,7 +6,7 @@ use gantry_planner::Change;
 use tokio::sync::{mpsc, oneshot};
 
 /// A batch takes no more reports once it has so many changes.
-const FULL: usize = 2000;
+const MAX_BATCH_CHANGES: usize = 2000;
 
 /// The changes of one report, and who waits for them.
 type Report = (Vec<Change>, oneshot::Sender<Result<(), ProposeError>>);
@@ -33,7 +33,7 @@ impl Reports {
 async fn write_all(store: Store, mut waiting: mpsc::UnboundedReceiver<Report>) {
     while let Some((mut changes, first)) = waiting.recv().await {
         let mut answers = vec![first];
-        while changes.len() < FULL
+        while changes.len() < MAX_BATCH_CHANGES
             && let Ok((more, answer)) = waiting.try_recv()
         {
             changes.extend(more);

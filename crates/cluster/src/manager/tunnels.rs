@@ -23,26 +23,26 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// How long a node may take to call.
-const ARRIVAL: Duration = Duration::from_secs(10);
+const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an unanswered invitation is sent again. It is lost if the node replaces its session at that moment.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The invitations that no node has answered yet, by the tunnel's name.
 #[derive(Default)]
-pub struct Invitations(Mutex<HashMap<String, Waiting>>);
+pub struct Invitations(Mutex<HashMap<String, PendingTunnel>>);
 
-struct Waiting {
+struct PendingTunnel {
     node: NodeId,
     arrived: oneshot::Sender<UnixStream>,
 }
 
 impl Invitations {
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Waiting>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, PendingTunnel>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Only the invited node gets the place.
-    fn take(&self, tunnel: &str, node: &NodeId) -> Option<Waiting> {
+    fn take(&self, tunnel: &str, node: &NodeId) -> Option<PendingTunnel> {
         let mut waiting = self.lock();
         waiting.get(tunnel).filter(|waiting| waiting.node == *node)?;
         waiting.remove(tunnel)
@@ -52,10 +52,10 @@ impl Invitations {
 impl Manager {
     /// A connection to the API of another node.
     pub async fn connect(&self, node: &NodeId) -> Result<UnixStream> {
-        let name = crate::identity::random::<17>().map_err(|e| Error::trouble("name a tunnel", &e))?;
+        let name = crate::identity::random::<17>().map_err(|e| Error::from_cause("name a tunnel", &e))?;
         let tunnel = TaskId::from_random(name).to_string();
         let (arrived, arrival) = oneshot::channel();
-        self.invitations.lock().insert(tunnel.clone(), Waiting { node: node.clone(), arrived });
+        self.invitations.lock().insert(tunnel.clone(), PendingTunnel { node: node.clone(), arrived });
         let connected = self.await_node(node, &tunnel, arrival).await;
         self.invitations.lock().remove(&tunnel);
         connected
@@ -82,7 +82,7 @@ impl Manager {
             }
         };
         let arrived = tokio::select! {
-            arrived = tokio::time::timeout(ARRIVAL, arrival) => arrived,
+            arrived = tokio::time::timeout(CALLBACK_TIMEOUT, arrival) => arrived,
             never = resend => never,
         };
         match arrived {
@@ -99,19 +99,19 @@ impl Manager {
         let channel = self
             .dialer
             .channel(&leader.addr, &Callee::Node(leader.node_id))
-            .map_err(|e| Error::trouble("reach the leader", &e))?;
+            .map_err(|e| Error::from_cause("reach the leader", &e))?;
         let invited = ControlClient::new(channel).invite(invitation).await;
         invited.map(drop).map_err(|status| error_of(&status).0)
     }
 
     /// Passes an invitation on. This manager leads, so the nodes have their sessions here.
     pub async fn invite(&self, invitation: Invitation) -> Result<()> {
-        let refuse = |why| Error::unavailable(format!("node {}: {why}", invitation.node_id));
+        let refuse = |reason| Error::unavailable(format!("node {}: {reason}", invitation.node_id));
         let node = NodeId::parse(&invitation.node_id).map_err(|_| refuse("this is no id"))?;
         self.await_sessions(vec![node.clone()]).await;
-        let session = self.hub.sender(&node).ok_or_else(|| refuse("the node is not connected"))?;
+        let session = self.sessions.sender(&node).ok_or_else(|| refuse("the node is not connected"))?;
         let message = SessionMessage { invitation: Some(invitation.clone()), ..SessionMessage::default() };
-        match tokio::time::timeout(ARRIVAL, session.send(Ok(message))).await {
+        match tokio::time::timeout(CALLBACK_TIMEOUT, session.send(Ok(message))).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(refuse("the node does not take messages")),
         }
@@ -140,7 +140,7 @@ impl Tunnels for TunnelsService {
         let name = incoming.message().await?.map(|first| first.data).unwrap_or_default();
         let waiting = self.manager.invitations.take(&String::from_utf8_lossy(&name), &caller);
         let waiting = waiting.ok_or_else(|| status(Error::not_found("nobody waits for this connection")))?;
-        let (near, far) = UnixStream::pair().map_err(|e| status(Error::trouble("make a socket", &e)))?;
+        let (near, far) = UnixStream::pair().map_err(|e| status(Error::from_cause("make a socket", &e)))?;
         let (sender, messages) = mpsc::channel(BACKLOG);
         let stopped = self.manager.stopped();
         self.manager.tasks.spawn(gantry_task::boxed(async move {
@@ -165,7 +165,7 @@ mod tests {
         let node = |text: &str| NodeId::parse(text).unwrap();
         let (ours, other) = (node("aaaaaaaaaaaaaaaaaaaaaaaaa"), node("bbbbbbbbbbbbbbbbbbbbbbbbb"));
         let (arrived, _arrival) = oneshot::channel();
-        invitations.lock().insert("x".to_owned(), Waiting { node: ours.clone(), arrived });
+        invitations.lock().insert("x".to_owned(), PendingTunnel { node: ours.clone(), arrived });
         assert!(invitations.take("x", &other).is_none());
         assert!(invitations.take("y", &ours).is_none());
         assert!(invitations.take("x", &ours).is_some());

@@ -17,9 +17,9 @@ use std::time::Duration;
 use tonic::Request;
 
 /// How long one manager may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times a manager's hint to the leader is followed.
-const HINTS: usize = 4;
+const MAX_REDIRECTS: usize = 4;
 
 /// The result of a join.
 pub struct Admission {
@@ -34,7 +34,7 @@ pub struct Admission {
 fn refused(error: IdentityError) -> Error {
     match error {
         IdentityError::Token | IdentityError::Fingerprint { .. } => Error::invalid(error.to_string()),
-        other => Error::trouble("join the swarm", &other),
+        other => Error::from_cause("join the swarm", &other),
     }
 }
 
@@ -76,7 +76,7 @@ async fn fetch_root(remote: &str, token: &JoinToken) -> Result<String> {
     let channel =
         channel_with(remote, &Callee::Manager, config).map_err(|e| Error::invalid(e.to_string()))?;
     let mut client = IdentityClient::new(channel);
-    let reply = tokio::time::timeout(PATIENCE, client.get_root(RootRequest {}))
+    let reply = tokio::time::timeout(REQUEST_TIMEOUT, client.get_root(RootRequest {}))
         .await
         .map_err(|_| unreachable("no answer in time".into()))?
         .map_err(|s| unreachable(error_of(&s).0.message))?;
@@ -96,7 +96,7 @@ async fn issue(
     let first = RemoteManager { node_id: NodeId::default(), addr: remote.to_owned() };
     let mut managers = vec![first.clone()];
     let mut next = first;
-    for _ in 0..HINTS {
+    for _ in 0..MAX_REDIRECTS {
         let callee =
             if next.node_id.is_empty() { Callee::Manager } else { Callee::Node(next.node_id.clone()) };
         let config = tls::joiner_config(root_pem).map_err(refused)?;
@@ -112,7 +112,7 @@ async fn issue(
             .into(),
         };
         let mut client = IdentityClient::new(channel);
-        let answer = tokio::time::timeout(PATIENCE, client.issue(Request::new(request)))
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.issue(Request::new(request)))
             .await
             .map_err(|_| Error::unavailable(format!("the manager at {} does not answer", next.addr)))?;
         match answer {

@@ -1,31 +1,31 @@
 //! Makes the node's role and certificate match its specification, and keeps the known managers on disk.
 
-use super::{Node, start_manager, succession};
+use super::{Node, generation_watch, start_manager};
 use crate::error::{Error, Result};
 use crate::identity::ca;
 use crate::identity::files::NodeIdentity;
+use crate::identity::keystore::UnlockKey;
 use crate::identity::random;
-use crate::identity::vault::UnlockKey;
 use crate::manager::Manager;
 use crate::proto::RenewRequest;
 use crate::proto::identity_client::IdentityClient;
 use crate::store::blocking;
-use crate::store::shelf::{self, Description};
+use crate::store::store_dir::{self, Description};
 use gantry_model::node::NodeRole;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
 /// How often to look.
-const TICK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause after a step that failed.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Pause before a manager whose Raft stopped is started again. With a full disk it can write a little each
 /// time, and the user must be able to see the reason in between.
-const REVIVE: Duration = Duration::from_secs(5);
+const MANAGER_RESTART_DELAY: Duration = Duration::from_secs(5);
 
 pub async fn run(node: Node) {
     let (found, successors) = watch::channel(Description::default());
-    let search = node.shared.stop.run_until_cancelled(succession::search(&node, found));
+    let search = node.shared.stop.run_until_cancelled(generation_watch::search(&node, found));
     tokio::join!(search, supervise(node.clone(), successors));
 }
 
@@ -43,10 +43,10 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
             () = stop.cancelled() => return,
         };
         let pause = match step {
-            Ok(()) => TICK,
+            Ok(()) => POLL_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, "the node is not yet what the swarm wants it to be");
-                RETRY
+                RETRY_DELAY
             }
         };
         tokio::select! {
@@ -62,10 +62,11 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
 async fn follow(node: &Node, successor: Description) -> Result<()> {
     let is_behind = |manager: &Manager| manager.store.description().generation < successor.generation;
     let Some(manager) = node.manager().filter(is_behind) else { return Ok(()) };
-    let (shelf, news) = (manager.shelf.clone(), format!("this manager's store is {} now", successor.url()));
+    let (store_dir, news) =
+        (manager.store_dir.clone(), format!("this manager's store is {} now", successor.url()));
     // The new store may be empty, and name nobody to ask.
     remember(node).await?;
-    blocking(move || shelf.switch(&successor)).await?;
+    blocking(move || store_dir.switch(&successor)).await?;
     manager.shutdown().await;
     begin_manager(node, &news).await
 }
@@ -77,9 +78,9 @@ fn next_renewal(node: &Node) -> SystemTime {
 
 async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -> Result<()> {
     if let Some(manager) = node.manager()
-        && let Some(why) = manager.store.stopped()
+        && let Some(reason) = manager.store.stopped()
     {
-        return revive(node, &manager, &why).await;
+        return restart_manager(node, &manager, &reason).await;
     }
     // etcd does not know that this node was removed, and would go on telling it all secrets.
     if let Some(manager) = node.manager().filter(|manager| manager.is_revoked(manager.store.id())) {
@@ -115,7 +116,7 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     let listed = node.shared.calls.managers().iter().any(|manager| manager.node_id == settings.node_id);
     // A manager without a log may still be in the list from an earlier time.
     if let Some(manager) = node.manager()
-        && (!listed || manager.store.embedded().is_some_and(|raft| raft.novice().is_waiting()))
+        && (!listed || manager.store.embedded().is_some_and(|raft| raft.rejoin_guard().is_waiting()))
         && wanted != Some(NodeRole::Worker)
     {
         node.join_raft(&manager).await?;
@@ -135,46 +136,46 @@ async fn lock(node: &Node) -> Result<()> {
             Some(record) => UnlockKey::parse(&record.secrets.unlock_key),
         },
     };
-    if node.vault().is_locked_by(wanted.as_ref()) {
+    if node.keystore().is_locked_by(wanted.as_ref()) {
         return Ok(());
     }
-    let act = "lock the node's data key";
-    let (vault, locked) = (node.vault().clone(), wanted.is_some());
-    gantry_task::spawn_blocking(move || vault.lock_by(wanted))
+    let operation = "lock the node's data key";
+    let (keystore, locked) = (node.keystore().clone(), wanted.is_some());
+    gantry_task::spawn_blocking(move || keystore.lock_by(wanted))
         .await
-        .map_err(|e| Error::trouble(act, &e))?
-        .map_err(|e| Error::trouble(act, &e))?;
+        .map_err(|e| Error::from_cause(operation, &e))?
+        .map_err(|e| Error::from_cause(operation, &e))?;
     tracing::info!(locked, "the unlock key of this node has changed");
     // These files can be rewritten at once, so that the newest data key seals them.
-    save_identity(node, node.shared.credentials.current().identity.clone(), act).await?;
+    save_identity(node, node.shared.credentials.current().identity.clone(), operation).await?;
     node.agent().save().await?;
     if let Some(manager) = manager {
         if let Some(raft) = manager.store.embedded() {
             raft.compact().await;
         }
         if manager.store.description().generation > 0 {
-            blocking(move || manager.shelf.switch(manager.store.description())).await?;
+            blocking(move || manager.store_dir.switch(manager.store.description())).await?;
         }
     }
     Ok(())
 }
 
-async fn save_identity(node: &Node, identity: NodeIdentity, act: &str) -> Result<()> {
-    let (folder, vault) = (node.shared.layout.certificates(), node.vault().clone());
-    gantry_task::spawn_blocking(move || identity.save(&folder, &vault))
+async fn save_identity(node: &Node, identity: NodeIdentity, operation: &str) -> Result<()> {
+    let (dir, keystore) = (node.shared.layout.certificates(), node.keystore().clone());
+    gantry_task::spawn_blocking(move || identity.save(&dir, &keystore))
         .await
-        .map_err(|e| Error::trouble(act, &e))?
-        .map_err(|e| Error::trouble(act, &e))
+        .map_err(|e| Error::from_cause(operation, &e))?
+        .map_err(|e| Error::from_cause(operation, &e))
 }
 
 /// Raft stopped by itself because its log could not be written. This starts the manager again from the data
 /// on disk. Until that succeeds, the stopped manager stays in place to report the reason.
-async fn revive(node: &Node, stopped: &Manager, why: &str) -> Result<()> {
+async fn restart_manager(node: &Node, stopped: &Manager, reason: &str) -> Result<()> {
     if !stopped.stopped().is_cancelled() {
-        tracing::error!(error = %why, "this manager's part in Raft has stopped; starting it again");
+        tracing::error!(error = %reason, "this manager's part in Raft has stopped; starting it again");
         stopped.shutdown().await;
     }
-    tokio::time::sleep(REVIVE).await;
+    tokio::time::sleep(MANAGER_RESTART_DELAY).await;
     begin_manager(node, "this manager takes part in Raft again").await
 }
 
@@ -183,7 +184,8 @@ async fn begin_manager(node: &Node, news: &str) -> Result<()> {
     let (settings, shared) = (node.settings(), &node.shared);
     let (credentials, dialer) = (&shared.credentials, &shared.dialer);
     let manager =
-        start_manager(&shared.config, &shared.vault, &settings, credentials, dialer, &shared.events).await?;
+        start_manager(&shared.config, &shared.keystore, &settings, credentials, dialer, &shared.events)
+            .await?;
     tracing::info!(node = %settings.node_id, "{news}");
     node.set_manager(Some(manager));
     Ok(())
@@ -191,13 +193,13 @@ async fn begin_manager(node: &Node, news: &str) -> Result<()> {
 
 async fn wipe_stores(node: &Node) -> Result<()> {
     let layout = node.shared.layout.clone();
-    blocking(move || shelf::wipe(&layout.0)).await
+    blocking(move || store_dir::wipe(&layout.0)).await
 }
 
 /// Gets a new key and certificate. The leader decides the role in it.
 async fn renew(node: &Node) -> Result<()> {
-    let act = "renew the node's certificate";
-    let (key_pem, csr_pem) = ca::request().map_err(|e| Error::trouble(act, &e))?;
+    let operation = "renew the node's certificate";
+    let (key_pem, csr_pem) = ca::request().map_err(|e| Error::from_cause(operation, &e))?;
     let reply = node
         .shared
         .calls
@@ -209,13 +211,13 @@ async fn renew(node: &Node) -> Result<()> {
         .into_inner();
     let current = node.shared.credentials.current().identity.clone();
     let fresh = NodeIdentity::new(current.root_pem.clone(), reply.certificate_pem, key_pem)
-        .map_err(|e| Error::trouble(act, &e))?;
+        .map_err(|e| Error::from_cause(operation, &e))?;
     if fresh.subject.node_id != current.subject.node_id {
         return Err(Error::internal("the leader signed a certificate for another node"));
     }
-    save_identity(node, fresh.clone(), act).await?;
+    save_identity(node, fresh.clone(), operation).await?;
     tracing::debug!(role = fresh.subject.role.as_str(), "the node's certificate is renewed");
-    node.shared.credentials.replace(fresh).map_err(|e| Error::trouble(act, &e))?;
+    node.shared.credentials.replace(fresh).map_err(|e| Error::from_cause(operation, &e))?;
     node.shared.calls.reconnect();
     Ok(())
 }

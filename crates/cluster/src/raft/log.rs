@@ -3,8 +3,8 @@
 
 use super::{EntryOf, LogIdOf, Types, VoteOf};
 use crate::error::{Error, Result};
-use crate::identity::vault::Vault;
-use gantry_model::format::Head;
+use crate::identity::keystore::Keystore;
+use gantry_model::format::FormatHeader;
 use gantry_planner::State;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -27,28 +27,28 @@ const MARKS: TableDefinition<&str, &[u8]> = TableDefinition::new("marks");
 const VOTE: &str = "vote";
 const PURGED: &str = "purged";
 const COMMITTED: &str = "committed";
-const FORMAT: &str = "format";
+const FORMAT_KEY: &str = "format";
 /// Version of the file's format.
-const FORMAT_NOW: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// The commit mark need not be durable. It is written with the next group, or after this pause.
-const IDLE: Duration = Duration::from_millis(200);
+const IDLE_FLUSH_DELAY: Duration = Duration::from_millis(200);
 /// How long a previous user of the file may take to release it.
-const CLOSING: Duration = Duration::from_secs(5);
+const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Entry = EntryOf<Types>;
 type LogId = LogIdOf<Types>;
 
 /// The name under which the vault seals an entry.
-const ENTRY: &str = "an entry of the Raft log";
+const ENTRY_SEAL_LABEL: &str = "an entry of the Raft log";
 
 /// Entries are added to a call to another manager until it has so many bytes.
-const ONE_CALL: usize = 1 << 20;
+const MAX_APPEND_BYTES: usize = 1 << 20;
 
 /// A file that is larger than this is compacted when it is opened, if it contains less.
-const SPACIOUS: u64 = 32 << 20;
+const COMPACTION_THRESHOLD: u64 = 32 << 20;
 
 /// The file is read only when it is opened. redb would keep up to a gigabyte of it.
-const CACHE: usize = 1 << 20;
+const CACHE_BYTES: usize = 1 << 20;
 
 /// The log.
 #[derive(Clone)]
@@ -57,20 +57,20 @@ pub struct Log {
     /// Size of the entries in bytes.
     size: Arc<watch::Sender<usize>>,
     writer: Sender<Write>,
-    vault: Vault,
+    keystore: Keystore,
 }
 
 /// The data that is on disk, or about to be written.
 #[derive(Default)]
 struct Shared {
-    entries: BTreeMap<u64, Kept>,
+    entries: BTreeMap<u64, CachedEntry>,
     vote: Option<VoteOf<Types>>,
     purged: Option<LogId>,
     committed: Option<LogId>,
 }
 
 /// An entry, and its size on disk.
-struct Kept {
+struct CachedEntry {
     entry: Entry,
     bytes: usize,
 }
@@ -94,7 +94,7 @@ enum Write {
     Purge(u64, Vec<u8>, oneshot::Sender<io::Result<()>>),
 }
 
-enum Done {
+enum Completion {
     Flushed(IOFlushed<Types>),
     Answer(oneshot::Sender<io::Result<()>>),
 }
@@ -107,35 +107,35 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     crate::json::from_slice(bytes).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
 }
 
-fn sealed(vault: &Vault, entry: &Entry) -> io::Result<Vec<u8>> {
-    vault.seal(ENTRY, &json(entry)?).map_err(io::Error::other)
+fn sealed(keystore: &Keystore, entry: &Entry) -> io::Result<Vec<u8>> {
+    keystore.seal(ENTRY_SEAL_LABEL, &json(entry)?).map_err(io::Error::other)
 }
 
 impl Log {
     /// Opens the log, or creates an empty one. Its entries are sealed under the vault's data key. Blocks.
-    pub fn open(path: &Path, vault: Vault) -> Result<Self> {
-        let act = || format!("open the Raft log {}", path.display());
+    pub fn open(path: &Path, keystore: Keystore) -> Result<Self> {
+        let operation = || format!("open the Raft log {}", path.display());
         let mut database = create(path).map_err(|e| match &e {
-            redb::DatabaseError::Storage(redb::StorageError::Corrupted(_)) => Error::damaged(act(), &e),
-            _ => Error::trouble(act(), &e),
+            redb::DatabaseError::Storage(redb::StorageError::Corrupted(_)) => Error::damaged(operation(), &e),
+            _ => Error::from_cause(operation(), &e),
         })?;
-        if std::fs::metadata(path).is_ok_and(|file| file.len() > SPACIOUS)
+        if std::fs::metadata(path).is_ok_and(|file| file.len() > COMPACTION_THRESHOLD)
             && let Err(error) = database.compact()
         {
             // Perhaps the disk is full. The log itself is still good.
             tracing::warn!(file = %path.display(), %error, "the Raft log's file is not made smaller");
         }
-        let shared = load(&database, &vault).map_err(|e| match e.kind() {
-            io::ErrorKind::InvalidData => Error::damaged(act(), &e),
-            _ => Error::trouble(act(), &e),
+        let shared = load(&database, &keystore).map_err(|e| match e.kind() {
+            io::ErrorKind::InvalidData => Error::damaged(operation(), &e),
+            _ => Error::from_cause(operation(), &e),
         })?;
         let (writer, work) = channel();
         std::thread::Builder::new()
             .name("raft-log".into())
             .spawn(move || write_loop(&database, &work))
-            .map_err(|e| Error::trouble("start the thread of the Raft log", &e))?;
+            .map_err(|e| Error::from_cause("start the thread of the Raft log", &e))?;
         let size = Arc::new(watch::Sender::new(shared.size()));
-        Ok(Self { shared: Arc::new(Mutex::new(shared)), size, writer, vault })
+        Ok(Self { shared: Arc::new(Mutex::new(shared)), size, writer, keystore })
     }
 
     /// Whether the log was never written to: it has no entry and no vote.
@@ -170,7 +170,7 @@ impl Log {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn shrunk(&self, gone: &BTreeMap<u64, Kept>) {
+    fn shrunk(&self, gone: &BTreeMap<u64, CachedEntry>) {
         let bytes: usize = gone.values().map(|kept| kept.bytes).sum();
         self.size.send_modify(|size| *size = size.saturating_sub(bytes));
     }
@@ -209,26 +209,28 @@ impl Entries {
 
 /// Opens the file. If this process has just closed it, its lock may take a moment to disappear.
 fn create(path: &Path) -> std::result::Result<Database, redb::DatabaseError> {
-    let deadline = Instant::now() + CLOSING;
+    let deadline = Instant::now() + FILE_LOCK_TIMEOUT;
     loop {
-        match Database::builder().set_cache_size(CACHE).create(path) {
+        match Database::builder().set_cache_size(CACHE_BYTES).create(path) {
             Err(redb::DatabaseError::DatabaseAlreadyOpen) if Instant::now() < deadline => {
-                std::thread::sleep(IDLE / 10)
+                std::thread::sleep(IDLE_FLUSH_DELAY / 10)
             }
             other => return other,
         }
     }
 }
 
-fn load(database: &Database, vault: &Vault) -> io::Result<Shared> {
+fn load(database: &Database, keystore: &Keystore) -> io::Result<Shared> {
     let transaction = database.begin_write().map_err(io::Error::other)?;
     {
         let mut marks = transaction.open_table(MARKS).map_err(io::Error::other)?;
-        let format = marks.get(FORMAT).map_err(io::Error::other)?.map(|value| value.value().to_vec());
+        let format = marks.get(FORMAT_KEY).map_err(io::Error::other)?.map(|value| value.value().to_vec());
         match format {
-            None => drop(marks.insert(FORMAT, json(&FORMAT_NOW)?.as_slice()).map_err(io::Error::other)?),
+            None => {
+                drop(marks.insert(FORMAT_KEY, json(&FORMAT_VERSION)?.as_slice()).map_err(io::Error::other)?)
+            }
             Some(format) => {
-                Head { format: parse(&format)? }.check(FORMAT_NOW).map_err(io::Error::other)?;
+                FormatHeader { format: parse(&format)? }.check(FORMAT_VERSION).map_err(io::Error::other)?;
             }
         }
         transaction.open_table(ENTRIES).map_err(io::Error::other)?;
@@ -248,9 +250,9 @@ fn load(database: &Database, vault: &Vault) -> io::Result<Shared> {
     let entries = transaction.open_table(ENTRIES).map_err(io::Error::other)?;
     for row in entries.iter().map_err(io::Error::other)? {
         let (index, bytes) = row.map_err(io::Error::other)?;
-        let unsealed = vault.unseal(ENTRY, bytes.value().to_vec());
+        let unsealed = keystore.unseal(ENTRY_SEAL_LABEL, bytes.value().to_vec());
         let bytes = unsealed.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
-        shared.entries.insert(index.value(), Kept { entry: parse(&bytes)?, bytes: bytes.len() });
+        shared.entries.insert(index.value(), CachedEntry { entry: parse(&bytes)?, bytes: bytes.len() });
     }
     Ok(shared)
 }
@@ -260,7 +262,11 @@ fn load(database: &Database, vault: &Vault) -> io::Result<Shared> {
 fn write_loop(database: &Database, work: &Receiver<Write>) {
     let mut lazy: BTreeMap<&'static str, Option<Vec<u8>>> = BTreeMap::new();
     loop {
-        let first = match work.recv_timeout(if lazy.is_empty() { Duration::from_secs(3600) } else { IDLE }) {
+        let first = match work.recv_timeout(if lazy.is_empty() {
+            Duration::from_secs(3600)
+        } else {
+            IDLE_FLUSH_DELAY
+        }) {
             Ok(write) => Some(write),
             Err(RecvTimeoutError::Timeout) if lazy.is_empty() => continue,
             Err(RecvTimeoutError::Timeout) => None,
@@ -295,8 +301,8 @@ fn commit(database: &Database, group: Vec<Write>, lazy: BTreeMap<&'static str, O
             Err(e) => Err(io::Error::new(e.kind(), e.to_string())),
         };
         match waiting {
-            Done::Flushed(callback) => callback.io_completed(result),
-            Done::Answer(sender) => drop(sender.send(result)),
+            Completion::Flushed(callback) => callback.io_completed(result),
+            Completion::Answer(sender) => drop(sender.send(result)),
         }
     }
 }
@@ -305,27 +311,27 @@ fn write_group(
     database: &Database,
     group: Vec<Write>,
     lazy: BTreeMap<&'static str, Option<Vec<u8>>>,
-    done: &mut Vec<Done>,
+    done: &mut Vec<Completion>,
 ) -> io::Result<()> {
     let mut rows = Vec::new();
     for write in group {
         // The callback is registered before anything can fail, so that every caller learns of a failure.
         let row = match write {
             Write::Append(entries, callback) => {
-                done.push(Done::Flushed(callback));
+                done.push(Completion::Flushed(callback));
                 Row::Append(entries)
             }
             Write::Mark(name, value, sender) => {
-                done.push(Done::Answer(sender));
+                done.push(Completion::Answer(sender));
                 Row::Mark(name, value)
             }
             Write::Lazy(name, value) => Row::Mark(name, value),
             Write::TruncateFrom(index, sender) => {
-                done.push(Done::Answer(sender));
+                done.push(Completion::Answer(sender));
                 Row::TruncateFrom(index)
             }
             Write::Purge(index, mark, sender) => {
-                done.push(Done::Answer(sender));
+                done.push(Completion::Answer(sender));
                 Row::Purge(index, mark)
             }
         };
@@ -387,7 +393,7 @@ impl RaftLogReader<Types> for Log {
         let (shared, mut bytes) = (self.lock(), 0);
         let entries = shared.entries.range(start..end).map(|(_, kept)| kept);
         let fitting = entries.take_while(|kept| {
-            let has_room = bytes < ONE_CALL;
+            let has_room = bytes < MAX_APPEND_BYTES;
             bytes += kept.bytes;
             has_room
         });
@@ -437,12 +443,14 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let row = |entry: &Entry| Ok((entry.index(), sealed(&self.vault, entry)?));
+        let row = |entry: &Entry| Ok((entry.index(), sealed(&self.keystore, entry)?));
         let rows = entries.iter().map(row).collect::<io::Result<Vec<_>>>()?;
         let sizes: Vec<usize> = rows.iter().map(|(_, bytes): &(u64, Vec<u8>)| bytes.len()).collect();
         let grown: usize = sizes.iter().sum();
-        let kept =
-            entries.into_iter().zip(sizes).map(|(entry, bytes)| (entry.index(), Kept { entry, bytes }));
+        let kept = entries
+            .into_iter()
+            .zip(sizes)
+            .map(|(entry, bytes)| (entry.index(), CachedEntry { entry, bytes }));
         self.lock().entries.extend(kept);
         self.size.send_modify(|size| *size += grown);
         self.send(Write::Append(rows, callback))
@@ -497,10 +505,10 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn what_was_confirmed_is_there_after_opening_again() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("log.redb");
-        let vault = Vault::open(folder.path(), None).expect("vault");
-        let mut log = Log::open(&path, vault.clone()).expect("open");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("log.redb");
+        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let mut log = Log::open(&path, keystore.clone()).expect("open");
         assert_eq!(log.get_log_state().await.expect("state"), LogState::default());
         let vote = Vote::new(3, gantry_model::id::NodeId::from_random([1; 17]));
         log.save_vote(&vote).await.expect("vote");
@@ -514,7 +522,7 @@ mod tests {
         assert!(size > 0);
         drop(log);
 
-        let mut log = Log::open(&path, vault.clone()).expect("open again");
+        let mut log = Log::open(&path, keystore.clone()).expect("open again");
         assert_eq!(indexes(&mut log).await, (3..=8).collect::<Vec<_>>());
         assert_eq!(log.read_vote().await.expect("vote"), Some(vote));
         assert_eq!(log.read_committed().await.expect("committed"), Some(id(3, 7)));
@@ -525,7 +533,7 @@ mod tests {
         let (sender, done) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(log.reset(id(3, 8))));
         done.recv().expect("thread").expect("reset");
-        let mut log = Log::open(&path, vault).expect("open once more");
+        let mut log = Log::open(&path, keystore).expect("open once more");
         assert_eq!(indexes(&mut log).await, Vec::<u64>::new());
         assert_eq!(*log.size().borrow(), 0);
         let state = log.get_log_state().await.expect("state");
@@ -535,10 +543,10 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_log_that_lost_everything_is_blank() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("log.redb");
-        let vault = Vault::open(folder.path(), None).expect("vault");
-        let mut log = Log::open(&path, vault.clone()).expect("open");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("log.redb");
+        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        let mut log = Log::open(&path, keystore.clone()).expect("open");
         assert!(log.is_blank());
         log.save_vote(&Vote::new(3, gantry_model::id::NodeId::from_random([1; 17]))).await.expect("vote");
         assert!(!log.is_blank(), "a vote binds");
@@ -548,21 +556,21 @@ mod tests {
         let file = std::fs::File::options().write(true).open(&path).expect("file");
         // The same happens after a power failure if the file system has written only the name.
         file.set_len(0).expect("empty");
-        assert!(Log::open(&path, vault.clone()).expect("open again").is_blank());
+        assert!(Log::open(&path, keystore.clone()).expect("open again").is_blank());
     }
 
     #[test]
     fn a_log_of_a_newer_format_is_refused() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("log.redb");
-        let vault = Vault::open(folder.path(), None).expect("vault");
-        drop(Log::open(&path, vault.clone()).expect("open"));
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("log.redb");
+        let keystore = Keystore::open(dir.path(), None).expect("vault");
+        drop(Log::open(&path, keystore.clone()).expect("open"));
         let database = create(&path).expect("database");
         let transaction = database.begin_write().expect("write");
-        transaction.open_table(MARKS).expect("table").insert(FORMAT, b"2".as_slice()).expect("insert");
+        transaction.open_table(MARKS).expect("table").insert(FORMAT_KEY, b"2".as_slice()).expect("insert");
         transaction.commit().expect("commit");
         drop(database);
-        let error = Log::open(&path, vault).err().expect("refused");
+        let error = Log::open(&path, keystore).err().expect("refused");
         assert!(error.message.contains("format 2 is newer than this program"), "{error}");
     }
 }

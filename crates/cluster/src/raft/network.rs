@@ -1,12 +1,12 @@
 //! Raft's calls to the other managers. The TLS check requires the node's id, so an address that now belongs
 //! to another node is refused.
 
-use super::appended::Appended;
-use super::machine::{Snapshot, SnapshotMeta};
+use super::append_response::AppendResponse;
+use super::state_machine::{Snapshot, SnapshotMeta};
 use super::{Member, Types, VoteOf};
 use crate::proto::Payload;
 use crate::proto::raft_client::RaftClient;
-use crate::rpc::dial::{Callee, Dialer, LARGEST_MESSAGE};
+use crate::rpc::dial::{Callee, Dialer, MAX_MESSAGE_BYTES};
 use crate::rpc::link::Link;
 use crate::rpc::status::{cause_of, is_transport};
 use bytes::Bytes;
@@ -29,15 +29,15 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 /// The header with the generation of the caller's store. Older releases send none, and know only generation 0.
-pub const GENERATION: &str = "gantry-generation";
+pub const GENERATION_HEADER: &str = "gantry-generation";
 /// Bytes of a snapshot in one message.
-const PART: usize = 1 << 20;
+const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// openraft suggests one heartbeat's time for a call. A manager with a slow disk, a long way or much else to do needs longer.
-const FOR_ANSWER: Duration = Duration::from_secs(1);
+const MIN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A large entry would be sent again for ever, so its size counts, too.
-const PER_BYTE: Duration = Duration::from_micros(1);
+const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(1);
 /// Pause before another call to a node that did not answer.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Makes a [`Peer`] for each other manager. The peers of one node share a link. Snapshots have their own, so
 /// that they do not delay other calls.
@@ -109,12 +109,12 @@ impl Peer {
         let channel =
             self.link.channel(limit).await.map_err(|e| RPCError::Unreachable(Unreachable::from_string(e)))?;
         Ok(RaftClient::new(channel)
-            .max_decoding_message_size(LARGEST_MESSAGE)
-            .max_encoding_message_size(LARGEST_MESSAGE))
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
     /// Tells the link how a call ended.
-    fn note<T>(&self, called: Result<Result<T, Status>, Elapsed>) -> Result<T, RPCError<Types>> {
+    fn record_result<T>(&self, called: Result<Result<T, Status>, Elapsed>) -> Result<T, RPCError<Types>> {
         match called {
             Ok(Ok(reply)) => {
                 self.link.answered();
@@ -138,7 +138,7 @@ impl Peer {
 
 fn request<T>(message: T, generation: u64, limit: Duration) -> Request<T> {
     let mut request = Request::new(message);
-    request.metadata_mut().insert(GENERATION, generation.into());
+    request.metadata_mut().insert(GENERATION_HEADER, generation.into());
     request.set_timeout(limit);
     request
 }
@@ -160,11 +160,11 @@ macro_rules! call {
     ($self:ident, $method:ident, $message:expr, $option:expr) => {{
         let mut client = $self.client($option.hard_ttl()).await?;
         let data = encode(&$message)?;
-        let limit =
-            $option.hard_ttl().max(FOR_ANSWER) + PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
+        let limit = $option.hard_ttl().max(MIN_CALL_TIMEOUT)
+            + TIMEOUT_PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
         let call = client.$method(request(Payload { data }, $self.generation, limit));
         // The header tells the other node about the limit. The local timer also works if that node is gone.
-        let reply = $self.note(tokio::time::timeout(limit, call).await)?;
+        let reply = $self.record_result(tokio::time::timeout(limit, call).await)?;
         decode(reply.get_ref())
     }};
 }
@@ -177,7 +177,7 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let appended: Appended = call!(self, append, rpc, option)?;
+        let appended: AppendResponse = call!(self, append, rpc, option)?;
         let impossible = || NetworkError::from_string("the follower sees a conflict at the start of the log");
         appended.result(rpc.prev_log_id, rpc.last_log_id()).ok_or_else(|| RPCError::Network(impossible()))
     }
@@ -209,21 +209,21 @@ impl RaftNetworkV2<Types> for Peer {
         let head = encode(&SnapshotHead { vote, meta: snapshot.meta })?;
         let body = snapshot.snapshot;
         let parts = (0..body.len())
-            .step_by(PART)
-            .map(move |from| body.slice(from..body.len().min(from + PART)).to_vec());
+            .step_by(SNAPSHOT_CHUNK_BYTES)
+            .map(move |from| body.slice(from..body.len().min(from + SNAPSHOT_CHUNK_BYTES)).to_vec());
         let stream =
             futures_util::stream::iter(std::iter::once(head).chain(parts).map(|data| Payload { data }));
         let request = request(stream, self.generation, option.hard_ttl());
         let call = tokio::time::timeout(option.hard_ttl(), client.snapshot(request));
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = call => Ok(decode(self.note(sent)?.get_ref())?),
+            sent = call => Ok(decode(self.record_result(sent)?.get_ref())?),
         }
     }
 
     /// The link itself finds out when the node is back, so calling it costs nothing.
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(RETRY)))
+        Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
     }
 
     async fn transfer_leader(

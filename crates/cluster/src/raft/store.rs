@@ -1,15 +1,15 @@
 //! The embedded store as a [`Backend`].
 
 use super::log::{Entries, Log};
-use super::machine::{Disk, Machine};
 use super::network::Network;
-use super::novice::Novice;
+use super::rejoin_guard::RejoinGuard;
+use super::state_machine::{Disk, StateMachine};
 use super::{Member, Raft, Types};
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result, chain};
-use crate::identity::vault::Vault;
+use crate::identity::keystore::Keystore;
 use crate::rpc::dial::Dialer;
-use crate::store::{Backend, Command, Knowledge, LogState, ProposeError, blocking};
+use crate::store::{Backend, Command, LogProgress, LogState, ProposeError, blocking};
 use gantry_model::id::NodeId;
 use gantry_planner::state::State;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -24,16 +24,16 @@ use tokio::sync::watch;
 
 /// The log of a large cluster may have so many bytes for each task, which is a quarter of what a snapshot has. With a fixed limit, a
 /// cluster that grows would write little but snapshots.
-const LOG_PER_TASK: usize = 256;
+const LOG_BYTES_PER_TASK: usize = 256;
 
 /// This manager's part in Raft.
 pub struct Embedded {
     raft: Raft,
-    machine: Machine,
+    machine: StateMachine,
     entries: Entries,
     timing: Timing,
     id: NodeId,
-    novice: Arc<Novice>,
+    rejoin_guard: Arc<RejoinGuard>,
     /// When another manager was last heard as the leader; initially the time of the start.
     heard: Mutex<Instant>,
 }
@@ -42,49 +42,50 @@ impl Embedded {
     /// Opens the store of this folder and takes part in Raft. The store is empty and passive until
     /// [`Embedded::initialize`] is called or a leader adds this node.
     pub async fn open(
-        folder: &Path,
-        vault: &Vault,
+        dir: &Path,
+        keystore: &Keystore,
         generation: u64,
         id: NodeId,
         dialer: Dialer,
         timing: Timing,
     ) -> Result<Self> {
-        let (log_path, own, keys) = (folder.join("log.redb"), folder.to_owned(), vault.clone());
+        let (log_path, own, keys) = (dir.join("log.redb"), dir.to_owned(), keystore.clone());
         // The novice's file must be written before the first write to the log. With a non-empty log, the node
         // would not count as new.
         let log = blocking(move || {
             let log = Log::open(&log_path, keys)?;
-            Ok((Novice::open(&own, log.is_blank())?, log))
+            Ok((RejoinGuard::open(&own, log.is_blank())?, log))
         });
-        let disk = Disk::new(folder, vault.clone());
-        let (log, machine) = tokio::join!(log, blocking(move || Machine::open(disk)));
-        let ((novice, log), machine) = (log?, machine?);
-        let config = openraft::Config { enable_elect: !novice.is_waiting(), ..raft_config(&timing) };
-        let config = config.validate().map_err(|e| Error::trouble("configure Raft", &e))?;
+        let disk = Disk::new(dir, keystore.clone());
+        let (log, machine) = tokio::join!(log, blocking(move || StateMachine::open(disk)));
+        let ((rejoin_guard, log), machine) = (log?, machine?);
+        let config = openraft::Config { enable_elect: !rejoin_guard.is_waiting(), ..raft_config(&timing) };
+        let config = config.validate().map_err(|e| Error::from_cause("configure Raft", &e))?;
         let (size, entries, network) = (log.size(), log.entries(), Network::new(dialer, generation));
         let raft = Raft::new(id.clone(), Arc::new(config), network, log, machine.clone())
             .await
-            .map_err(|e| Error::trouble("start Raft", &e))?;
+            .map_err(|e| Error::from_cause("start Raft", &e))?;
         gantry_task::spawn(keep_small(raft.clone(), machine.clone(), size, timing.snapshot_bytes));
-        let novice = Arc::new(novice);
-        if novice.is_waiting() {
-            gantry_task::spawn(Arc::clone(&novice).until_member(raft.clone(), id.clone()));
+        let rejoin_guard = Arc::new(rejoin_guard);
+        if rejoin_guard.is_waiting() {
+            gantry_task::spawn(Arc::clone(&rejoin_guard).until_member(raft.clone(), id.clone()));
         }
-        Ok(Self { raft, machine, entries, timing, id, novice, heard: Mutex::new(Instant::now()) })
+        Ok(Self { raft, machine, entries, timing, id, rejoin_guard, heard: Mutex::new(Instant::now()) })
     }
 
     /// Makes this node the only member of a new cluster.
     pub async fn initialize(&self, addr: &str) -> Result<()> {
-        let member = Member { addr: addr.to_owned(), incarnation: self.novice.incarnation().to_owned() };
+        let member =
+            Member { addr: addr.to_owned(), incarnation: self.rejoin_guard.incarnation().to_owned() };
         let members = BTreeMap::from([(self.id.clone(), member)]);
-        self.raft.initialize(members).await.map_err(|e| Error::trouble("initialise Raft", &e))?;
+        self.raft.initialize(members).await.map_err(|e| Error::from_cause("initialise Raft", &e))?;
         // Nobody else can stand for election, so there is no need to wait for a timeout.
-        self.raft.trigger().elect(false).await.map_err(|e| Error::trouble("start the first election", &e))
+        self.raft.trigger().elect(false).await.map_err(|e| Error::from_cause("start the first election", &e))
     }
 
     /// Whether this node is still waiting to become a member.
-    pub fn novice(&self) -> &Novice {
-        &self.novice
+    pub fn rejoin_guard(&self) -> &RejoinGuard {
+        &self.rejoin_guard
     }
 
     /// Raft itself, for the calls of other managers.
@@ -192,14 +193,15 @@ impl Backend for Embedded {
 
     async fn hand_over(&self) -> Result<()> {
         let reachable = self.reachable();
-        let heir = self.voters().into_iter().find(|voter| *voter != self.id && reachable.contains(voter));
-        let heir =
-            heir.ok_or_else(|| Error::precondition("no other manager can take over the leadership"))?;
+        let successor =
+            self.voters().into_iter().find(|voter| *voter != self.id && reachable.contains(voter));
+        let successor =
+            successor.ok_or_else(|| Error::precondition("no other manager can take over the leadership"))?;
         self.raft
             .trigger()
-            .transfer_leader(heir)
+            .transfer_leader(successor)
             .await
-            .map_err(|e| Error::trouble("hand over the leadership", &e))
+            .map_err(|e| Error::from_cause("hand over the leadership", &e))
     }
 
     fn members(&self) -> Vec<RemoteManager> {
@@ -248,42 +250,42 @@ impl Backend for Embedded {
             return Ok(());
         }
         let limit = Duration::from_secs(30);
-        let act = || format!("add manager {id} at {}", member.addr);
+        let operation = || format!("add manager {id} at {}", member.addr);
         let learner =
             tokio::time::timeout(limit, self.raft.add_learner(id.clone(), member.clone(), true)).await;
-        if let Err(error) = outcome(learner, &act()) {
+        if let Err(error) = outcome(learner, &operation()) {
             // A learner that never caught up must not stay.
             self.remove_node(&id).await;
             return Err(error);
         }
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id.clone()]));
-        outcome(tokio::time::timeout(limit, self.raft.change_membership(change, true)).await, &act())
+        outcome(tokio::time::timeout(limit, self.raft.change_membership(change, true)).await, &operation())
     }
 
     async fn remove_member(&self, id: &NodeId) -> Result<()> {
         if !self.members().iter().any(|member| member.node_id == *id) {
             return Ok(());
         }
-        let act = || format!("remove manager {id}");
+        let operation = || format!("remove manager {id}");
         let limit = Duration::from_secs(10);
         if self.voters().contains(id) {
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([id.clone()]));
             return outcome(
                 tokio::time::timeout(limit, self.raft.change_membership(change, false)).await,
-                &act(),
+                &operation(),
             );
         }
         let change = ChangeMembers::RemoveNodes(BTreeSet::from([id.clone()]));
-        outcome(tokio::time::timeout(limit, self.raft.change_membership(change, false)).await, &act())
+        outcome(tokio::time::timeout(limit, self.raft.change_membership(change, false)).await, &operation())
     }
 
     fn stopped(&self) -> Option<String> {
         self.metrics(|metrics| metrics.running_state.as_ref().err().map(|fatal| chain(fatal)))
     }
 
-    fn knowledge(&self) -> Knowledge {
+    fn log_progress(&self) -> LogProgress {
         let (term, index) = self.entries.last().map_or((0, 0), |id| (id.leader_id.term, id.index()));
-        Knowledge { term, index, whole: !self.novice.is_waiting() }
+        LogProgress { term, index, whole: !self.rejoin_guard.is_waiting() }
     }
 
     fn newest(&self) -> State {
@@ -305,8 +307,8 @@ impl Backend for Embedded {
 
 /// Follows the log's size, and makes a snapshot when it is large. A limit on the number of entries is not
 /// enough, because one specification may have a megabyte. Ends with the log.
-async fn keep_small(raft: Raft, machine: Machine, mut size: watch::Receiver<usize>, largest: usize) {
-    let is_large = |bytes: &usize| *bytes > largest.max(machine.state().tasks().len() * LOG_PER_TASK);
+async fn keep_small(raft: Raft, machine: StateMachine, mut size: watch::Receiver<usize>, largest: usize) {
+    let is_large = |bytes: &usize| *bytes > largest.max(machine.state().tasks().len() * LOG_BYTES_PER_TASK);
     while size.wait_for(is_large).await.is_ok() {
         size.mark_unchanged();
         compact(&raft).await;
@@ -337,12 +339,12 @@ type WriteOutcome<T> = std::result::Result<T, RaftError<Types, ClientWriteError<
 
 fn outcome<T>(
     result: std::result::Result<WriteOutcome<T>, tokio::time::error::Elapsed>,
-    act: &str,
+    operation: &str,
 ) -> Result<()> {
     match result {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(Error::unavailable(format!("{act}: {}", chain(&error)))),
-        Err(_) => Err(Error::unavailable(format!("{act}: not done in time"))),
+        Ok(Err(error)) => Err(Error::unavailable(format!("{operation}: {}", chain(&error)))),
+        Err(_) => Err(Error::unavailable(format!("{operation}: not done in time"))),
     }
 }
 

@@ -7,9 +7,9 @@ use tonic_prost::{ProstDecoder, ProstEncoder};
 
 /// A stream's buffer begins with so many bytes, and grows as needed. tonic's 8 KiB would be a quarter of what an agent costs the
 /// leader.
-const FIRST: usize = 512;
+const INITIAL_BUFFER_BYTES: usize = 512;
 /// Messages that are ready are sent together up to this size, which is tonic's own.
-const TOGETHER: usize = 32 << 10;
+const YIELD_THRESHOLD: usize = 32 << 10;
 
 /// Protocol buffers, with small buffers.
 pub struct Codec<T, U>(PhantomData<(T, U)>);
@@ -27,10 +27,10 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(BufferSettings::new(FIRST, TOGETHER))
+        ProstEncoder::new(BufferSettings::new(INITIAL_BUFFER_BYTES, YIELD_THRESHOLD))
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(BufferSettings::new(FIRST, TOGETHER))
+        ProstDecoder::new(BufferSettings::new(INITIAL_BUFFER_BYTES, YIELD_THRESHOLD))
     }
 }

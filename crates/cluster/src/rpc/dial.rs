@@ -1,7 +1,7 @@
 //! Opens connections to other nodes. The certificate must name the role or the node that we want to reach.
 
 use crate::identity::tls::Credentials;
-use crate::rpc::place::{self, Place, Stream};
+use crate::rpc::socket::{self, ManagerAddr, Stream};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gantry_model::id::NodeId;
@@ -17,14 +17,14 @@ use tonic::transport::{Channel, Endpoint};
 
 /// How long it may take to open a connection. This is short, so that a path that works again is found within
 /// two seconds.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between connection attempts. The kernel repeats a lost SYN only after one, three and seven
 /// seconds.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection is closed if it stays silent for this long after a ping.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Largest message: an assignment or a Raft entry with many secrets.
-pub const LARGEST_MESSAGE: usize = 64 << 20;
+pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// The name that the certificate must have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,36 +48,36 @@ impl Callee {
 #[derive(Clone)]
 pub struct Dialer {
     credentials: Credentials,
-    own: Place,
+    own: ManagerAddr,
 }
 
 impl Dialer {
     /// A dialer that uses the current certificate for every new connection. `own` is the place at which this
     /// node itself listens.
-    pub fn new(credentials: Credentials, own: Place) -> Self {
+    pub fn new(credentials: Credentials, own: ManagerAddr) -> Self {
         Self { credentials, own }
     }
 
     /// The place at which this node reaches a callee. It connects to itself directly: its advertised
     /// address may belong to a router in front of it that does not let it back in.
-    fn place(&self, addr: &str, callee: &Callee) -> Place {
+    fn addr_of(&self, addr: &str, callee: &Callee) -> ManagerAddr {
         match callee {
             Callee::Node(id) if *id == self.credentials.current().identity.subject.node_id => {
                 self.own.clone()
             }
-            _ => Place::Network(addr.to_owned()),
+            _ => ManagerAddr::Network(addr.to_owned()),
         }
     }
 
     /// A channel that connects on its first use, and again if the connection breaks.
     pub fn channel(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
         let credentials = self.credentials.clone();
-        open(self.place(addr, callee), callee, move || credentials.current().client.clone())
+        open(self.addr_of(addr, callee), callee, move || credentials.current().client.clone())
     }
 
     /// A connection that is opened now.
     pub async fn connect(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
-        let place = self.place(addr, callee);
+        let place = self.addr_of(addr, callee);
         let (endpoint, name) = target(&place, callee)?;
         let (config, target) = (self.credentials.current().client.clone(), place.clone());
         let connector = tower::service_fn(move |_| {
@@ -91,11 +91,11 @@ impl Dialer {
 
 /// A channel with a fixed TLS configuration, for joining nodes.
 pub fn channel_with(addr: &str, callee: &Callee, config: Arc<ClientConfig>) -> io::Result<Channel> {
-    open(Place::Network(addr.to_owned()), callee, move || config.clone())
+    open(ManagerAddr::Network(addr.to_owned()), callee, move || config.clone())
 }
 
 fn open(
-    place: Place,
+    place: ManagerAddr,
     callee: &Callee,
     config: impl Fn() -> Arc<ClientConfig> + Clone + Send + 'static,
 ) -> io::Result<Channel> {
@@ -106,15 +106,15 @@ fn open(
     })))
 }
 
-fn target(place: &Place, callee: &Callee) -> io::Result<(Endpoint, ServerName<'static>)> {
+fn target(place: &ManagerAddr, callee: &Callee) -> io::Result<(Endpoint, ServerName<'static>)> {
     let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidInput, text);
     // HTTP needs an authority. Nobody reads that of a socket of this host.
-    let addr = if let Place::Network(addr) = place { addr } else { "localhost" };
+    let addr = if let ManagerAddr::Network(addr) = place { addr } else { "localhost" };
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))
         .map_err(|e| invalid(format!("{addr} is no address: {e}")))?
-        .connect_timeout(CONNECT)
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http2_keep_alive_interval(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let name = ServerName::try_from(callee.name().to_owned())
         .map_err(|e| invalid(format!("{} is no node id: {e}", callee.name())))?;
@@ -122,7 +122,7 @@ fn target(place: &Place, callee: &Callee) -> io::Result<(Endpoint, ServerName<'s
 }
 
 async fn connect(
-    place: &Place,
+    place: &ManagerAddr,
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
 ) -> io::Result<TlsStream<Stream>> {
@@ -136,13 +136,13 @@ async fn connect(
 
 /// Returns the first of several connection attempts that succeeds. A new attempt starts while the others
 /// still wait. A refusal is final.
-async fn reach(place: &Place) -> io::Result<Stream> {
+async fn reach(place: &ManagerAddr) -> io::Result<Stream> {
     let mut attempts = FuturesUnordered::new();
     loop {
-        attempts.push(place::connect(place));
+        attempts.push(socket::connect(place));
         tokio::select! {
             Some(made) = attempts.next() => return made,
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
         }
     }
 }

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 
 /// The known managers, and the one that was the leader in the last call.
 #[derive(Clone)]
-pub struct LeaderCalls {
+pub struct LeaderClient {
     dialer: Dialer,
     shared: Arc<Mutex<Shared>>,
 }
@@ -25,7 +25,7 @@ struct Shared {
     channels: BTreeMap<RemoteManager, Channel>,
 }
 
-impl LeaderCalls {
+impl LeaderClient {
     /// Starts with these managers.
     pub fn new(dialer: Dialer, managers: Vec<RemoteManager>) -> Self {
         Self { dialer, shared: Arc::new(Mutex::new(Shared { managers, ..Shared::default() })) }
@@ -71,7 +71,7 @@ impl LeaderCalls {
         let channel = self
             .dialer
             .channel(&manager.addr, &callee)
-            .map_err(|e| Error::trouble(format!("reach {}", manager.addr), &e))?;
+            .map_err(|e| Error::from_cause(format!("reach {}", manager.addr), &e))?;
         self.lock().channels.insert(manager.clone(), channel.clone());
         Ok(channel)
     }
@@ -79,7 +79,7 @@ impl LeaderCalls {
     /// A connection to one manager that no other call uses.
     pub async fn connect(&self, manager: &RemoteManager) -> Result<Channel> {
         let connected = self.dialer.connect(&manager.addr, &Callee::Node(manager.node_id.clone())).await;
-        connected.map_err(|e| Error::trouble(format!("reach manager {}", manager.addr), &e))
+        connected.map_err(|e| Error::from_cause(format!("reach manager {}", manager.addr), &e))
     }
 
     /// Asks the managers until one of them has an answer, whether it leads or not.

@@ -15,12 +15,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 
 /// Interval between attempts to connect.
-const PAUSE: Duration = Duration::from_millis(300);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
 /// Most attempts at the same time.
-const ATTEMPTS: usize = 4;
+const CONNECT_CONCURRENCY: usize = 4;
 /// If calls were made but none has succeeded for this long, the connection is replaced, because the kernel
 /// repeats lost packets at ever longer intervals.
-const SILENCE: Duration = Duration::from_secs(1);
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that maintains itself until it is dropped.
 pub struct Link {
@@ -36,8 +36,8 @@ impl Link {
     pub fn open(dialer: Dialer, addr: String, callee: Callee) -> Arc<Self> {
         let connection = watch::Sender::new(Err(format!("not yet connected to {addr}")));
         let end = CancellationToken::new();
-        let keeper = Keeper { connection: connection.clone(), dialer, addr, callee };
-        gantry_task::spawn(end.clone().run_until_cancelled_owned(keeper.run()));
+        let reconnector = Reconnector { connection: connection.clone(), dialer, addr, callee };
+        gantry_task::spawn(end.clone().run_until_cancelled_owned(reconnector.run()));
         Arc::new(Self { connection, alive: Mutex::new(Instant::now()), _end: end.drop_guard() })
     }
 
@@ -61,31 +61,31 @@ impl Link {
     /// Records that a call got no answer in time.
     pub fn silent(&self) {
         let silence = self.alive().elapsed();
-        if silence > SILENCE {
+        if silence > UNRESPONSIVE_TIMEOUT {
             self.broken("no answer");
         }
     }
 
     /// Discards the connection.
-    pub fn broken(&self, why: &str) {
+    pub fn broken(&self, reason: &str) {
         // The next connection gets the full time for its first answer.
         self.answered();
         self.connection.send_if_modified(|connection| {
             let was = connection.is_ok();
-            *connection = Err(why.to_owned());
+            *connection = Err(reason.to_owned());
             was
         });
     }
 }
 
-struct Keeper {
+struct Reconnector {
     connection: watch::Sender<Result<Channel, String>>,
     dialer: Dialer,
     addr: String,
     callee: Callee,
 }
 
-impl Keeper {
+impl Reconnector {
     async fn run(self) {
         let mut watched = self.connection.subscribe();
         loop {
@@ -102,10 +102,10 @@ impl Keeper {
     async fn connect(&self) -> Channel {
         let mut attempts = FuturesUnordered::new();
         loop {
-            if attempts.len() < ATTEMPTS {
+            if attempts.len() < CONNECT_CONCURRENCY {
                 attempts.push(self.dialer.connect(&self.addr, &self.callee));
             }
-            let next = tokio::time::sleep(PAUSE);
+            let next = tokio::time::sleep(RECONNECT_INTERVAL);
             tokio::pin!(next);
             loop {
                 tokio::select! {

@@ -2,7 +2,7 @@
 
 use crate::identity::Subject;
 use crate::identity::tls::Credentials;
-use crate::rpc::place::{Listener, Stream};
+use crate::rpc::socket::{Listener, Stream};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 /// A handshake that takes longer than this is aborted.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Finished handshakes that wait for the server.
 const BACKLOG: usize = 64;
 
@@ -61,7 +61,13 @@ pub fn accept(
             };
             match accepted {
                 Ok((stream, addr)) => {
-                    gantry_task::spawn(greet(stream, addr, credentials.clone(), ready.clone(), stop.clone()));
+                    gantry_task::spawn(accept_tls(
+                        stream,
+                        addr,
+                        credentials.clone(),
+                        ready.clone(),
+                        stop.clone(),
+                    ));
                 }
                 Err(error) => {
                     // Probably there are no free descriptors. Others get some time to close theirs.
@@ -74,7 +80,7 @@ pub fn accept(
     ReceiverStream::new(connections)
 }
 
-async fn greet(
+async fn accept_tls(
     stream: Stream,
     addr: SocketAddr,
     credentials: Credentials,
@@ -82,7 +88,7 @@ async fn greet(
     stop: CancellationToken,
 ) {
     let handshake = TlsAcceptor::from(credentials.current().server.clone()).accept(stream);
-    let stream = match tokio::time::timeout(HANDSHAKE, handshake).await {
+    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%addr, %error, "TLS handshake with another node failed"),
         Err(_) => return tracing::debug!(%addr, "TLS handshake with another node took too long"),

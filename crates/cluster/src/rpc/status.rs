@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Status};
 
 /// tonic's text for every failure of the transport.
-const TRANSPORT: &str = "transport error";
+const TRANSPORT_ERROR: &str = "transport error";
 
 /// An error as it is sent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Wire {
+struct WireError {
     error: Error,
     leader: Option<RemoteManager>,
 }
@@ -41,13 +41,13 @@ pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
         ErrorKind::Internal => Code::Internal,
     };
     let message = error.message.clone();
-    let details = serde_json::to_vec(&Wire { error, leader }).unwrap_or_default();
+    let details = serde_json::to_vec(&WireError { error, leader }).unwrap_or_default();
     Status::with_details(code, message, details.into())
 }
 
 /// The error in a status, and the leader that it names. A failure of the transport becomes `Unavailable`.
 pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
-    if let Ok(wire) = crate::json::from_slice::<Wire>(status.details()) {
+    if let Ok(wire) = crate::json::from_slice::<WireError>(status.details()) {
         return (wire.error, wire.leader);
     }
     let error = match status.code() {
@@ -69,7 +69,7 @@ pub fn cause_of(status: &Status) -> String {
     while let Some(cause) = next {
         let text = cause.to_string();
         // Each layer may repeat the text of the one below. The outermost only says that the transport failed.
-        if text != TRANSPORT && !causes.iter().any(|known| known.contains(&text)) {
+        if text != TRANSPORT_ERROR && !causes.iter().any(|known| known.contains(&text)) {
             causes.push(text);
         }
         next = cause.source();
@@ -138,7 +138,7 @@ mod tests {
     fn a_failed_call_says_why_without_the_names_of_types() {
         let refused =
             std::io::Error::new(std::io::ErrorKind::ConnectionRefused, "connect to 10.0.0.1:2377: refused");
-        let mut status = Status::unknown(TRANSPORT);
+        let mut status = Status::unknown(TRANSPORT_ERROR);
         status.set_source(std::sync::Arc::new(refused));
         assert_eq!(error_of(&status).0.message, "connect to 10.0.0.1:2377: refused");
         assert_eq!(error_of(&Status::deadline_exceeded("too late")).0.message, "too late");

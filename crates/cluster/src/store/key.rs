@@ -3,7 +3,7 @@
 //! It follows from the key of the cluster's CA. So every cluster has one, and it is the same for the cluster's whole life.
 
 use crate::error::{Error, Result};
-use crate::identity::vault::{decrypt, encrypt};
+use crate::identity::keystore::{decrypt, encrypt};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use gantry_planner::{ClusterRecord, State};
@@ -16,9 +16,9 @@ const PREFIX: &str = "GANTRYSTORE-1-";
 /// The first byte of sealed data. The rest is JSON, compressed with zstd and then encrypted with AES-256-GCM.
 const FORMAT: u8 = 1;
 /// Level of zstd. Each write waits for it.
-const COMPRESSION: i32 = 1;
+const COMPRESSION_LEVEL: i32 = 1;
 /// So much JSON is compressed in one step, which costs a tenth of the set-up for a stream.
-const SMALL: usize = 128 << 10;
+const MAX_ONE_SHOT_BYTES: usize = 128 << 10;
 
 /// The store key of a cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ impl StoreKey {
     }
 
     /// The key of the cluster that has this state.
-    pub fn of(state: &State) -> Result<Self> {
+    pub fn from_state(state: &State) -> Result<Self> {
         let record =
             state.cluster().ok_or_else(|| Error::precondition("this manager has no state of the swarm"))?;
         Ok(Self::new(record))
@@ -64,17 +64,17 @@ impl StoreKey {
     /// Seals a value. Each name has a key of its own. So a value can't be put in the place of another, and no key is used
     /// for too many.
     pub fn seal(&self, name: &str, value: &impl Serialize) -> Result<Vec<u8>> {
-        let act = || format!("seal {name}");
-        let packed = pack(value).map_err(|e| Error::trouble(act(), &e))?;
-        let mut sealed =
-            encrypt(&self.for_value(name), &[FORMAT], &packed).map_err(|e| Error::trouble(act(), &e))?;
+        let operation = || format!("seal {name}");
+        let packed = pack(value).map_err(|e| Error::from_cause(operation(), &e))?;
+        let mut sealed = encrypt(&self.for_value(name), &[FORMAT], &packed)
+            .map_err(|e| Error::from_cause(operation(), &e))?;
         sealed.insert(0, FORMAT);
         Ok(sealed)
     }
 
     /// The value that was sealed under this name.
     pub fn unseal<T: DeserializeOwned>(&self, name: &str, sealed: &[u8]) -> Result<T> {
-        let damaged = |why: &str| Error::invalid(format!("read {name}: {why}"));
+        let damaged = |reason: &str| Error::invalid(format!("read {name}: {reason}"));
         let Some((&FORMAT, sealed)) = sealed.split_first() else {
             return Err(damaged("it is damaged, or a newer release of Gantry wrote it"));
         };
@@ -91,24 +91,24 @@ impl StoreKey {
 
 /// A value as compressed JSON. The text of a large one is never whole in memory.
 fn pack(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    let mut text = BufWriter::with_capacity(SMALL, Stream(None));
+    let mut text = BufWriter::with_capacity(MAX_ONE_SHOT_BYTES, LazyEncoder(None));
     serde_json::to_writer(&mut text, value)?;
-    let (Stream(stream), rest) = text.into_parts();
+    let (LazyEncoder(stream), rest) = text.into_parts();
     let rest = rest.map_err(io::Error::other)?;
     match stream {
-        None => zstd::bulk::compress(&rest, COMPRESSION),
+        None => zstd::bulk::compress(&rest, COMPRESSION_LEVEL),
         Some(mut stream) => stream.write_all(&rest).and_then(|()| stream.finish()),
     }
 }
 
 /// A compressor that is set up when it gets its first bytes.
-struct Stream(Option<zstd::Encoder<'static, Vec<u8>>>);
+struct LazyEncoder(Option<zstd::Encoder<'static, Vec<u8>>>);
 
-impl Write for Stream {
+impl Write for LazyEncoder {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.0 {
             Some(stream) => stream.write(bytes),
-            None => self.0.insert(zstd::Encoder::new(Vec::new(), COMPRESSION)?).write(bytes),
+            None => self.0.insert(zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL)?).write(bytes),
         }
     }
 
@@ -125,7 +125,7 @@ mod tests {
     fn a_value_opens_only_with_its_key_and_under_its_name() {
         let (key, other) = (StoreKey([1; 32]), StoreKey([2; 32]));
         assert!(StoreKey::parse(&key.reveal()).is_ok_and(|parsed| parsed == key));
-        for value in [vec!["hush".to_owned()], vec!["hush".to_owned(); SMALL]] {
+        for value in [vec!["hush".to_owned()], vec!["hush".to_owned(); MAX_ONE_SHOT_BYTES]] {
             let mut sealed = key.seal("log/1", &value).expect("seal");
             assert_eq!(key.unseal("log/1", &sealed), Ok(value));
             assert!(key.unseal::<Vec<String>>("log/2", &sealed).is_err());

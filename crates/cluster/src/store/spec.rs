@@ -7,8 +7,8 @@ use std::net::Ipv6Addr;
 
 /// The name of the managers' own Raft log.
 pub const EMBEDDED: &str = "embedded";
-const PORT: u16 = 2379;
-const PREFIX: &str = "/gantry";
+const DEFAULT_PORT: u16 = 2379;
+const DEFAULT_PREFIX: &str = "/gantry";
 
 /// A store that a cluster is to use.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ impl StoreSpec {
         if self.url.contains('@') {
             return Err(Error::invalid("the store's address holds a user: give it with --store-user"));
         }
-        let invalid = |why: &str| Error::invalid(format!("invalid store {:?}: {why}", self.url));
+        let invalid = |reason: &str| Error::invalid(format!("invalid store {:?}: {reason}", self.url));
         let Some((scheme @ ("etcd" | "etcds"), rest)) = self.url.split_once("://") else {
             return Err(invalid("it is neither \"embedded\" nor etcd://HOST:PORT,…[/PREFIX]"));
         };
@@ -82,7 +82,8 @@ impl StoreSpec {
             ));
         }
         let member = |text| member(text).ok_or_else(|| invalid(&format!("{text:?} is no HOST:PORT")));
-        let prefix = Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or(PREFIX);
+        let prefix =
+            Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or(DEFAULT_PREFIX);
         Ok(Some(Address {
             members: hosts.split(',').map(member).collect::<Result<_>>()?,
             prefix: prefix.to_owned(),
@@ -94,7 +95,7 @@ impl StoreSpec {
 fn member(text: &str) -> Option<(String, u16)> {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !text.ends_with(']') => (host, port.parse().ok().filter(|port| *port != 0)?),
-        _ => (text, PORT),
+        _ => (text, DEFAULT_PORT),
     };
     if let Some(inner) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         return inner.parse::<Ipv6Addr>().ok().map(|_| (inner.to_owned(), port));

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use tokio::runtime::{Builder, Runtime};
 
 /// One can answer while the other applies a large batch.
-const COUNT: usize = 2;
+const WORKER_THREADS: usize = 2;
 
 /// A runtime whose tasks end when it is dropped.
 pub struct Threads(Option<Runtime>);
@@ -15,11 +15,14 @@ impl Threads {
     pub async fn start<T: Send + 'static>(
         open: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<(Self, T)> {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(COUNT).thread_name("store").enable_all().build();
-        let runtime = runtime.map_err(|e| Error::trouble("start the threads of the store", &e))?;
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(WORKER_THREADS)
+            .thread_name("store")
+            .enable_all()
+            .build();
+        let runtime = runtime.map_err(|e| Error::from_cause("start the threads of the store", &e))?;
         let (opened, threads) = (runtime.spawn(open), Self(Some(runtime)));
-        Ok((threads, opened.await.map_err(|e| Error::trouble("open the store", &e))??))
+        Ok((threads, opened.await.map_err(|e| Error::from_cause("open the store", &e))??))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Clusters of several managers and workers: joining, forwarding, lost leaders, promotion, removal, recovery.
 //! Each case runs on both stores.
 
-use crate::lab::{LONG, Machine, Store, leader_seen_by, service, set_role, three, until};
+use crate::lab::{Machine, Store, WAIT_TIMEOUT, leader_seen_by, service, set_role, three, until};
 use futures_util::StreamExt;
 use gantry_cluster::{
     AttachRequest, ErrorKind, InitRequest, LocalNodeState, LogMessages, LogOptions, RegistryAuthFrom,
@@ -88,7 +88,7 @@ async fn nodes_may_know_each_other_by_ipv6(store: Store) {
         Machine::at(name, Timing::fast(), free.expect("a free port").to_string()).await
     };
     let (one, two) = (machine("one").await, machine("two").await);
-    one.found(store).await;
+    one.bootstrap(store).await;
     let token = one.cluster.swarm().await.expect("swarm").join_tokens.manager;
     two.join(&one, &token).await.expect("join as manager");
     two.cluster.create_service(service("web", "image", 4)).await.expect("create");
@@ -108,7 +108,7 @@ async fn any_manager_answers_and_tasks_spread_over_all_nodes(store: Store) {
         assert_eq!(machine.containers.running().len(), 2, "{} has its share", machine.name);
     }
     let logs = two.cluster.service_logs("web", LogOptions::default()).await.expect("logs");
-    let lines: Vec<_> = tokio::time::timeout(LONG, logs.collect()).await.expect("logs end");
+    let lines: Vec<_> = tokio::time::timeout(WAIT_TIMEOUT, logs.collect()).await.expect("logs end");
     assert_eq!(lines.iter().filter(|line| line.is_ok()).count(), 8);
 
     let network = NetworkSpec {
@@ -132,7 +132,8 @@ async fn any_manager_answers_and_tasks_spread_over_all_nodes(store: Store) {
     let mut spec = node.spec.clone();
     spec.availability = Availability::Drain;
     three.cluster.update_node(worker_id.as_str(), node.version, spec).await.expect("drain");
-    until("the drained node is empty", LONG, || async { worker.containers.running().is_empty() }).await;
+    until("the drained node is empty", WAIT_TIMEOUT, || async { worker.containers.running().is_empty() })
+        .await;
     one.wait_running("web", 8).await;
 }
 
@@ -146,7 +147,7 @@ async fn hears(logs: &mut LogMessages, machines: &[&Machine], word: &str) {
         }
     }
     while !expected.is_empty() {
-        let next = tokio::time::timeout(LONG, logs.next()).await;
+        let next = tokio::time::timeout(WAIT_TIMEOUT, logs.next()).await;
         let next = next.unwrap_or_else(|_| panic!("{word:?} of {expected:?} did not come"));
         let message = next.expect("the logs go on").expect("a message");
         assert_eq!(message.data, format!("{word}\n"), "a line came again");
@@ -165,7 +166,7 @@ async fn logs_go_on_when_a_daemon_restarts_and_when_the_leader_changes(store: St
     let follow = LogOptions { follow: true, ..LogOptions::default() };
     let mut logs = two.cluster.service_logs("web", follow).await.expect("logs");
     for _ in 0..8 {
-        let first = tokio::time::timeout(LONG, logs.next()).await.expect("in time").expect("a line");
+        let first = tokio::time::timeout(WAIT_TIMEOUT, logs.next()).await.expect("in time").expect("a line");
         assert_eq!(first.expect("a message").data, "first\n");
     }
     hears(&mut logs, &[&one, &two, &three, &worker], "all").await;
@@ -174,7 +175,8 @@ async fn logs_go_on_when_a_daemon_restarts_and_when_the_leader_changes(store: St
     worker.containers.running().iter().for_each(|task| worker.containers.say(task, "alone"));
     worker.start().await;
     for _ in 0..2 {
-        let line = tokio::time::timeout(LONG, logs.next()).await.expect("in time").expect("the logs go on");
+        let line =
+            tokio::time::timeout(WAIT_TIMEOUT, logs.next()).await.expect("in time").expect("the logs go on");
         assert_eq!(line.expect("a message").data, "alone\n");
     }
     hears(&mut logs, &[&one, &two, &three, &worker], "back").await;
@@ -187,7 +189,7 @@ async fn a_node_between_two_sessions_is_waited_for(store: Store) {
     let mut one =
         Machine::with("one", Timing { agent_heartbeat: Some(Duration::from_secs(5)), ..Timing::fast() })
             .await;
-    one.found(store).await;
+    one.bootstrap(store).await;
     let worker = Machine::worker("two", &one).await;
     one.cluster.create_service(service("web", "image", 2)).await.expect("create");
     one.wait_running("web", 2).await;
@@ -214,15 +216,15 @@ async fn a_lost_leader_costs_less_than_five_seconds(store: Store) {
     })
     .await;
     assert!(lost.elapsed() < Duration::from_secs(5), "{:?}", lost.elapsed());
-    until("the lost node is down", LONG, || async {
+    until("the lost node is down", WAIT_TIMEOUT, || async {
         three.cluster.node(one.id().as_str()).await.expect("node").status.state == NodeState::Down
     })
     .await;
-    until("its tasks run elsewhere", LONG, || async {
+    until("its tasks run elsewhere", WAIT_TIMEOUT, || async {
         two.containers.running().len() + three.containers.running().len() == 7
     })
     .await;
-    until("the lost manager shows as unreachable", LONG, || async {
+    until("the lost manager shows as unreachable", WAIT_TIMEOUT, || async {
         let node = three.cluster.node(one.id().as_str()).await.expect("node");
         node.manager_status
             .is_some_and(|status| status.reachability == Some(Reachability::Unreachable) && !status.leader)
@@ -234,29 +236,30 @@ async fn a_manager_that_was_removed_meanwhile_is_told(store: Store) {
     let (one, _two, mut three) = three(store).await;
     let id = three.id();
     three.stop().await;
-    until("it is down", LONG, || async {
+    until("it is down", WAIT_TIMEOUT, || async {
         one.cluster.node(id.as_str()).await.is_ok_and(|node| node.status.state == NodeState::Down)
     })
     .await;
     set_role(&one, &three, NodeRole::Worker).await.expect("demote");
-    until("it is out of Raft and removed", LONG, || async {
+    until("it is out of Raft and removed", WAIT_TIMEOUT, || async {
         one.cluster.remove_node(id.as_str(), true).await.is_ok()
     })
     .await;
     three.start().await;
-    until("it says that it is not let in", LONG, || async {
+    until("it says that it is not let in", WAIT_TIMEOUT, || async {
         let info = three.cluster.info();
         info.local_node_state == LocalNodeState::Error && info.error.contains("Permission denied")
     })
     .await;
     one.cluster.create_service(service("later", "image", 0)).await.expect("create");
-    until("it learns nothing more", LONG, || async { three.cluster.service("later").await.is_err() }).await;
+    until("it learns nothing more", WAIT_TIMEOUT, || async { three.cluster.service("later").await.is_err() })
+        .await;
 }
 
 async fn unreadable_settings_are_named_and_the_node_can_leave(store: Store) {
     let mut one = Machine::init("one", store).await;
     one.stop().await;
-    let settings = one.folder.path().join("node.json");
+    let settings = one.dir.path().join("node.json");
     let good = std::fs::read(&settings).expect("settings");
     std::fs::write(&settings, b"{").expect("damage");
     one.start().await;
@@ -267,7 +270,7 @@ async fn unreadable_settings_are_named_and_the_node_can_leave(store: Store) {
     }
     // With the old settings back, the node recovers by itself.
     std::fs::write(&settings, good).expect("restore");
-    until("the node is back", LONG, || async { one.cluster.nodes().await.is_ok() }).await;
+    until("the node is back", WAIT_TIMEOUT, || async { one.cluster.nodes().await.is_ok() }).await;
     one.stop().await;
     std::fs::write(&settings, b"{").expect("damage");
     one.start().await;
@@ -293,7 +296,7 @@ async fn a_node_that_is_back_within_its_grace_keeps_its_tasks(store: Store) {
     worker.stop().await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     worker.start().await;
-    until("the worker is heard", LONG, || async { worker.cluster.info().error.is_empty() }).await;
+    until("the worker is heard", WAIT_TIMEOUT, || async { worker.cluster.info().error.is_empty() }).await;
     let after = one.wait_running("web", 4).await;
     let kept = after.iter().filter(|task| before.iter().any(|old| old.id == task.id)).count();
     assert_eq!(kept, 4);
@@ -312,7 +315,7 @@ async fn a_worker_goes_on_without_managers_even_through_a_restart(store: Store) 
     let ended = worker.containers.running()[0].clone();
     worker.containers.exit(&ended, 1);
     one.start().await;
-    until("what happened meanwhile is known", LONG, || async {
+    until("what happened meanwhile is known", WAIT_TIMEOUT, || async {
         one.tasks("web", TaskState::Failed).await.iter().any(|task| task.id == ended)
     })
     .await;
@@ -325,11 +328,11 @@ async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays(store: Store)
     assert!(last.message.ends_with("attempting to demote the last manager of the swarm"), "{}", last.message);
     let two = Machine::worker("two", &one).await;
     set_role(&one, &two, NodeRole::Manager).await.expect("promote");
-    until("the promoted node answers", LONG, || async {
+    until("the promoted node answers", WAIT_TIMEOUT, || async {
         two.cluster.nodes().await.is_ok_and(|nodes| nodes.len() == 2)
     })
     .await;
-    until("it is reachable", LONG, || async {
+    until("it is reachable", WAIT_TIMEOUT, || async {
         let node = one.cluster.node(two.id().as_str()).await.expect("node");
         node.manager_status.is_some_and(|status| status.reachability == Some(Reachability::Reachable))
     })
@@ -339,15 +342,15 @@ async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays(store: Store)
 
     // This demotes the leader itself, which hands over first.
     set_role(&two, &one, NodeRole::Worker).await.expect("demote the leader");
-    until("the other leads alone", LONG, || async {
+    until("the other leads alone", WAIT_TIMEOUT, || async {
         leader_seen_by(&two).await == Some(two.id()) && two.cluster.info().remote_managers.len() == 1
     })
     .await;
-    until("the demoted node is a worker", LONG, || async {
+    until("the demoted node is a worker", WAIT_TIMEOUT, || async {
         one.cluster.nodes().await.is_err_and(|error| error.kind == ErrorKind::NotManager)
     })
     .await;
-    until("a worker keeps no store", LONG, || async { one.stores().is_empty() }).await;
+    until("a worker keeps no store", WAIT_TIMEOUT, || async { one.stores().is_empty() }).await;
     let web = two.cluster.service("web").await.expect("inspect");
     let scaled = two.cluster.update_service(
         "web",
@@ -362,13 +365,14 @@ async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays(store: Store)
 
     // The same node becomes a manager for the second time. In Raft it is a new member.
     set_role(&two, &one, NodeRole::Manager).await.expect("promote again");
-    until("it answers again", LONG, || async {
+    until("it answers again", WAIT_TIMEOUT, || async {
         one.cluster.nodes().await.is_ok_and(|nodes| nodes.len() == 2)
     })
     .await;
-    until("both are members", LONG, || async { one.cluster.info().remote_managers.len() == 2 }).await;
-    until("demoted again", LONG, || async { set_role(&two, &one, NodeRole::Worker).await.is_ok() }).await;
-    until("the demoted node is a worker again", LONG, || async {
+    until("both are members", WAIT_TIMEOUT, || async { one.cluster.info().remote_managers.len() == 2 }).await;
+    until("demoted again", WAIT_TIMEOUT, || async { set_role(&two, &one, NodeRole::Worker).await.is_ok() })
+        .await;
+    until("the demoted node is a worker again", WAIT_TIMEOUT, || async {
         one.cluster.nodes().await.is_err_and(|error| error.kind == ErrorKind::NotManager)
     })
     .await;
@@ -379,7 +383,7 @@ async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays(store: Store)
     assert!(busy.message.contains("is not down and can't be removed"), "{busy}");
     let id = one.id();
     one.cluster.leave(false).await.expect("a worker leaves");
-    until("it is down", LONG, || async {
+    until("it is down", WAIT_TIMEOUT, || async {
         two.cluster.node(id.as_str()).await.is_ok_and(|node| node.status.state == NodeState::Down)
     })
     .await;
@@ -397,7 +401,8 @@ async fn a_manager_leaves_only_when_forced_and_the_majority_stays(store: Store) 
         )
     );
     one.cluster.leave(true).await.expect("forced");
-    until("two managers remain", LONG, || async { two.cluster.info().remote_managers.len() == 2 }).await;
+    until("two managers remain", WAIT_TIMEOUT, || async { two.cluster.info().remote_managers.len() == 2 })
+        .await;
     two.cluster.create_service(service("web", "image", 2)).await.expect("create");
     three.wait_running("web", 2).await;
     // The node is outside the cluster now, and can join again as another node.

@@ -2,10 +2,10 @@
 //! and repairs of both.
 
 mod faults;
-mod moves;
 mod recovery;
+mod store_migration;
 
-use crate::lab::{LONG, Machine, service, until};
+use crate::lab::{Machine, WAIT_TIMEOUT, service, until};
 use gantry_cluster::{Error, StoreSpec, Timing};
 use gantry_model::secret::DataSpec;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ async fn three_on(store: StoreSpec) -> [Machine; 3] {
     // Elections are as slow as in real life, because etcd takes its share of the processors.
     let timing = Timing { agent_heartbeat: Some(Duration::from_secs(2)), ..Timing::default() };
     let one = Machine::with("one", timing).await;
-    one.found_on(store).await.expect("init");
+    one.bootstrap_on(store).await.expect("init");
     let (two, three) = (Machine::manager("two", &one).await, Machine::manager("three", &one).await);
     one.cluster.create_service(service("web", "image", 3)).await.expect("create");
     one.wait_running("web", 3).await;
@@ -41,7 +41,9 @@ async fn written(machine: &Machine) -> String {
     loop {
         match write(machine).await {
             Ok(name) => return name,
-            Err(error) => assert!(begun.elapsed() < LONG * 2, "{} takes no write: {error}", machine.name),
+            Err(error) => {
+                assert!(begun.elapsed() < WAIT_TIMEOUT * 2, "{} takes no write: {error}", machine.name)
+            }
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -49,7 +51,7 @@ async fn written(machine: &Machine) -> String {
 
 /// Waits until writes are refused with these words, and `info` has them, too.
 async fn refuses(machine: &Machine, words: &str) {
-    until(&format!("{} says {words:?}", machine.name), LONG * 2, || async {
+    until(&format!("{} says {words:?}", machine.name), WAIT_TIMEOUT * 2, || async {
         write(machine).await.is_err_and(|error| error.message.contains(words))
             && machine.cluster.info().error.contains(words)
     })
@@ -67,7 +69,7 @@ async fn all_have(machines: &[Machine], names: impl IntoIterator<Item = String>)
         names.insert(written(machine).await);
     }
     for machine in machines {
-        until(&format!("{} has {names:?}", machine.name), LONG, || async {
+        until(&format!("{} has {names:?}", machine.name), WAIT_TIMEOUT, || async {
             configs(machine).await.is_superset(&names)
         })
         .await;

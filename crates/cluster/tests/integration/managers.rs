@@ -1,11 +1,11 @@
 //! Clusters with the embedded store: Raft's quorum and its log.
 
-mod alone;
 mod autolock;
-mod silence;
-mod slow;
+mod failure_detector;
+mod single_node;
+mod slow_manager;
 
-use crate::lab::{LONG, Machine, Store, leader_seen_by, service, three, until};
+use crate::lab::{Machine, Store, WAIT_TIMEOUT, leader_seen_by, service, three, until};
 use gantry_cluster::{ErrorKind, Timing};
 use gantry_model::node::Reachability;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ async fn without_a_majority_reads_go_on_and_writes_fail_at_once() {
     one.wait_running("web", 3).await;
     two.stop().await;
     three.stop().await;
-    until("the majority is missed", LONG, || async { leader_seen_by(&one).await.is_none() }).await;
+    until("the majority is missed", WAIT_TIMEOUT, || async { leader_seen_by(&one).await.is_none() }).await;
     let asked = Instant::now();
     let error = one.cluster.create_service(service("more", "image", 1)).await.expect_err("no majority");
     assert!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
@@ -33,7 +33,7 @@ async fn without_a_majority_reads_go_on_and_writes_fail_at_once() {
 
     two.start().await;
     three.start().await;
-    until("writes go on", LONG, || async {
+    until("writes go on", WAIT_TIMEOUT, || async {
         one.cluster.create_service(service("more", "image", 1)).await.is_ok()
     })
     .await;
@@ -65,14 +65,17 @@ async fn a_manager_whose_log_is_empty_begins_anew() {
     one.wait_running("web", 3).await;
     let id = three.id();
     three.stop().await;
-    let log = three.folder.path().join("raft/log.redb");
+    let log = three.dir.path().join("raft/log.redb");
     // This creates a new file, because the thread that wrote the old one may still hold it open.
     std::fs::remove_file(&log).and_then(|()| std::fs::write(&log, b"")).expect("empty the log");
     three.start().await;
-    until("it knows the service again", LONG, || async { three.cluster.service("web").await.is_ok() }).await;
+    until("it knows the service again", WAIT_TIMEOUT, || async {
+        three.cluster.service("web").await.is_ok()
+    })
+    .await;
     assert_eq!(three.id(), id);
     // It counts as a member again, so the others can now lose one manager.
-    until("all managers are reachable", LONG, || async {
+    until("all managers are reachable", WAIT_TIMEOUT, || async {
         let nodes = two.cluster.nodes().await.unwrap_or_default();
         nodes.iter().all(|n| {
             n.manager_status.as_ref().is_some_and(|s| s.reachability == Some(Reachability::Reachable))
@@ -90,18 +93,20 @@ async fn a_manager_whose_log_is_empty_begins_anew() {
 async fn a_late_manager_catches_up_from_a_snapshot() {
     let timing = Timing { snapshot_every: 20, ..Timing::fast() };
     let mut one = Machine::with("one", timing).await;
-    one.found(Store::Raft).await;
+    one.bootstrap(Store::Raft).await;
     for number in 0..30 {
         one.cluster.create_service(service(&format!("s{number}"), "image", 1)).await.expect("create");
     }
     one.wait_running("s29", 1).await;
-    until("a snapshot is made", LONG, || async { one.folder.path().join("raft/snapshot.json.zst").exists() })
-        .await;
+    until("a snapshot is made", WAIT_TIMEOUT, || async {
+        one.dir.path().join("raft/snapshot.json.zst").exists()
+    })
+    .await;
     let two = Machine::manager("two", &one).await;
     assert_eq!(two.cluster.services().await.expect("services").len(), 30);
     one.stop().await;
     one.start().await;
-    until("the restarted manager has all", LONG, || async {
+    until("the restarted manager has all", WAIT_TIMEOUT, || async {
         one.cluster.services().await.is_ok_and(|services| services.len() == 30)
     })
     .await;

@@ -14,21 +14,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-const LONG: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Nodes on one bridge.
-struct Wire {
+struct BridgeNetwork {
     netns: NetNs,
 }
 
 /// One node. Its machine runs in a tokio runtime whose threads are in the node's namespace.
-struct Site {
+struct NamespacedNode {
     number: u8,
     machine: Arc<Machine>,
     runtime: Option<Runtime>,
 }
 
-impl Drop for Site {
+impl Drop for NamespacedNode {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_timeout(Duration::from_secs(5));
@@ -40,7 +40,7 @@ fn inside<T: Send>(netns: &NetNs, f: impl FnOnce() -> T + Send) -> T {
     netns.run(f).expect("enter a namespace (these tests need root)")
 }
 
-impl Wire {
+impl BridgeNetwork {
     fn new() -> Self {
         let netns = NetNs::anonymous().expect("make a namespace (these tests need root)");
         let mut socket = inside(&netns, Socket::route).expect("socket");
@@ -48,7 +48,7 @@ impl Wire {
         Self { netns }
     }
 
-    fn site(&self, number: u8) -> Site {
+    fn site(&self, number: u8) -> NamespacedNode {
         let netns = NetNs::anonymous().expect("make a namespace");
         let mut socket = inside(&self.netns, Socket::route).expect("socket");
         let bridge = socket.link("wire").expect("look up").expect("bridge").index;
@@ -77,11 +77,11 @@ impl Wire {
             Machine::at(&format!("node{number}"), timing, format!("192.168.77.{number}:2377")).await
         });
         let machine = Arc::new(runtime.block_on(opened).expect("open"));
-        Site { number, machine, runtime: Some(runtime) }
+        NamespacedNode { number, machine, runtime: Some(runtime) }
     }
 
     /// Takes a node's link down, or up again.
-    fn link(&self, site: &Site, up: bool) {
+    fn link(&self, site: &NamespacedNode, up: bool) {
         let mut socket = inside(&self.netns, Socket::route).expect("socket");
         let link = socket.link(&format!("node{}", site.number)).expect("look up").expect("link");
         socket
@@ -90,7 +90,7 @@ impl Wire {
     }
 }
 
-impl Site {
+impl NamespacedNode {
     /// Runs a closure inside the node's namespace.
     fn run<T, F, Fut>(&self, work: F) -> T
     where
@@ -107,7 +107,7 @@ impl Site {
     }
 }
 
-fn join(site: &Site, of: &Site) {
+fn join(site: &NamespacedNode, of: &NamespacedNode) {
     let token =
         of.run(|machine| async move { machine.cluster.swarm().await.expect("swarm").join_tokens.manager });
     let manager = of.machine.clone();
@@ -116,9 +116,9 @@ fn join(site: &Site, of: &Site) {
 
 #[test]
 fn a_leader_that_is_cut_off_is_replaced_and_is_up_to_date_within_two_seconds_of_its_return() {
-    let wire = Wire::new();
+    let wire = BridgeNetwork::new();
     let (one, two, three) = (wire.site(1), wire.site(2), wire.site(3));
-    one.run(|machine| async move { machine.found(Store::Raft).await });
+    one.run(|machine| async move { machine.bootstrap(Store::Raft).await });
     join(&two, &one);
     join(&three, &one);
     one.run(|machine| async move {
@@ -160,7 +160,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_is_up_to_date_within_two_seconds_of_
     });
     let cluster = three.cluster();
     three.run(|_| async move {
-        until("its tasks are replaced", LONG, || async {
+        until("its tasks are replaced", WAIT_TIMEOUT, || async {
             let running = cluster.tasks().await.unwrap_or_default();
             let id = cluster.nodes().await.unwrap_or_default();
             let alive: Vec<_> =
@@ -181,14 +181,17 @@ fn a_leader_that_is_cut_off_is_replaced_and_is_up_to_date_within_two_seconds_of_
     wire.link(&one, true);
     let healed = Instant::now();
     one.run(|machine| async move {
-        until("the state is up to date", LONG, || async {
+        until("the state is up to date", WAIT_TIMEOUT, || async {
             machine.cluster.services().await.expect("reads").len() == 2
         })
         .await;
     });
     let state = healed.elapsed();
     one.run(|machine| async move {
-        until("the orders are up to date", LONG, || async { machine.containers.running().is_empty() }).await;
+        until("the orders are up to date", WAIT_TIMEOUT, || async {
+            machine.containers.running().is_empty()
+        })
+        .await;
     });
     let orders = healed.elapsed();
     tracing::info!(?state, ?orders, "up to date");

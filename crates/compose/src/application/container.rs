@@ -1,6 +1,6 @@
 //! The container of a service's tasks.
 
-use super::{LABEL_PROJECT, Notes, Subject, host, literal, mounts};
+use super::{Diagnostics, LABEL_PROJECT, ServiceContext, host, literal, mounts};
 use crate::model::{
     Command, DeployMode, Healthcheck, Hook, NetworkMode, Protocol, PullPolicy as Policy, Service, Test,
 };
@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The usual time between two health checks.
-const INTERVAL: Duration = Duration::from_secs(30);
+const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
 /// The time between those of a container that has just started.
-const EARLY: Duration = Duration::from_secs(1);
+const HEALTH_START_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A time in the nanoseconds of the API.
 pub fn nanos(time: Duration) -> i64 {
@@ -20,7 +20,7 @@ pub fn nanos(time: Duration) -> i64 {
 }
 
 /// The container of a service.
-pub fn container(subject: &Subject<'_>, notes: &mut Notes) -> ContainerSpec {
+pub fn container(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> ContainerSpec {
     let service = subject.service;
     let image = subject.facts.images.get(subject.key).cloned().unwrap_or_default();
     refuse_windows(subject, notes);
@@ -63,7 +63,7 @@ pub fn container(subject: &Subject<'_>, notes: &mut Notes) -> ContainerSpec {
     }
 }
 
-fn refuse_windows(subject: &Subject<'_>, notes: &mut Notes) {
+fn refuse_windows(subject: &ServiceContext<'_>, notes: &mut Diagnostics) {
     let service = subject.service;
     let is_isolated = |word: &str| !matches!(word, "" | "default");
     let only_windows = [
@@ -79,7 +79,7 @@ fn refuse_windows(subject: &Subject<'_>, notes: &mut Notes) {
 }
 
 /// With these labels, tools that group containers by project find them.
-fn container_labels(subject: &Subject<'_>) -> BTreeMap<String, String> {
+fn container_labels(subject: &ServiceContext<'_>) -> BTreeMap<String, String> {
     let mut labels = subject.service.labels.clone();
     labels.extend(subject.labels());
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
@@ -97,8 +97,9 @@ fn health(check: &Healthcheck) -> HealthConfig {
     let time = |time: Option<Duration>| time.map_or(0, nanos);
     let words = |first: &str, rest: &[String]| [&[first.to_owned()], rest].concat();
     // Nobody wants to wait for the first interval. A check that fails before its end does not count.
-    let interval = check.interval.unwrap_or(INTERVAL);
-    let begins_at_once = check.start_period.is_none() && check.start_interval.is_none() && interval > EARLY;
+    let interval = check.interval.unwrap_or(HEALTH_INTERVAL);
+    let begins_at_once =
+        check.start_period.is_none() && check.start_interval.is_none() && interval > HEALTH_START_INTERVAL;
     let early = |own: Option<Duration>, instead: Duration| if begins_at_once { Some(instead) } else { own };
     HealthConfig {
         test: match &check.test {
@@ -112,7 +113,7 @@ fn health(check: &Healthcheck) -> HealthConfig {
         timeout: time(check.timeout),
         retries: check.retries.map_or(0, |times| i64::try_from(times).unwrap_or(i64::MAX)),
         start_period: time(early(check.start_period, interval)),
-        start_interval: time(early(check.start_interval, EARLY)),
+        start_interval: time(early(check.start_interval, HEALTH_START_INTERVAL)),
     }
 }
 
@@ -144,7 +145,7 @@ fn pull_policy(service: &Service) -> PullPolicy {
 }
 
 /// Without a name, containers are called as by docker compose: `shop-web-1`.
-fn container_name(subject: &Subject<'_>, notes: &mut Notes) -> String {
+fn container_name(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> String {
     let name = &subject.service.container_name;
     if name.is_empty() {
         let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.mode).unwrap_or_default();
@@ -153,14 +154,14 @@ fn container_name(subject: &Subject<'_>, notes: &mut Notes) -> String {
         return if is_numbered { numbered() } else { String::new() };
     }
     if !name.is_empty() && subject.service.replicas() > 1 {
-        let why = format!("several containers can't have the name {name:?}: remove it, or scale to 1");
-        notes.refuse(subject.path("container_name"), why);
+        let reason = format!("several containers can't have the name {name:?}: remove it, or scale to 1");
+        notes.refuse(subject.path("container_name"), reason);
     }
     name.clone()
 }
 
 /// The ports on which the program is expected to listen. What the image exposes is for its own program.
-fn ready_ports(subject: &Subject<'_>, exposed: &[u16]) -> Vec<u16> {
+fn ready_ports(subject: &ServiceContext<'_>, exposed: &[u16]) -> Vec<u16> {
     let service = subject.service;
     let shares = |other: &Service| matches!(&other.network_mode, Some(NetworkMode::Service(name)) if name == subject.key);
     // Behind a VPN, for one, the ports are those of programs that start later.

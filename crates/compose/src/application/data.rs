@@ -1,7 +1,7 @@
 //! Secrets and configs. They can't be changed in a cluster, so each content gets a name of its own. A service with a
 //! new content is updated like one with a new image, and can return to the old one.
 
-use super::{DIGITS, Facts, LABEL_STACK, LONGEST_DATA_NAME, Notes, Subject};
+use super::{DIGEST_SUFFIX_LEN, Diagnostics, Facts, LABEL_STACK, MAX_DATA_NAME_LEN, ServiceContext};
 use crate::model::{Config, FileMount, Project, Secret};
 use gantry_model::digest::Digest;
 use gantry_model::secret::DataSpec;
@@ -28,7 +28,7 @@ struct Source<'a> {
 }
 
 /// The project's secrets.
-pub fn secrets(project: &Project, facts: &Facts, notes: &mut Notes) -> Vec<DataSpec> {
+pub fn secrets(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
     let source = |(key, secret): (&'_ String, &'_ Secret)| -> Vec<DataSpec> {
         if secret.external {
             return Vec::new();
@@ -48,13 +48,13 @@ pub fn secrets(project: &Project, facts: &Facts, notes: &mut Notes) -> Vec<DataS
             labels: &secret.labels,
             template_driver: &secret.template_driver,
         };
-        source.made(project, facts, notes)
+        source.into_specs(project, facts, notes)
     };
     project.secrets.iter().flat_map(source).collect()
 }
 
 /// The project's configs.
-pub fn configs(project: &Project, facts: &Facts, notes: &mut Notes) -> Vec<DataSpec> {
+pub fn configs(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
     let source = |(key, config): (&'_ String, &'_ Config)| -> Vec<DataSpec> {
         if config.external {
             return Vec::new();
@@ -69,14 +69,14 @@ pub fn configs(project: &Project, facts: &Facts, notes: &mut Notes) -> Vec<DataS
             labels: &config.labels,
             template_driver: &config.template_driver,
         };
-        source.made(project, facts, notes)
+        source.into_specs(project, facts, notes)
     };
     project.configs.iter().flat_map(source).collect()
 }
 
 impl Source<'_> {
     /// What the managers keep of it: one content, or one for each file of a folder.
-    fn made(self, project: &Project, facts: &Facts, notes: &mut Notes) -> Vec<DataSpec> {
+    fn into_specs(self, project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
         let path = format!("{}.{}", self.kind, self.key);
         let files: Vec<(&str, &[u8])> = match (self.file, self.content) {
             ("", Some(content)) => vec![("", content)],
@@ -89,7 +89,7 @@ impl Source<'_> {
         if files.is_empty() {
             notes.refuse(path.clone(), format!("{} can't be read", self.file));
         }
-        let longest = if self.kind == "secrets" { LARGEST_SECRET } else { LARGEST_CONFIG };
+        let longest = if self.kind == "secrets" { MAX_SECRET_SIZE } else { MAX_CONFIG_SIZE };
         let mut made = Vec::new();
         for (below, content) in files {
             if content.len() > longest {
@@ -109,7 +109,8 @@ impl Source<'_> {
         // Everything that can't be changed later.
         let mut parts = vec![facts.key.as_bytes(), self.key.as_bytes(), driver.as_bytes(), content];
         parts.extend(Some(below.as_bytes()).filter(|below| !below.is_empty()));
-        let hash: String = Digest::of(&parts.join(&0)).hex().chars().take(DIGITS).collect();
+        let hash: String =
+            Digest::from_content(&parts.join(&0)).hex().chars().take(DIGEST_SUFFIX_LEN).collect();
         let mut labels = self.labels.clone();
         labels.insert(LABEL_STACK.to_owned(), project.name.clone());
         labels.insert(LABEL_KEY.to_owned(), self.key.to_owned());
@@ -118,7 +119,7 @@ impl Source<'_> {
         }
         let templating =
             (!driver.is_empty()).then(|| LogDriver { name: driver.to_owned(), ..LogDriver::default() });
-        let name: String = self.name.chars().take(LONGEST_DATA_NAME - 1 - DIGITS).collect();
+        let name: String = self.name.chars().take(MAX_DATA_NAME_LEN - 1 - DIGEST_SUFFIX_LEN).collect();
         DataSpec {
             name: format!("{name}-{hash}"),
             labels,
@@ -132,12 +133,12 @@ impl Source<'_> {
 /// A template of nothing.
 const EMPTY: &[u8] = b"{{\"\"}}";
 /// The managers take no larger ones.
-const LARGEST_SECRET: usize = 500 * 1024;
-const LARGEST_CONFIG: usize = 1000 * 1024;
+const MAX_SECRET_SIZE: usize = 500 * 1024;
+const MAX_CONFIG_SIZE: usize = 1000 * 1024;
 
 /// What a service gets of something that it mounts: names in the cluster, each with its place. A folder has several.
 fn files(
-    subject: &Subject<'_>,
+    subject: &ServiceContext<'_>,
     mount: &FileMount,
     made: &[DataSpec],
     (name, path): (&str, &str),
@@ -147,19 +148,22 @@ fn files(
     let is = |spec: &&DataSpec| spec.labels.get(LABEL_KEY).is_some_and(|key| *key == mount.source);
     let file = |spec: &DataSpec| {
         let below = spec.labels.get(LABEL_PATH).map(|below| format!("/{below}")).unwrap_or_default();
-        (spec.name.clone(), place(subject, mount, &format!("{path}{below}"), format!("{target}{below}")))
+        (
+            spec.name.clone(),
+            file_target(subject, mount, &format!("{path}{below}"), format!("{target}{below}")),
+        )
     };
     let files: Vec<_> = made.iter().filter(is).map(file).collect();
     if !files.is_empty() {
         return files;
     }
     // It is external.
-    vec![(name.to_owned(), place(subject, mount, "", target))]
+    vec![(name.to_owned(), file_target(subject, mount, "", target))]
 }
 
 /// A file of the machine keeps its owner and permissions, as with a mount. Keys must not be readable by all, and scripts
 /// are executable.
-fn place(subject: &Subject<'_>, mount: &FileMount, path: &str, target: String) -> FileTarget {
+fn file_target(subject: &ServiceContext<'_>, mount: &FileMount, path: &str, target: String) -> FileTarget {
     let found = subject.facts.files.get(path);
     let or = |given: &String, found: Option<u32>| {
         if given.is_empty() { found.unwrap_or_default().to_string() } else { given.clone() }
@@ -173,7 +177,7 @@ fn place(subject: &Subject<'_>, mount: &FileMount, path: &str, target: String) -
 }
 
 /// The secrets that a service mounts.
-pub fn secret_references(subject: &Subject<'_>, made: &[DataSpec]) -> Vec<SecretReference> {
+pub fn secret_references(subject: &ServiceContext<'_>, made: &[DataSpec]) -> Vec<SecretReference> {
     let references = |mount: &FileMount| {
         let secret = subject.project.secrets.get(&mount.source);
         let known =
@@ -189,7 +193,7 @@ pub fn secret_references(subject: &Subject<'_>, made: &[DataSpec]) -> Vec<Secret
 }
 
 /// The configs that a service mounts.
-pub fn config_references(subject: &Subject<'_>, made: &[DataSpec]) -> Vec<ConfigReference> {
+pub fn config_references(subject: &ServiceContext<'_>, made: &[DataSpec]) -> Vec<ConfigReference> {
     let references = |mount: &FileMount| {
         let config = subject.project.configs.get(&mount.source);
         let known =

@@ -1,12 +1,12 @@
 //! `x-gantry.faults` of a service: faults on purpose, by name. Their target is this service, and `service=` means one of the file.
 
-use super::front::{KEY, text};
-use super::{Notes, Subject, service_name, shortened};
+use super::http_ingress::{KEY, text};
+use super::{Diagnostics, ServiceContext, service_name, shortened};
 use crate::tree::{Node, Value};
-use gantry_model::fault::{APPLICATION_LABEL, FaultSpec, InvalidFault, LONGEST_NAME, Settings};
+use gantry_model::fault::{APPLICATION_LABEL, FaultSpec, InvalidFault, MAX_NAME_LEN, Settings};
 
 /// The faults of a service.
-pub fn of(subject: &Subject<'_>, notes: &mut Notes) -> Vec<FaultSpec> {
+pub fn for_service(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<FaultSpec> {
     let Some(Value::Map(own)) = subject.service.extensions.0.get(KEY).map(|node| &node.value) else {
         return Vec::new();
     };
@@ -24,12 +24,12 @@ pub fn of(subject: &Subject<'_>, notes: &mut Notes) -> Vec<FaultSpec> {
     };
     let read = faults.iter().map(|(name, node)| {
         fault(subject, name, node)
-            .map_err(|InvalidFault { key, why }| notes.refuse(format!("{path}.{name}.{key}"), why))
+            .map_err(|InvalidFault { key, reason }| notes.refuse(format!("{path}.{name}.{key}"), reason))
     });
     read.flatten().collect()
 }
 
-fn fault(subject: &Subject<'_>, name: &str, node: &Node) -> Result<FaultSpec, InvalidFault> {
+fn fault(subject: &ServiceContext<'_>, name: &str, node: &Node) -> Result<FaultSpec, InvalidFault> {
     let (project, mut settings) = (subject.project, Settings::default());
     let Value::Map(entries) = &node.value else {
         return Err(InvalidFault::new("effect", "a fault must be a map of settings"));
@@ -52,7 +52,7 @@ fn fault(subject: &Subject<'_>, name: &str, node: &Node) -> Result<FaultSpec, In
     let own = service_name(&project.name, subject.key);
     settings.0.entry("target".to_owned()).or_insert_with(|| vec![format!("service={own}")]);
     let spec = FaultSpec {
-        name: shortened(&format!("{own}.{name}"), LONGEST_NAME),
+        name: shortened(&format!("{own}.{name}"), MAX_NAME_LEN),
         labels: [(APPLICATION_LABEL.to_owned(), project.name.clone())].into(),
         settings,
     };

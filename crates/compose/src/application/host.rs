@@ -1,14 +1,14 @@
 //! The keys of a service for which Docker's services have no field.
 
 use super::mounts::api_sockets;
-use super::{Notes, Subject, service_name};
+use super::{Diagnostics, ServiceContext, service_name};
 use crate::model::{Blkio, Cgroup, DeviceCount, Namespace, NetworkMode, Service, Throttle};
 use gantry_model::container::{DeviceMapping, DeviceRequest, Resources, ThrottleDevice, WeightDevice};
 use gantry_model::service::HostOptions;
 use std::collections::BTreeMap;
 
 /// The options, if there are any.
-pub fn options(subject: &Subject<'_>, notes: &mut Notes) -> Option<HostOptions> {
+pub fn options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Option<HostOptions> {
     let service = subject.service;
     refuse(subject, notes);
     let namespace = |key: &str, given: &Option<Namespace>| match given {
@@ -54,11 +54,11 @@ pub fn options(subject: &Subject<'_>, notes: &mut Notes) -> Option<HostOptions> 
 }
 
 /// A filter of system calls is a file of this machine, and goes with the service.
-fn security_options(subject: &Subject<'_>, notes: &mut Notes) -> Vec<String> {
+fn security_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<String> {
     let mut options = subject.service.security_opt.clone();
     for (index, option) in options.iter_mut().enumerate() {
         let Some(path) = seccomp_file(option) else { continue };
-        let profile = subject.facts.files.get(&crate::path::join(&subject.project.folder, path));
+        let profile = subject.facts.files.get(&crate::path::join(&subject.project.dir, path));
         match profile.and_then(|file| String::from_utf8(file.content.clone()).ok()) {
             Some(profile) => *option = format!("seccomp={profile}"),
             None => {
@@ -71,7 +71,7 @@ fn security_options(subject: &Subject<'_>, notes: &mut Notes) -> Vec<String> {
 }
 
 /// The size is the only option of the storage.
-fn storage_options(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, String> {
+fn storage_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap<String, String> {
     let options = &subject.service.storage_opt;
     for (key, value) in options {
         if !key.eq_ignore_ascii_case("size") || gantry_model::size::parse(value).is_err() {
@@ -88,23 +88,23 @@ pub fn seccomp_file(option: &str) -> Option<&str> {
 }
 
 /// The container of another service of the project.
-fn of_service(subject: &Subject<'_>, name: &str) -> String {
+fn of_service(subject: &ServiceContext<'_>, name: &str) -> String {
     format!("service:{}", service_name(&subject.project.name, name))
 }
 
-fn refuse(subject: &Subject<'_>, notes: &mut Notes) {
+fn refuse(subject: &ServiceContext<'_>, notes: &mut Diagnostics) {
     let service = subject.service;
     let requests = device_requests(service);
     let lacks = |there: &Vec<String>| requests.iter().find_map(|request| request.choose(there).err());
     let reasons: Option<Vec<String>> = subject.facts.devices.iter().map(lacks).collect();
-    if let Some(why) = reasons.and_then(|reasons| reasons.into_iter().next()) {
+    if let Some(reason) = reasons.and_then(|reasons| reasons.into_iter().next()) {
         let is_named = service.devices.iter().any(|device| DeviceRequest::is_name(&device.source));
         let key = match () {
             () if !service.gpus.is_empty() => "gpus",
             () if is_named => "devices",
             () => "deploy.resources.reservations.devices",
         };
-        notes.refuse(subject.path(key), why);
+        notes.refuse(subject.path(key), reason);
     }
     if !service.mac_address.is_empty() && service.network_mode.is_some() {
         notes.ignore(subject.path("mac_address"), "with a network_mode, it is the network's to choose");
@@ -133,7 +133,7 @@ fn device_requests(service: &Service) -> Vec<DeviceRequest> {
     able.chain(named.map(|device| DeviceRequest::named(&device.source))).collect()
 }
 
-fn resources(subject: &Subject<'_>) -> Resources {
+fn resources(subject: &ServiceContext<'_>) -> Resources {
     let service = subject.service;
     let device = |device: &crate::model::Device| DeviceMapping {
         path_on_host: device.source.clone(),

@@ -1,6 +1,6 @@
 //! What a service's containers see of the outside: volumes, folders, memory, images.
 
-use super::{DIGITS, LABEL_PROJECT, Notes, Subject, labels, literal};
+use super::{DIGEST_SUFFIX_LEN, Diagnostics, LABEL_PROJECT, ServiceContext, labels, literal};
 use crate::model::{DeployMode, Mount, MountKind, Recursive, Service};
 use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const LABEL_VOLUME: &str = "com.docker.compose.volume";
 
 /// All mounts of a service. `wished` are the paths that its image wants to keep.
-pub fn mounts(subject: &Subject<'_>, wished: &[String], notes: &mut Notes) -> Vec<Wanted> {
+pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagnostics) -> Vec<Wanted> {
     let given = subject.service.volumes.iter().enumerate().filter(|(_, mount)| !is_api_socket(mount));
     let mut mounts: Vec<Wanted> = given.map(|(index, mount)| one(subject, index, mount, notes)).collect();
     let memory = subject.service.tmpfs.iter().map(|memory| memory.target.trim_end_matches('/'));
@@ -42,7 +42,7 @@ pub fn api_sockets(service: &Service) -> Vec<String> {
     mounted.chain(usual).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-fn one(subject: &Subject<'_>, index: usize, mount: &Mount, notes: &mut Notes) -> Wanted {
+fn one(subject: &ServiceContext<'_>, index: usize, mount: &Mount, notes: &mut Diagnostics) -> Wanted {
     let path = subject.path(&format!("volumes[{index}]"));
     let mut wanted = Wanted {
         r#type: mount.kind.as_str().to_owned(),
@@ -78,7 +78,13 @@ fn one(subject: &Subject<'_>, index: usize, mount: &Mount, notes: &mut Notes) ->
     wanted
 }
 
-fn volume(subject: &Subject<'_>, mount: &Mount, path: &str, wanted: &mut Wanted, notes: &mut Notes) {
+fn volume(
+    subject: &ServiceContext<'_>,
+    mount: &Mount,
+    path: &str,
+    wanted: &mut Wanted,
+    notes: &mut Diagnostics,
+) {
     let options = mount.volume.clone().unwrap_or_default();
     let volume = subject.project.volumes.get(&mount.source).cloned().unwrap_or_default();
     // A driver may know the same volume on all nodes.
@@ -121,15 +127,17 @@ fn literals(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
 pub fn is_nameless_volume(project: &str, service: &str, volume: &str) -> bool {
     let rest = volume.strip_prefix(project).and_then(|rest| rest.strip_prefix('_'));
     let rest = rest.and_then(|rest| rest.strip_prefix(service)).and_then(|rest| rest.strip_prefix('_'));
-    let is_digest = |text: &str| text.len() == DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_digest =
+        |text: &str| text.len() == DIGEST_SUFFIX_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_slot = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     rest.and_then(|rest| rest.split_once('_')).is_some_and(|(hash, slot)| is_digest(hash) && is_slot(slot))
 }
 
 /// A volume without a name. `docker compose` hands it from a container to the next one. So here each slot has one with
 /// a made-up name.
-fn nameless(subject: &Subject<'_>, target: &str) -> Wanted {
-    let hash: String = Digest::of(target.as_bytes()).hex().chars().take(DIGITS).collect();
+fn nameless(subject: &ServiceContext<'_>, target: &str) -> Wanted {
+    let hash: String =
+        Digest::from_content(target.as_bytes()).hex().chars().take(DIGEST_SUFFIX_LEN).collect();
     let name = format!("{}_{}_{hash}", subject.project.name, subject.key);
     let marks = [(LABEL_PROJECT, subject.project.name.as_str()), ("com.docker.volume.anonymous", "")];
     Wanted {
@@ -141,7 +149,13 @@ fn nameless(subject: &Subject<'_>, target: &str) -> Wanted {
     }
 }
 
-fn bind(subject: &Subject<'_>, mount: &Mount, path: &str, wanted: &mut Wanted, notes: &mut Notes) {
+fn bind(
+    subject: &ServiceContext<'_>,
+    mount: &Mount,
+    path: &str,
+    wanted: &mut Wanted,
+    notes: &mut Diagnostics,
+) {
     let options = mount.bind.clone().unwrap_or_default();
     if subject.facts.has_other_nodes {
         check_other_nodes(subject, mount, path, notes);
@@ -160,12 +174,12 @@ fn bind(subject: &Subject<'_>, mount: &Mount, path: &str, wanted: &mut Wanted, n
 }
 
 /// Folders of the system. Who mounts one of them, or something below it, means that of the container's node.
-const SYSTEM: [&str; 12] = [
+const SYSTEM_DIRS: [&str; 12] = [
     "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/log",
     "/var/run",
 ];
 /// Other things that each node has. What is below them may be anybody's.
-const USUAL: [&str; 16] = [
+const STANDARD_PATHS: [&str; 16] = [
     "",
     "/etc",
     "/etc/group",
@@ -184,24 +198,23 @@ const USUAL: [&str; 16] = [
     "/var/lib",
 ];
 
-fn is_below(path: &str, folder: &str) -> bool {
-    path.strip_prefix(folder.trim_end_matches('/'))
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+fn is_below(path: &str, dir: &str) -> bool {
+    path.strip_prefix(dir.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Says what other nodes may lack. It is refused where a container would get an empty folder without a word.
-fn check_other_nodes(subject: &Subject<'_>, mount: &Mount, path: &str, notes: &mut Notes) {
-    const PIN: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
+fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, notes: &mut Diagnostics) {
+    const PIN_HINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
     let source = &crate::path::clean(&mount.source);
-    let is_own = is_below(source, &subject.project.folder);
+    let is_own = is_below(source, &subject.project.dir);
     if let Some(node) = pinned_to(subject) {
         if is_own && !subject.facts.this_node.iter().any(|name| name.eq_ignore_ascii_case(node)) {
             notes.ignore(path, format!("{source} is on this machine, but the service runs on {node}: copy it there, or use configs for files"));
         }
         return;
     }
-    let is_usual =
-        USUAL.contains(&source.trim_end_matches('/')) || SYSTEM.iter().any(|folder| is_below(source, folder));
+    let is_usual = STANDARD_PATHS.contains(&source.trim_end_matches('/'))
+        || SYSTEM_DIRS.iter().any(|dir| is_below(source, dir));
     if is_usual && !is_own {
         return;
     }
@@ -213,21 +226,21 @@ fn check_other_nodes(subject: &Subject<'_>, mount: &Mount, path: &str, notes: &m
     });
     let is_made = mount.bind.clone().unwrap_or_default().create_host_path.is_on();
     if !is_made {
-        notes.ignore(path, format!("each node needs {source}. On one that lacks it, the container does not start: make it on all nodes, or {PIN}"));
+        notes.ignore(path, format!("each node needs {source}. On one that lacks it, the container does not start: make it on all nodes, or {PIN_HINT}"));
     } else if has_chosen && !is_own {
         notes.ignore(path, format!("each node that runs the service needs {source}. On one that lacks it, it becomes an empty folder: make it there"));
     } else {
-        let why = if is_own {
+        let reason = if is_own {
             "is on this machine, but the service may run on others"
         } else {
             "may be missing on other nodes, where it would become an empty folder"
         };
-        notes.refuse(path, format!("{source} {why}: use configs for files, or {PIN}. If all nodes have it, say so with the long form and bind.create_host_path: false"));
+        notes.refuse(path, format!("{source} {reason}: use configs for files, or {PIN_HINT}. If all nodes have it, say so with the long form and bind.create_host_path: false"));
     }
 }
 
 /// The host name or the id of the only node on which the service runs.
-fn pinned_to<'a>(subject: &Subject<'a>) -> Option<&'a str> {
+fn pinned_to<'a>(subject: &ServiceContext<'a>) -> Option<&'a str> {
     let mut constraints = subject.service.deploy.iter().flat_map(|deploy| &deploy.placement.constraints);
     constraints.find_map(|constraint| {
         let (key, value) = constraint.split_once("==")?;
@@ -236,6 +249,6 @@ fn pinned_to<'a>(subject: &Subject<'a>) -> Option<&'a str> {
 }
 
 /// Whether the service runs on one particular node.
-pub fn is_pinned(subject: &Subject<'_>) -> bool {
+pub fn is_pinned(subject: &ServiceContext<'_>) -> bool {
     pinned_to(subject).is_some()
 }

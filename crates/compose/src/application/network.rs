@@ -1,7 +1,7 @@
 //! How a service is connected: networks, names and published ports.
 
 use super::mounts::is_pinned;
-use super::{Notes, OPTION_LINK_LOCAL, OPTION_MAC, Subject, has_network};
+use super::{Diagnostics, OPTION_LINK_LOCAL, OPTION_MAC, ServiceContext, has_network};
 use crate::model::{Attachment, DeployMode, EndpointMode, NetworkMode, Port, PortMode, Protocol};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 
 /// The networks of a service. The first one that leads outside gives it the default route.
-pub fn attachments(subject: &Subject<'_>, notes: &mut Notes) -> Vec<NetworkAttachmentConfig> {
+pub fn attachments(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<NetworkAttachmentConfig> {
     let target = |name: &str| NetworkAttachmentConfig { target: name.to_owned(), ..Default::default() };
     match &subject.service.network_mode {
         Some(NetworkMode::Host) => return vec![target("host")],
@@ -34,11 +34,11 @@ pub fn attachments(subject: &Subject<'_>, notes: &mut Notes) -> Vec<NetworkAttac
 }
 
 fn one(
-    subject: &Subject<'_>,
+    subject: &ServiceContext<'_>,
     key: &str,
     attachment: Attachment,
     first: Option<&String>,
-    notes: &mut Notes,
+    notes: &mut Diagnostics,
 ) -> Option<NetworkAttachmentConfig> {
     let path = |name: &str| subject.path(&format!("networks.{key}.{name}"));
     let network = subject.project.networks.get(key)?;
@@ -75,7 +75,7 @@ fn one(
     if network.external && network.name == "host" {
         return Some(NetworkAttachmentConfig { target: network.name.clone(), ..Default::default() });
     }
-    let place = if is_of_node { NetworkAttachmentConfig::OF_NODE } else { "" };
+    let place = if is_of_node { NetworkAttachmentConfig::NODE_LOCAL_PREFIX } else { "" };
     Some(NetworkAttachmentConfig {
         target: format!("{place}{}", network.name),
         aliases,
@@ -85,7 +85,7 @@ fn one(
 }
 
 /// Whether the service has more than one container.
-fn has_several(subject: &Subject<'_>) -> bool {
+fn has_several(subject: &ServiceContext<'_>) -> bool {
     let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.mode);
     let is_everywhere = matches!(mode, Some(DeployMode::Global | DeployMode::GlobalJob));
     subject.service.replicas() > 1 || is_everywhere && subject.facts.has_other_nodes
@@ -93,13 +93,13 @@ fn has_several(subject: &Subject<'_>) -> bool {
 
 /// The options for the MAC address and the link-local addresses of a container. `first` is the key of its first network.
 fn link_options(
-    subject: &Subject<'_>,
+    subject: &ServiceContext<'_>,
     key: &str,
     attachment: &Attachment,
     first: Option<&String>,
-    notes: &mut Notes,
+    notes: &mut Diagnostics,
 ) -> BTreeMap<String, String> {
-    const OTHERS: &str = "use driver macvlan, or an external network of the node";
+    const DRIVER_HINT: &str = "use driver macvlan, or an external network of the node";
     let mut options = BTreeMap::new();
     let Some(network) = subject.project.networks.get(key) else { return options };
     let spans_nodes = match network.driver.as_str() {
@@ -116,8 +116,10 @@ fn link_options(
     };
     match () {
         () if mac.is_empty() => {}
-        () if spans_nodes => notes
-            .ignore(path, format!("in a network that spans nodes, it follows from the IP address: {OTHERS}")),
+        () if spans_nodes => notes.ignore(
+            path,
+            format!("in a network that spans nodes, it follows from the IP address: {DRIVER_HINT}"),
+        ),
         () if !is_mac(mac) => notes.refuse(path, format!("{mac:?} is no MAC address of one interface")),
         () if has_several(subject) => notes.refuse(path, several),
         () => drop(options.insert(OPTION_MAC.to_owned(), mac.clone())),
@@ -131,7 +133,7 @@ fn link_options(
             if spans_nodes && subject.facts.has_other_nodes {
                 notes.ignore(
                     path,
-                    format!("only containers on the same node reach these addresses: {OTHERS}"),
+                    format!("only containers on the same node reach these addresses: {DRIVER_HINT}"),
                 );
             }
             options.insert(OPTION_LINK_LOCAL.to_owned(), local.join(","));
@@ -162,14 +164,14 @@ pub fn has_link_address(networks: &[NetworkAttachmentConfig]) -> bool {
 }
 
 /// The names that `links` of other services give this one. Everybody in the network may use them.
-fn linked_names<'a>(subject: &'a Subject<'_>, network: &'a str) -> impl Iterator<Item = String> + 'a {
+fn linked_names<'a>(subject: &'a ServiceContext<'_>, network: &'a str) -> impl Iterator<Item = String> + 'a {
     let others = subject.project.everyone().filter(move |other| other.networks.contains_key(network));
     let links = others.flat_map(|other| &other.links).filter(|link| link.target == subject.key);
     links.filter_map(|link| link.alias.clone())
 }
 
 /// The published ports, and what the name of the service leads to.
-pub fn endpoint(subject: &Subject<'_>, notes: &mut Notes) -> EndpointSpec {
+pub fn endpoint(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> EndpointSpec {
     let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.endpoint_mode);
     let mode = mode.map(|mode| match mode {
         EndpointMode::Vip => Resolves::VirtualIp,
@@ -196,15 +198,20 @@ pub fn endpoint(subject: &Subject<'_>, notes: &mut Notes) -> EndpointSpec {
     let mode = mode.filter(|mode| {
         let is_possible = *mode != Resolves::RoundRobin || !is_meshed;
         if !is_possible {
-            let why = "its published ports need a virtual address, so its name leads there, too";
-            notes.ignore(subject.path("deploy.endpoint_mode"), why);
+            let reason = "its published ports need a virtual address, so its name leads there, too";
+            notes.ignore(subject.path("deploy.endpoint_mode"), reason);
         }
         is_possible
     });
     EndpointSpec { mode, ports }
 }
 
-fn published(subject: &Subject<'_>, index: usize, port: &Port, notes: &mut Notes) -> Option<PortConfig> {
+fn published(
+    subject: &ServiceContext<'_>,
+    index: usize,
+    port: &Port,
+    notes: &mut Diagnostics,
+) -> Option<PortConfig> {
     // Bridges have an option for the address of ports that name none.
     let networks = subject.service.networks.keys().filter_map(|key| subject.project.networks.get(key));
     let usual = networks.filter_map(|network| network.driver_opts.get(HOST_BINDING)).next();

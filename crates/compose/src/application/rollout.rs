@@ -2,7 +2,7 @@
 
 use super::container::nanos;
 use super::network::has_link_address;
-use super::{Notes, Subject, front};
+use super::{Diagnostics, ServiceContext, http_ingress};
 use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
     RestartCondition as Condition, RestartPolicy, Update,
@@ -17,20 +17,20 @@ use gantry_model::service::{
 use std::time::Duration;
 
 /// The time before a container starts again. `docker compose` begins with a tenth of a second, and doubles it.
-const DELAY: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a new container is watched until the next one is replaced. One with a check is healthy before that.
 const MONITOR: Duration = Duration::from_secs(2);
 const MONITOR_HEALTHY: Duration = Duration::from_millis(500);
 
 /// Completes a specification.
-pub fn apply(subject: &Subject<'_>, spec: &mut ServiceSpec, notes: &mut Notes) {
+pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let deploy = subject.service.deploy.clone().unwrap_or_default();
-    spec.labels.extend(front::labels(subject, notes));
+    spec.labels.extend(http_ingress::labels(subject, notes));
     spec.labels.extend(deploy.labels.clone());
-    front::name_leaders(subject, &mut spec.labels);
+    http_ingress::name_leaders(subject, &mut spec.labels);
     spec.mode = mode(subject, &deploy, notes);
-    front::check(subject, spec, notes);
+    http_ingress::check(subject, spec, notes);
     if !spec.mode.is_job() {
         let is_alone = !may_overlap(subject)
             || has_link_address(&spec.task_template.networks)
@@ -53,7 +53,7 @@ pub fn apply(subject: &Subject<'_>, spec: &mut ServiceSpec, notes: &mut Notes) {
         .map(|logging| LogDriver { name: logging.driver.clone(), options: logging.options.clone() });
 }
 
-fn mode(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> ServiceMode {
+fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) -> ServiceMode {
     let count = subject.service.replicas();
     let replicas = u64::try_from(count).unwrap_or_else(|_| {
         notes.refuse(subject.path("scale"), format!("{count} is no number of containers"));
@@ -71,7 +71,7 @@ fn mode(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> ServiceMod
 
 /// Whether two containers of the service may run at the same time. Two databases must not write to one folder, and a
 /// port of one host, a fixed address or a reserved GPU has one owner.
-fn may_overlap(subject: &Subject<'_>) -> bool {
+fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     let service = subject.service;
     let writes = service
         .volumes
@@ -91,7 +91,7 @@ fn may_overlap(subject: &Subject<'_>) -> bool {
 
 /// Without an order, the new container starts first wherever two may run at once. Without an action, the old version
 /// comes back when the new one fails.
-fn update(subject: &Subject<'_>, given: Option<&Update>, order: UpdateOrder) -> UpdateConfig {
+fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrder) -> UpdateConfig {
     let given = given.cloned().unwrap_or_default();
     let order = match given.order {
         Some(Order::StopFirst) => UpdateOrder::StopFirst,
@@ -117,7 +117,7 @@ fn update(subject: &Subject<'_>, given: Option<&Update>, order: UpdateOrder) -> 
 }
 
 /// `deploy.restart_policy` goes before `restart`. Without both, a container starts again after a failure.
-fn restart(subject: &Subject<'_>, given: Option<&RestartPolicy>) -> TaskRestartPolicy {
+fn restart(subject: &ServiceContext<'_>, given: Option<&RestartPolicy>) -> TaskRestartPolicy {
     let (condition, attempts) = match (given.and_then(|policy| policy.condition), subject.service.restart) {
         (Some(Condition::Any | Condition::Always | Condition::UnlessStopped), _) => {
             (RestartCondition::Any, None)
@@ -134,7 +134,7 @@ fn restart(subject: &Subject<'_>, given: Option<&RestartPolicy>) -> TaskRestartP
     let given = given.cloned().unwrap_or_default();
     TaskRestartPolicy {
         condition: Some(condition),
-        delay: Some(nanos(given.delay.unwrap_or(DELAY))),
+        delay: Some(nanos(given.delay.unwrap_or(RESTART_DELAY))),
         max_attempts: given.max_attempts.or(attempts),
         window: given.window.map(nanos),
     }
@@ -160,12 +160,13 @@ fn amounts(resource: &Resource) -> TaskResources {
 }
 
 /// `deploy.resources` goes before the keys of single containers.
-fn resources(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> ResourceRequirements {
+fn resources(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) -> ResourceRequirements {
     let reserved = deploy.resources.reservations.as_ref();
     let wished = reserved.map(amounts).unwrap_or_default().generic_resources;
     if let Some(absent) = wished.iter().find(|one| !subject.facts.resource_kinds.contains(one.kind())) {
-        let why = format!("no node offers {:?}. See `gantry daemon --node-generic-resource`", absent.kind());
-        notes.refuse(subject.path("deploy.resources.reservations.generic_resources"), why);
+        let reason =
+            format!("no node offers {:?}. See `gantry daemon --node-generic-resource`", absent.kind());
+        notes.refuse(subject.path("deploy.resources.reservations.generic_resources"), reason);
     }
     let service = subject.service;
     let mut limits = deploy.resources.limits.as_ref().map(amounts).unwrap_or_default();
@@ -187,7 +188,7 @@ fn resources(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> Resou
     ResourceRequirements { limits: some(limits), reservations: some(reservations) }
 }
 
-fn placement(subject: &Subject<'_>, deploy: &Deploy) -> Placement {
+fn placement(subject: &ServiceContext<'_>, deploy: &Deploy) -> Placement {
     let spread = |preference: &crate::model::Preference| PlacementPreference {
         spread: Some(SpreadOver { spread_descriptor: preference.spread.clone() }),
     };

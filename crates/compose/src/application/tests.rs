@@ -2,7 +2,7 @@
 
 use super::{Application, Facts, HostFile, Image, application, data_name, service_name};
 use crate::schema::SERVICE_KEYS;
-use crate::{Host, Request, Unreadable, Variables, load};
+use crate::{Host, ReadError, Request, Variables, load};
 use gantry_model::service::{PublishMode, RestartCondition, UpdateOrder};
 use std::collections::BTreeSet;
 
@@ -116,11 +116,11 @@ const KEYS: &[(&str, &str, Verdict)] = &[
 struct Memory(String);
 
 impl Host for Memory {
-    fn read(&self, path: &str) -> Result<Vec<u8>, Unreadable> {
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
         match path {
             "/shop/compose.yaml" => Ok(self.0.clone().into_bytes()),
             "/shop/vars.env" | "/shop/labels" => Ok(b"FROM=file\n".to_vec()),
-            _ => Err(Unreadable::Missing),
+            _ => Err(ReadError::Missing),
         }
     }
 
@@ -136,7 +136,7 @@ fn made(web: &str, facts: &Facts) -> Result<Application, String> {
         "services:\n  web: {{{image}{web}}}\n  other: {{image: other}}\n\
          volumes: {{vol: {{}}}}\nconfigs: {{c: {{content: x}}}}\nsecrets: {{s: {{file: /secret}}}}\nmodels: {{m: {{model: x}}}}\n"
     );
-    let request = Request { folder: "/shop".to_owned(), ..Request::default() };
+    let request = Request { dir: "/shop".to_owned(), ..Request::default() };
     let project = load(&request, &Memory(text)).map_err(|error| error.to_string())?.project;
     application(&project, facts).map_err(|error| error.to_string())
 }
@@ -240,16 +240,16 @@ fn published_ports_keep_their_address() {
 #[test]
 fn what_other_nodes_lack_is_said_before() {
     let facts = Facts { has_other_nodes: true, ..facts() };
-    let why = made("volumes: ['./conf:/conf']", &facts).expect_err("a refusal");
+    let reason = made("volumes: ['./conf:/conf']", &facts).expect_err("a refusal");
     assert!(
-        why.contains("compose.yaml:2:31: services.web.volumes[0]: /shop/conf is on this machine"),
-        "{why}"
+        reason.contains("compose.yaml:2:31: services.web.volumes[0]: /shop/conf is on this machine"),
+        "{reason}"
     );
     let pinned = "deploy: {placement: {constraints: [node.hostname == one]}}, volumes: ['./conf:/conf']";
     assert!(made(pinned, &facts).is_ok());
     for outside in ["../shared", "/srv/data", "/usr/../srv", "/etc/shop"] {
-        let why = made(&format!("volumes: ['{outside}:/d']"), &facts).expect_err("a refusal");
-        assert!(why.contains("may be missing on other nodes"), "{why}");
+        let reason = made(&format!("volumes: ['{outside}:/d']"), &facts).expect_err("a refusal");
+        assert!(reason.contains("may be missing on other nodes"), "{reason}");
     }
     let everywhere =
         made("deploy: {mode: global}, volumes: ['/srv/data:/d']", &facts).expect("an application");
@@ -282,7 +282,7 @@ fn a_new_content_is_a_new_secret() {
 }
 
 #[test]
-fn a_folder_is_a_secret_for_each_file_and_may_hold_empty_ones() {
+fn a_directory_is_a_secret_for_each_file_and_may_hold_empty_ones() {
     let files = [("/secret/b/c", "x"), ("/secret/a", ""), ("/secret.old", "no")];
     let files = files.map(|(path, content)| (path.to_owned(), file(content.as_bytes())));
     let made =

@@ -2,13 +2,13 @@
 
 use crate::error::Fault;
 use crate::model::field::{Field, record, wrong};
-use crate::model::text::{Size, words};
+use crate::model::text::{Size, string_enum};
 use crate::output::{Format, Output};
 use crate::tree::Node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-words! {
+string_enum! {
     /// How many tasks there are.
     DeployMode {
         /// A number that users choose.
@@ -22,7 +22,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// What the name of a service leads to.
     EndpointMode {
         /// An address that distributes connections.
@@ -32,7 +32,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// What follows a failed update.
     FailureAction {
         /// The update stops.
@@ -44,7 +44,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// Which task comes first in an update.
     Order {
         /// The old one stops first.
@@ -54,7 +54,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// After which end a task starts again.
     RestartCondition {
         /// After any.

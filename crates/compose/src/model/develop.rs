@@ -1,10 +1,10 @@
 //! What happens to a running service when its sources change.
 
 use crate::model::field::record;
-use crate::model::program::Hook;
-use crate::model::text::words;
+use crate::model::process::Hook;
+use crate::model::text::string_enum;
 
-words! {
+string_enum! {
     /// What a change does.
     Action {
         /// Builds the image again.

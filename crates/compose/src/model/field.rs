@@ -38,7 +38,7 @@ pub fn get<T: Field + Default>(map: &Map, key: &str) -> Result<T, Fault> {
 pub struct Extensions(pub(crate) BTreeMap<String, Node>);
 
 impl Extensions {
-    pub(crate) fn of(map: &Map) -> Extensions {
+    pub(crate) fn from_map(map: &Map) -> Extensions {
         let entries =
             map.iter().filter(|(key, _)| key.starts_with("x-") && *key.as_ref() != *crate::resolve::SECRET);
         Extensions(entries.map(|(key, node)| (key.to_string(), node.clone())).collect())
@@ -80,7 +80,7 @@ macro_rules! record {
                 let map = node.map().ok_or_else(|| $crate::model::field::wrong(node, "a map"))?;
                 Ok(Self {
                     $($field: $crate::model::field::get(map, $key)?,)*
-                    extensions: $crate::model::field::Extensions::of(map),
+                    extensions: $crate::model::field::Extensions::from_map(map),
                 })
             }
 

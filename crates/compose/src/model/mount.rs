@@ -3,12 +3,12 @@
 use crate::error::Fault;
 use crate::model::field::Field;
 use crate::model::field::record;
-use crate::model::text::{Mode, Size, words};
+use crate::model::text::{Mode, Size, string_enum};
 use crate::output::{Format, Output};
 use crate::tree::Node;
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// What is mounted.
     MountKind {
         /// A volume; without a source, a new one.
@@ -26,7 +26,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// Whether mounts that appear later on one side appear on the other.
     Propagation {
         /// On neither side, for all mounts below.
@@ -44,7 +44,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// What happens to mounts below a folder of the host.
     Recursive {
         /// They are mounted, too; read-only as far as the kernel can.
@@ -58,7 +58,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// Who may use a folder under SELinux.
     SeLinux {
         /// All containers.
@@ -94,16 +94,16 @@ record! {
 
 /// A switch that is on unless the file turns it off. `docker compose config` shows it only if the file turns it on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Unless(Option<bool>);
+pub struct DefaultTrue(Option<bool>);
 
-impl Unless {
+impl DefaultTrue {
     /// Whether it is on.
     pub fn is_on(self) -> bool {
         self.0.unwrap_or(true)
     }
 }
 
-impl Field for Unless {
+impl Field for DefaultTrue {
     fn read(node: &Node) -> Result<Self, Fault> {
         bool::read(node).map(|value| Self(Some(value)))
     }
@@ -125,7 +125,7 @@ record! {
         /// How mounts propagate.
         propagation: Option<Propagation> = "propagation",
         /// Whether a missing folder is made.
-        create_host_path: Unless = "create_host_path",
+        create_host_path: DefaultTrue = "create_host_path",
         /// What happens to mounts below it.
         recursive: Option<Recursive> = "recursive",
     }

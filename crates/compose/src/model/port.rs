@@ -1,10 +1,10 @@
 //! A port that a service publishes.
 
 use crate::model::field::record;
-use crate::model::text::{Text, words};
+use crate::model::text::{Text, string_enum};
 use std::fmt;
 
-words! {
+string_enum! {
     /// Who answers at a published port of a cluster.
     PortMode {
         /// Every node.
@@ -14,7 +14,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// The protocol of a port.
     Protocol {
         /// TCP.

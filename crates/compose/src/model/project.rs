@@ -3,10 +3,10 @@
 use crate::dotenv::Variables;
 use crate::error::Fault;
 use crate::interpolate::switch;
+use crate::locations::Locations;
 use crate::model::field::{Extensions, Field, get};
 use crate::model::{Config, Model, MountKind, Network, Secret, Service, Volume};
 use crate::output::{Format, Output, json, yaml};
-use crate::places::Places;
 use crate::tree::{Map, Node};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,11 +34,11 @@ pub struct Project {
     /// The files that it was read from.
     pub files: Vec<String>,
     /// The folder from which its paths count.
-    pub folder: String,
+    pub dir: String,
     /// The variables with which its files were read.
     pub variables: Variables,
     /// Where its keys stand.
-    pub places: Places,
+    pub locations: Locations,
 }
 
 impl Project {
@@ -57,7 +57,7 @@ impl Project {
             secrets: get(map, "secrets")?,
             configs: get(map, "configs")?,
             models: get(map, "models")?,
-            extensions: Extensions::of(map),
+            extensions: Extensions::from_map(map),
             ..Project::default()
         })
     }
@@ -159,6 +159,10 @@ impl Project {
             deploy.replicas = None;
         }
         let text = json::compact(&service.show(Format::Json));
-        Some(gantry_model::digest::Digest::of(text.as_bytes()).to_string().split_off("sha256:".len()))
+        Some(
+            gantry_model::digest::Digest::from_content(text.as_bytes())
+                .to_string()
+                .split_off("sha256:".len()),
+        )
     }
 }

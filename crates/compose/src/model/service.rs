@@ -6,13 +6,13 @@ use crate::model::develop::Develop;
 use crate::model::field::{Unprinted, record};
 use crate::model::limits::{Blkio, Device, Hosts, Ulimit};
 use crate::model::mount::Mount;
-use crate::model::place::{Link, Namespace, NetworkMode, Tmpfs, VolumesFrom};
 use crate::model::policy::{PullPolicy, Restart};
 use crate::model::port::Port;
-use crate::model::program::{Command, Healthcheck, Hook};
+use crate::model::process::{Command, Healthcheck, Hook};
 use crate::model::service_parts::{
     Attachment, Cgroup, CredentialSpec, Dependency, EnvFile, FileMount, Logging, ModelBinding, Provider,
 };
+use crate::model::sharing::{Link, Namespace, NetworkMode, Tmpfs, VolumesFrom};
 use crate::model::text::Size;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use crate::error::Fault;
 use crate::model::field::{Field, get, record, wrong};
-use crate::model::text::{Mode, words};
+use crate::model::text::{Mode, string_enum};
 use crate::output::{Format, Output};
 use crate::tree::Node;
 use std::collections::BTreeMap;
 
-words! {
+string_enum! {
     /// Whose control groups a container sees.
     Cgroup {
         /// Only its own.
@@ -17,7 +17,7 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// What a service waits for before it starts.
     Condition {
         /// The other's containers run.
@@ -31,7 +31,7 @@ words! {
 
 /// Whether a project works without something.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Need {
+pub enum Requirement {
     /// It does not.
     #[default]
     Required,
@@ -39,13 +39,13 @@ pub enum Need {
     Optional,
 }
 
-impl Field for Need {
+impl Field for Requirement {
     fn read(node: &Node) -> Result<Self, Fault> {
-        Ok(if bool::read(node)? { Need::Required } else { Need::Optional })
+        Ok(if bool::read(node)? { Requirement::Required } else { Requirement::Optional })
     }
 
     fn show(&self, _: Format) -> Output {
-        Output::Bool(*self == Need::Required)
+        Output::Bool(*self == Requirement::Required)
     }
 
     fn omits(&self, _: Format) -> bool {
@@ -61,7 +61,7 @@ record! {
         /// Whether it is restarted after the other is.
         restart: bool = "restart",
         /// Whether the other must exist.
-        required: Need = "required",
+        required: Requirement = "required",
     }
 }
 
@@ -71,7 +71,7 @@ pub struct EnvFile {
     /// The file's path.
     pub path: String,
     /// Whether it must exist.
-    pub required: Need,
+    pub required: Requirement,
     /// `raw`, or nothing for quotes and variables.
     pub format: String,
 }
@@ -85,7 +85,7 @@ impl Field for EnvFile {
     /// Only a file that may be missing needs the long form.
     fn show(&self, format: Format) -> Output {
         let path = Output::text(self.path.as_str());
-        if self.required == Need::Required {
+        if self.required == Requirement::Required {
             return path;
         }
         let mut entries = vec![("path".to_owned(), path), ("required".to_owned(), Output::Bool(false))];

@@ -34,7 +34,7 @@ impl<T: Text> Field for T {
 }
 
 /// Defines an enum of closed words. The first is the default.
-macro_rules! words {
+macro_rules! string_enum {
     ($(#[$meta:meta])* $name:ident {
         $(#[$first_doc:meta])* $first:ident = $first_word:literal
         $(, $(#[$doc:meta])* $variant:ident = $word:literal)* $(,)?
@@ -68,7 +68,7 @@ macro_rules! words {
         }
     };
 }
-pub(crate) use words;
+pub(crate) use string_enum;
 
 /// A size in bytes. `-1` means no limit, where there is one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,14 +1,14 @@
 //! The check of a tree against the schema. Of several errors it gives the one that stands first in the files.
 
 use super::resources::FILE;
-use super::shape::{BOOL, Keys, Kinds, NULL, NUMBER, STRING, Shape, WHOLE};
+use super::shape::{BOOL, INTEGER, Keys, Kinds, NULL, NUMBER, STRING, Shape};
 use crate::error::{Cause, Fault, Within};
 use crate::suggest::nearest;
 use crate::tree::{Map, Node, Value};
 use std::collections::HashSet;
 
 /// So many items are compared faster with each other than by a table.
-const FEW: usize = 16;
+const MAX_LINEAR_SCAN: usize = 16;
 
 /// Checks a whole file, or several that were merged.
 pub fn check(model: &Node) -> Result<(), Fault> {
@@ -17,9 +17,9 @@ pub fn check(model: &Node) -> Result<(), Fault> {
 
 /// Keeps the error with the first place.
 #[derive(Default)]
-struct First(Option<Fault>);
+struct FirstError(Option<Fault>);
 
-impl First {
+impl FirstError {
     fn add(&mut self, result: Result<(), Fault>) {
         if let Err(fault) = result
             && self.0.as_ref().is_none_or(|first| fault.at < first.at)
@@ -77,8 +77,8 @@ fn kind(value: &Value) -> u8 {
     match value {
         Value::Null => NULL,
         Value::Bool(_) => BOOL,
-        Value::Int(_) | Value::Large(_) => WHOLE,
-        Value::Float(value) if value.fract() == 0.0 => WHOLE | NUMBER,
+        Value::Int(_) | Value::Large(_) => INTEGER,
+        Value::Float(value) if value.fract() == 0.0 => INTEGER | NUMBER,
         Value::Float(_) => NUMBER,
         Value::Text(_) => STRING,
         Value::Time(_) | Value::List(_) | Value::Map(_) => 0,
@@ -106,7 +106,7 @@ fn describe(shape: &Shape, words: &mut Vec<&'static str>) {
             let whole = if kinds & NUMBER == 0 { "a whole number" } else { "" };
             for (kind, word) in [
                 (STRING, "text"),
-                (WHOLE, whole),
+                (INTEGER, whole),
                 (NUMBER, "a number"),
                 (BOOL, "a boolean"),
                 (NULL, "nothing"),
@@ -128,7 +128,7 @@ fn is_service(node: &Node) -> bool {
 }
 
 fn known(node: &Node, map: &Map, keys: &Keys) -> Result<(), Fault> {
-    let mut first = First::default();
+    let mut first = FirstError::default();
     for (key, value) in map {
         let found = keys.known.iter().find(|(known, _)| *known == key.as_ref());
         let extension = keys.extensible && key.starts_with("x-");
@@ -150,7 +150,7 @@ fn known(node: &Node, map: &Map, keys: &Keys) -> Result<(), Fault> {
 }
 
 fn each(map: &Map, inner: &Shape) -> Result<(), Fault> {
-    let mut first = First::default();
+    let mut first = FirstError::default();
     map.iter().for_each(|(key, value)| first.add(shape(value, inner).within(key)));
     first.result()
 }
@@ -158,18 +158,18 @@ fn each(map: &Map, inner: &Shape) -> Result<(), Fault> {
 fn names(map: &Map) -> Result<(), Fault> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let wrong = map.iter().find(|(name, _)| name.is_empty() || !name.chars().all(is_part));
-    let why = |name| Cause::form("a name of letters, digits, '.', '_' and '-'", name);
-    wrong.map_or(Ok(()), |(name, value)| Err(Fault::new(value.key, why(name))))
+    let reason = |name| Cause::form("a name of letters, digits, '.', '_' and '-'", name);
+    wrong.map_or(Ok(()), |(name, value)| Err(Fault::new(value.key, reason(name))))
 }
 
 fn items(list: &[Node], inner: &Shape) -> Result<(), Fault> {
-    let mut first = First::default();
+    let mut first = FirstError::default();
     list.iter().enumerate().for_each(|(index, item)| first.add(shape(item, inner).within(index)));
     first.result()
 }
 
 fn distinct(list: &[Node]) -> Result<(), Fault> {
-    let repeated = if list.len() <= FEW {
+    let repeated = if list.len() <= MAX_LINEAR_SCAN {
         (1..list.len()).find(|index| list[..*index].contains(&list[*index]))
     } else {
         let mut seen = HashSet::new();

@@ -2,8 +2,8 @@
 
 use super::service::SERVICE;
 use super::shape::{
-    AMOUNT, BOOL, COUNT, Keys, Kinds, NOTHING, OPTIONS, PAIRS, STRING, SWITCH, Shape, TEXT, TEXT_OR_SET,
-    TEXTS, WHOLE,
+    AMOUNT, BOOL, COUNT, INTEGER, Keys, Kinds, NOTHING, OPTIONS, PAIRS, STRING, SWITCH, Shape, TEXT,
+    TEXT_OR_SET, TEXTS,
 };
 
 pub const FILE: Shape = Shape::Keys(&Keys::new(&[
@@ -95,7 +95,7 @@ const MODEL: Shape = Shape::Keys(
     &Keys::new(&[
         ("name", TEXT),
         ("model", TEXT),
-        ("context_size", Shape::Scalar(Kinds(WHOLE))),
+        ("context_size", Shape::Scalar(Kinds(INTEGER))),
         ("runtime_flags", TEXTS),
     ])
     .require(&["model"]),

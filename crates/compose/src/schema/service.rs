@@ -4,8 +4,8 @@ use super::build::{BUILD, DEVELOP};
 use super::deploy::{DEPLOY, GPUS};
 use super::resources::{FILES, ULIMITS};
 use super::shape::{
-    AMOUNT, BOOL, COMMAND, COUNT, HOSTS, Keys, Kinds, NOTHING, NULL, NUMBER, ONLY_NUMBER, OPTIONS, PAIRS,
-    SET, STRICT_SWITCH, STRING, SWITCH, Shape, TEXT, TEXT_OR_LIST, TEXT_OR_SET, WHOLE,
+    AMOUNT, BOOL, COMMAND, COUNT, HOSTS, INTEGER, Keys, Kinds, NOTHING, NULL, NUMBER, ONLY_NUMBER, OPTIONS,
+    PAIRS, SET, STRICT_SWITCH, STRING, SWITCH, Shape, TEXT, TEXT_OR_LIST, TEXT_OR_SET,
 };
 
 pub const SERVICE: Shape = Shape::Keys(&SERVICE_KEYS);
@@ -111,7 +111,7 @@ fn is_container_name(text: &str) -> bool {
     text.as_bytes().windows(2).any(|pair| pair[0].is_ascii_alphanumeric() && is_next(pair[1]))
 }
 
-const ANYTHING: Shape = Shape::Scalar(Kinds(NULL | BOOL | WHOLE | NUMBER | STRING));
+const ANYTHING: Shape = Shape::Scalar(Kinds(NULL | BOOL | INTEGER | NUMBER | STRING));
 
 const BLKIO: Keys = Keys::closed(&[
     ("device_read_bps", Shape::List(&RATE)),
@@ -147,7 +147,7 @@ const ENV_FILE: Shape = Shape::Either(&[
 
 const EXTENDS: Keys = Keys::closed(&[("service", TEXT), ("file", TEXT)]).require(&["service"]);
 
-const PLAIN: Shape = Shape::Scalar(Kinds(BOOL | WHOLE | NUMBER | STRING));
+const PLAIN: Shape = Shape::Scalar(Kinds(BOOL | INTEGER | NUMBER | STRING));
 
 const PROVIDER: Keys =
     Keys::new(&[("type", TEXT), ("options", Shape::Map(&Shape::Either(&[PLAIN, Shape::List(&PLAIN)])))])
@@ -165,7 +165,7 @@ const HEALTHCHECK: Keys = Keys::new(&[
 
 const LOGGING: Keys = Keys::new(&[
     ("driver", TEXT),
-    ("options", Shape::Map(&Shape::Scalar(Kinds(NULL | WHOLE | NUMBER | STRING)))),
+    ("options", Shape::Map(&Shape::Scalar(Kinds(NULL | INTEGER | NUMBER | STRING)))),
 ]);
 
 const MODEL: Shape =

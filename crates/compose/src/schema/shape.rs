@@ -8,7 +8,7 @@ pub struct Kinds(pub u8);
 
 pub const NULL: u8 = 1;
 pub const BOOL: u8 = 2;
-pub const WHOLE: u8 = 4;
+pub const INTEGER: u8 = 4;
 pub const NUMBER: u8 = 8;
 pub const STRING: u8 = 16;
 
@@ -62,9 +62,9 @@ impl Keys {
 pub const TEXT: Shape = Shape::Scalar(Kinds(STRING));
 pub const SWITCH: Shape = Shape::Scalar(Kinds(BOOL | STRING));
 pub const STRICT_SWITCH: Shape = Shape::Scalar(Kinds(BOOL));
-pub const COUNT: Shape = Shape::Scalar(Kinds(WHOLE | STRING));
-pub const AMOUNT: Shape = Shape::Scalar(Kinds(WHOLE | NUMBER | STRING));
-pub const ONLY_NUMBER: Shape = Shape::Scalar(Kinds(WHOLE | NUMBER));
+pub const COUNT: Shape = Shape::Scalar(Kinds(INTEGER | STRING));
+pub const AMOUNT: Shape = Shape::Scalar(Kinds(INTEGER | NUMBER | STRING));
+pub const ONLY_NUMBER: Shape = Shape::Scalar(Kinds(INTEGER | NUMBER));
 pub const NOTHING: Shape = Shape::Scalar(Kinds(NULL));
 pub const TEXTS: Shape = Shape::List(&TEXT);
 pub const SET: Shape = Shape::Distinct(&TEXT);
@@ -72,7 +72,7 @@ pub const TEXT_OR_SET: Shape = Shape::Either(&[TEXT, SET]);
 pub const TEXT_OR_LIST: Shape = Shape::Either(&[TEXT, TEXTS]);
 /// `NAME=value` in a list, or a map.
 pub const PAIRS: Shape =
-    Shape::Either(&[Shape::Map(&Shape::Scalar(Kinds(NULL | BOOL | WHOLE | NUMBER | STRING))), SET]);
+    Shape::Either(&[Shape::Map(&Shape::Scalar(Kinds(NULL | BOOL | INTEGER | NUMBER | STRING))), SET]);
 pub const OPTIONS: Shape = Shape::Map(&AMOUNT);
 pub const COMMAND: Shape = Shape::Either(&[NOTHING, TEXT, TEXTS]);
 pub const HOSTS: Shape = Shape::Either(&[Shape::Map(&TEXT_OR_LIST), SET]);

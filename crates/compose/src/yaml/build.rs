@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Deeper nesting is refused. No key of Compose is deeper than ten levels; extensions may be.
-const DEEPEST: usize = 100;
+const MAX_DEPTH: usize = 100;
 
 /// One YAML document.
 #[derive(Debug, Default)]
@@ -76,20 +76,20 @@ struct Builder<'a> {
 
 /// What the tag of a node asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum TagAction {
     Nothing,
     Reset,
     Override,
     Typed(Tag),
 }
 
-fn wish(tag: Option<&Cow<'_, saphyr_parser::Tag>>) -> Wish {
-    let Some(tag) = tag else { return Wish::Nothing };
+fn tag_action(tag: Option<&Cow<'_, saphyr_parser::Tag>>) -> TagAction {
+    let Some(tag) = tag else { return TagAction::Nothing };
     match (tag.handle.as_str(), tag.suffix.as_str()) {
-        ("!", "reset") => Wish::Reset,
-        ("!", "override") => Wish::Override,
-        _ if tag.is_yaml_core_schema() => Tag::core(&tag.suffix).map_or(Wish::Nothing, Wish::Typed),
-        _ => Wish::Nothing,
+        ("!", "reset") => TagAction::Reset,
+        ("!", "override") => TagAction::Override,
+        _ if tag.is_yaml_core_schema() => Tag::core(&tag.suffix).map_or(TagAction::Nothing, TagAction::Typed),
+        _ => TagAction::Nothing,
     }
 }
 
@@ -117,7 +117,7 @@ impl<'a> Builder<'a> {
             Event::Alias(id) => return self.alias(*id, at),
             Event::Scalar(_, _, anchor, tag)
             | Event::SequenceStart(anchor, tag)
-            | Event::MappingStart(anchor, tag) => (*anchor, wish(tag.as_ref())),
+            | Event::MappingStart(anchor, tag) => (*anchor, tag_action(tag.as_ref())),
             _ => return Err(Fault::new(at, Cause::Syntax("a value is missing".to_owned()))),
         };
         let earlier = self.forgets.len();
@@ -125,12 +125,12 @@ impl<'a> Builder<'a> {
             Event::Scalar(text, style, ..) => scalar(&text, style, tag).map_err(|e| Fault::new(at, e))?,
             _ => self.inside(event, at)?,
         };
-        if matches!(tag, Wish::Reset | Wish::Override) {
+        if matches!(tag, TagAction::Reset | TagAction::Override) {
             // What is tagged further down does not matter: all of it is forgotten.
             self.forgets.truncate(earlier);
             self.forgets.push(self.path.clone());
         }
-        let node = (tag != Wish::Reset).then_some(Node { value, at, key: at });
+        let node = (tag != TagAction::Reset).then_some(Node { value, at, key: at });
         if anchor > 0 {
             let weight = node.as_ref().map_or(1, Node::weight);
             self.budget.spend(weight).map_err(|limit| Fault::new(at, limit))?;
@@ -151,7 +151,7 @@ impl<'a> Builder<'a> {
     }
 
     fn inside(&mut self, event: Event<'a>, at: Mark) -> Result<Value, Fault> {
-        if self.depth == DEEPEST {
+        if self.depth == MAX_DEPTH {
             return Err(Fault::new(at, Limit::Depth));
         }
         self.depth += 1;
@@ -226,9 +226,9 @@ impl<'a> Builder<'a> {
     }
 }
 
-fn scalar(text: &str, style: ScalarStyle, wish: Wish) -> Result<Value, Cause> {
+fn scalar(text: &str, style: ScalarStyle, wish: TagAction) -> Result<Value, Cause> {
     match wish {
-        Wish::Typed(tag) => scalar::tagged(text, tag),
+        TagAction::Typed(tag) => scalar::tagged(text, tag),
         _ if style == ScalarStyle::Plain => Ok(scalar::plain(text)),
         _ => Ok(Value::text(text)),
     }

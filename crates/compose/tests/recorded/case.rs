@@ -15,7 +15,9 @@
 //! the answer of Gantry, if it is an error or differs
 //! ```
 
-use gantry_compose::{Error, Host, Loaded, Project, Request, Unreadable, Unused, Variables, load, raw};
+use gantry_compose::{
+    Error, Host, LoadedProject, Project, ReadError, Request, UnusedResources, Variables, load, raw,
+};
 use std::collections::BTreeMap;
 
 /// The home of the user, in whose folder `project` the files of a case are.
@@ -69,15 +71,15 @@ pub fn parse(text: &str) -> Vec<Case> {
 
 /// The machine of a case.
 impl Host for Case {
-    fn read(&self, path: &str) -> Result<Vec<u8>, Unreadable> {
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
         let Some(name) = path.strip_prefix(&format!("{HOME}/project/")) else {
-            return Err(Unreadable::Missing);
+            return Err(ReadError::Missing);
         };
-        let folder = format!("{name}/");
+        let dir = format!("{name}/");
         match self.files().find(|(file, _)| file == name) {
             Some((_, text)) => Ok(text.clone().into_bytes()),
-            None if self.files().any(|(file, _)| file.starts_with(&folder)) => Err(Unreadable::Folder),
-            None => Err(Unreadable::Missing),
+            None if self.files().any(|(file, _)| file.starts_with(&dir)) => Err(ReadError::Dir),
+            None => Err(ReadError::Missing),
         }
     }
 
@@ -100,7 +102,7 @@ struct Question {
 fn question(case: &Case) -> Question {
     let mut question = Question::default();
     let request = &mut question.request;
-    request.folder = format!("{HOME}/project");
+    request.dir = format!("{HOME}/project");
     let mut arguments = case.arguments.iter().cloned();
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().unwrap_or_default();
@@ -110,8 +112,8 @@ fn question(case: &Case) -> Question {
             "-p" => request.name = Some(value()),
             "--profile" => request.profiles.push(value()),
             "--env-file" => request.env_files.push(value()),
-            "--project-directory" => request.project_folder = Some(value()),
-            "--all-resources" => request.unused = Unused::Keep,
+            "--project-directory" => request.project_dir = Some(value()),
+            "--all-resources" => request.unused = UnusedResources::Keep,
             "--format" => question.json = value() == "json",
             "--no-interpolate" => question.raw = true,
             "--no-normalize" => request.skip.normalization = true,
@@ -142,7 +144,7 @@ pub fn answer(case: &Case) -> Result<String, Error> {
         }
         return Ok(if question.json { raw.to_json() } else { raw.to_yaml() });
     }
-    let Loaded { project, .. } = load(&question.request, case)?;
+    let LoadedProject { project, .. } = load(&question.request, case)?;
     Ok(match question.list.as_deref() {
         Some(list) => lines(&project, list),
         None if question.hash.is_empty() => {

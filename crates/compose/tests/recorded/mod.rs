@@ -7,8 +7,8 @@ use crate::yaml;
 use case::{Case, answer, is_list, parse};
 
 fn cases() -> Vec<(String, Case)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases");
-    let entries = std::fs::read_dir(folder).unwrap();
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases");
+    let entries = std::fs::read_dir(dir).unwrap();
     let files = entries.map(|entry| entry.unwrap().path()).map(|path| {
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         (name, std::fs::read_to_string(path).unwrap())
@@ -36,7 +36,7 @@ fn is_same(case: &Case, expected: &str, found: &str) -> bool {
 }
 
 /// What is wrong with our answer, if anything.
-fn complaint(case: &Case) -> Option<String> {
+fn warning(case: &Case) -> Option<String> {
     let found = answer(case).map_err(|error| format!("refused: {error}\n"));
     let docker = case.section("docker").unwrap_or_default();
     let expected = case.section("gantry").filter(|text| !text.is_empty()).unwrap_or(docker);
@@ -51,12 +51,12 @@ fn complaint(case: &Case) -> Option<String> {
 #[test]
 fn projects_are_what_docker_compose_makes_of_them() {
     let cases = cases();
-    let complaints: Vec<String> = cases
+    let warnings: Vec<String> = cases
         .iter()
-        .filter_map(|(file, case)| Some(format!("=== {file}: {}\n{}", case.title, complaint(case)?)))
+        .filter_map(|(file, case)| Some(format!("=== {file}: {}\n{}", case.title, warning(case)?)))
         .collect();
-    let count = complaints.len();
-    assert!(complaints.is_empty(), "{}\n{count} of {} cases differ", complaints.join("\n"), cases.len());
+    let count = warnings.len();
+    assert!(warnings.is_empty(), "{}\n{count} of {} cases differ", warnings.join("\n"), cases.len());
 }
 
 #[test]

@@ -4,27 +4,27 @@ use super::rules::Rules;
 use super::{Alert, Severity};
 use crate::daemon::Daemon;
 use gantry_model::duration;
-use gantry_model::job::{Trouble, TroubleKind};
+use gantry_model::job::{JobProblem, JobProblemKind};
 use gantry_model::node::{Node, NodeState, Reachability};
 use gantry_model::service::{Service, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
-use gantry_planner::job::troubles;
+use gantry_planner::job::problems;
 use gantry_planner::status::is_up_to_date;
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Failures of tasks count for so many seconds.
-const MEMORY: i64 = 600;
+const FAILURE_WINDOW_SECS: i64 = 600;
 /// An update that was taken back is told for so many seconds.
-const TAKEN_BACK: i64 = 3600;
+const ROLLBACK_WINDOW_SECS: i64 = 3600;
 /// So many jobs are named. A cluster without room may have thousands that are late.
-const MOST_JOBS: usize = 100;
+const MAX_JOB_ALERTS: usize = 100;
 
 /// All alerts of the cluster; none on other nodes.
-pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
+pub fn evaluate(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     let nodes = daemon.cluster.known_nodes();
     let Some(state) = daemon.cluster.known_state() else { return Vec::new() };
     let now = Timestamp::now();
@@ -36,7 +36,7 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(jobs(&state, daemon.cluster.now()));
         alerts.extend(
-            state.standing_services().filter_map(|service| service_alert(&state, service, rules, now)),
+            state.persistent_services().filter_map(|service| service_alert(&state, service, rules, now)),
         );
     }
     alerts.retain(|alert| rules.has(&alert.rule));
@@ -51,12 +51,13 @@ pub fn failures(daemon: &Daemon, now: Timestamp) -> Vec<(String, usize)> {
         let tasks = state.tasks_of_service(&service.id);
         (service.spec.name.clone(), tasks.filter(|task| has_failed(task, now)).count())
     };
-    state.standing_services().map(count).collect()
+    state.persistent_services().map(count).collect()
 }
 
 fn has_failed(task: &Task, now: Timestamp) -> bool {
     let ended = task.status.timestamp.map_or(0, |time| time.timestamp().as_second());
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected) && now.as_second() - ended < MEMORY
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+        && now.as_second() - ended < FAILURE_WINDOW_SECS
 }
 
 fn name(node: &Node) -> &str {
@@ -73,7 +74,7 @@ fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert
         .map(|node| name(node))
         .collect();
     if !all.is_empty() && !all.iter().any(|node| status(node).leader) {
-        let (why, remedy) = match majority {
+        let (reason, remedy) = match majority {
             Some(majority) => (
                 format!("of {} at least {majority} must reach one another", all.len()),
                 "Start the other managers again. If they are lost for ever: `gantry swarm repair`",
@@ -86,9 +87,9 @@ fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert
                 "Look at etcd, and at what each manager says of it: `gantry swarm store inspect`",
             ),
         };
-        let why = why.trim_end_matches('.');
+        let reason = reason.trim_end_matches('.');
         let summary =
-            format!("The managers have no leader: {why}. Containers run on, but nothing can be changed.");
+            format!("The managers have no leader: {reason}. Containers run on, but nothing can be changed.");
         return vec![
             Alert::new("NoLeader", Severity::Critical, "managers").summary(summary).advice(remedy).after(10),
         ];
@@ -115,9 +116,9 @@ fn lost(node: &Node) -> Option<Alert> {
     if node.status.state != NodeState::Down {
         return None;
     }
-    let why =
+    let reason =
         if node.status.message.is_empty() { String::new() } else { format!(" ({})", node.status.message) };
-    let summary = format!("Node {} does not answer{why}.", name(node));
+    let summary = format!("Node {} does not answer{reason}.", name(node));
     let advice =
         "Its tasks are started elsewhere. Look at the machine and at its daemon: `systemctl status gantry`";
     Some(Alert::new("NodeDown", Severity::Critical, name(node)).summary(summary).advice(advice))
@@ -142,25 +143,27 @@ fn clock(node: &Node) -> Option<Alert> {
 }
 
 fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
-    let mut found = troubles(state, now);
+    let mut found = problems(state, now);
     found.sort_by_key(|(_, trouble)| trouble.kind);
-    let alert = |(name, Trouble { kind, detail }): (String, Trouble)| {
+    let alert = |(name, JobProblem { kind, detail }): (String, JobProblem)| {
         let (rule, severity, advice) = match kind {
-            TroubleKind::Failing => {
+            JobProblemKind::Failing => {
                 ("JobFails", Severity::Critical, "Its log may say more: `gantry job logs")
             }
-            TroubleKind::Stuck => (
+            JobProblemKind::Stuck => (
                 "JobStuck",
                 Severity::Warning,
                 "Its runs and settings may say why: `gantry job inspect --pretty",
             ),
-            TroubleKind::Late => ("JobLate", Severity::Warning, "See what it waits for: `gantry job history"),
+            JobProblemKind::Late => {
+                ("JobLate", Severity::Warning, "See what it waits for: `gantry job history")
+            }
         };
         Alert::new(rule, severity, &name)
             .summary(format!("Job {name} is {kind}: {detail}."))
             .advice(format!("{advice} {name}`"))
     };
-    found.into_iter().take(MOST_JOBS).map(alert).collect()
+    found.into_iter().take(MAX_JOB_ALERTS).map(alert).collect()
 }
 
 /// The worst that is wrong with a service.
@@ -188,7 +191,9 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
                 format!("Return to the version before, or update it again: `gantry service rollback {name}`");
             Some(Alert::new("UpdateFailed", Severity::Critical, name).summary(summary).advice(advice))
         }
-        UpdateState::RollbackCompleted if update.completed_at.is_some_and(|at| seconds(at) < TAKEN_BACK) => {
+        UpdateState::RollbackCompleted
+            if update.completed_at.is_some_and(|at| seconds(at) < ROLLBACK_WINDOW_SECS) =>
+        {
             let summary = format!("The last update of {name} failed, and the old version is back.{reason}");
             let advice = format!("See why the new one did not run: `gantry service ps --no-trunc {name}`");
             Some(Alert::new("UpdateTakenBack", Severity::Warning, name).summary(summary).advice(advice))
@@ -213,7 +218,7 @@ fn failing(
     Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice))
 }
 
-fn missing(service: &Service, tasks: &[&Arc<Task>], reason: &str, patience: u64) -> Option<Alert> {
+fn missing(service: &Service, tasks: &[&Arc<Task>], reason: &str, timeout: u64) -> Option<Alert> {
     let name = &service.spec.name;
     let replicas = service.replicas()?;
     let is_fine = |task: &&&Arc<Task>| match task.status.state {
@@ -229,7 +234,7 @@ fn missing(service: &Service, tasks: &[&Arc<Task>], reason: &str, patience: u64)
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };
     let summary = format!("Of {name} {running} of {replicas} containers run.{reason}");
     let advice = format!("See what the others wait for: `gantry service ps --no-trunc {name}`");
-    Some(Alert::new("TasksMissing", severity, name).summary(summary).advice(advice).after(patience))
+    Some(Alert::new("TasksMissing", severity, name).summary(summary).advice(advice).after(timeout))
 }
 
 /// What the newest task with an error says.

@@ -12,13 +12,13 @@ use rustls::pki_types::pem::PemObject;
 use std::path::Path;
 
 /// With less free space than this, in percent, hardly anything works.
-const NOTHING: u64 = 3;
+const CRITICAL_FREE_PERCENT: u64 = 3;
 /// All alerts of this node.
-pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
+pub fn evaluate(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     let limits = &rules.limits;
     let mut alerts: Vec<Alert> = disk(daemon, limits).into_iter().chain(filling(daemon)).collect();
     alerts.extend(certificates(daemon, limits));
-    alerts.extend(front(daemon));
+    alerts.extend(http_ingress(daemon));
     alerts.extend(refused(daemon));
     alerts.extend(job_trace(daemon));
     alerts.extend(faults(daemon));
@@ -29,7 +29,7 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
 
 /// Whoever looks for the cause of trouble has to know that it is meant.
 fn faults(daemon: &Daemon) -> impl Iterator<Item = Alert> {
-    daemon.injections.lasting().into_iter().map(|injection| {
+    daemon.injections.active().into_iter().map(|injection| {
         let (name, victim) = (injection.name, injection.victim.name);
         let summary = format!("{victim} has the fault {name} on purpose.");
         let advice = format!("It ends by itself. To end it now: `gantry fault stop {name}`");
@@ -44,18 +44,18 @@ fn job_trace(daemon: &Daemon) -> Option<Alert> {
 }
 
 fn filling(daemon: &Daemon) -> Option<Alert> {
-    let summary = format!("{} on {}.", crate::collection::warning(daemon)?, daemon.name);
+    let summary = format!("{} on {}.", crate::gc::warning(daemon)?, daemon.name);
     let advice = "See what stays, and why: `gantry system df`";
     Some(Alert::new("DiskFilling", Severity::Warning, &daemon.name).summary(summary).advice(advice))
 }
 
 fn disk(daemon: &Daemon, limits: &Limits) -> Option<Alert> {
-    let disk = Disk::of(&daemon.settings.data_root)?;
+    let disk = Disk::for_path(&daemon.settings.data_root)?;
     let free = disk.free_percent();
     if free >= limits.disk_full {
         return None;
     }
-    let severity = if free < NOTHING { Severity::Critical } else { Severity::Warning };
+    let severity = if free < CRITICAL_FREE_PERCENT { Severity::Critical } else { Severity::Warning };
     let gigabytes = disk.free / 1_000_000_000;
     let summary = format!(
         "The disk with {} on {} is nearly full: {gigabytes} GB are left, {free} %.",
@@ -72,7 +72,7 @@ fn certificates(daemon: &Daemon, limits: &Limits) -> Vec<Alert> {
     let files = [
         ("the API", settings.tls.as_ref().map(|files| &files.cert)),
         ("the registry", settings.own_registry.tls_cert.as_ref()),
-        ("the panel", settings.panel.tls_cert.as_ref()),
+        ("the panel", settings.dashboard.tls_cert.as_ref()),
     ];
     let told = files.into_iter().filter_map(|(of, path)| Some((of, path?)));
     told.filter_map(|(of, path)| certificate(of, path, &daemon.name, limits.certificate_expires)).collect()
@@ -98,21 +98,21 @@ fn certificate(of: &str, path: &Path, node: &str, most: i64) -> Option<Alert> {
 }
 
 /// Services have host names, but the router can't listen for them.
-fn front(daemon: &Daemon) -> Option<Alert> {
-    let why = daemon.front.trouble();
-    if why.is_empty() {
+fn http_ingress(daemon: &Daemon) -> Option<Alert> {
+    let reason = daemon.http_ingress.problems();
+    if reason.is_empty() {
         return None;
     }
     let summary =
-        format!("Services can't be reached by their host names on {}: {}.", daemon.name, why.join("; "));
+        format!("Services can't be reached by their host names on {}: {}.", daemon.name, reason.join("; "));
     let advice = "`ss -ltnp` names the program that has the port. End it, or give the router another address (--front-listen, --front-tls-listen)";
     Some(Alert::new("FrontDoorClosed", Severity::Critical, &daemon.name).summary(summary).advice(advice))
 }
 
 /// The ACME server gives no certificate for these hosts. The leading manager asks it.
 fn refused(daemon: &Daemon) -> impl Iterator<Item = Alert> {
-    daemon.certificates.all().into_iter().map(|(host, why)| {
-        let summary = format!("There is no new certificate for {host}: {why}.");
+    daemon.certificates.all().into_iter().map(|(host, reason)| {
+        let summary = format!("There is no new certificate for {host}: {reason}.");
         let advice = format!("{host} must lead to a node of this cluster, and ports 80 or 443 must be open. It is tried again later");
         Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
     })

@@ -36,10 +36,10 @@ const BUILT_IN: [&str; 22] = [
     "FaultInjected",
     "FrontDoorClosed",
     "CertificateRefused",
-    REFUSED,
+    INVALID_RULES_ALERT,
 ];
 /// The rule about the file itself.
-const REFUSED: &str = "RulesRefused";
+const INVALID_RULES_ALERT: &str = "RulesRefused";
 
 /// All rules.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -85,18 +85,18 @@ impl Default for Limits {
 
 /// A rule of the user's: a figure is above a limit for some time.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(try_from = "Written")]
+#[serde(try_from = "RawRule")]
 pub struct Rule {
     /// Its name.
     pub name: String,
     /// What is looked at.
-    pub figure: Figure,
+    pub figure: Metric,
     /// Whose figure.
-    pub about: About,
+    pub about: MetricScope,
     /// More than this is too much.
     pub above: Limit,
     /// For how long.
-    pub patience: Duration,
+    pub pending_for: Duration,
     /// How bad it is.
     pub severity: Severity,
 }
@@ -104,7 +104,7 @@ pub struct Rule {
 /// Figures that have limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Figure {
+pub enum Metric {
     /// Percent of one processor.
     Cpu,
     /// Bytes in use.
@@ -127,7 +127,7 @@ pub enum Figure {
 
 /// Whose figure a rule looks at.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum About {
+pub enum MetricScope {
     /// Nodes with such a name.
     Node(Glob),
     /// Containers with such a name.
@@ -160,16 +160,16 @@ impl Limit {
 /// A rule as users write it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawRule {
     name: String,
-    figure: Figure,
+    figure: Metric,
     above: Number,
     node: Option<String>,
     container: Option<String>,
     service: Option<String>,
     label: Option<String>,
     #[serde(rename = "for")]
-    patience: Option<String>,
+    pending_for: Option<String>,
     severity: Option<Severity>,
 }
 
@@ -181,11 +181,11 @@ enum Number {
     Text(String),
 }
 
-impl TryFrom<Written> for Rule {
+impl TryFrom<RawRule> for Rule {
     type Error = String;
 
-    fn try_from(rule: Written) -> Result<Rule, String> {
-        let Written { name, figure, .. } = rule;
+    fn try_from(rule: RawRule) -> Result<Rule, String> {
+        let RawRule { name, figure, .. } = rule;
         let wrong = |what: String| format!("rule {name:?}: {what}");
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
             return Err(wrong("its name may have letters, digits and _ only".to_owned()));
@@ -195,17 +195,17 @@ impl TryFrom<Written> for Rule {
         }
         let glob = |text: String| Glob::parse(&text).map_err(|error| wrong(error.to_string()));
         let about = match (rule.node, rule.container, rule.service, rule.label) {
-            (Some(name), None, None, None) => About::Node(glob(name)?),
-            (None, Some(name), None, None) => About::Container(glob(name)?),
-            (None, None, Some(name), None) => About::Service(glob(name)?),
+            (Some(name), None, None, None) => MetricScope::Node(glob(name)?),
+            (None, Some(name), None, None) => MetricScope::Container(glob(name)?),
+            (None, None, Some(name), None) => MetricScope::Service(glob(name)?),
             (None, None, None, Some(label)) => match label.split_once('=') {
-                Some((key, value)) => About::Label(key.to_owned(), Some(value.to_owned())),
-                None => About::Label(label, None),
+                Some((key, value)) => MetricScope::Label(key.to_owned(), Some(value.to_owned())),
+                None => MetricScope::Label(label, None),
             },
             _ => return Err(wrong("give one of node, container, service and label".to_owned())),
         };
-        let is_node = matches!(about, About::Node(_));
-        if figure == Figure::Disk && !is_node || figure == Figure::Restarts && is_node {
+        let is_node = matches!(about, MetricScope::Node(_));
+        if figure == Metric::Disk && !is_node || figure == Metric::Restarts && is_node {
             return Err(wrong(format!("{figure:?} is no figure of these").to_lowercase()));
         }
         let text = match rule.above {
@@ -213,10 +213,10 @@ impl TryFrom<Written> for Rule {
             Number::Text(text) => text,
         };
         let limit = match (text.strip_suffix('%').map(|number| number.trim_end().parse()), figure) {
-            (Some(Ok(share)), Figure::Memory | Figure::Disk) => Some(Limit::Share(share)),
-            (Some(Ok(amount)), Figure::Cpu) => Some(Limit::Amount(amount)),
+            (Some(Ok(share)), Metric::Memory | Metric::Disk) => Some(Limit::Share(share)),
+            (Some(Ok(amount)), Metric::Cpu) => Some(Limit::Amount(amount)),
             (Some(_), _) => None,
-            (None, Figure::Cpu | Figure::Processes | Figure::Restarts) => {
+            (None, Metric::Cpu | Metric::Processes | Metric::Restarts) => {
                 text.parse().ok().map(Limit::Amount)
             }
             (None, _) => size::parse(&text).ok().map(|bytes| Limit::Amount(number(bytes))),
@@ -224,13 +224,13 @@ impl TryFrom<Written> for Rule {
         let above = limit.ok_or_else(|| {
             wrong(format!("{text:?} is no limit of {}", format!("{figure:?}").to_lowercase()))
         })?;
-        let patience = rule.patience.as_deref().map_or(Ok(Duration::from_secs(60)), duration::parse);
-        let patience = patience.map_err(|error| wrong(error.to_string()))?;
+        let timeout = rule.pending_for.as_deref().map_or(Ok(Duration::from_secs(60)), duration::parse);
+        let timeout = timeout.map_err(|error| wrong(error.to_string()))?;
         Ok(Rule {
             figure,
             about,
             above,
-            patience,
+            pending_for: timeout,
             severity: rule.severity.unwrap_or(Severity::Warning),
             name,
         })
@@ -284,12 +284,12 @@ pub fn read(path: &Path) -> Result<Rules, RulesError> {
 
 /// The rules that are in force.
 #[derive(Debug, Default)]
-pub struct Current {
+pub struct ActiveRules {
     /// The last good ones.
     pub rules: Rules,
 }
 
-impl Current {
+impl ActiveRules {
     /// Takes what the file has now. Returns an alert if that can't be used.
     pub fn refresh(&mut self, path: Option<&Path>, node: &str) -> Option<Alert> {
         match read(path?) {
@@ -301,7 +301,7 @@ impl Current {
                 let summary =
                     format!("{node} goes on with the last good rules of alerts: {}.", chain(&error));
                 let advice = "Correct the file. It is read again by itself.";
-                Some(Alert::new(REFUSED, Severity::Warning, node).summary(summary).advice(advice))
+                Some(Alert::new(INVALID_RULES_ALERT, Severity::Warning, node).summary(summary).advice(advice))
             }
         }
     }
@@ -327,8 +327,8 @@ mod tests {
         assert!(!rules.has("ContainerUnhealthy") && rules.has("DiskFull"));
         assert_eq!(rules.limits, Limits { disk_full: 20, ..Limits::default() });
         let [busy, large, tight] = rules.own.as_slice() else { panic!("{rules:?}") };
-        assert_eq!((busy.above, busy.patience), (Limit::Amount(80.0), Duration::from_secs(300)));
-        assert_eq!(large.about, About::Label("tier".into(), Some("db".into())));
+        assert_eq!((busy.above, busy.pending_for), (Limit::Amount(80.0), Duration::from_secs(300)));
+        assert_eq!(large.about, MetricScope::Label("tier".into(), Some("db".into())));
         assert_eq!((large.above, large.severity), (Limit::Amount(2_147_483_648.0), Severity::Critical));
         assert!(tight.above.is_passed(91.0, 100.0) && !tight.above.is_passed(89.0, 100.0));
     }
@@ -361,9 +361,9 @@ mod tests {
 
     #[test]
     fn a_broken_file_leaves_the_last_good_rules() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("rules.json");
-        let mut current = Current::default();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("rules.json");
+        let mut current = ActiveRules::default();
         assert_eq!(current.refresh(None, "node1"), None);
         std::fs::write(&path, r#"{"limits": {"TaskFails": 9}}"#).unwrap();
         assert_eq!(current.refresh(Some(&path), "node1"), None);

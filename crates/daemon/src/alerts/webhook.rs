@@ -12,17 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a message is sent until it is given up.
-const TRIES: u32 = 5;
+const MAX_ATTEMPTS: u32 = 5;
 /// The pause after the first try. Each later one is twice as long.
-const PAUSE: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Sends what has begun and what has ended to each address, without waiting.
-pub fn tell(daemon: &Daemon, begun: Vec<Alert>, ended: Vec<Alert>, now: Timestamp) {
+pub fn notify(daemon: &Daemon, begun: Vec<Alert>, ended: Vec<Alert>, now: Timestamp) {
     let hooks = &daemon.settings.alert_webhooks;
     if hooks.is_empty() {
         return;
     }
-    let speaks = speaks(daemon);
+    let speaks = reports_cluster_alerts(daemon);
     for (mut alerts, status) in [(begun, "firing"), (ended, "resolved")] {
         alerts.retain(|alert| speaks || !alert.is_of_cluster);
         if alerts.is_empty() {
@@ -36,7 +36,7 @@ pub fn tell(daemon: &Daemon, begun: Vec<Alert>, ended: Vec<Alert>, now: Timestam
 }
 
 /// Every manager sees the cluster, and the leader tells. Without a leader each of them does.
-fn speaks(daemon: &Daemon) -> bool {
+fn reports_cluster_alerts(daemon: &Daemon) -> bool {
     let nodes = daemon.cluster.known_nodes();
     let leads =
         |node: &&gantry_model::node::Node| node.manager_status.as_ref().is_some_and(|status| status.leader);
@@ -45,9 +45,9 @@ fn speaks(daemon: &Daemon) -> bool {
 }
 
 async fn send(hook: String, message: Bytes, registries: Arc<gantry_images::Registries>) {
-    let mut pause = PAUSE;
-    for left in (0..TRIES).rev() {
-        match client::tell(&hook, message.clone(), &registries).await {
+    let mut pause = INITIAL_BACKOFF;
+    for left in (0..MAX_ATTEMPTS).rev() {
+        match client::post_json(&hook, message.clone(), &registries).await {
             Ok(()) => return,
             Err(error) if left == 0 => {
                 tracing::warn!(error = chain(&error), "tell a web hook about alerts");

@@ -1,11 +1,11 @@
 //! `--provenance` and `--sbom`: which statements about an image a client wants.
 
 use gantry_builder::error::Cause;
-use gantry_builder::{Attestations, Detail, Result};
+use gantry_builder::{Attestations, ProvenanceMode, Result};
 use gantry_buildkit::Options;
 
 /// What the clients of `POST /build` want: they can't say.
-pub(super) fn unsaid() -> Attestations {
+pub(super) fn defaults() -> Attestations {
     Attestations { is_default: true, ..Attestations::default() }
 }
 
@@ -31,7 +31,7 @@ pub(super) fn wanted(options: &Options) -> Result<Attestations> {
     }
     Ok(Attestations {
         provenance: provenance
-            .map(|(mode, _)| if mode == Some("max") { Detail::Most } else { Detail::Least }),
+            .map(|(mode, _)| if mode == Some("max") { ProvenanceMode::Max } else { ProvenanceMode::Min }),
         builder: provenance.and_then(|(_, builder)| builder).unwrap_or_default().to_owned(),
         packages: asked("sbom").is_some(),
         // The client asks by itself if its user said nothing, and marks that so.

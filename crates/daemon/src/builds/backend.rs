@@ -1,23 +1,23 @@
 //! The backend of BuildKit's protocol: each call is passed to the builder.
 
 use super::client::{Client, Logins};
+use super::dockerfile::platforms;
 use super::export::Export;
 use super::history::History;
-use super::recipe::platforms;
-use super::running::Running;
-use super::{Node, cache, check, ignored, steps};
+use super::running_build::RunningBuild;
+use super::{BuildEnv, cache, check, ignored, step_spans};
+use crate::auth::Principal;
+use crate::auth::admission::build::{AdmittedBuild, decide};
 use crate::daemon::Daemon;
-use crate::rights::Actor;
-use crate::rights::admission::build::{Pass, decide};
-use crate::telemetry::span::Place;
-use gantry_builder::Journal;
+use crate::telemetry::span::SpanContext;
+use gantry_builder::ProgressWriter;
 use gantry_builder::files::contexts::Context;
 use gantry_buildkit::{
-    Answer, Build, Change, Exported, Failure, Image, Options, Prune, Query, Record, Request, Source, Subject,
-    Target, Usage, Worker,
+    Build, Change, Exported, Failure, Image, Options, Prune, Query, Record, Request, SolveOutput,
+    SolveTarget, Source, Target, Usage, Worker,
 };
 use gantry_model::build::Event;
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::{Arc, OnceLock};
@@ -25,22 +25,22 @@ use std::sync::{Arc, OnceLock};
 /// This node's builder, for one connection of a client.
 pub struct Backend {
     daemon: Arc<Daemon>,
-    actor: Actor,
+    principal: Principal,
     history: History,
     logins: OnceLock<Logins>,
 }
 
 /// Whether a build was admitted.
-type Admitted = Result<Arc<Pass>, Failure>;
+type AdmissionResult = Result<Arc<AdmittedBuild>, Failure>;
 
-fn admitted(build: &Build) -> Option<&Admitted> {
-    build.note().get()?.downcast_ref()
+fn admitted(build: &Build) -> Option<&AdmissionResult> {
+    build.backend_state().get()?.downcast_ref()
 }
 
 impl Backend {
     /// `history` is that of the actor's tenant.
-    pub(super) fn new(daemon: Arc<Daemon>, actor: Actor, history: History) -> Backend {
-        Backend { daemon, actor, history, logins: OnceLock::new() }
+    pub(super) fn new(daemon: Arc<Daemon>, principal: Principal, history: History) -> Backend {
+        Backend { daemon, principal, history, logins: OnceLock::new() }
     }
 
     /// Takes the credentials that have come with the request. They count before those of a session.
@@ -49,31 +49,36 @@ impl Backend {
     }
 
     /// Admits a build when it first wants something done. Clients begin others only to ask what the builder can do.
-    fn pass(&self, build: &Build, options: &Options) -> Admitted {
-        build.note().get_or_init(|| {
-            let names = build.order().exporters.iter().flat_map(|exporter| match &exporter.target {
+    fn pass(&self, build: &Build, options: &Options) -> AdmissionResult {
+        build.backend_state().get_or_init(|| {
+            let names = build.request().exporters.iter().flat_map(|exporter| match &exporter.target {
                 Target::Images { names, .. } => names.clone(),
                 _ => Vec::new(),
             });
-            let pass = Pass::begin(&self.daemon, &self.actor, &names.collect::<Vec<_>>(), &options.labels);
-            Arc::<Admitted>::new(pass.map_err(|refusal| Failure::new(refusal.message)))
+            let pass = AdmittedBuild::begin(
+                &self.daemon,
+                &self.principal,
+                &names.collect::<Vec<_>>(),
+                &options.labels,
+            );
+            Arc::<AdmissionResult>::new(pass.map_err(|refusal| Failure::new(refusal.message)))
         });
         admitted(build).cloned().unwrap_or_else(|| Err(Failure::canceled()))
     }
 
     /// Reads the Dockerfile, and begins its steps or answers the question about it.
-    async fn answer(&self, build: &Build, request: Request<Output>) -> Result<Answer<Output>, Failure> {
+    async fn answer(&self, build: &Build, request: Request<Output>) -> Result<SolveOutput<Output>, Failure> {
         let (node, pass) = (&self.daemon.node, self.pass(build, &request.options)?);
-        let journal = journal(build);
-        ignored::tell(build.order(), &request.options, &journal);
-        ignored::tell_of_statements(build.order(), &request.options, &journal);
+        let journal = progress_reporter(build);
+        ignored::warn(build.request(), &request.options, &journal);
+        ignored::warn_about_attestations(build.request(), &request.options, &journal);
         let others = request.inputs.into_iter().map(|(id, image)| Ok((id, image.output.image()?.0.clone())));
         let others = others.collect::<Result<BTreeMap<_, _>, Failure>>()?;
         let logins = self.logins.get().cloned().unwrap_or_default();
         let client = Client::new(build.clone(), request.options, others, logins, node.clone(), pass);
-        if let Subject::Source(source) = &request.subject {
+        if let SolveTarget::Source(source) = &request.subject {
             let output = Output::fetch(node, source, &client, &journal).await?;
-            return Ok(Answer::Images(vec![Image {
+            return Ok(SolveOutput::Images(vec![Image {
                 platform: None,
                 config: Vec::new(),
                 base_config: None,
@@ -87,40 +92,45 @@ impl Backend {
         let mut images = Vec::new();
         let failed = |error| recipe.failure(&error);
         for platform in platforms(options) {
-            let request = recipe.request(options, build.order(), &platform).map_err(failed)?;
+            let request = recipe.request(options, build.request(), &platform).map_err(failed)?;
             if let Some(question) = options.question {
                 let examined = node.builder.examine(request, inputs, journal);
-                return check::answer(question, &recipe, examined).await.map(Answer::Report).map_err(failed);
+                return check::answer(question, &recipe, examined)
+                    .await
+                    .map(SolveOutput::Report)
+                    .map_err(failed);
             }
             let prepared = node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
             let prepared = prepared.map_err(failed)?;
-            let config = serde_json::to_vec(&prepared.config()).map_err(|error| Failure::of(&error))?;
-            let output = Output::Image(Running::start(prepared, Arc::clone(&recipe)), Arc::clone(&client));
+            let config =
+                serde_json::to_vec(&prepared.config()).map_err(|error| Failure::from_error(&error))?;
+            let output =
+                Output::Image(RunningBuild::start(prepared, Arc::clone(&recipe)), Arc::clone(&client));
             images.push(Image { platform: Some(platform), config, base_config: None, output });
         }
-        Ok(Answer::Images(images))
+        Ok(SolveOutput::Images(images))
     }
 
     /// The cache has the steps of all tenants.
-    fn demand_cache(&self, verb: Verb) -> Result<(), Failure> {
-        let demand = |actor: &Actor| {
-            actor.demand(&Act::on_all(verb, Kind::System))?;
-            if verb == Verb::Delete && !actor.policy.entries().is_empty() {
-                actor.visit.is_about(verb.as_str(), Kind::System.as_str(), "");
+    fn require_cache_access(&self, verb: Verb) -> Result<(), Failure> {
+        let demand = |principal: &Principal| {
+            principal.require(&Operation::on_all(verb, Kind::System))?;
+            if verb == Verb::Delete && !principal.policy.entries().is_empty() {
+                principal.audit_event.is_about(verb.as_str(), Kind::System.as_str(), "");
                 // Somebody must be able to make room on a full disk.
-                drop(actor.visit.begin());
-                actor.visit.end(http::StatusCode::OK);
+                drop(principal.audit_event.begin());
+                principal.audit_event.end(http::StatusCode::OK);
             }
             Ok(())
         };
-        decide(&self.daemon, &self.actor, demand).map_err(|refusal| Failure::new(refusal.message))
+        decide(&self.daemon, &self.principal, demand).map_err(|refusal| Failure::new(refusal.message))
     }
 }
 
 /// What a solve gives.
 pub enum Output {
     /// An image for one platform.
-    Image(Running, Arc<Client>),
+    Image(RunningBuild, Arc<Client>),
     /// The files of a repository or an archive.
     Files(Arc<Context>),
     /// A download, with the name that the client gave it.
@@ -128,7 +138,7 @@ pub enum Output {
 }
 
 impl Output {
-    fn image(&self) -> Result<(&Running, &Arc<Client>), Failure> {
+    fn image(&self) -> Result<(&RunningBuild, &Arc<Client>), Failure> {
         match self {
             Output::Image(running, client) => Ok((running, client)),
             _ => Err(Failure::unsupported("files behind a URL are no image: a Dockerfile makes one of them")),
@@ -136,10 +146,10 @@ impl Output {
     }
 
     async fn fetch(
-        node: &Node,
+        node: &BuildEnv,
         source: &Source,
         client: &Client,
-        journal: &Journal,
+        journal: &ProgressWriter,
     ) -> Result<Output, Failure> {
         let fetched = match source {
             Source::Context(url) => {
@@ -155,10 +165,10 @@ impl Output {
     }
 }
 
-fn journal(build: &Build) -> Journal {
+fn progress_reporter(build: &Build) -> ProgressWriter {
     let progress = build.progress().clone();
     // Such clients talk to the builder on a connection that belongs to no request.
-    steps::journal(Some(Place::about(build.id())), move |event| progress.send(event))
+    step_spans::progress_reporter(Some(SpanContext::about(build.id())), move |event| progress.send(event))
 }
 
 impl gantry_buildkit::Backend for Backend {
@@ -173,7 +183,7 @@ impl gantry_buildkit::Backend for Backend {
         }
     }
 
-    async fn solve(&self, build: &Build, request: Request<Output>) -> Result<Answer<Output>, Failure> {
+    async fn solve(&self, build: &Build, request: Request<Output>) -> Result<SolveOutput<Output>, Failure> {
         // The server of a context or of a base image may never answer.
         let answer = build.stopped().run_until_cancelled(self.answer(build, request)).await;
         answer.unwrap_or_else(|| Err(Failure::canceled()))
@@ -188,9 +198,9 @@ impl gantry_buildkit::Backend for Backend {
 
     async fn open_file(&self, image: &Image<Output>, path: &str) -> Result<File, Failure> {
         match &image.output {
-            Output::Files(context) => context.tree().open(path).map_err(|error| Failure::of(&error)),
+            Output::Files(context) => context.tree().open(path).map_err(|error| Failure::from_error(&error)),
             Output::File(name, file) if name == path.trim_start_matches('/') => {
-                file.try_clone().map_err(|error| Failure::of(&error))
+                file.try_clone().map_err(|error| Failure::from_error(&error))
             }
             Output::File(..) => Err(Failure::new(format!("{path:?}: not found"))),
             Output::Image(..) => Err(Failure::unsupported("reading files of a built image is not supported")),
@@ -205,18 +215,18 @@ impl gantry_buildkit::Backend for Backend {
         for image in &images {
             built.push(image.output.image()?.0.image(build).await?);
         }
-        Export { node: &self.daemon.node, build, pass: &pass, client, journal: journal(build) }
+        Export { node: &self.daemon.node, build, pass: &pass, client, journal: progress_reporter(build) }
             .run(&built)
             .await
     }
 
     async fn usage(&self, filters: &[String]) -> Result<Vec<Usage>, Failure> {
-        self.demand_cache(Verb::Read)?;
+        self.require_cache_access(Verb::Read)?;
         cache::usage(&self.daemon.node.builder, filters).await
     }
 
     async fn prune(&self, prune: Prune) -> Result<Vec<Usage>, Failure> {
-        self.demand_cache(Verb::Delete)?;
+        self.require_cache_access(Verb::Delete)?;
         cache::prune(&self.daemon.node.builder, prune).await
     }
 
@@ -239,6 +249,6 @@ impl gantry_buildkit::Backend for Backend {
     }
 
     async fn replay(&self, build: &str) -> Option<Vec<Event>> {
-        self.history.news(build).await
+        self.history.events(build).await
     }
 }

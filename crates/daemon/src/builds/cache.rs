@@ -1,26 +1,26 @@
 //! The build cache, as `docker buildx du`, `docker builder prune` and `docker system df` see it.
 
-use gantry_builder::{Builder, Kept, KeptKind, Removal, Room};
+use gantry_builder::{Builder, CacheRecord, CacheRecordKind, PruneRequest, StorageLimits};
 use gantry_buildkit::{Failure, Prune, Usage};
 use jiff::Timestamp;
 
 /// The word that clients know for a kind of part.
-pub fn word(kind: KeptKind) -> &'static str {
+pub fn word(kind: CacheRecordKind) -> &'static str {
     match kind {
-        KeptKind::Step => "regular",
-        KeptKind::CacheMount => "exec.cachemount",
-        KeptKind::Context => "source.local",
+        CacheRecordKind::Step => "regular",
+        CacheRecordKind::CacheMount => "exec.cachemount",
+        CacheRecordKind::Context => "source.local",
     }
 }
 
-fn usage_of(part: Kept) -> Usage {
+fn usage_of(part: CacheRecord) -> Usage {
     Usage {
         id: part.id,
         parents: part.parents,
         kind: word(part.kind).to_owned(),
         description: part.description,
         size: part.size,
-        mutable: part.kind == KeptKind::CacheMount,
+        mutable: part.kind == CacheRecordKind::CacheMount,
         in_use: part.is_busy,
         shared: part.is_shared,
         uses: part.uses,
@@ -61,7 +61,7 @@ impl Filter {
     }
 
     /// Whether a part is meant.
-    pub fn has(&self, part: &Kept) -> bool {
+    pub fn has(&self, part: &CacheRecord) -> bool {
         self.0.is_empty() || self.0.iter().any(|all| all.iter().all(|condition| condition.holds(part)))
     }
 }
@@ -81,14 +81,14 @@ impl Condition {
             "private" => Field::Private,
             "mutable" => Field::Mutable,
             other => {
-                const KNOWN: &str = "id, type, description, inuse, shared, private or mutable";
-                return Err(format!("filter of the build cache: {other:?} is not {KNOWN}"));
+                const FILTER_FIELDS: &str = "id, type, description, inuse, shared, private or mutable";
+                return Err(format!("filter of the build cache: {other:?} is not {FILTER_FIELDS}"));
             }
         };
         Ok(Condition { field, is_wanted, is_part, value: value.trim_matches('"').to_owned() })
     }
 
-    fn holds(&self, part: &Kept) -> bool {
+    fn holds(&self, part: &CacheRecord) -> bool {
         let flag = |value: bool| value.to_string();
         let actual = match self.field {
             Field::Id => part.id.clone(),
@@ -97,7 +97,7 @@ impl Condition {
             Field::Busy => flag(part.is_busy),
             Field::Shared => flag(part.is_shared),
             Field::Private => flag(!part.is_shared),
-            Field::Mutable => flag(part.kind == KeptKind::CacheMount),
+            Field::Mutable => flag(part.kind == CacheRecordKind::CacheMount),
         };
         let is_equal = if self.is_part { actual.contains(&self.value) } else { actual == self.value };
         is_equal == self.is_wanted
@@ -107,22 +107,22 @@ impl Condition {
 /// Parts of the cache that a client asks for.
 pub(super) async fn usage(builder: &Builder, filters: &[String]) -> Result<Vec<Usage>, Failure> {
     let filter = Filter::parse(filters).map_err(Failure::new)?;
-    let parts = builder.kept().await.map_err(|error| Failure::new(error.whole()))?;
+    let parts = builder.cache_records().await.map_err(|error| Failure::new(error.whole()))?;
     Ok(parts.into_iter().filter(|part| filter.has(part)).map(usage_of).collect())
 }
 
 /// Removes what a client asks for.
 pub(super) async fn prune(builder: &Builder, prune: Prune) -> Result<Vec<Usage>, Failure> {
     let filter = Filter::parse(&prune.filters).map_err(Failure::new)?;
-    let removal = Removal {
+    let removal = PruneRequest {
         unused_since: (!prune.keep.is_zero()).then(|| Timestamp::now() - prune.keep),
         with_shared: prune.all,
-        room: Room {
+        limits: StorageLimits {
             reserved: prune.reserved_space,
             max_used: prune.max_used_space,
             min_free: prune.min_free_space,
         },
-        ..Removal::default()
+        ..PruneRequest::default()
     };
     let removed = remove(builder, removal, &filter).await;
     Ok(removed.map_err(|error| Failure::new(error.whole()))?.into_iter().map(usage_of).collect())
@@ -131,26 +131,31 @@ pub(super) async fn prune(builder: &Builder, prune: Prune) -> Result<Vec<Usage>,
 /// Removes the parts of the cache that a filter has.
 pub async fn remove(
     builder: &Builder,
-    removal: Removal,
+    removal: PruneRequest,
     filter: &Filter,
-) -> gantry_builder::Result<Vec<Kept>> {
-    let meant: Vec<String> =
-        builder.kept().await?.into_iter().filter(|part| filter.has(part)).map(|part| part.id).collect();
+) -> gantry_builder::Result<Vec<CacheRecord>> {
+    let meant: Vec<String> = builder
+        .cache_records()
+        .await?
+        .into_iter()
+        .filter(|part| filter.has(part))
+        .map(|part| part.id)
+        .collect();
     if meant.is_empty() {
         // Without ids, the removal would mean all parts.
         return Ok(Vec::new());
     }
-    builder.remove_kept(Removal { ids: meant, ..removal }).await
+    builder.prune(PruneRequest { ids: meant, ..removal }).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn part(description: &str, kind: KeptKind) -> Kept {
+    fn part(description: &str, kind: CacheRecordKind) -> CacheRecord {
         let (created, used) = (Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH);
         let description = description.to_owned();
-        Kept {
+        CacheRecord {
             id: "abc".to_owned(),
             kind,
             description,
@@ -166,11 +171,12 @@ mod tests {
 
     #[test]
     fn filters_choose_parts() {
-        let has = |filters: &[&str], part: &Kept| {
+        let has = |filters: &[&str], part: &CacheRecord| {
             let filters: Vec<String> = filters.iter().map(|&text| text.to_owned()).collect();
             Filter::parse(&filters).unwrap().has(part)
         };
-        let (step, mount) = (part("RUN make", KeptKind::Step), part("/root/.cache", KeptKind::CacheMount));
+        let (step, mount) =
+            (part("RUN make", CacheRecordKind::Step), part("/root/.cache", CacheRecordKind::CacheMount));
         assert!(has(&[], &step));
         assert!(has(&["type==exec.cachemount"], &mount) && !has(&["type==exec.cachemount"], &step));
         assert!(has(&["type=regular,description~=make"], &step));

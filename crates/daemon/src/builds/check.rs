@@ -1,11 +1,11 @@
 //! Answers questions about a Dockerfile: `docker build --check` and `--call`. The documents are those of BuildKit's
 //! Dockerfile front end (`frontend/subrequests`), and clients print from their JSON.
 
-use super::recipe::Recipe;
+use super::dockerfile::DockerfileSource;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gantry_builder::{Examined, Result};
-use gantry_buildkit::options::Question;
+use gantry_builder::{Analysis, Result};
+use gantry_buildkit::options::Subrequest;
 use gantry_dockerfile::instruction::{Command, Instruction};
 use gantry_dockerfile::{Lines, MountKind, Operation, excerpt};
 use gantry_model::build::Report;
@@ -14,25 +14,25 @@ use std::fmt::Write;
 
 /// The answer to a question. `examined` reads base images, so it is awaited only if the answer depends on them.
 pub(super) async fn answer(
-    question: Question,
-    recipe: &Recipe,
-    examined: impl Future<Output = Result<Examined>>,
+    question: Subrequest,
+    recipe: &DockerfileSource,
+    examined: impl Future<Output = Result<Analysis>>,
 ) -> Result<Report> {
     let (document, text, status) = match question {
-        Question::Lint => lint(recipe, &examined.await?),
-        Question::Targets => targets(recipe),
-        Question::Outline => outline(recipe, &examined.await?),
-        Question::Questions => questions(),
+        Subrequest::Lint => lint(recipe, &examined.await?),
+        Subrequest::Targets => targets(recipe),
+        Subrequest::Outline => outline(recipe, &examined.await?),
+        Subrequest::Describe => questions(),
     };
     Ok(Report { json: document.to_string(), text, status })
 }
 
-fn place(lines: Lines) -> Value {
+fn location(lines: Lines) -> Value {
     let line = |line: u32| json!({ "line": line });
     json!({ "ranges": [{ "start": line(lines.first), "end": line(lines.last) }] })
 }
 
-fn lint(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
+fn lint(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
     let mut text = String::new();
     let mut warnings = Vec::new();
     for warning in &examined.warnings {
@@ -43,7 +43,7 @@ fn lint(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
             "description": warning.rule.description(),
             "url": warning.rule.url(),
             "detail": warning.message,
-            "location": place(warning.lines),
+            "location": location(warning.lines),
         }));
     }
     let status = u8::from(!warnings.is_empty());
@@ -52,7 +52,7 @@ fn lint(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
     (json!({ "warnings": warnings, "sources": [source] }), text, status)
 }
 
-fn targets(recipe: &Recipe) -> (Value, String, u8) {
+fn targets(recipe: &DockerfileSource) -> (Value, String, u8) {
     let mut text = String::new();
     let mut targets = Vec::new();
     for (index, stage) in recipe.file.stages.iter().enumerate() {
@@ -65,14 +65,14 @@ fn targets(recipe: &Recipe) -> (Value, String, u8) {
             "description": description,
             "base": stage.from.base,
             "platform": stage.from.platform.clone().unwrap_or_default(),
-            "location": place(stage.written.lines),
+            "location": location(stage.written.lines),
         }));
     }
     (json!({ "targets": targets, "sources": [STANDARD.encode(&recipe.text)] }), text, 0)
 }
 
 /// The arguments, secrets and caches that the target takes, with those of the stages that it needs.
-fn outline(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
+fn outline(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
     let stage = &recipe.file.stages[examined.target.index()];
     let (mut arguments, mut secrets, mut agents, mut caches) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -86,7 +86,7 @@ fn outline(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
         for step in &evaluated.steps {
             let Operation::Run(run) = &step.operation else { continue };
             for mount in &run.mounts {
-                let location = place(step.lines);
+                let location = location(step.lines);
                 match &mount.kind {
                     MountKind::Secret { id, required, .. } => {
                         secrets.push(json!({ "name": id, "required": required, "location": location }));
@@ -120,7 +120,7 @@ fn arguments_of(instruction: &Instruction) -> Vec<Value> {
             "name": name,
             "description": instruction.written.description_of(name).unwrap_or_default(),
             "value": value.clone().unwrap_or_default(),
-            "location": place(instruction.written.lines),
+            "location": location(instruction.written.lines),
         })
     };
     arguments.iter().map(argument).collect()

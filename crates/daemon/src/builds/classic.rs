@@ -2,28 +2,28 @@
 //! old clients use it.
 
 mod lines;
-mod order;
+mod params;
 
-use super::recipe::{DOCKERIGNORE, Recipe};
-use super::{Node, attest};
+use super::dockerfile::{DOCKERIGNORE, DockerfileSource};
+use super::{BuildEnv, attest};
+use crate::auth::Principal;
+use crate::auth::admission::build::AdmittedBuild;
 use crate::daemon::Daemon;
-use crate::http::progress::Reports;
+use crate::http::progress::ProgressSender;
 use crate::http::{ApiError, body};
-use crate::rights::Actor;
-use crate::rights::admission::build::Pass;
 use gantry_api::progress::{ErrorDetail, JsonMessage};
 use gantry_builder::error::Cause;
 use gantry_builder::files::contexts::Context;
-use gantry_builder::{Builder, Inputs, Journal, Permit, Result};
+use gantry_builder::{BuildPolicy, Builder, Inputs, ProgressWriter, Result};
 use gantry_buildkit::Options;
-use gantry_dockerfile::Demand;
+use gantry_dockerfile::RequiredPaths;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_engine::BoxFuture;
 use gantry_images::RegistryAuth;
 use gantry_model::platform::Platform;
 use http::StatusCode;
-use lines::Lines;
-pub use order::Order;
+use lines::LineWriter;
+pub use params::BuildParams;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::PathBuf;
@@ -31,22 +31,22 @@ use std::sync::Arc;
 use tokio::io::AsyncRead;
 
 /// What such a client has sent: everything at once.
-struct Sent {
+struct ClassicClient {
     context: Arc<Context>,
     logins: BTreeMap<String, RegistryAuth>,
-    pass: Arc<Pass>,
+    pass: Arc<AdmittedBuild>,
 }
 
-impl Inputs for Sent {
-    fn permit(&self) -> &dyn Permit {
+impl Inputs for ClassicClient {
+    fn policy(&self) -> &dyn BuildPolicy {
         &*self.pass
     }
 
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
-        _: Demand,
-        _: &'a Journal,
+        _: RequiredPaths,
+        _: &'a ProgressWriter,
     ) -> BoxFuture<'a, Result<Arc<Context>>> {
         Box::pin(async move {
             match name {
@@ -70,7 +70,7 @@ impl Inputs for Sent {
 }
 
 /// Where the context of a classic client comes from.
-pub enum Origin<R> {
+pub enum ContextSource<R> {
     /// An archive in the request.
     Archive(R),
     /// A URL: an archive, a Dockerfile or a git repository.
@@ -80,56 +80,57 @@ pub enum Origin<R> {
 /// Builds the image that was ordered. Reports come while steps run; the last ones name the image.
 pub async fn build(
     daemon: &Arc<Daemon>,
-    actor: &Actor,
-    order: Order,
-    origin: Origin<impl AsyncRead + Send + Unpin + 'static>,
-    reports: Reports,
+    principal: &Principal,
+    order: BuildParams,
+    origin: ContextSource<impl AsyncRead + Send + Unpin + 'static>,
+    reports: ProgressSender,
 ) -> Result<(), ApiError> {
     let options = Options::read(&order.options).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let pass = Pass::begin(daemon, actor, &order.names, &options.labels)?;
+    let pass = AdmittedBuild::begin(daemon, principal, &order.names, &options.labels)?;
     let outcome = run(&daemon.node, &pass, order, &options, origin, reports).await;
-    pass.end(matches!(outcome, Ok(Told::Image)));
+    pass.end(matches!(outcome, Ok(Outcome::Image)));
     outcome.map(drop)
 }
 
 /// What the last reports say.
-enum Told {
+enum Outcome {
     Image,
     Failure,
 }
 
 async fn run(
-    node: &Node,
-    pass: &Arc<Pass>,
-    order: Order,
+    node: &BuildEnv,
+    pass: &Arc<AdmittedBuild>,
+    order: BuildParams,
     options: &Options,
-    origin: Origin<impl AsyncRead + Send + Unpin + 'static>,
-    reports: Reports,
-) -> Result<Told, ApiError> {
-    let sent = |context| Sent { context, logins: order.logins.clone(), pass: Arc::clone(pass) };
-    let lines = Lines::new(reports.clone(), order.is_quiet);
+    origin: ContextSource<impl AsyncRead + Send + Unpin + 'static>,
+    reports: ProgressSender,
+) -> Result<Outcome, ApiError> {
+    let sent = |context| ClassicClient { context, logins: order.logins.clone(), pass: Arc::clone(pass) };
+    let lines = LineWriter::new(reports.clone(), order.is_quiet);
     let context = match origin {
-        Origin::Archive(archive) => {
+        ContextSource::Archive(archive) => {
             let (builder, reader) = (node.builder.clone(), body::blocking(archive));
             let unpacked = gantry_task::spawn_blocking(move || unpack(&builder, reader)).await;
             unpacked.map_err(|_| ApiError::internal("unpacking the context was interrupted"))?
         }
-        Origin::Remote(url) => {
+        ContextSource::Remote(url) => {
             let client = sent(Arc::new(Context::empty()));
-            node.builder.remote_context(&url, false, &client, &lines.journal()).await
+            node.builder.remote_context(&url, false, &client, &lines.progress_reporter()).await
         }
     };
     let bad = |error| answer(&error, StatusCode::BAD_REQUEST);
     let context = context.map_err(bad)?;
-    let recipe = Recipe::of(&context.tree(), &options.dockerfile).map_err(bad)?;
+    let recipe = DockerfileSource::from_context(&context.tree(), &options.dockerfile).map_err(bad)?;
     let recipe = recipe.ok_or_else(|| {
         ApiError::internal(format!("Cannot locate specified Dockerfile: {}", options.dockerfile))
     })?;
     let platform = options.platforms.first().cloned().unwrap_or_else(Platform::host);
-    let mut request = recipe.request(options, &gantry_buildkit::Order::default(), &platform).map_err(bad)?;
-    request.surroundings.network = order.network.clone().unwrap_or(request.surroundings.network);
+    let mut request =
+        recipe.request(options, &gantry_buildkit::BuildRequest::default(), &platform).map_err(bad)?;
+    request.run_options.network = order.network.clone().unwrap_or(request.run_options.network);
     let context = Arc::new(without_own_files(&context, &recipe));
-    let journal = lines.journal();
+    let journal = lines.progress_reporter();
     let inputs = Arc::new(sent(context));
     let built = match node.builder.prepare(request, inputs, journal).await {
         Ok(prepared) => prepared.run().await,
@@ -137,14 +138,14 @@ async fn run(
     };
     let built = match built {
         Ok(built) => Arc::new(built),
-        Err(error) => return failed(&error, &reports).map(|()| Told::Failure),
+        Err(error) => return failed(&error, &reports).map(|()| Outcome::Failure),
     };
     let stored = node
-        .put(pass, &[built], &order.names, &attest::unsaid())
+        .put(pass, &[built], &order.names, &attest::defaults())
         .await
         .map_err(|error| answer(&error, StatusCode::INTERNAL_SERVER_ERROR))?;
     lines.end(&stored.id, &order.names);
-    Ok(Told::Image)
+    Ok(Outcome::Image)
 }
 
 /// Unpacks a context that comes in a request. Blocks.
@@ -162,13 +163,13 @@ fn answer(error: &gantry_builder::Error, status: StatusCode) -> ApiError {
 }
 
 /// A context without the Dockerfile and `.dockerignore`, if that says so. Such clients leave everything else out themselves.
-fn without_own_files(context: &Context, recipe: &Recipe) -> Context {
+fn without_own_files(context: &Context, recipe: &DockerfileSource) -> Context {
     let own = [recipe.name.as_str(), DOCKERIGNORE].into_iter().filter(|name| recipe.ignored.matches(name));
     context.without(Patterns::new(own).unwrap_or_default())
 }
 
 /// An error as the clients of this endpoint know it.
-fn failed(error: &gantry_builder::Error, reports: &Reports) -> Result<(), ApiError> {
+fn failed(error: &gantry_builder::Error, reports: &ProgressSender) -> Result<(), ApiError> {
     match error.cause() {
         // Clients read the exit code, which only a line of the answer has.
         Cause::Exit { command, code } => {

@@ -1,34 +1,36 @@
 //! The client of a build, as the builder sees it: its session has the files, secrets, agents and logins.
 
 mod agent;
-mod intake;
+mod context_receiver;
 
-use super::Node;
-use super::exchange::SessionFolder;
+use super::BuildEnv;
+use super::dockerfile::{
+    self, DOCKERIGNORE, DockerfileSource, MAX_FILE_SIZE, ignored_by, keeps_git, text_of,
+};
 use super::failure::{failure, of_session};
-use super::recipe::{self, DOCKERIGNORE, LARGEST, Recipe, ignored_by, keeps_git, text_of};
-use super::running::Running;
+use super::remote_cache::SessionDir;
+use super::running_build::RunningBuild;
+use crate::auth::admission::build::AdmittedBuild;
 use crate::http::body;
-use crate::rights::admission::build::Pass;
+use context_receiver::ContextReceiver;
 use gantry_builder::error::Cause;
 use gantry_builder::files::contexts::Context;
-use gantry_builder::journal::{Entry, Meter};
-use gantry_builder::{Built, Inputs, Journal, Permit, Result};
-use gantry_buildkit::options::{Context as Place, Options};
+use gantry_builder::progress::{Meter, StepProgress};
+use gantry_builder::{BuildPolicy, BuiltImage, Inputs, ProgressWriter, Result};
+use gantry_buildkit::options::{Context as ContextLocation, Options};
 use gantry_buildkit::session::{Selection, Session, Store};
 use gantry_buildkit::{Build, Failure};
-use gantry_dockerfile::Demand;
+use gantry_dockerfile::RequiredPaths;
 use gantry_engine::BoxFuture;
-use gantry_images::{Folder, RegistryAuth};
+use gantry_images::{BlobDir, RegistryAuth};
 use gantry_model::reference::DEFAULT_DOMAIN;
-use intake::Intake;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OnceCell;
 
 /// The name under which Docker's clients keep the login of Docker Hub.
-const HUB: &str = "registry-1.docker.io";
+const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 
 /// Credentials by registry.
 pub type Logins = BTreeMap<String, RegistryAuth>;
@@ -37,14 +39,14 @@ pub type Logins = BTreeMap<String, RegistryAuth>;
 pub struct Client {
     build: Build,
     options: Options,
-    node: Node,
-    pass: Arc<Pass>,
+    node: BuildEnv,
+    pass: Arc<AdmittedBuild>,
     /// Other builds of the same client, whose images are contexts of this one.
-    others: BTreeMap<String, Running>,
+    others: BTreeMap<String, RunningBuild>,
     logins: Logins,
     /// The main context, if it came as one archive.
     archive: OnceCell<Arc<Context>>,
-    recipe: OnceLock<Arc<Recipe>>,
+    recipe: OnceLock<Arc<DockerfileSource>>,
     agents: agent::Agents,
 }
 
@@ -53,10 +55,10 @@ impl Client {
     pub fn new(
         build: Build,
         options: Options,
-        others: BTreeMap<String, Running>,
+        others: BTreeMap<String, RunningBuild>,
         logins: Logins,
-        node: Node,
-        pass: Arc<Pass>,
+        node: BuildEnv,
+        pass: Arc<AdmittedBuild>,
     ) -> Client {
         Client {
             build,
@@ -77,45 +79,46 @@ impl Client {
     }
 
     /// Reads the Dockerfile and what the context leaves out.
-    pub(super) async fn recipe(&self, journal: &Journal) -> Result<Arc<Recipe>, Failure> {
+    pub(super) async fn recipe(&self, journal: &ProgressWriter) -> Result<Arc<DockerfileSource>, Failure> {
         let name = &self.options.dockerfile;
         let (text, ignored) = self.definition(journal).await.map_err(|error| Failure::new(error.whole()))?;
-        let recipe = Recipe::read(name, &text, ignored.as_deref());
-        let recipe = recipe.map_err(|error| failure(&error, name, &recipe::shown(&text)))?;
+        let recipe = DockerfileSource::read(name, &text, ignored.as_deref());
+        let recipe = recipe.map_err(|error| failure(&error, name, &dockerfile::shown(&text)))?;
         Ok(Arc::clone(self.recipe.get_or_init(|| Arc::new(recipe))))
     }
 
     /// The texts of the Dockerfile, and of the file that says what the context leaves out.
-    async fn definition(&self, journal: &Journal) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
+    async fn definition(&self, journal: &ProgressWriter) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
         let name = &self.options.dockerfile;
         let own = format!("{name}.dockerignore");
         let entry = journal.begin(&format!("[internal] load build definition from {name}"), self.build.id());
-        let loaded =
-            match matches!(self.options.context, Place::Directory(_)) || self.options.has_own_dockerfile {
-                true => {
-                    let files = vec![name.clone(), own.clone(), name.to_lowercase()];
-                    let directory = self.options.dockerfile_directory.clone();
-                    let selection = Selection { directory, follow: files, ..Selection::default() };
-                    self.receive(selection, "transferring dockerfile:", &entry).await
-                }
-                false => self.archive(journal).await,
-            };
+        let loaded = match matches!(self.options.context, ContextLocation::Directory(_))
+            || self.options.has_own_dockerfile
+        {
+            true => {
+                let files = vec![name.clone(), own.clone(), name.to_lowercase()];
+                let directory = self.options.dockerfile_directory.clone();
+                let selection = Selection { directory, follow: files, ..Selection::default() };
+                self.receive(selection, "transferring dockerfile:", &entry).await
+            }
+            false => self.archive(journal).await,
+        };
         let tree = entry.done(loaded)?.tree();
         let missing = || format!("failed to read dockerfile: open {name}: no such file or directory");
         let text = text_of(&tree, name)?.ok_or_else(|| Cause::Client(missing()))?;
-        let ignored = match tree.read(&own, LARGEST)? {
+        let ignored = match tree.read(&own, MAX_FILE_SIZE)? {
             Some(text) => Some(text),
             None => self.dockerignore(journal).await?,
         };
         Ok((text, ignored))
     }
 
-    async fn dockerignore(&self, journal: &Journal) -> Result<Option<Vec<u8>>> {
-        let folder = match &self.options.context {
-            Place::Directory(directory) => self.only_dockerignore(directory, None, journal).await?,
+    async fn dockerignore(&self, journal: &ProgressWriter) -> Result<Option<Vec<u8>>> {
+        let dir = match &self.options.context {
+            ContextLocation::Directory(directory) => self.only_dockerignore(directory, None, journal).await?,
             _ => self.archive(journal).await?,
         };
-        Ok(folder.tree().read(DOCKERIGNORE, LARGEST)?)
+        Ok(dir.tree().read(DOCKERIGNORE, MAX_FILE_SIZE)?)
     }
 
     /// Receives the `.dockerignore` of a directory, which is the main context or one with a name.
@@ -123,7 +126,7 @@ impl Client {
         &self,
         directory: &str,
         name: Option<&str>,
-        journal: &Journal,
+        journal: &ProgressWriter,
     ) -> Result<Arc<Context>> {
         let whose = name.map_or("internal".to_owned(), |name| format!("context {name}"));
         let entry = journal.begin(&format!("[{whose}] load .dockerignore"), self.build.id());
@@ -135,13 +138,13 @@ impl Client {
     }
 
     /// The main context, if it does not come as a directory.
-    async fn archive(&self, journal: &Journal) -> Result<Arc<Context>> {
+    async fn archive(&self, journal: &ProgressWriter) -> Result<Arc<Context>> {
         let receive = async || match &self.options.context {
-            Place::Upload(id) => {
+            ContextLocation::Upload(id) => {
                 let entry = journal.begin("[internal] load remote build context", self.build.id());
                 entry.done(self.unpack(id).await)
             }
-            Place::Remote(url) => self.remote(url, journal).await,
+            ContextLocation::Remote(url) => self.remote(url, journal).await,
             _ => {
                 let text = "the context of this build is neither a directory, nor an archive, nor a URL";
                 Err(Cause::Unsupported(text.to_owned()).into())
@@ -151,7 +154,7 @@ impl Client {
     }
 
     /// Gets the files behind a URL.
-    async fn remote(&self, url: &str, journal: &Journal) -> Result<Arc<Context>> {
+    async fn remote(&self, url: &str, journal: &ProgressWriter) -> Result<Arc<Context>> {
         self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await
     }
 
@@ -163,7 +166,7 @@ impl Client {
     }
 
     /// Receives a directory, or those of its files that are new.
-    async fn receive(&self, selection: Selection, id: &str, entry: &Entry) -> Result<Arc<Context>> {
+    async fn receive(&self, selection: Selection, id: &str, entry: &StepProgress) -> Result<Arc<Context>> {
         let found = self.build.session_with(&selection.directory, &self.options).await;
         let session = found.map_err(|error| of_session(&error))?;
         // What was selected is a part of the key: else each of two selections would take away the other's files.
@@ -173,7 +176,7 @@ impl Client {
         // The files are written by a thread of their own, so that a slow disk delays nobody else.
         let runtime = tokio::runtime::Handle::current();
         let receiving = move || loop {
-            let mut intake = Intake::new(contexts.receive(&key), Meter::new(reporter.clone(), &id));
+            let mut intake = ContextReceiver::new(contexts.receive(&key), Meter::new(reporter.clone(), &id));
             runtime.block_on(session.receive(&selection, &mut intake)).map_err(|error| of_session(&error))?;
             // Another project may have a folder of this name. Then its files are forgotten, and these come whole.
             if let Some(context) = intake.done()? {
@@ -190,25 +193,25 @@ impl Client {
 }
 
 impl Inputs for Client {
-    fn permit(&self) -> &dyn Permit {
+    fn policy(&self) -> &dyn BuildPolicy {
         &*self.pass
     }
 
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
-        demand: Demand,
-        journal: &'a Journal,
+        demand: RequiredPaths,
+        journal: &'a ProgressWriter,
     ) -> BoxFuture<'a, Result<Arc<Context>>> {
         Box::pin(async move {
             let place = match name {
                 Some(name) => self.options.contexts.get(name),
                 None => Some(&self.options.context),
             };
-            let Some(Place::Directory(directory)) = place else {
+            let Some(ContextLocation::Directory(directory)) = place else {
                 return match (name, place) {
                     (None, _) => self.archive(journal).await,
-                    (Some(_), Some(Place::Remote(url))) => self.remote(url, journal).await,
+                    (Some(_), Some(ContextLocation::Remote(url))) => self.remote(url, journal).await,
                     (Some(name), _) => {
                         let text = format!("build context {name:?} is neither a directory nor an image");
                         Err(Cause::Unsupported(text).into())
@@ -224,8 +227,8 @@ impl Inputs for Client {
                 }
             };
             let follow = match demand {
-                Demand::Paths(paths) => paths.into_iter().collect(),
-                Demand::Nothing | Demand::Everything => Vec::new(),
+                RequiredPaths::Paths(paths) => paths.into_iter().collect(),
+                RequiredPaths::Nothing | RequiredPaths::Everything => Vec::new(),
             };
             let title = match name {
                 Some(name) => format!("[context {name}] load from client"),
@@ -240,9 +243,9 @@ impl Inputs for Client {
         })
     }
 
-    fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<Built>>> {
+    fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<BuiltImage>>> {
         Box::pin(async move {
-            let Place::Input(id) = self.options.contexts.get(name)? else { return None };
+            let ContextLocation::Input(id) = self.options.contexts.get(name)? else { return None };
             self.others.get(id)?.image(&self.build).await.ok()
         })
     }
@@ -266,19 +269,17 @@ impl Inputs for Client {
         })
     }
 
-    fn cache_folder<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
+    fn cache_dir<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn BlobDir>>> {
         Box::pin(async move {
-            let folder =
-                SessionFolder { session: self.session().await?, store: Store::Cache(path.to_owned()) };
-            Ok(Arc::new(folder) as _)
+            let dir = SessionDir { session: self.session().await?, store: Store::Cache(path.to_owned()) };
+            Ok(Arc::new(dir) as _)
         })
     }
 
-    fn layout_folder<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
+    fn layout_dir<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn BlobDir>>> {
         Box::pin(async move {
-            let folder =
-                SessionFolder { session: self.session().await?, store: Store::Layout(name.to_owned()) };
-            Ok(Arc::new(folder) as _)
+            let dir = SessionDir { session: self.session().await?, store: Store::Layout(name.to_owned()) };
+            Ok(Arc::new(dir) as _)
         })
     }
 
@@ -287,7 +288,7 @@ impl Inputs for Client {
             if let Some(login) = self.logins.get(registry) {
                 return Some(login.clone());
             }
-            let host = if registry == DEFAULT_DOMAIN { HUB } else { registry };
+            let host = if registry == DEFAULT_DOMAIN { DOCKER_HUB_HOST } else { registry };
             // Without a login, the registry itself says what is missing.
             let login = self.session().await.ok()?.credentials(host).await.ok()??;
             let secret = String::from_utf8(login.secret.reveal().to_vec()).ok()?;

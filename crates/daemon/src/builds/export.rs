@@ -5,17 +5,17 @@ mod files;
 
 use super::client::Client;
 use super::failure::of_session;
-use super::{Node, attest, exchange};
-use crate::rights::admission::build::Pass;
+use super::{BuildEnv, attest, remote_cache};
+use crate::auth::admission::build::AdmittedBuild;
 use bytes::Bytes;
-use files::{Listing, in_folders, share_a_folder};
+use files::{Listing, in_dirs, share_a_dir};
 use gantry_builder::error::Cause;
-use gantry_builder::journal::Entry;
-use gantry_builder::{Built, CachePlace, Journal, Result};
+use gantry_builder::progress::StepProgress;
+use gantry_builder::{BuiltImage, CacheLocation, ProgressWriter, Result};
 use gantry_buildkit::{Build, Exported, Exporter, Failure, Target};
 use gantry_images::oci::Descriptor;
 use gantry_images::pack::{Branch, pack_branches};
-use gantry_images::save::in_pieces;
+use gantry_images::save::in_chunks;
 use gantry_linux::root::Root;
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
@@ -29,18 +29,18 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Where the images of one build go.
 pub(super) struct Export<'a> {
-    pub node: &'a Node,
+    pub node: &'a BuildEnv,
     pub build: &'a Build,
-    pub pass: &'a Pass,
+    pub pass: &'a AdmittedBuild,
     pub client: &'a Client,
-    pub journal: Journal,
+    pub journal: ProgressWriter,
 }
 
 impl Export<'_> {
     /// Gives the images to all exporters of the build.
-    pub async fn run(&self, images: &[Arc<Built>]) -> Result<Exported, Failure> {
+    pub async fn run(&self, images: &[Arc<BuiltImage>]) -> Result<Exported, Failure> {
         let mut exported = Exported::default();
-        for exporter in &self.build.order().exporters {
+        for exporter in &self.build.request().exporters {
             let title = match &exporter.target {
                 Target::Images { .. } => "exporting to image",
                 Target::Directory => "exporting to client directory",
@@ -64,12 +64,12 @@ impl Export<'_> {
     }
 
     /// Leaves the steps' results in caches outside this node. Gives the manifest of that in a folder, which the client lists.
-    async fn leave_caches(&self, images: &[Arc<Built>]) -> Result<Option<Descriptor>> {
+    async fn leave_caches(&self, images: &[Arc<BuiltImage>]) -> Result<Option<Descriptor>> {
         let mut listed = None;
-        for target in exchange::targets(&self.build.order().cache_to)? {
+        for target in remote_cache::targets(&self.build.request().cache_to)? {
             let manifest =
                 self.node.builder.export_cache(images, &target, self.client, &self.journal).await?;
-            if let CachePlace::Folder(_) = target.place {
+            if let CacheLocation::Dir(_) = target.location {
                 listed = manifest;
             }
         }
@@ -79,8 +79,8 @@ impl Export<'_> {
     async fn export(
         &self,
         exporter: &Exporter,
-        images: &[Arc<Built>],
-        entry: &Entry,
+        images: &[Arc<BuiltImage>],
+        entry: &StepProgress,
         exported: &mut Exported,
     ) -> Result<()> {
         match &exporter.target {
@@ -95,8 +95,8 @@ impl Export<'_> {
                 }
                 Ok(())
             }
-            Target::Directory => self.send_directory(exporter.number, in_folders(images, exporter)).await,
-            Target::Archive => self.send_archive(exporter.number, in_folders(images, exporter)).await,
+            Target::Directory => self.send_directory(exporter.number, in_dirs(images, exporter)).await,
+            Target::Archive => self.send_archive(exporter.number, in_dirs(images, exporter)).await,
             Target::Image { names, .. } => {
                 let id = self.send_image(exporter.number, images, names).await?;
                 // What a registry knows goes first.
@@ -114,7 +114,7 @@ impl Export<'_> {
         }
     }
 
-    async fn send_directory(&self, number: u32, images: Vec<(PathBuf, Arc<Built>)>) -> Result<()> {
+    async fn send_directory(&self, number: u32, images: Vec<(PathBuf, Arc<BuiltImage>)>) -> Result<()> {
         let session = self.build.session().await.map_err(|error| of_session(&error))?;
         let builder = self.node.builder.clone();
         let runtime = tokio::runtime::Handle::current();
@@ -126,22 +126,22 @@ impl Export<'_> {
         sent.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("sending a directory")))?
     }
 
-    async fn send_archive(&self, number: u32, images: Vec<(PathBuf, Arc<Built>)>) -> Result<()> {
+    async fn send_archive(&self, number: u32, images: Vec<(PathBuf, Arc<BuiltImage>)>) -> Result<()> {
         let builder = self.node.builder.clone();
-        let content = in_pieces(move |out| {
-            if share_a_folder(&images) {
+        let content = in_chunks(move |out| {
+            if share_a_dir(&images) {
                 // This refuses a file that would hide another one.
                 Listing::open(&builder, &images).map_err(io::Error::other)?;
             }
             let mut shown = Vec::new();
-            for (folder, image) in images {
+            for (dir, image) in images {
                 let place = builder.show(&image.layers).map_err(io::Error::other)?;
                 let root = Root::open(place.path()).map_err(io::Error::other)?;
-                shown.push((folder, image.epoch.map(Timestamp::as_second), root, place));
+                shown.push((dir, image.epoch.map(Timestamp::as_second), root, place));
             }
-            let branches = shown.iter().map(|(folder, time, root, _)| {
-                let (folder, time) = (folder.clone(), *time);
-                Branch { root, folder, time }
+            let branches = shown.iter().map(|(dir, time, root, _)| {
+                let (dir, time) = (dir.clone(), *time);
+                Branch { root, dir, time }
             });
             let branches: Vec<Branch<'_>> = branches.collect();
             pack_branches(&branches, out).map_err(io::Error::other)
@@ -153,19 +153,21 @@ impl Export<'_> {
     async fn send_image(
         &self,
         number: u32,
-        images: &[Arc<Built>],
+        images: &[Arc<BuiltImage>],
         names: &[Reference],
     ) -> Result<Option<Digest>> {
-        let lent = self.node.lend(self.pass, images, &attest::wanted(self.client.options())?).await?;
+        let lent =
+            self.node.store_temporary(self.pass, images, &attest::wanted(self.client.options())?).await?;
         let content = self.node.images.save_as(&lent.ids, names, BTreeSet::new())?;
         self.send_file(number, content).await?;
         Ok(lent.ids.first().map(|id| id.digest()))
     }
 
     /// Gives the descriptor of the image's manifest or index.
-    async fn send_blobs(&self, images: &[Arc<Built>], names: &[Reference]) -> Result<Descriptor> {
+    async fn send_blobs(&self, images: &[Arc<BuiltImage>], names: &[Reference]) -> Result<Descriptor> {
         let session = self.build.session().await.map_err(|error| of_session(&error))?;
-        let lent = self.node.lend(self.pass, images, &attest::wanted(self.client.options())?).await?;
+        let lent =
+            self.node.store_temporary(self.pass, images, &attest::wanted(self.client.options())?).await?;
         blobs::send(self.node.images.save_as(&lent.ids, names, BTreeSet::new())?, session).await
     }
 

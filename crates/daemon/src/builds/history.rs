@@ -16,9 +16,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 /// So many builds are remembered, besides those that run or that a user has pinned.
-const MOST: usize = 50;
-const RECORD: &str = "json";
-const NEWS: &str = "news";
+const MAX_RECORDS: usize = 50;
+const RECORD_EXTENSION: &str = "json";
+const EVENTS_EXTENSION: &str = "news";
 
 /// The latest builds. Clones are handles to the same ones.
 #[derive(Clone, Default)]
@@ -27,37 +27,39 @@ pub(super) struct History(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     /// The one that has begun or ended last comes first.
-    builds: Mutex<Vec<Remembered>>,
-    folder: Option<PathBuf>,
+    builds: Mutex<Vec<HistoryEntry>>,
+    dir: Option<PathBuf>,
     /// One thread at a time brings the folder up to date.
     writing: Mutex<()>,
 }
 
 #[derive(Clone)]
-struct Remembered {
+struct HistoryEntry {
     record: Record,
     /// As long as they are not in their file.
-    news: Option<Arc<Vec<Event>>>,
+    events: Option<Arc<Vec<Event>>>,
 }
 
 impl History {
     /// The history in a folder. Blocks.
-    pub fn open(folder: PathBuf) -> History {
-        let files: Vec<_> = fs::read_dir(&folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
-        let records = files.iter().filter(|path| path.extension().is_some_and(|end| end == RECORD));
+    pub fn open(dir: PathBuf) -> History {
+        let files: Vec<_> = fs::read_dir(&dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
+        let records = files.iter().filter(|path| path.extension().is_some_and(|end| end == RECORD_EXTENSION));
         let records = records.filter_map(|path| serde_json::from_slice(&fs::read(path).ok()?).ok());
-        let mut builds: Vec<_> = records.map(|record| Remembered { record, news: None }).collect();
+        let mut builds: Vec<_> = records.map(|record| HistoryEntry { record, events: None }).collect();
         builds.sort_by_key(|build| Reverse(build.record.ended));
-        let of = |build: &Remembered| [RECORD, NEWS].map(|end| file(&folder, &build.record.build, end));
+        let of = |build: &HistoryEntry| {
+            [RECORD_EXTENSION, EVENTS_EXTENSION].map(|end| file(&dir, &build.record.build, end))
+        };
         let needed: HashSet<_> = builds.iter().flat_map(of).collect();
         for path in files.iter().filter(|path| !needed.contains(*path)) {
             // The next start tries again.
             let _ = fs::remove_file(path);
         }
-        History(Arc::new(Inner { builds: Mutex::new(builds), folder: Some(folder), ..Inner::default() }))
+        History(Arc::new(Inner { builds: Mutex::new(builds), dir: Some(dir), ..Inner::default() }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Remembered>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<HistoryEntry>> {
         self.0.builds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -69,12 +71,12 @@ impl History {
         if let Some(at) = builds.iter().position(|build| build.record.build == record.build) {
             record.pinned = builds.remove(at).record.pinned;
         }
-        builds.insert(0, Remembered { record, news: Some(Arc::new(news)) });
+        builds.insert(0, HistoryEntry { record, events: Some(Arc::new(news)) });
         let mut count = 0;
-        let too_old = builds.extract_if(.., |Remembered { record, .. }| {
+        let too_old = builds.extract_if(.., |HistoryEntry { record, .. }| {
             let may_go = record.ended.is_some() && !record.pinned;
             count += usize::from(may_go);
-            may_go && count > MOST
+            may_go && count > MAX_RECORDS
         });
         changed.extend(too_old.map(|build| build.record.build));
         drop(builds);
@@ -107,11 +109,11 @@ impl History {
     }
 
     /// The news of a build that has ended.
-    pub async fn news(&self, id: &str) -> Option<Vec<Event>> {
-        if let Some(news) = self.ended(id)?.news {
+    pub async fn events(&self, id: &str) -> Option<Vec<Event>> {
+        if let Some(news) = self.ended(id)?.events {
             return Some(news.to_vec());
         }
-        let text = tokio::fs::read(file(self.0.folder.as_ref()?, id, NEWS)).await;
+        let text = tokio::fs::read(file(self.0.dir.as_ref()?, id, EVENTS_EXTENSION)).await;
         // A crash of the machine may have left the record without them.
         Some(text.ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
     }
@@ -139,33 +141,35 @@ impl History {
         saved.map_err(|error| Failure::new(format!("write the record of build {id:?}: {error}")))
     }
 
-    fn ended(&self, id: &str) -> Option<Remembered> {
+    fn ended(&self, id: &str) -> Option<HistoryEntry> {
         self.lock().iter().find(|build| build.record.build == id && build.record.ended.is_some()).cloned()
     }
 
     /// Makes the files of a build say what is in memory now. So the order of calls does not count. Blocks.
     fn save(&self, id: &str) -> io::Result<()> {
-        let Some(folder) = &self.0.folder else { return Ok(()) };
+        let Some(dir) = &self.0.dir else { return Ok(()) };
         let _turn = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(Remembered { record, news }) = self.ended(id) else {
-            return [RECORD, NEWS].iter().try_for_each(|end| match fs::remove_file(file(folder, id, end)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                other => other,
+        let Some(HistoryEntry { record, events }) = self.ended(id) else {
+            return [RECORD_EXTENSION, EVENTS_EXTENSION].iter().try_for_each(|end| {
+                match fs::remove_file(file(dir, id, end)) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                    other => other,
+                }
             });
         };
-        fs::create_dir_all(folder)?;
-        if let Some(news) = &news {
-            fs::write(file(folder, id, NEWS), serde_json::to_vec(&**news)?)?;
+        fs::create_dir_all(dir)?;
+        if let Some(events) = &events {
+            fs::write(file(dir, id, EVENTS_EXTENSION), serde_json::to_vec(&**events)?)?;
         }
-        replace(&file(folder, id, RECORD), &serde_json::to_vec(&record)?)?;
-        self.lock().iter_mut().filter(|build| build.record == record).for_each(|build| build.news = None);
+        replace(&file(dir, id, RECORD_EXTENSION), &serde_json::to_vec(&record)?)?;
+        self.lock().iter_mut().filter(|build| build.record == record).for_each(|build| build.events = None);
         Ok(())
     }
 }
 
 /// Ids are foreign text, so files are named by their digests.
-fn file(folder: &Path, id: &str, end: &str) -> PathBuf {
-    folder.join(format!("{}.{end}", Digest::of(id.as_bytes()).hex()))
+fn file(dir: &Path, id: &str, end: &str) -> PathBuf {
+    dir.join(format!("{}.{end}", Digest::from_content(id.as_bytes()).hex()))
 }
 
 /// Takes the logins out of URLs, and the queries out of those of contexts. Proxies have their logins in many forms, and the list of
@@ -208,8 +212,8 @@ mod tests {
         }
     }
 
-    fn news() -> Vec<Event> {
-        let (step, time) = (Digest::of(b"a"), Timestamp::UNIX_EPOCH);
+    fn events() -> Vec<Event> {
+        let (step, time) = (Digest::from_content(b"a"), Timestamp::UNIX_EPOCH);
         vec![Event::Output(Output { step, is_error: false, data: b"said".to_vec(), time })]
     }
 
@@ -223,34 +227,34 @@ mod tests {
 
     #[test]
     fn the_newest_and_the_pinned_outlive_the_daemon_and_damaged_files_do_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let history = History::open(folder.path().to_owned());
+        let dir = tempfile::tempdir().unwrap();
+        let history = History::open(dir.path().to_owned());
         finish(async {
-            history.add(record(1), news());
+            history.add(record(1), events());
             history.change("../1", Change::Pin).await.unwrap();
             history.add(Record { ended: None, ..record(2) }, Vec::new());
-            (3..=60).for_each(|number| history.add(record(number), news()));
+            (3..=60).for_each(|number| history.add(record(number), events()));
             history.change("../60", Change::Remove).await.unwrap();
             history.change("../2", Change::Remove).await.unwrap_err();
         });
         assert_eq!(history.find(&Query { only_running: true, ..Query::default() }).len(), 1);
         let found = history.find(&Query { limit: Some(1), ..Query::default() });
         assert!(found.iter().map(|record| record.started.as_second()).eq([59, 2]));
-        fs::write(file(folder.path(), "../59", RECORD), "{").unwrap();
-        let history = History::open(folder.path().to_owned());
+        fs::write(file(dir.path(), "../59", RECORD_EXTENSION), "{").unwrap();
+        let history = History::open(dir.path().to_owned());
         let found = history.find(&Query::default());
         assert!(found.iter().map(|record| record.started.as_second()).eq((11..=58).rev().chain([1])));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2 * found.len());
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2 * found.len());
         let kept = ["https://example.org/r.git", "https://example.org/a.tar", "ssh://example.org/r.git"];
         assert!(found[0].options.values().eq(kept));
         assert_eq!(found[0].failure, record(0).failure);
-        assert_eq!(finish(history.news("../1")), Some(news()));
+        assert_eq!(finish(history.events("../1")), Some(events()));
     }
 
     #[test]
     fn a_long_build_is_remembered_after_many_short_ones() {
         let history = History::default();
-        finish(async { (2..=60).chain([1, 61]).for_each(|number| history.add(record(number), news())) });
+        finish(async { (2..=60).chain([1, 61]).for_each(|number| history.add(record(number), events())) });
         let found = history.find(&Query::default());
         assert!(found.iter().map(|record| record.started.as_second()).eq((13..=61).rev().chain([1])));
     }
@@ -258,7 +262,7 @@ mod tests {
     #[test]
     fn what_cannot_be_written_stays_in_memory() {
         let history = History::open("/dev/null/history".into());
-        finish(async { history.add(record(1), news()) });
-        assert_eq!(finish(history.news("../1")), Some(news()));
+        finish(async { history.add(record(1), events()) });
+        assert_eq!(finish(history.events("../1")), Some(events()));
     }
 }

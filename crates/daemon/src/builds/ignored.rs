@@ -1,12 +1,12 @@
 //! Warnings about what a client asks for, and what has no effect here.
 
-use super::exchange;
-use gantry_builder::Journal;
-use gantry_buildkit::{Exporter, Options, Order, Target};
+use super::remote_cache;
+use gantry_builder::ProgressWriter;
+use gantry_buildkit::{BuildRequest, Exporter, Options, Target};
 
 /// Tells of caches and of the attributes of outputs.
-pub(super) fn tell(order: &Order, options: &Options, journal: &Journal) {
-    for kind in exchange::unknown(options, &order.cache_to) {
+pub(super) fn warn(order: &BuildRequest, options: &Options, journal: &ProgressWriter) {
+    for kind in remote_cache::unknown(options, &order.cache_to) {
         let short = format!("a build cache of type {kind} has no effect here");
         journal.warn(short, "Use type=registry, type=local or type=inline.");
     }
@@ -31,7 +31,7 @@ pub(super) fn tell(order: &Order, options: &Options, journal: &Journal) {
 }
 
 /// Tells of statements that no output takes.
-pub(super) fn tell_of_statements(order: &Order, options: &Options, journal: &Journal) {
+pub(super) fn warn_about_attestations(order: &BuildRequest, options: &Options, journal: &ProgressWriter) {
     let is_image = |exporter: &Exporter| !matches!(exporter.target, Target::Directory | Target::Archive);
     let is_asked = options.attestations.values().any(|wanted| !wanted.contains("inline-only=true"));
     if is_asked && !order.exporters.iter().any(is_image) {

@@ -6,14 +6,14 @@ use gantry_compose::application::{LABEL_HASH, OPTION_LINK_LOCAL, OPTION_MAC, lin
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
     ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, Mount, MountSource,
-    NetworkMode, Port, Program, Propagation, ReadOnlyDepth, Resources, Seccomp, Security, SecurityOptions,
-    Spec, StopTimeout, Written,
+    NetworkMode, Port, ProcessConfig, Propagation, RawDockerConfig, ReadOnlyDepth, Resources, Seccomp,
+    Security, SecurityOptions, Spec, StopTimeout,
 };
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, DnsConfig, LogDriver, NetworkAttachmentConfig, TaskSpec};
 use gantry_model::task::NetworkAttachment;
-use gantry_model::task_template::{TaskFacts, TaskValues, TemplateError};
+use gantry_model::task_template::{TaskValues, TemplateError, TemplateInput};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -118,7 +118,7 @@ fn slot(context: &TaskContext) -> String {
 
 fn values(context: &TaskContext) -> TaskValues {
     let task = &context.task;
-    TaskValues::of(&TaskFacts {
+    TaskValues::from_input(&TemplateInput {
         service_id: task.service_id.as_str(),
         service_name: &task.service_name,
         service_labels: &task.service_labels,
@@ -181,10 +181,10 @@ pub fn request(
             init: spec.init,
             leased: task.spec.singleton,
             class: task.spec.class.clone(),
-            written: Written { mounts: written, ..host.written },
+            written: RawDockerConfig { mounts: written, ..host.written },
             ..host
         },
-        networks: places(&task.networks_attachments, &task.spec.networks),
+        networks: network_endpoints(&task.networks_attachments, &task.spec.networks),
         image_id: Some(spec.image_id.clone()).filter(|id| !id.is_empty()),
         platform: None,
         files: super::files::files(context, spec, &values)?,
@@ -237,7 +237,11 @@ fn api_socket(socket: &Path, target: &str) -> ContainerMount {
     }
 }
 
-fn program(context: &TaskContext, spec: &ContainerSpec, values: &TaskValues) -> Result<Program, SpecError> {
+fn program(
+    context: &TaskContext,
+    spec: &ContainerSpec,
+    values: &TaskValues,
+) -> Result<ProcessConfig, SpecError> {
     let some = |words: &Vec<String>| (!words.is_empty()).then(|| words.clone());
     let mut labels = spec.labels.clone();
     labels.extend(system_labels(context));
@@ -246,14 +250,16 @@ fn program(context: &TaskContext, spec: &ContainerSpec, values: &TaskValues) -> 
     // Proxies find the port of a program by what its container exposes.
     let expected = spec.ready_ports.iter().map(|number| Port { number: *number, protocol: Transport::Tcp });
     let of_run = context.task.work.iter().flat_map(|work| work.environment(&context.task.service_name));
-    Ok(Program {
+    Ok(ProcessConfig {
         user: spec.user.clone(),
         env: spec
             .env
             .iter()
             .map(|text| values.expand(text))
             .chain(
-                of_run.chain(super::generic::environment(&context.task.assigned_generic_resources)).map(Ok),
+                of_run
+                    .chain(super::generic_resources::environment(&context.task.assigned_generic_resources))
+                    .map(Ok),
             )
             .collect::<Result<_, _>>()?,
         entrypoint: some(&spec.command),
@@ -264,7 +270,7 @@ fn program(context: &TaskContext, spec: &ContainerSpec, values: &TaskValues) -> 
         stop_signal: Some(spec.stop_signal.clone()).filter(|signal| !signal.is_empty()),
         stop_timeout: spec.stop_grace_period.map(|nanos| StopTimeout::After(seconds(nanos))),
         health: spec.healthcheck.as_ref().map(gantry_api::config::health).transpose()?,
-        ..Program::default()
+        ..ProcessConfig::default()
     })
 }
 
@@ -303,7 +309,7 @@ fn first_network(attachments: &[NetworkAttachment]) -> NetworkMode {
 
 /// The name by which this node knows a network.
 fn known_here(id: &str) -> &str {
-    id.strip_prefix(NetworkAttachmentConfig::OF_NODE).unwrap_or(id)
+    id.strip_prefix(NetworkAttachmentConfig::NODE_LOCAL_PREFIX).unwrap_or(id)
 }
 
 fn host_ports(context: &TaskContext) -> BTreeMap<Port, Vec<HostPort>> {
@@ -383,7 +389,7 @@ fn resources(context: &TaskContext, spec: &ContainerSpec, host: Resources) -> Re
 }
 
 /// The container's endpoints in the cluster's networks.
-fn places(
+fn network_endpoints(
     attachments: &[NetworkAttachment],
     asked: &[NetworkAttachmentConfig],
 ) -> BTreeMap<String, EndpointSpec> {

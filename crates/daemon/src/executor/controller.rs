@@ -4,10 +4,10 @@ use super::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
 use super::failure::Failure;
-use super::{OwnNetworks, RunLogs, find, functions, handover, hooks, listening};
+use super::{OwnNetworks, RunLogs, find, functions, handover, hooks, tcp_sockets};
 use crate::pull::Puller;
 use crate::server::memory;
-use crate::telemetry::span::{self, Place, step};
+use crate::telemetry::span::{self, SpanContext, step};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gantry_cluster::executor::{
@@ -71,13 +71,13 @@ impl Images {
 }
 
 /// How long a program may take until it listens.
-const LISTENING: Duration = Duration::from_secs(30);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// After the first port, the others may take so long. Files often publish ports that a program does not use.
-const OTHERS: Duration = Duration::from_secs(3);
+const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often that is looked at.
-const LOOK: Duration = Duration::from_millis(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
 /// So many times another task may take the container's name at the same moment.
-const TRIES: u32 = 7;
+const MAX_NAME_ATTEMPTS: u32 = 7;
 
 /// One task's container.
 pub(super) struct Controller {
@@ -107,7 +107,7 @@ fn owners(own: &ContainerView) -> Vec<String> {
 
 /// The container of another service on this node with which a task shares something: the one with the same
 /// slot, if there is one.
-pub(super) fn company(engine: &Engine, service: &str, slot: u64) -> Result<String, SpecError> {
+pub(super) fn colocated_container(engine: &Engine, service: &str, slot: u64) -> Result<String, SpecError> {
     let of_service = |view: &ContainerView| {
         let label = |key: &str| view.spec.program.labels.get(key).map(String::as_str);
         view.state.status == ContainerStatus::Running && label(LABEL_SERVICE_NAME) == Some(service)
@@ -139,11 +139,11 @@ impl Controller {
     /// Does a step of the task as a span of the request that has caused it.
     async fn step<T>(
         &self,
-        act: &str,
+        operation: &str,
         work: impl Future<Output = Result<T, TaskError>>,
     ) -> Result<T, TaskError> {
         let task = &self.context.task;
-        let cause = Place::read(&task.trace).unwrap_or_else(|| Place::about(task.id.as_str()));
+        let cause = SpanContext::read(&task.trace).unwrap_or_else(|| SpanContext::about(task.id.as_str()));
         let name = match task.slot {
             0 => task.service_name.clone(),
             slot => format!("{}.{slot}", task.service_name),
@@ -151,7 +151,8 @@ impl Controller {
         let fields =
             [("gantry.service.name", task.service_name.as_str()), ("gantry.task.id", task.id.as_str())];
         let done =
-            span::within(Some(cause), &format!("{act} task {name}"), &fields, |_| String::new(), work).await;
+            span::within(Some(cause), &format!("{operation} task {name}"), &fields, |_| String::new(), work)
+                .await;
         memory::work_ended();
         done
     }
@@ -221,7 +222,7 @@ impl Controller {
         let Some(other) = self.engine.containers.list().into_iter().find(serves) else { return };
         for (id, name) in [(&view.id, &own), (&other.id, &name)] {
             if let Err(error) = self.engine.containers.rename(id.as_str(), name).await {
-                tracing::debug!(container = id.short(), name, error = error.whole(), "return a name");
+                tracing::debug!(container = id.short(), name, error = error.full_message(), "return a name");
                 return;
             }
         }
@@ -249,7 +250,8 @@ impl Controller {
     /// The ports on which the other containers of the service listen that run here. New ones may not have opened all.
     fn usual(&self, ports: &[u16]) -> Vec<u16> {
         let service = self.context.task.service_id.as_str();
-        let is_old = |begun: Timestamp| Timestamp::now().duration_since(begun).unsigned_abs() > OTHERS;
+        let is_old =
+            |begun: Timestamp| Timestamp::now().duration_since(begun).unsigned_abs() > OTHER_PORTS_TIMEOUT;
         let is_other = |view: &ContainerView| {
             view.state.status == ContainerStatus::Running
                 && view.state.started_at.is_some_and(is_old)
@@ -262,7 +264,7 @@ impl Controller {
                     .is_some_and(|id| *id != *self.context.task.id.as_str())
         };
         let others = self.engine.containers.each().filter(is_other);
-        let open: BTreeSet<u16> = others.flat_map(|view| listening::open(view.state.pid, ports)).collect();
+        let open: BTreeSet<u16> = others.flat_map(|view| tcp_sockets::open(view.state.pid, ports)).collect();
         open.into_iter().collect()
     }
 
@@ -275,20 +277,20 @@ impl Controller {
         let (usual, begun) = (self.usual(ports), Instant::now());
         let expected = if usual.is_empty() { ports } else { &usual };
         let mut first = None;
-        while begun.elapsed() < LISTENING {
+        while begun.elapsed() < LISTEN_TIMEOUT {
             let view = self.needed()?;
             if view.state.status != ContainerStatus::Running {
                 return Err(self.too_soon(&view));
             }
-            let open = listening::open(view.state.pid, expected);
+            let open = tcp_sockets::open(view.state.pid, expected);
             if open.len() == expected.len() {
                 return Ok(());
             }
             let is_first = usual.is_empty() && !open.is_empty();
-            if is_first && first.get_or_insert_with(Instant::now).elapsed() > OTHERS {
+            if is_first && first.get_or_insert_with(Instant::now).elapsed() > OTHER_PORTS_TIMEOUT {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         tracing::info!(task = %self.context.task.id, ?ports, "the program does not listen, and counts as running");
         Ok(())
@@ -321,7 +323,7 @@ impl Controller {
     }
 
     /// Events of the container.
-    fn changes(&self, id: &str) -> Result<gantry_engine::Flow<gantry_engine::Event>, TaskError> {
+    fn changes(&self, id: &str) -> Result<gantry_engine::ResultStream<gantry_engine::Event>, TaskError> {
         let filters = BTreeMap::from([
             ("type".to_owned(), vec!["container".to_owned()]),
             ("container".to_owned(), vec![id.to_owned()]),
@@ -330,11 +332,11 @@ impl Controller {
     }
 
     /// Stops a container that is of no use any more.
-    async fn put_down(&self, id: &ContainerId) {
+    async fn stop_unneeded(&self, id: &ContainerId) {
         if let Err(error) = self.engine.containers.stop(id.as_str(), None, None).await
             && error.kind() != ErrorKind::NotModified
         {
-            tracing::warn!(container = id.short(), error = error.whole(), "stop a useless container");
+            tracing::warn!(container = id.short(), error = error.full_message(), "stop a useless container");
         }
     }
 
@@ -342,7 +344,7 @@ impl Controller {
     async fn give_up(&self, view: &ContainerView) -> TaskError {
         let last = view.state.health.as_ref().and_then(|health| health.log.last());
         let output = last.map(|check| check.output.trim().to_owned()).unwrap_or_default();
-        self.put_down(&view.id).await;
+        self.stop_unneeded(&view.id).await;
         Failure::Unhealthy { output }.into()
     }
 
@@ -395,7 +397,7 @@ impl Controller {
     fn function(&self) -> Result<Option<Function>, TaskError> {
         let mut labels = self.spec().map(|spec| spec.labels.clone()).unwrap_or_default();
         labels.extend(self.context.task.service_labels.clone());
-        Function::of(&labels).map_err(|why| Failure::FunctionLabels { why }.into())
+        Function::from_labels(&labels).map_err(|reason| Failure::FunctionLabels { reason }.into())
     }
 
     /// Begins to take calls, if the service is a function and this was not done yet.
@@ -438,12 +440,12 @@ impl Controller {
 
     /// The request for a usual container of the task.
     fn request(&self) -> Result<CreateRequest, TaskError> {
-        let company = |service: &str| company(&self.engine, service, self.context.task.slot);
+        let company = |service: &str| colocated_container(&self.engine, service, self.context.task.slot);
         let mut request =
             container::request(&self.context, self.engine.config().api_socket.as_deref(), company)?;
         let share = &self.context.task.assigned_generic_resources;
         if !share.is_empty() {
-            request.spec.reserved_devices = super::generic::devices(share, &self.engine.devices());
+            request.spec.reserved_devices = super::generic_resources::devices(share, &self.engine.devices());
         }
         handover::complete(&mut request.spec, &self.context.task);
         Ok(request)
@@ -480,9 +482,9 @@ impl Controller {
                 engine.containers.create(request).await
             };
             match gantry_task::spawn(create).await? {
-                Err(gantry_engine::Error::NameInUse { .. }) if tries < TRIES => {
+                Err(gantry_engine::Error::NameInUse { .. }) if tries < MAX_NAME_ATTEMPTS => {
                     // A container that is being renamed keeps its old name until the disk has the new one.
-                    tokio::time::sleep(LOOK * (1 << tries)).await;
+                    tokio::time::sleep(POLL_INTERVAL * (1 << tries)).await;
                     tries += 1;
                 }
                 created => break created?,
@@ -526,7 +528,7 @@ impl Controller {
             return Ok(());
         }
         if let Some(transfer) = &task.spec.handover.state
-            && step("take over", &[], handover::attend(&self.engine, &view, transfer)).await?
+            && step("take over", &[], handover::supervise(&self.engine, &view, transfer)).await?
         {
             // Nobody else has the state now, so it serves whatever its health check will say.
             return Ok(());
@@ -617,7 +619,7 @@ impl TaskController for Controller {
             exit = self.ended(id.as_str()) => exit,
             view = self.unhealthy(id.as_str()), if has_check => Err(Box::pin(self.give_up(&view)).await),
             () = self.abandoned(&owners) => {
-                Box::pin(self.put_down(&id)).await;
+                Box::pin(self.stop_unneeded(&id)).await;
                 Err(Failure::Abandoned.into())
             }
         }
@@ -643,7 +645,7 @@ impl TaskController for Controller {
         let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
         self.return_name().await;
         // A berth is kept for a container that has never run, and the managers give its addresses to others now.
-        let is_awaited = |view: &ContainerView| view.spec.berth.is_some() && view.state.started_at.is_none();
+        let is_awaited = |view: &ContainerView| view.spec.shared_sandbox.is_some() && view.state.started_at.is_none();
         if let Some(view) = self.view().filter(is_awaited) {
             return self.erase(&view).await;
         }

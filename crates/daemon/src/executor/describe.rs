@@ -46,7 +46,7 @@ impl Description {
             resources: NodeResources {
                 nano_cpus: cpus.saturating_mul(1_000_000_000),
                 memory_bytes: i64::try_from(self.host.memory).unwrap_or(i64::MAX),
-                generic_resources: super::generic::offers(&self.resources, &engine.devices()),
+                generic_resources: super::generic_resources::offers(&self.resources, &engine.devices()),
             },
             engine: EngineDescription {
                 engine_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -14,8 +14,8 @@ pub(super) enum Failure {
     NoImage { name: String, source: PullError },
     #[error("make network {name} on this node")]
     Network { name: String, source: NetworkError },
-    #[error("container:{name} {why}")]
-    Shared { name: String, why: &'static str },
+    #[error("container:{name} {reason}")]
+    Shared { name: String, reason: &'static str },
     #[error("the container name {0} is in use outside this application")]
     NameInUse(String),
     #[error("the container of task {0} is gone")]
@@ -43,10 +43,10 @@ pub(super) enum Failure {
     HookExit { line: String, code: i32, output: String },
     #[error("begin the hand-over")]
     BeginHandover(#[source] RootError),
-    #[error("hand-over: {why}")]
-    Handover { why: String },
-    #[error("read the labels of the function: {why}")]
-    FunctionLabels { why: String },
+    #[error("hand-over: {reason}")]
+    Handover { reason: String },
+    #[error("read the labels of the function: {reason}")]
+    FunctionLabels { reason: String },
     #[error("take the calls of function {name} from its container")]
     FunctionSocket { name: String, source: io::Error },
     #[error("read the log of a run")]

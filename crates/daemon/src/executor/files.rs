@@ -14,7 +14,7 @@ struct Payload<'a> {
     kind: &'static str,
     name: &'a str,
     /// The folder for relative targets.
-    folder: &'static str,
+    dir: &'static str,
     target: &'a FileTarget,
     spec: Option<&'a DataSpec>,
 }
@@ -35,7 +35,7 @@ fn payloads<'a>(context: &'a TaskContext, spec: &'a ContainerSpec) -> Vec<Payloa
         Some(Payload {
             kind: "secret",
             name: &reference.secret_name,
-            folder: "/run/secrets",
+            dir: "/run/secrets",
             target: reference.file.as_ref()?,
             spec: found.map(|secret| &secret.spec),
         })
@@ -45,7 +45,7 @@ fn payloads<'a>(context: &'a TaskContext, spec: &'a ContainerSpec) -> Vec<Payloa
         Some(Payload {
             kind: "config",
             name: &reference.config_name,
-            folder: "",
+            dir: "",
             target: reference.file.as_ref()?,
             spec: found.map(|config| &config.spec),
         })
@@ -86,8 +86,7 @@ impl Payload<'_> {
             data = filled.into_bytes();
         }
         let wanted = self.wanted();
-        let path =
-            if wanted.starts_with('/') { wanted.to_owned() } else { format!("{}/{wanted}", self.folder) };
+        let path = if wanted.starts_with('/') { wanted.to_owned() } else { format!("{}/{wanted}", self.dir) };
         let owner = |text: &str| match text {
             "" => Ok(0),
             text => text.parse().map_err(|_| SpecError::Owner {
@@ -134,7 +133,7 @@ mod tests {
     use gantry_model::id::{ConfigId, SecretId};
     use gantry_model::secret::{Config, Secret};
     use gantry_model::service::{ConfigReference, SecretReference};
-    use gantry_model::task_template::TaskFacts;
+    use gantry_model::task_template::TemplateInput;
     use serde_json::json;
     use std::collections::BTreeMap;
 
@@ -172,7 +171,7 @@ mod tests {
             secrets: vec![Secret { id: SecretId::parse("s1").unwrap(), spec: secret, ..Secret::default() }],
             configs: vec![Config { id: ConfigId::parse("c1").unwrap(), spec: config, ..Config::default() }],
         };
-        let values = TaskValues::of(&TaskFacts {
+        let values = TaskValues::from_input(&TemplateInput {
             service_id: "s",
             service_name: "web",
             service_labels: &BTreeMap::new(),

@@ -16,9 +16,9 @@ use call::{Call, Caller};
 use futures_util::StreamExt;
 use gantry_cluster::executor::TaskError;
 use gantry_engine::{AttachOptions, ContainerView, CreateRequest, Engine, RemoveOptions};
-use gantry_model::function::{Function, PORT, SOCKET};
-use gantry_model::preface::{self, Begin};
-use gantry_router::guests::Guests;
+use gantry_model::function::{Function, LISTEN_FD, PORT};
+use gantry_model::proxy_protocol::{self, ParsedHeader};
+use gantry_router::connection_limit::ConnectionLimiter;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -35,16 +35,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long the host may take until it listens.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often that is looked at.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many pieces of a log wait. More are dropped: a caller must not wait for a log.
-const LINES: usize = 1024;
+const LOG_QUEUE_SIZE: usize = 1024;
 /// How many connections a function has at most, and how many of them one client. The node's routers limit their own clients.
-const MOST: usize = 1024;
-const OF_ONE: usize = 256;
+const MAX_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS_PER_CLIENT: usize = 256;
 /// How often the warm containers are looked at.
-const PAUSE: Duration = Duration::from_secs(5);
+const WARM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Answers the calls of one task. Dropping it ends all of them.
 #[derive(Debug)]
@@ -64,8 +64,8 @@ struct Shared {
     request: CreateRequest,
     /// The addresses at which containers reach their node. Its routers come from there.
     gateways: Vec<IpAddr>,
-    guests: Arc<Guests>,
-    places: Arc<Semaphore>,
+    guests: Arc<ConnectionLimiter>,
+    permits: Arc<Semaphore>,
     warm: Mutex<Vec<Call>>,
     /// Told when one of these is taken.
     taken: Notify,
@@ -96,8 +96,8 @@ impl Server {
             name: name.to_owned(),
             request: request::call(request, host, &function),
             gateways: gateways.filter_map(|address| address.gateway).collect(),
-            guests: Guests::new(MOST, OF_ONE),
-            places: Arc::new(Semaphore::new(function.at_once)),
+            guests: ConnectionLimiter::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT),
+            permits: Arc::new(Semaphore::new(function.at_once)),
             warm: Mutex::default(),
             taken: Notify::new(),
             log: log(engine, host).await?,
@@ -146,14 +146,14 @@ pub(super) async fn clear(engine: &Engine, host: &ContainerView) {
 /// Takes the socket of a host.
 async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
     let begun = Instant::now();
-    while super::listening::open(host.state.pid, &[PORT]).is_empty() {
-        if begun.elapsed() > PATIENCE {
+    while super::tcp_sockets::open(host.state.pid, &[PORT]).is_empty() {
+        if begun.elapsed() > LISTEN_TIMEOUT {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "it does not listen"));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let pid = Pid::from_raw(host.state.pid).ok_or(io::ErrorKind::NotFound)?;
-    let socket = pidfd_getfd(pidfd_open(pid, PidfdFlags::empty())?, SOCKET, PidfdGetfdFlags::empty())?;
+    let socket = pidfd_getfd(pidfd_open(pid, PidfdFlags::empty())?, LISTEN_FD, PidfdGetfdFlags::empty())?;
     let socket = std::net::TcpListener::from(socket);
     socket.set_nonblocking(true)?;
     TcpListener::from_std(socket)
@@ -161,7 +161,7 @@ async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
 
 /// A way into the log of a host.
 async fn log(engine: &Engine, host: &ContainerView) -> Result<mpsc::Sender<bytes::Bytes>, TaskError> {
-    let (sender, mut lines) = mpsc::channel::<bytes::Bytes>(LINES);
+    let (sender, mut lines) = mpsc::channel::<bytes::Bytes>(LOG_QUEUE_SIZE);
     let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
     let mut attached = engine.processes.attach(host.id.as_str(), options).await?;
     gantry_task::spawn(async move {
@@ -191,7 +191,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, calls: TaskTracker) 
                 let client = client.ip().to_canonical();
                 let is_node = shared.gateways.contains(&client);
                 // One that comes too often finds its connection closed.
-                let Some(guest) = shared.guests.let_in((!is_node).then_some(client)) else { continue };
+                let Some(guest) = shared.guests.try_acquire((!is_node).then_some(client)) else { continue };
                 let serving = serve(Arc::clone(&shared), stream, client, is_node);
                 let end = shared.end.clone();
                 calls.spawn(async move {
@@ -201,7 +201,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, calls: TaskTracker) 
             }
             Err(error) => {
                 tracing::warn!(function = shared.name, %error, "accept a call");
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -213,7 +213,7 @@ async fn serve(shared: Arc<Shared>, mut stream: TcpStream, client: IpAddr, is_no
     let mut caller = Caller { ip: client, is_router: is_node };
     if is_node {
         // The router has passed on a connection as it is, and says whose it is.
-        let introduced = tokio::time::timeout(PATIENCE, introduced(&mut stream));
+        let introduced = tokio::time::timeout(LISTEN_TIMEOUT, read_proxy_header(&mut stream));
         match shared.closing.run_until_cancelled(introduced).await {
             Some(Ok(Ok(Some(ip)))) => caller = Caller { ip, is_router: false },
             Some(Ok(Ok(None))) => {}
@@ -241,26 +241,26 @@ async fn serve(shared: Arc<Shared>, mut stream: TcpStream, client: IpAddr, is_no
 }
 
 /// Reads who has sent a connection, if a proxy says so before the first request.
-async fn introduced(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
-    let mut seen = [0; preface::LONGEST];
+async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
+    let mut seen = [0; proxy_protocol::MAX_HEADER_LEN];
     loop {
         let count = stream.peek(&mut seen).await?;
-        match preface::read(&seen[..count]) {
-            Begin::Other => return Ok(None),
-            Begin::Client(ip, length) => {
+        match proxy_protocol::read(&seen[..count]) {
+            ParsedHeader::Other => return Ok(None),
+            ParsedHeader::Client(ip, length) => {
                 stream.read_exact(&mut seen[..length]).await?;
                 return Ok(Some(ip));
             }
-            Begin::Unknown if count == 0 => return Ok(None),
+            ParsedHeader::Unknown if count == 0 => return Ok(None),
             // The kernel says that there is something to read, but not that there is more than before.
-            Begin::Unknown => tokio::time::sleep(LOOK).await,
+            ParsedHeader::Unknown => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 impl Shared {
     /// Writes a line for the operator. If the log is behind, it is missing there.
-    fn tell(&self, line: impl Into<bytes::Bytes>) {
+    fn log_line(&self, line: impl Into<bytes::Bytes>) {
         let _ = self.log.try_send(line.into());
     }
 
@@ -301,15 +301,15 @@ async fn keep_warm(shared: Arc<Shared>) {
         };
         if ended > 0 {
             // Perhaps it does not wait for input at all. Then it must not be started without end.
-            shared.tell(format!("{ended} containers that waited for calls have ended by themselves\n"));
-            let _ = shared.closing.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
+            shared.log_line(format!("{ended} containers that waited for calls have ended by themselves\n"));
+            let _ = shared.closing.run_until_cancelled(tokio::time::sleep(WARM_CHECK_INTERVAL)).await;
         }
         let mut may_begin = shared.warm().len() < shared.function.warm;
         if may_begin {
             match shared.make().await {
                 Ok(call) => shared.warm().push(call),
                 Err(error) => {
-                    let error = error.whole();
+                    let error = error.full_message();
                     tracing::warn!(function = shared.name, error, "start a container that waits for calls");
                     may_begin = false;
                 }
@@ -319,7 +319,7 @@ async fn keep_warm(shared: Arc<Shared>) {
             tokio::select! {
                 () = shared.taken.notified() => {}
                 // Some may have ended by themselves.
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(WARM_CHECK_INTERVAL) => {}
                 () = shared.closing.cancelled() => {}
             }
         }

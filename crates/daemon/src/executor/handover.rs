@@ -2,58 +2,62 @@
 //!
 //! The containers of a slot share a folder in memory. The two programs move the state through it themselves. This module
 //! only tells each when it is its turn, and ends a hand-over that takes too long. It remembers nothing: all that it knows is
-//! in the [`folder`], so the next daemon goes on where this one has died.
+//! in the [`dir`], so the next daemon goes on where this one has died.
 //!
 //! ```text
 //! announced ──(new: ready)──▶ asked ──(new: has the state)──▶ taken
 //!     └─────────────────────────┴─────(anybody gives up)────▶ kept
 //! ```
 
-mod folder;
+mod dir;
 
 use super::container::LABEL_TASK_ID;
 use super::failure::Failure;
-use super::resident::post;
-use folder::{Folder, Mark, Outcome};
+use super::resident_job::post;
+use dir::{HandoverDir, Marker, Outcome};
 use gantry_cluster::executor::TaskError;
 use gantry_engine::{ContainerView, Engine, ErrorKind};
-use gantry_model::container::{Berth, ContainerMount, ContainerStatus, MountSource, Propagation, Spec};
+use gantry_model::container::{
+    ContainerMount, ContainerStatus, MountSource, Propagation, SharedSandbox, Spec,
+};
 use gantry_model::duration::nanos;
 use gantry_model::error::chain;
-use gantry_model::handover::{Ask, Transfer};
+use gantry_model::handover::{HandoverTrigger, Transfer};
 use gantry_model::task::Task;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Where containers have the folder of their slot.
-const PLACE: &str = "/run/handover";
+const MOUNT_PATH: &str = "/run/handover";
 /// The variable with the path of a program's own hand-over in it.
-const VARIABLE: &str = "GANTRY_HANDOVER";
+const ENV_VAR: &str = "GANTRY_HANDOVER";
 /// Label of a container with the name of the folder's volume. The volume has this label, too.
-const LABEL_FOLDER: &str = "gantry.task.folder";
+const LABEL_DIR: &str = "gantry.task.folder";
 /// Label of a container that says how its program is asked. The next version may be asked in another way.
 const LABEL_ASK: &str = "gantry.task.ask";
 /// How often the folder is looked at. Neither program waits for that while it doesn't serve, unless one has failed.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Gives the container of a task its berth and the folder of its slot, if it has them.
 pub(super) fn complete(spec: &mut Spec, task: &Task) {
     let handover = &task.spec.handover;
-    spec.berth = task.berth().map(|id| Berth { id: id.to_string(), sockets: handover.sockets.clone() });
+    spec.shared_sandbox = task
+        .shared_sandbox()
+        .map(|id| SharedSandbox { id: id.to_string(), sockets: handover.sockets.clone() });
     // A service must not name the folder of another one.
-    spec.program.labels.remove(LABEL_FOLDER);
+    spec.program.labels.remove(LABEL_DIR);
     let Some(transfer) = &handover.state else { return };
     let name = format!("handover-{}-{}", task.service_id, task.slot);
-    let labels = [(LABEL_FOLDER, name.clone()), (LABEL_ASK, transfer.ask.to_string())];
+    let labels = [(LABEL_DIR, name.clone()), (LABEL_ASK, transfer.ask.to_string())];
     spec.program.labels.extend(labels.map(|(key, value)| (key.to_owned(), value)));
-    spec.program.env.push(format!("{VARIABLE}={PLACE}/{}", task.id));
+    spec.program.env.push(format!("{ENV_VAR}={MOUNT_PATH}/{}", task.id));
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "nosuid,nodev,noexec,mode=0777")];
     let source = MountSource::Volume {
         name,
         driver: "local".to_owned(),
         options: options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         // A volume that somebody has made under this name beforehand lacks the label.
-        labels: [(LABEL_FOLDER, ""), (gantry_engine::LABEL_SAME, LABEL_FOLDER)]
+        labels: [(LABEL_DIR, ""), (gantry_engine::LABEL_SAME, LABEL_DIR)]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .into(),
         no_copy: true,
@@ -61,7 +65,7 @@ pub(super) fn complete(spec: &mut Spec, task: &Task) {
         anonymous: false,
     };
     spec.mounts.push(ContainerMount {
-        destination: PLACE.to_owned(),
+        destination: MOUNT_PATH.to_owned(),
         source,
         rw: true,
         mode: String::new(),
@@ -75,9 +79,9 @@ fn label<'v>(view: &'v ContainerView, key: &str) -> Option<&'v str> {
 }
 
 /// The place of the hand-over to a container; `None` if its program takes part in none.
-fn folder_of(engine: &Engine, view: &ContainerView) -> Option<Folder> {
-    let volume = engine.volumes.get(label(view, LABEL_FOLDER)?).ok()?;
-    Some(Folder::new(volume.mountpoint, label(view, LABEL_TASK_ID)?))
+fn dir_of(engine: &Engine, view: &ContainerView) -> Option<HandoverDir> {
+    let volume = engine.volumes.get(label(view, LABEL_DIR)?).ok()?;
+    Some(HandoverDir::new(volume.mountpoint, label(view, LABEL_TASK_ID)?))
 }
 
 fn runs(view: &ContainerView) -> bool {
@@ -85,75 +89,75 @@ fn runs(view: &ContainerView) -> bool {
 }
 
 /// The older containers of the slot that run, the newest first.
-fn elders(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> {
+fn older_containers(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> {
     let is_elder = |other: &ContainerView| {
-        runs(other) && other.created < own.created && label(other, LABEL_FOLDER) == label(own, LABEL_FOLDER)
+        runs(other) && other.created < own.created && label(other, LABEL_DIR) == label(own, LABEL_DIR)
     };
     engine.containers.list().into_iter().filter(is_elder).collect()
 }
 
 /// The container that has the state. One that is still waiting for it has been overtaken, and gets it no more.
 fn predecessor(engine: &Engine, own: &ContainerView) -> Option<ContainerView> {
-    let has_state = |view: &ContainerView| {
-        folder_of(engine, view).is_some_and(|folder| folder.give_up() != Outcome::Kept)
-    };
-    elders(engine, own).into_iter().find(has_state)
+    let has_state =
+        |view: &ContainerView| dir_of(engine, view).is_some_and(|dir| dir.give_up() != Outcome::Kept);
+    older_containers(engine, own).into_iter().find(has_state)
 }
 
 /// Tells a program that is about to start whether it has a predecessor.
 pub(super) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(), TaskError> {
-    let Some(folder) = folder_of(engine, own).filter(|_| own.state.status == ContainerStatus::Created) else {
+    let Some(dir) = dir_of(engine, own).filter(|_| own.state.status == ContainerStatus::Created) else {
         return Ok(());
     };
     if predecessor(engine, own).is_none() {
         return Ok(());
     }
-    let elders: Vec<Folder> = elders(engine, own).iter().filter_map(|view| folder_of(engine, view)).collect();
-    let begun = gantry_task::spawn_blocking(move || folder.begin(&elders)).await;
+    let elders: Vec<HandoverDir> =
+        older_containers(engine, own).iter().filter_map(|view| dir_of(engine, view)).collect();
+    let begun = gantry_task::spawn_blocking(move || dir.begin(&elders)).await;
     Ok(begun?.map_err(Failure::BeginHandover)?)
 }
 
 /// Leads a program that has started through its hand-over. Returns whether it has taken the state of a predecessor. After an
 /// error the predecessor still has it.
-pub(super) async fn attend(
+pub(super) async fn supervise(
     engine: &Engine,
     own: &ContainerView,
     transfer: &Transfer,
 ) -> Result<bool, TaskError> {
-    let Some(folder) = folder_of(engine, own) else { return Ok(false) };
-    let why = match folder.outcome() {
+    let Some(dir) = dir_of(engine, own) else { return Ok(false) };
+    let reason = match dir.outcome() {
         Some(_) => None,
-        None => Attendant { engine, own, folder: &folder }.lead(transfer).await.err(),
+        None => PendingHandover { engine, own, dir: &dir }.lead(transfer).await.err(),
     };
     // The new program may have been faster than the one who gives up.
-    match folder.give_up() {
+    match dir.give_up() {
         Outcome::Absent => Ok(false),
         Outcome::Taken => Ok(true),
         Outcome::Kept => {
-            let why = why.unwrap_or_else(|| "one of the programs has given up".to_owned());
-            Err(Failure::Handover { why }.into())
+            let reason = reason.unwrap_or_else(|| "one of the programs has given up".to_owned());
+            Err(Failure::Handover { reason }.into())
         }
     }
 }
 
 /// One hand-over that has no outcome yet. Each `Err` says why it has to be given up.
-struct Attendant<'a> {
+struct PendingHandover<'a> {
     engine: &'a Engine,
     own: &'a ContainerView,
-    folder: &'a Folder,
+    dir: &'a HandoverDir,
 }
 
-impl Attendant<'_> {
+impl PendingHandover<'_> {
     async fn lead(&self, transfer: &Transfer) -> Result<(), String> {
         let (start, timeout) = (nanos(transfer.start), nanos(transfer.timeout));
         let Some(old) = predecessor(self.engine, self.own) else {
             return self.alone(timeout).await;
         };
-        let ready = tokio::time::timeout(start, self.until(Some(&old), Some(Mark::Ready))).await;
+        let ready = tokio::time::timeout(start, self.until(Some(&old), Some(Marker::Ready))).await;
         ready.map_err(|_| format!("the new program was not ready within {start:?}"))??;
         let exchange = async {
             tokio::select! {
-                Err(why) = self.ask(&old) => Err(why),
+                Err(reason) = self.ask(&old) => Err(reason),
                 over = self.until(Some(&old), None) => over,
             }
         };
@@ -162,23 +166,23 @@ impl Attendant<'_> {
 
     /// The old program has ended while no daemon ran. It may have left its state.
     async fn alone(&self, timeout: Duration) -> Result<(), String> {
-        if !self.folder.has(Mark::Done) {
+        if !self.dir.has(Marker::Done) {
             return Err(OLD_ENDED.to_owned());
         }
         tokio::time::timeout(timeout, self.until(None, None)).await.map_err(|_| self.too_slow(timeout))?
     }
 
     fn too_slow(&self, timeout: Duration) -> String {
-        match self.folder.has(Mark::Done) {
+        match self.dir.has(Marker::Done) {
             true => format!("the new program did not take the state within {timeout:?}"),
             false => format!("the old program did not give its state within {timeout:?}"),
         }
     }
 
     /// Waits for an outcome, or for a mark before it.
-    async fn until(&self, old: Option<&ContainerView>, mark: Option<Mark>) -> Result<(), String> {
+    async fn until(&self, old: Option<&ContainerView>, mark: Option<Marker>) -> Result<(), String> {
         let now = |view: &ContainerView| self.engine.containers.get(view.id.as_str()).ok();
-        while self.folder.outcome().is_none() && !mark.is_some_and(|mark| self.folder.has(mark)) {
+        while self.dir.outcome().is_none() && !mark.is_some_and(|mark| self.dir.has(mark)) {
             match now(self.own) {
                 Some(new) if runs(&new) => {}
                 new => {
@@ -186,33 +190,34 @@ impl Attendant<'_> {
                     return Err(format!("the new program has ended{}", code.unwrap_or_default()));
                 }
             }
-            if old.is_some_and(|old| !now(old).is_some_and(|old| runs(&old))) && !self.folder.has(Mark::Done)
-            {
+            if old.is_some_and(|old| !now(old).is_some_and(|old| runs(&old))) && !self.dir.has(Marker::Done) {
                 return Err(OLD_ENDED.to_owned());
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Asks the old program, at most once.
     async fn ask(&self, old: &ContainerView) -> Result<(), String> {
-        let failed = |why: String| format!("ask the old program: {why}");
-        if self.folder.outcome().is_some() || !self.folder.note_asking().map_err(|e| failed(chain(&e)))? {
+        let failed = |reason: String| format!("ask the old program: {reason}");
+        if self.dir.outcome().is_some() || !self.dir.mark_asked().map_err(|e| failed(chain(&e)))? {
             return Ok(());
         }
         match label(old, LABEL_ASK).unwrap_or_default().parse().map_err(failed)? {
-            Ask::Signal(signal) => {
+            HandoverTrigger::Signal(signal) => {
                 let sent = self.engine.containers.kill(old.id.as_str(), Some(&signal)).await;
-                sent.map_err(|error| failed(error.whole()))
+                sent.map_err(|error| failed(error.full_message()))
             }
-            Ask::Http { port, path } => match post(old.state.pid, port, &path, "{}".to_owned()).await {
-                Ok(status) if status.is_success() => Ok(()),
-                Ok(status) => Err(failed(format!("POST {path} was answered with {status}"))),
-                // It may have ended before its answer.
-                Err(_) if self.folder.has(Mark::Done) => Ok(()),
-                Err(error) => Err(failed(format!("POST {path}: {error}"))),
-            },
+            HandoverTrigger::Http { port, path } => {
+                match post(old.state.pid, port, &path, "{}".to_owned()).await {
+                    Ok(status) if status.is_success() => Ok(()),
+                    Ok(status) => Err(failed(format!("POST {path} was answered with {status}"))),
+                    // It may have ended before its answer.
+                    Err(_) if self.dir.has(Marker::Done) => Ok(()),
+                    Err(error) => Err(failed(format!("POST {path}: {error}"))),
+                }
+            }
         }
     }
 }
@@ -222,28 +227,32 @@ const OLD_ENDED: &str = "the old program has ended before it gave its state";
 /// Settles the hand-over to a container that is about to stop. If it has the state, the older ones stop too: the managers
 /// would take them for tasks that serve.
 pub(super) async fn withdraw(engine: &Engine, own: &ContainerView) {
-    if folder_of(engine, own).map(|folder| folder.give_up()) != Some(Outcome::Taken) {
+    if dir_of(engine, own).map(|dir| dir.give_up()) != Some(Outcome::Taken) {
         return;
     }
-    for old in elders(engine, own) {
+    for old in older_containers(engine, own) {
         if let Err(error) = engine.containers.stop(old.id.as_str(), None, None).await
             && !matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound)
         {
-            tracing::warn!(container = old.id.short(), error = error.whole(), "stop what has handed over");
+            tracing::warn!(
+                container = old.id.short(),
+                error = error.full_message(),
+                "stop what has handed over"
+            );
         }
     }
 }
 
 /// Removes the folder of a container that is gone, unless another one has it.
 pub(super) async fn release(engine: &Engine, gone: &ContainerView) {
-    if let Some(volume) = label(gone, LABEL_FOLDER) {
+    if let Some(volume) = label(gone, LABEL_DIR) {
         remove(engine, volume).await;
     }
 }
 
 /// Removes all folders that no container has.
 pub(super) async fn sweep(engine: &Engine) {
-    let filters = BTreeMap::from([("label".to_owned(), vec![LABEL_FOLDER.to_owned()])]);
+    let filters = BTreeMap::from([("label".to_owned(), vec![LABEL_DIR.to_owned()])]);
     for volume in engine.volumes.list(&filters).unwrap_or_default() {
         remove(engine, &volume.name).await;
     }
@@ -253,6 +262,6 @@ async fn remove(engine: &Engine, volume: &str) {
     if let Err(error) = engine.volumes.remove(volume, false).await
         && !matches!(error.kind(), ErrorKind::Conflict | ErrorKind::NotFound)
     {
-        tracing::warn!(volume, error = error.whole(), "remove the folder of hand-overs");
+        tracing::warn!(volume, error = error.full_message(), "remove the folder of hand-overs");
     }
 }

@@ -9,15 +9,15 @@ use gantry_model::service::Hook;
 use std::time::Duration;
 
 /// How long that is if the container may take any time.
-const GRACE: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// So many of the last bytes of a program's output go into the error.
-const TOLD: usize = 500;
+const OUTPUT_TAIL_BYTES: usize = 500;
 
 /// How long what comes before a container's end may take.
 pub(super) fn time_of(grace: Option<StopTimeout>) -> Duration {
     match grace {
         Some(StopTimeout::After(time)) => time,
-        Some(StopTimeout::Never) | None => GRACE,
+        Some(StopTimeout::Never) | None => DEFAULT_TIMEOUT,
     }
 }
 
@@ -70,7 +70,7 @@ async fn run(engine: &Engine, container: &str, hook: &Hook) -> Result<(), TaskEr
     if let Some(mut attached) = attached {
         while let Some(Ok(frame)) = attached.output.next().await {
             said.extend_from_slice(&frame.bytes);
-            said.drain(..said.len().saturating_sub(TOLD));
+            said.drain(..said.len().saturating_sub(OUTPUT_TAIL_BYTES));
         }
     }
     match engine.processes.wait(&exec).await.map_err(failed)? {

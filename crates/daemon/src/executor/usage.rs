@@ -1,11 +1,11 @@
 //! What the tasks of scaled services use on this node.
 
 use super::container::{LABEL_SERVICE_ID, LABEL_TASK_ID};
-use super::listening;
+use super::tcp_sockets;
 use gantry_engine::{ContainerView, Engine};
 use gantry_model::container::ContainerStatus;
 use gantry_model::id::TaskId;
-use gantry_model::load::{ServiceLoad, TaskUse};
+use gantry_model::load::{ServiceLoad, TaskUsage};
 use std::time::Duration;
 
 /// Adds the running tasks of each service to its load.
@@ -24,13 +24,13 @@ pub async fn add(engine: &Engine, mut loads: Vec<ServiceLoad>) -> Vec<ServiceLoa
 }
 
 /// `None` if the container has ended meanwhile.
-async fn used(engine: &Engine, view: &ContainerView, task: TaskId) -> Option<TaskUse> {
+async fn used(engine: &Engine, view: &ContainerView, task: TaskId) -> Option<TaskUsage> {
     let stats = engine.containers.stats(view.id.as_str()).await.ok()?;
-    Some(TaskUse {
+    Some(TaskUsage {
         task,
         processor: Duration::from_nanos(stats.cpu.total).as_secs_f64(),
         memory: stats.memory.in_use(),
-        connections: listening::guests(view.state.pid),
-        traffic: listening::traffic(view.state.pid),
+        connections: tcp_sockets::inbound_connections(view.state.pid),
+        traffic: tcp_sockets::traffic(view.state.pid),
     })
 }

@@ -9,7 +9,10 @@ use futures_util::future::join_all;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::{ContainerView, HealthStatus};
 use gantry_model::container::{ContainerStatus, NetworkMode};
-use gantry_model::fault::{Entry, Happening, Injection, Orders, Seen, SeenAddress, Survey, Tally};
+use gantry_model::fault::{
+    Entry, FaultEvent, Injection, InjectionRequest, NodeInventory, ObservedAddress, ObservedContainer,
+    RequestCounts,
+};
 use gantry_model::id::{ConfigId, TaskId};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// All injections of this node.
 #[derive(Debug)]
 pub struct Injections {
-    book: Mutex<Book>,
+    table: Mutex<InjectionTable>,
     /// Held while orders are carried out, and while the leftovers of an earlier daemon are removed.
     turn: tokio::sync::Mutex<()>,
     pub(super) records: Records,
@@ -28,7 +31,7 @@ pub struct Injections {
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct InjectionTable {
     /// The names of the faults that ran when the leader last spoke.
     names: BTreeMap<ConfigId, String>,
     /// Those that were stopped here.
@@ -43,15 +46,15 @@ impl Injections {
     /// Opens nothing yet.
     pub fn new(settings: &Settings) -> Self {
         Self {
-            book: Mutex::default(),
+            table: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             records: Records(settings.data_root.join("faults")),
             notes: settings.run_root.join("faults"),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, InjectionTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The cluster's time, as far as this node knows it.
@@ -61,7 +64,7 @@ impl Injections {
     }
 
     /// Those that last.
-    pub fn lasting(&self) -> Vec<Injection> {
+    pub fn active(&self) -> Vec<Injection> {
         self.those(|handle| !handle.has_ended())
     }
 
@@ -80,7 +83,7 @@ impl Injections {
     }
 
     /// Ends injections, and waits until they have.
-    pub(super) async fn end_where(&self, meant: impl Fn(&Injection) -> bool, why: &'static str) {
+    pub(super) async fn end_where(&self, meant: impl Fn(&Injection) -> bool, reason: &'static str) {
         let handles: Vec<Handle> = self
             .lock()
             .all
@@ -88,7 +91,7 @@ impl Injections {
             .filter(|(injection, _)| meant(injection))
             .map(|(_, handle)| handle.clone())
             .collect();
-        join_all(handles.iter().map(|handle| handle.end(why))).await;
+        join_all(handles.iter().map(|handle| handle.end(reason))).await;
     }
 
     /// The stop button: ends the injections of these faults, and takes no more of them. The leader learns it with its next survey.
@@ -111,7 +114,7 @@ impl Injections {
 }
 
 /// Adds an entry to a fault's record.
-pub(super) fn note(daemon: &Daemon, fault: &ConfigId, what: Happening) {
+pub(super) fn append_record(daemon: &Daemon, fault: &ConfigId, what: FaultEvent) {
     let time =
         if daemon.cluster.known_state().is_some() { daemon.cluster.now() } else { daemon.injections.now() };
     daemon.injections.records.add(fault, &Entry { time, node: daemon.name.clone(), what });
@@ -120,12 +123,12 @@ pub(super) fn note(daemon: &Daemon, fault: &ConfigId, what: Happening) {
 /// Removes what the injectors of an earlier daemon may have left.
 pub(super) async fn recover(daemon: &Daemon) {
     let _turn = daemon.injections.turn.lock().await;
-    daemon.injections.records.tidy();
+    daemon.injections.records.prune();
     injector::recover(daemon).await;
 }
 
 /// Makes the injections of this node those of the orders.
-pub async fn obey(daemon: Arc<Daemon>, orders: Orders) {
+pub async fn reconcile(daemon: Arc<Daemon>, orders: InjectionRequest) {
     let this = &daemon.injections;
     let _turn = this.turn.lock().await;
     this.lock().ahead = orders.now.duration_since(Timestamp::now());
@@ -149,13 +152,13 @@ pub async fn obey(daemon: Arc<Daemon>, orders: Orders) {
 
 /// What the leader needs to know of this node. Of the containers' labels it gets those with these keys. `age` is that
 /// of the oldest fault.
-pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>, age: SignedDuration) -> Survey {
-    let front = Arc::clone(&daemon.front);
-    let figures = gantry_task::spawn_blocking(move || front.figures()).await.unwrap_or_default();
-    let requests = figures.into_iter().map(|one| {
+pub async fn inventory(daemon: &Daemon, keys: &BTreeSet<&str>, age: SignedDuration) -> NodeInventory {
+    let http_ingress = Arc::clone(&daemon.http_ingress);
+    let metrics = gantry_task::spawn_blocking(move || http_ingress.metrics()).await.unwrap_or_default();
+    let requests = metrics.into_iter().map(|one| {
         (
             one.service,
-            Tally {
+            RequestCounts {
                 count: one.answers.iter().sum(),
                 failed: one.answers[4],
                 seconds: one.seconds,
@@ -165,9 +168,9 @@ pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>, age: SignedDuration)
     });
     let this = &daemon.injections;
     let stopped = this.lock().stopped.iter().cloned().collect();
-    Survey {
+    NodeInventory {
         // In this order, one that ends meanwhile is in both lists, and not in neither.
-        injections: this.lasting(),
+        injections: this.active(),
         past: this.those(Handle::has_ended),
         containers: daemon
             .engine
@@ -181,7 +184,7 @@ pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>, age: SignedDuration)
     }
 }
 
-fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Option<Seen> {
+fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Option<ObservedContainer> {
     let ContainerView { id, name, spec, state, network, .. } = view;
     let mut labels = spec.program.labels;
     let task = labels.get(LABEL_TASK_ID).and_then(|id| TaskId::parse(id).ok());
@@ -202,8 +205,8 @@ fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Opti
     labels.retain(|key, _| keys.contains(key.as_str()));
     let endpoints = network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
     let addresses =
-        endpoints.flat_map(|one| one.ips().map(|ip| SeenAddress { network: one.network_id.clone(), ip }));
-    Some(Seen {
+        endpoints.flat_map(|one| one.ips().map(|ip| ObservedAddress { network: one.network_id.clone(), ip }));
+    Some(ObservedContainer {
         id: id.to_string(),
         name,
         task,

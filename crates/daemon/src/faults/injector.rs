@@ -1,11 +1,11 @@
 //! The life of one injector. A note says what it was told, from before its start until nothing of it is left.
 
-use super::injections::note;
+use super::injections::append_record;
 use crate::daemon::Daemon;
 use crate::executor::LABEL_TASK_ID;
 use gantry_engine::{ContainerView, Event};
-use gantry_injector::{Container, Order, Process, Word};
-use gantry_model::fault::{Effect, Happening, Injection, Policy};
+use gantry_injector::{Container, InjectRequest, Process, Reply};
+use gantry_model::fault::{Effect, FaultEvent, Injection, Policy};
 use gantry_model::subnet::Subnet;
 use std::fs;
 use std::io;
@@ -20,13 +20,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// A container's injection ends if the leader has not repeated it for so long. That of a node may be the reason for the silence.
-const LEASE: Duration = Duration::from_secs(15);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// How long an injector may take to end. One that shares the cgroup of a paused container can't.
-const PATIENCE: Duration = Duration::from_secs(8);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What the daemon wants of an injector.
 #[derive(Debug, Clone)]
-enum Wish {
+enum DesiredState {
     /// To go on, with these peers.
     Hold(Option<Vec<Subnet>>),
     /// To end, for this reason.
@@ -36,25 +36,25 @@ enum Wish {
 /// The way to an injector.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    wish: watch::Sender<Wish>,
+    desired: watch::Sender<DesiredState>,
     ended: CancellationToken,
 }
 
 impl Handle {
     /// Renews its lease, unless it was told to end.
     pub fn renew(&self, peers: Option<Vec<Subnet>>) {
-        self.wish(Wish::Hold(peers));
+        self.set_desired(DesiredState::Hold(peers));
     }
 
     /// Ends it, and waits until nothing of it is left.
-    pub async fn end(&self, why: &'static str) {
-        self.wish(Wish::End(why));
+    pub async fn end(&self, reason: &'static str) {
+        self.set_desired(DesiredState::End(reason));
         self.ended.cancelled().await;
     }
 
-    fn wish(&self, new: Wish) {
-        self.wish.send_modify(|wish| {
-            if matches!(wish, Wish::Hold(_)) {
+    fn set_desired(&self, new: DesiredState) {
+        self.desired.send_modify(|wish| {
+            if matches!(wish, DesiredState::Hold(_)) {
                 *wish = new;
             }
         });
@@ -68,51 +68,53 @@ impl Handle {
 
 /// Starts an injector. What becomes of it goes into the record.
 pub fn start(daemon: Arc<Daemon>, injection: Injection) -> Handle {
-    let (wish, wishes) = watch::channel(Wish::Hold(injection.peers.clone()));
+    let (desired, options) = watch::channel(DesiredState::Hold(injection.peers.clone()));
     let ended = CancellationToken::new();
     let guard = ended.clone().drop_guard();
     gantry_task::spawn(async move {
-        let word = inject(&daemon, &injection, wishes).await.unwrap_or_else(Word::Failed);
-        tell(&daemon, &injection, word);
+        let word = inject(&daemon, &injection, options).await.unwrap_or_else(Reply::Failed);
+        report(&daemon, &injection, word);
         drop(guard);
     });
-    Handle { wish, ended }
+    Handle { desired, ended }
 }
 
 /// Returns the last word.
 async fn inject(
     daemon: &Daemon,
     injection: &Injection,
-    wishes: watch::Receiver<Wish>,
-) -> Result<Word, String> {
-    let order = order(daemon, injection)?;
-    let folder = &daemon.injections.notes;
-    let path = folder.join(crate::telemetry::message::random::<8>());
+    options: watch::Receiver<DesiredState>,
+) -> Result<Reply, String> {
+    let order = build_request(daemon, injection)?;
+    let dir = &daemon.injections.notes;
+    let path = dir.join(crate::telemetry::message::random::<8>());
     let text = serde_json::to_vec(&(injection, &order)).unwrap_or_default();
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(&path, text));
+    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&path, text));
     written.map_err(|error| format!("write {}: {error}", path.display()))?;
-    let word = match hold(daemon, injection, order.clone(), wishes).await {
+    let word = match hold(daemon, injection, order.clone(), options).await {
         Ok(Some(word)) => word,
-        Ok(None) if is_gone(&order) => Word::Ended("the container has ended".to_owned()),
+        Ok(None) if is_gone(&order) => Reply::Ended("the container has ended".to_owned()),
         Ok(None) if injection.settings.0.contains_key("memory") => {
-            Word::Ended("its injector was killed, as happens when memory runs out".to_owned())
+            Reply::Ended("its injector was killed, as happens when memory runs out".to_owned())
         }
         Ok(None) => undo(order, "its injector was killed").await,
-        Err(error) => Word::Failed(format!("start an injector: {error}")),
+        Err(error) => Reply::Failed(format!("start an injector: {error}")),
     };
     remove(&path);
     Ok(word)
 }
 
-fn is_gone(order: &Order) -> bool {
+fn is_gone(order: &InjectRequest) -> bool {
     order
         .container
         .as_ref()
         .is_some_and(|Container { process, .. }| Process::with_pid(process.pid) != Some(*process))
 }
 
-fn order(daemon: &Daemon, injection: &Injection) -> Result<Order, String> {
-    let effect = Policy::of(&injection.settings).map_err(|error| format!("read the fault: {error}"))?.effect;
+fn build_request(daemon: &Daemon, injection: &Injection) -> Result<InjectRequest, String> {
+    let effect = Policy::from_settings(&injection.settings)
+        .map_err(|error| format!("read the fault: {error}"))?
+        .effect;
     let containers = &daemon.engine.containers;
     let container = |id: &String| {
         let view = containers.get(id).map_err(|error| error.to_string())?;
@@ -125,9 +127,9 @@ fn order(daemon: &Daemon, injection: &Injection) -> Result<Order, String> {
     let container = injection.victim.container.as_ref().map(container).transpose()?;
     let dying = if effect == Effect::NodeDown { containers.list() } else { Vec::new() };
     let tasks = dying.iter().filter(|view| view.spec.program.labels.contains_key(LABEL_TASK_ID));
-    Ok(Order {
+    Ok(InjectRequest {
         settings: injection.settings.clone(),
-        lease: container.is_some().then_some(LEASE),
+        lease: container.is_some().then_some(LEASE_DURATION),
         container,
         peers: injection.peers.clone(),
         tasks: tasks.filter_map(|view| Process::with_pid(view.state.pid)).collect(),
@@ -154,55 +156,56 @@ fn has_disk_limits(view: &ContainerView) -> bool {
 async fn hold(
     daemon: &Daemon,
     injection: &Injection,
-    mut order: Order,
-    mut wishes: watch::Receiver<Wish>,
-) -> io::Result<Option<Word>> {
+    mut order: InjectRequest,
+    mut options: watch::Receiver<DesiredState>,
+) -> io::Result<Option<Reply>> {
     let mut injector = Injector::start(&order).await?;
     let end = Instant::now() + order.lasts;
-    let (mut deadline, mut why) = (end + PATIENCE, None);
+    let (mut deadline, mut cause) = (end + EXIT_TIMEOUT, None);
     let last = loop {
         tokio::select! {
-            word = timeout_at(deadline, next_word(&mut injector.words)) => match word.ok().flatten() {
-                Some(word @ Word::Began(_)) => tell(daemon, injection, word),
+            word = timeout_at(deadline, next_message(&mut injector.words)) => match word.ok().flatten() {
+                Some(word @ Reply::Began(_)) => report(daemon, injection, word),
                 last => break last,
             },
-            Ok(()) = wishes.changed(), if injector.child.stdin.is_some() => {
-                let wish = wishes.borrow_and_update().clone();
+            Ok(()) = options.changed(), if injector.child.stdin.is_some() => {
+                let wish = options.borrow_and_update().clone();
                 match wish {
-                    Wish::Hold(peers) => {
+                    DesiredState::Hold(peers) => {
                         order.peers = peers;
                         injector.send(&order).await;
                     }
-                    Wish::End(reason) => {
+                    DesiredState::End(reason) => {
                         let is_due = Instant::now() + Duration::from_millis(500) > end;
-                        why = Some(if is_due { "its time is over" } else { reason });
-                        (deadline, injector.child.stdin) = (Instant::now() + PATIENCE, None);
+                        cause = Some(if is_due { "its time is over" } else { reason });
+                        (deadline, injector.child.stdin) = (Instant::now() + EXIT_TIMEOUT, None);
                     }
                 }
             }
         }
     };
     injector.finish().await;
-    Ok(match (last, why) {
-        (Some(Word::Ended(_)), Some(why)) => Some(Word::Ended(why.to_owned())),
+    Ok(match (last, cause) {
+        (Some(Reply::Ended(_)), Some(cause)) => Some(Reply::Ended(cause.to_owned())),
         (last, _) => last,
     })
 }
 
 /// Removes what an injector may have left.
-async fn undo(order: Order, why: &str) -> Word {
+async fn undo(order: InjectRequest, reason: &str) -> Reply {
     let word = async {
-        let mut injector =
-            Injector::start(&Order { undo: true, ..order }).await.map_err(|error| error.to_string())?;
-        let word = timeout(PATIENCE, next_word(&mut injector.words)).await;
+        let mut injector = Injector::start(&InjectRequest { undo: true, ..order })
+            .await
+            .map_err(|error| error.to_string())?;
+        let word = timeout(EXIT_TIMEOUT, next_message(&mut injector.words)).await;
         injector.finish().await;
         word.ok().flatten().ok_or("no answer".to_owned())
     };
     match word.await {
-        Err(error) | Ok(Word::Failed(error)) => {
-            Word::Failed(format!("{why}; remove what it has left: {error}"))
+        Err(error) | Ok(Reply::Failed(error)) => {
+            Reply::Failed(format!("{reason}; remove what it has left: {error}"))
         }
-        Ok(_) => Word::Ended(why.to_owned()),
+        Ok(_) => Reply::Ended(reason.to_owned()),
     }
 }
 
@@ -212,9 +215,9 @@ pub async fn recover(daemon: &Daemon) {
         // A note that is not whole had no injector.
         let noted = fs::read(file.path())
             .ok()
-            .and_then(|text| serde_json::from_slice::<(Injection, Order)>(&text).ok());
+            .and_then(|text| serde_json::from_slice::<(Injection, InjectRequest)>(&text).ok());
         if let Some((injection, order)) = noted {
-            tell(daemon, &injection, undo(order, "the daemon died before this start").await);
+            report(daemon, &injection, undo(order, "the daemon died before this start").await);
         }
         remove(&file.path());
     }
@@ -227,18 +230,19 @@ fn remove(path: &Path) {
 }
 
 /// Tells the record, the log and the events.
-fn tell(daemon: &Daemon, injection: &Injection, word: Word) {
+fn report(daemon: &Daemon, injection: &Injection, word: Reply) {
     let victim = injection.victim.name.clone();
     let (action, detail, what) = match word {
-        Word::Sent => return,
-        Word::Began(means) => {
-            let effect =
-                Policy::of(&injection.settings).map(|policy| policy.effect.to_string()).unwrap_or_default();
+        Reply::Sent => return,
+        Reply::Began(means) => {
+            let effect = Policy::from_settings(&injection.settings)
+                .map(|policy| policy.effect.to_string())
+                .unwrap_or_default();
             let detail = if means.is_empty() { effect } else { format!("{effect}, by {means}") };
-            ("inject", detail.clone(), Happening::Began { round: injection.round, victim, detail })
+            ("inject", detail.clone(), FaultEvent::Began { round: injection.round, victim, detail })
         }
-        Word::Ended(detail) => ("release", detail.clone(), Happening::Ended { victim, detail }),
-        Word::Failed(detail) => ("fail", detail.clone(), Happening::Failed { victim, detail }),
+        Reply::Ended(detail) => ("release", detail.clone(), FaultEvent::Ended { victim, detail }),
+        Reply::Failed(detail) => ("fail", detail.clone(), FaultEvent::Failed { victim, detail }),
     };
     tracing::info!(
         fault = injection.name,
@@ -249,7 +253,7 @@ fn tell(daemon: &Daemon, injection: &Injection, word: Word) {
     );
     let event = Event::local("fault", action, injection.fault.as_str()).with("name", &injection.name);
     daemon.engine.publish(event.with("victim", &injection.victim.name).with("detail", detail));
-    note(daemon, &injection.fault, what);
+    append_record(daemon, &injection.fault, what);
 }
 
 /// A running `gantry injector`.
@@ -259,7 +263,7 @@ struct Injector {
 }
 
 impl Injector {
-    async fn start(order: &Order) -> io::Result<Self> {
+    async fn start(order: &InjectRequest) -> io::Result<Self> {
         // This path works after an upgrade has replaced the file, too.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("gantry").arg("injector").env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -271,20 +275,20 @@ impl Injector {
     }
 
     /// An injector that does not read has ended, or its lease will.
-    async fn send(&mut self, order: &Order) {
+    async fn send(&mut self, order: &InjectRequest) {
         let line = serde_json::to_string(order).unwrap_or_default() + "\n";
         let Some(input) = &mut self.child.stdin else { return };
-        if !matches!(timeout(PATIENCE, input.write_all(line.as_bytes())).await, Ok(Ok(()))) {
+        if !matches!(timeout(EXIT_TIMEOUT, input.write_all(line.as_bytes())).await, Ok(Ok(()))) {
             self.child.stdin = None;
         }
     }
 
     /// The kernel removes most effects when the process ends. After its last word it has nothing more to do.
     async fn finish(mut self) {
-        let _ = timeout(PATIENCE, self.child.kill()).await;
+        let _ = timeout(EXIT_TIMEOUT, self.child.kill()).await;
     }
 }
 
-async fn next_word(words: &mut Lines<BufReader<ChildStdout>>) -> Option<Word> {
+async fn next_message(words: &mut Lines<BufReader<ChildStdout>>) -> Option<Reply> {
     serde_json::from_str(&words.next_line().await.ok()??).ok()
 }

@@ -15,26 +15,26 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// So many nodes are asked at the same time.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 /// The longest answer.
-const LONGEST: usize = 64 << 20;
+const MAX_RESPONSE_SIZE: usize = 64 << 20;
 
 /// One request for several nodes.
-pub struct Question<'q> {
+pub struct NodeRequest<'q> {
     /// Its method.
     pub method: Method,
     /// Path and query.
     pub target: &'q str,
     /// How long a node may take.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The answers, and a sentence for each node that gave none.
-pub type Answers<T> = (BTreeMap<NodeId, T>, Vec<String>);
+pub type NodeResponses<T> = (BTreeMap<NodeId, T>, Vec<String>);
 
-impl Question<'_> {
+impl NodeRequest<'_> {
     /// Asks all nodes that are not known to be down.
-    pub async fn ask_all<T: DeserializeOwned>(&self, daemon: &Daemon, state: &State) -> Answers<T> {
+    pub async fn ask_all<T: DeserializeOwned>(&self, daemon: &Daemon, state: &State) -> NodeResponses<T> {
         let (down, up): (Vec<_>, Vec<_>) =
             state.nodes().iter().partition(|node| node.status.state == NodeState::Down);
         let bodies = up.into_iter().map(|node| (node.id.clone(), Vec::new())).collect();
@@ -49,18 +49,18 @@ impl Question<'_> {
         daemon: &Daemon,
         state: &State,
         bodies: Vec<(NodeId, Vec<u8>)>,
-    ) -> Answers<T> {
+    ) -> NodeResponses<T> {
         let asked = stream::iter(bodies).map(|(node, body)| async move {
-            let answer = tokio::time::timeout(self.patience, self.send(daemon, &node, body)).await;
+            let answer = tokio::time::timeout(self.timeout, self.send(daemon, &node, body)).await;
             (node, answer.unwrap_or_else(|_| Err("the time is over".to_owned())))
         });
         let (mut answers, mut silent) = (BTreeMap::new(), Vec::new());
-        for (node, answer) in asked.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
+        for (node, answer) in asked.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await {
             match answer.and_then(|bytes| serde_json::from_slice(&bytes).map_err(|error| error.to_string())) {
                 Ok(answer) => drop(answers.insert(node, answer)),
-                Err(why) => {
+                Err(reason) => {
                     let name = state.node(&node).map_or(node.as_str(), |node| &node.description.hostname);
-                    silent.push(format!("node {name} does not answer ({why})"));
+                    silent.push(format!("node {name} does not answer ({reason})"));
                 }
             }
         }
@@ -76,7 +76,7 @@ impl Question<'_> {
             .await
             .map_err(|error| chain(&error))?;
         let status = answer.status();
-        let bytes = axum::body::to_bytes(Body::new(answer.into_body()), LONGEST)
+        let bytes = axum::body::to_bytes(Body::new(answer.into_body()), MAX_RESPONSE_SIZE)
             .await
             .map_err(|error| chain(&error))?;
         match status.is_success() {

@@ -1,13 +1,13 @@
 //! The requests of one fault: those of its probes, and those that the routers have counted.
 
-use super::injections::note;
+use super::injections::append_record;
 use crate::daemon::Daemon;
 use crate::http::client;
 use crate::http::error::chain;
 use axum::body::Body;
 use gantry_model::duration;
-use gantry_model::fault::{Effect, Happening, Moment, Policy, Probe, Tally};
-use gantry_planner::fault::Stored;
+use gantry_model::fault::{Effect, FaultEvent, Policy, Probe, RequestCounts, SchedulePhase};
+use gantry_planner::fault::StoredFault;
 use http::{Request, header};
 use http_body_util::BodyExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,23 +19,23 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// The time between two requests of a probe. They do not wait for each other.
-const PACE: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A request that takes longer has failed, unless the fault expects answers to be slower.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the counts go into the record.
-const WRITE: Duration = Duration::from_secs(10);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// So many different reasons for failed probes go into the record.
-const REASONS: usize = 32;
+const MAX_FAILURE_REASONS: usize = 32;
 
 /// A subject, whether it was in a round, and the requests.
-type Counted = (String, bool, Tally);
+type Sample = (String, bool, RequestCounts);
 
 /// The way to a task that counts. Without [`Observer::close`], it ends as for a fault that another leader takes over.
-pub struct Observer(mpsc::UnboundedSender<Option<Counted>>);
+pub struct Observer(mpsc::UnboundedSender<Option<Sample>>);
 
 impl Observer {
     /// Begins to ask the probes.
-    pub fn start(daemon: Arc<Daemon>, fault: Stored) -> Self {
+    pub fn start(daemon: Arc<Daemon>, fault: StoredFault) -> Self {
         // The task never waits for anything but this channel and its clocks.
         let (sender, receiver) = mpsc::unbounded_channel();
         gantry_task::spawn(observe(daemon, fault, receiver));
@@ -43,7 +43,7 @@ impl Observer {
     }
 
     /// Adds requests of others.
-    pub fn count(&self, subject: String, in_round: bool, tally: Tally) {
+    pub fn count(&self, subject: String, in_round: bool, tally: RequestCounts) {
         let _ = self.0.send(Some((subject, in_round, tally)));
     }
 
@@ -53,30 +53,35 @@ impl Observer {
     }
 }
 
-async fn observe(daemon: Arc<Daemon>, fault: Stored, mut others: mpsc::UnboundedReceiver<Option<Counted>>) {
-    let (mut asked, mut pace, mut write) = (JoinSet::new(), interval(PACE), interval(WRITE));
+async fn observe(
+    daemon: Arc<Daemon>,
+    fault: StoredFault,
+    mut others: mpsc::UnboundedReceiver<Option<Sample>>,
+) {
+    let (mut asked, mut pace, mut write) =
+        (JoinSet::new(), interval(PROBE_INTERVAL), interval(FLUSH_INTERVAL));
     pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let patience = fault
+    let timeout = fault
         .policy
         .expectations
         .max_answer_time
-        .map_or(PATIENCE, |most| (most * 2).clamp(PATIENCE, PATIENCE * 6));
+        .map_or(PROBE_TIMEOUT, |most| (most * 2).clamp(PROBE_TIMEOUT, PROBE_TIMEOUT * 6));
     let (mut tallies, mut reasons) = (Tallies::default(), BTreeSet::new());
-    note(&daemon, &fault.id, Happening::Watching);
+    append_record(&daemon, &fault.id, FaultEvent::Watching);
     let is_over = loop {
         tokio::select! {
             _ = pace.tick(), if !fault.policy.probes.is_empty() => {
-                let in_round = matches!(fault.at(daemon.cluster.now()).0, Moment::Round(_));
+                let in_round = matches!(fault.at(daemon.cluster.now()).0, SchedulePhase::Round(_));
                 // A dead machine asks nobody.
                 let probes = if plays_dead(&daemon) { Vec::new() } else { fault.policy.probes.clone() };
                 for probe in probes {
-                    asked.spawn(async move { (probe.name(), in_round, measure(&probe, patience).await) });
+                    asked.spawn(async move { (probe.name(), in_round, measure(&probe, timeout).await) });
                 }
             }
             Some(Ok((subject, in_round, (tally, failure)))) = asked.join_next() => {
-                let is_new = |why: &String| reasons.len() < REASONS && reasons.insert((subject.clone(), why.clone()));
+                let is_new = |reason: &String| reasons.len() < MAX_FAILURE_REASONS && reasons.insert((subject.clone(), reason.clone()));
                 if let Some(detail) = failure.filter(is_new) {
-                    note(&daemon, &fault.id, Happening::ProbeFailed { subject: subject.clone(), detail });
+                    append_record(&daemon, &fault.id, FaultEvent::ProbeFailed { subject: subject.clone(), detail });
                 }
                 tallies.add((subject, in_round, tally));
             }
@@ -93,44 +98,44 @@ async fn observe(daemon: Arc<Daemon>, fault: Stored, mut others: mpsc::Unbounded
     }
     tallies.write(&daemon, &fault);
     if is_over && is_stored(&daemon, &fault) {
-        note(&daemon, &fault.id, Happening::Closed);
+        append_record(&daemon, &fault.id, FaultEvent::Closed);
     }
 }
 
 fn plays_dead(daemon: &Daemon) -> bool {
     let mut policies =
-        daemon.injections.lasting().into_iter().filter_map(|one| Policy::of(&one.settings).ok());
+        daemon.injections.active().into_iter().filter_map(|one| Policy::from_settings(&one.settings).ok());
     policies.any(|policy| policy.effect == Effect::NodeDown)
 }
 
-fn is_stored(daemon: &Daemon, fault: &Stored) -> bool {
+fn is_stored(daemon: &Daemon, fault: &StoredFault) -> bool {
     daemon.cluster.known_state().is_some_and(|state| state.config(&fault.id).is_some())
 }
 
 #[derive(Default)]
-struct Tallies(BTreeMap<(String, bool), Tally>);
+struct Tallies(BTreeMap<(String, bool), RequestCounts>);
 
 impl Tallies {
-    fn add(&mut self, (subject, in_round, tally): Counted) {
+    fn add(&mut self, (subject, in_round, tally): Sample) {
         self.0.entry((subject, in_round)).or_default().add(tally);
     }
 
-    fn write(&mut self, daemon: &Daemon, fault: &Stored) {
+    fn write(&mut self, daemon: &Daemon, fault: &StoredFault) {
         for ((subject, in_round), tally) in
             std::mem::take(&mut self.0).into_iter().filter(|_| is_stored(daemon, fault))
         {
-            note(daemon, &fault.id, Happening::Requests { subject, in_round, tally });
+            append_record(daemon, &fault.id, FaultEvent::Requests { subject, in_round, tally });
         }
     }
 }
 
 /// One request, and why it has failed.
-async fn measure(probe: &Probe, patience: Duration) -> (Tally, Option<String>) {
+async fn measure(probe: &Probe, time_limit: Duration) -> (RequestCounts, Option<String>) {
     let begin = Instant::now();
-    let late = |_| Err(format!("no answer within {}", duration::format(patience)));
-    let failure = timeout(patience, ask(probe)).await.unwrap_or_else(late).err();
+    let late = |_| Err(format!("no answer within {}", duration::format(time_limit)));
+    let failure = timeout(time_limit, ask(probe)).await.unwrap_or_else(late).err();
     let seconds = begin.elapsed().as_secs_f64();
-    (Tally { count: 1, failed: u64::from(failure.is_some()), seconds, slowest: seconds }, failure)
+    (RequestCounts { count: 1, failed: u64::from(failure.is_some()), seconds, slowest: seconds }, failure)
 }
 
 /// Each request has a connection of its own, and so a task of its own choice.

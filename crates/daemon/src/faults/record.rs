@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// A file does not grow beyond this.
-const LARGEST: u64 = 16 << 20;
+const MAX_FILE_SIZE: u64 = 16 << 20;
 /// A file that nobody has removed goes after this time.
-const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
+const RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The ending of a file that says: this fault was stopped here.
-const STOPPED: &str = "stopped";
-const LINES: &str = "jsonl";
+const STOPPED_EXTENSION: &str = "stopped";
+const RECORD_EXTENSION: &str = "jsonl";
 
 /// The folder of the records.
 #[derive(Debug)]
@@ -30,10 +30,10 @@ impl Records {
         let write = || {
             fs::create_dir_all(&self.0)?;
             let mut file = File::options().append(true).create(true).open(self.path(fault, ending)?)?;
-            if file.metadata()?.len() < LARGEST { file.write_all(bytes) } else { Ok(()) }
+            if file.metadata()?.len() < MAX_FILE_SIZE { file.write_all(bytes) } else { Ok(()) }
         };
         if let Err(error) = write() {
-            tracing::warn!(%fault, folder = %self.0.display(), %error, "write the record of a fault");
+            tracing::warn!(%fault, dir = %self.0.display(), %error, "write the record of a fault");
         }
     }
 
@@ -41,44 +41,46 @@ impl Records {
     pub fn add(&self, fault: &ConfigId, entry: &Entry) {
         self.append(
             fault,
-            LINES,
+            RECORD_EXTENSION,
             format!("\n{}", serde_json::to_string(entry).unwrap_or_default()).as_bytes(),
         );
     }
 
     /// The entries, and whether later ones were left out for lack of room.
     pub fn read(&self, fault: &ConfigId) -> io::Result<(Vec<Entry>, bool)> {
-        let bytes = match fs::read(self.path(fault, LINES)?) {
+        let bytes = match fs::read(self.path(fault, RECORD_EXTENSION)?) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
         let entries = bytes.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
-        Ok((entries.collect(), bytes.len() as u64 >= LARGEST))
+        Ok((entries.collect(), bytes.len() as u64 >= MAX_FILE_SIZE))
     }
 
     /// Notes that a fault was stopped here, for later daemons.
     pub fn mark_stopped(&self, fault: &ConfigId) {
-        self.append(fault, STOPPED, b"");
+        self.append(fault, STOPPED_EXTENSION, b"");
     }
 
     /// Whether that was noted.
     pub fn was_stopped(&self, fault: &ConfigId) -> bool {
-        self.path(fault, STOPPED).is_ok_and(|path| path.exists())
+        self.path(fault, STOPPED_EXTENSION).is_ok_and(|path| path.exists())
     }
 
     /// Removes the files of a fault.
     pub fn remove(&self, fault: &ConfigId) -> io::Result<()> {
-        [LINES, STOPPED].into_iter().try_for_each(|ending| match fs::remove_file(self.path(fault, ending)?) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
+        [RECORD_EXTENSION, STOPPED_EXTENSION].into_iter().try_for_each(|ending| {
+            match fs::remove_file(self.path(fault, ending)?) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                other => other,
+            }
         })
     }
 
     /// Removes old files. Their faults were removed while this node was away, or nobody cares.
-    pub fn tidy(&self) {
+    pub fn prune(&self) {
         let age = |file: &fs::DirEntry| file.metadata().ok()?.modified().ok()?.elapsed().ok();
         for file in
-            fs::read_dir(&self.0).into_iter().flatten().flatten().filter(|file| age(file) > Some(KEPT))
+            fs::read_dir(&self.0).into_iter().flatten().flatten().filter(|file| age(file) > Some(RETENTION))
         {
             // The next start tries again.
             let _ = fs::remove_file(file.path());

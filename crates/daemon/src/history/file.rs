@@ -1,32 +1,32 @@
 //! The file of the histories: a first line, then for each track its name and its points. Numbers are little endian.
 
-use super::{Point, Subject, Track, Values};
+use super::{Point, Series, Subject, Values};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::path::Path;
 
 /// The first line names the format.
-const HEAD: &[u8] = b"gantry history 1\n";
+const MAGIC: &[u8] = b"gantry history 1\n";
 
 /// Stands before the names of services. No container's id begins with it.
-const SERVICE: &str = "service ";
+const SERVICE_PREFIX: &str = "service ";
 /// The same for volumes.
-const VOLUME: &str = "volume ";
+const VOLUME_PREFIX: &str = "volume ";
 
 fn name(subject: &Subject) -> String {
     match subject {
         Subject::Node => String::new(),
         Subject::Container(id) => id.clone(),
-        Subject::Service(name) => format!("{SERVICE}{name}"),
-        Subject::Volume(name) => format!("{VOLUME}{name}"),
+        Subject::Service(name) => format!("{SERVICE_PREFIX}{name}"),
+        Subject::Volume(name) => format!("{VOLUME_PREFIX}{name}"),
     }
 }
 
 fn subject(name: &str) -> Subject {
-    if let Some(volume) = name.strip_prefix(VOLUME) {
+    if let Some(volume) = name.strip_prefix(VOLUME_PREFIX) {
         return Subject::Volume(volume.to_owned());
     }
-    match name.strip_prefix(SERVICE) {
+    match name.strip_prefix(SERVICE_PREFIX) {
         Some(service) => Subject::Service(service.to_owned()),
         None if name.is_empty() => Subject::Node,
         None => Subject::Container(name.to_owned()),
@@ -34,8 +34,8 @@ fn subject(name: &str) -> Subject {
 }
 
 /// All tracks as bytes.
-pub fn write(tracks: &HashMap<Subject, Track>) -> Vec<u8> {
-    let mut bytes = HEAD.to_vec();
+pub fn write(tracks: &HashMap<Subject, Series>) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
     for (subject, track) in tracks {
         let name = name(subject);
         length(&mut bytes, name.len());
@@ -65,7 +65,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// The tracks in a file; none if there is no file.
-pub fn read(path: &Path) -> io::Result<HashMap<Subject, Track>> {
+pub fn read(path: &Path) -> io::Result<HashMap<Subject, Series>> {
     match std::fs::read(path) {
         Ok(bytes) => parse(&bytes).ok_or_else(|| io::Error::other("it is not complete")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(HashMap::new()),
@@ -73,15 +73,15 @@ pub fn read(path: &Path) -> io::Result<HashMap<Subject, Track>> {
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<HashMap<Subject, Track>> {
-    let mut rest = bytes.strip_prefix(HEAD)?;
+fn parse(bytes: &[u8]) -> Option<HashMap<Subject, Series>> {
+    let mut rest = bytes.strip_prefix(MAGIC)?;
     let mut tracks = HashMap::new();
     while !rest.is_empty() {
         let length = u16::from_le_bytes(take(&mut rest)?);
         let (name, after) = rest.split_at_checked(length.into())?;
         rest = after;
         let (hour, day) = (points(&mut rest)?, points(&mut rest)?);
-        tracks.insert(subject(std::str::from_utf8(name).ok()?), Track { hour, day, ..Track::default() });
+        tracks.insert(subject(std::str::from_utf8(name).ok()?), Series { hour, day, ..Series::default() });
     }
     Some(tracks)
 }

@@ -12,14 +12,14 @@ pub fn read() -> Option<Reading> {
         disks(&file("/proc/diskstats")?, |name| Path::new("/sys/block").join(name).join("device").exists());
     let ticks = rustix::param::clock_ticks_per_second();
     Some(Reading {
-        totals: [processor(&file("/proc/stat")?)? * (1_000_000_000 / ticks), received, sent, read, written],
+        totals: [cpu(&file("/proc/stat")?)? * (1_000_000_000 / ticks), received, sent, read, written],
         memory: memory(&file("/proc/meminfo")?)?,
         processes: file("/proc/loadavg")?.split(['/', ' ']).nth(4)?.parse().ok()?,
     })
 }
 
 /// Busy ticks of all processors.
-fn processor(stat: &str) -> Option<u64> {
+fn cpu(stat: &str) -> Option<u64> {
     let words = stat.lines().next()?.split_whitespace().skip(1);
     let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
     // user, nice, system, idle, iowait, irq, softirq, steal; guests are in user.
@@ -59,13 +59,13 @@ fn network(dev: &str, route: &str) -> [u64; 2] {
 
 /// Bytes read from and written to whole disks.
 fn disks(diskstats: &str, is_disk: impl Fn(&str) -> bool) -> [u64; 2] {
-    const SECTOR: u64 = 512;
+    const SECTOR_SIZE: u64 = 512;
     let mut sums = [0; 2];
     for line in diskstats.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |place: usize| words.get(place).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
         if words.get(2).is_some_and(|name| is_disk(name)) {
-            sums = [sums[0] + number(5) * SECTOR, sums[1] + number(9) * SECTOR];
+            sums = [sums[0] + number(5) * SECTOR_SIZE, sums[1] + number(9) * SECTOR_SIZE];
         }
     }
     sums
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn the_kernels_tables_are_read() {
-        assert_eq!(processor("cpu  10 1 5 1000 50 2 3 4 7 0\ncpu0 1 1 1"), Some(25));
+        assert_eq!(cpu("cpu  10 1 5 1000 50 2 3 4 7 0\ncpu0 1 1 1"), Some(25));
         assert_eq!(memory("MemTotal: 100 kB\nMemFree: 1 kB\nMemAvailable: 60 kB\n"), Some(40 << 10));
         let dev = "Inter-|\n face |bytes\n  lo: 9 0 0 0 0 0 0 0 9 0\n eth0: 5 0 0 0 0 0 0 0 7 0\n veth1: 1 0 0 0 0 0 0 0 1 0\n";
         assert_eq!(network(dev, "Iface Destination\neth0 00000000 0\neth0 0000A8C0 0\n"), [5, 7]);

@@ -1,6 +1,6 @@
 //! The sizes of the volumes of running containers. Measuring looks at each file, so it has a pace of its own.
 
-use super::STEP;
+use super::SAMPLE_INTERVAL;
 use crate::daemon::Daemon;
 use gantry_model::container::ContainerStatus;
 use std::collections::{BTreeSet, HashMap};
@@ -9,13 +9,13 @@ use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Measuring takes at most one part in so many of the time: volumes that take three seconds are measured each ten minutes.
-const SHARE: u32 = 200;
+const DUTY_CYCLE_DIVISOR: u32 = 200;
 
 /// Measures until the daemon stops. A volume that is new in use does not wait for the next round.
 pub async fn measure_volumes(daemon: Arc<Daemon>, stop: CancellationToken) {
     let known = || daemon.history.volumes.lock().unwrap_or_else(PoisonError::into_inner);
     let mut due = Instant::now();
-    while stop.run_until_cancelled(tokio::time::sleep(STEP)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(SAMPLE_INTERVAL)).await.is_some() {
         let mut names = in_use(&daemon);
         known().retain(|name, _| names.contains(name));
         let begun = Instant::now();
@@ -24,7 +24,7 @@ pub async fn measure_volumes(daemon: Arc<Daemon>, stop: CancellationToken) {
         }
         let Some(sizes) = stop.run_until_cancelled(sizes(&daemon, names)).await else { return };
         known().extend(sizes);
-        due = due.max(begun) + begun.elapsed() * SHARE;
+        due = due.max(begun) + begun.elapsed() * DUTY_CYCLE_DIVISOR;
     }
 }
 

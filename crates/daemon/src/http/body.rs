@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
 /// The longest JSON body. A service with the largest secret takes less than 1 MiB.
-const LIMIT: usize = 8 << 20;
+const MAX_JSON_SIZE: usize = 8 << 20;
 
 /// A JSON body. A missing body gives the type's default value.
 #[derive(Debug)]
@@ -37,9 +37,9 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Json<T> {
 
 /// A JSON body of a client that nobody knows yet. It is short, and comes soon.
 #[derive(Debug)]
-pub struct Small<T>(pub T);
+pub struct SmallJson<T>(pub T);
 
-impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Small<T> {
+impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for SmallJson<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
@@ -53,9 +53,9 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Small<T> {
 /// A JSON body, and a warning for each field that is ignored. It is for requests whose answer has a place for
 /// warnings.
 #[derive(Debug)]
-pub struct Heard<T>(pub T, pub Vec<String>);
+pub struct JsonWithWarnings<T>(pub T, pub Vec<String>);
 
-impl<S: Sync, T: DeserializeOwned + Default + Serialize> FromRequest<S> for Heard<T> {
+impl<S: Sync, T: DeserializeOwned + Default + Serialize> FromRequest<S> for JsonWithWarnings<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
@@ -83,10 +83,10 @@ pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
 }
 
 async fn read(body: Body) -> Result<Bytes, ApiError> {
-    match Limited::new(body, LIMIT).collect().await {
+    match Limited::new(body, MAX_JSON_SIZE).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            let message = format!("request body is longer than {LIMIT} bytes");
+            let message = format!("request body is longer than {MAX_JSON_SIZE} bytes");
             Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message))
         }
         Err(error) => Err(ApiError::bad_request(format!("read the request body: {error}"))),
@@ -114,18 +114,18 @@ pub fn reader(body: Body) -> impl AsyncRead + Send + Unpin + use<> {
 }
 
 /// How much is read at once, …
-const PIECE: usize = 256 * 1024;
+const CHUNK_SIZE: usize = 256 * 1024;
 /// … and how many pieces ahead of the one that is used.
-const PIECES: usize = 8;
+const READ_AHEAD_CHUNKS: usize = 8;
 
 /// A reader for code that blocks. It reads ahead, so that both sides work at the same time. To wait for each piece would take
 /// a third of the time in which a large archive is unpacked.
 pub fn blocking<S: AsyncRead + Send + Unpin + 'static>(mut source: S) -> impl Read + Send + use<S> {
-    let (pieces, incoming) = mpsc::channel(PIECES);
+    let (pieces, incoming) = mpsc::channel(READ_AHEAD_CHUNKS);
     gantry_task::spawn(async move {
         loop {
-            let mut piece = Vec::with_capacity(PIECE);
-            let result = (&mut source).take(PIECE as u64).read_to_end(&mut piece).await;
+            let mut piece = Vec::with_capacity(CHUNK_SIZE);
+            let result = (&mut source).take(CHUNK_SIZE as u64).read_to_end(&mut piece).await;
             let is_last = result.is_err() || piece.is_empty();
             // What came before an error is used, too.
             if !piece.is_empty() && pieces.send(Ok(Bytes::from(piece))).await.is_err() {
@@ -139,15 +139,15 @@ pub fn blocking<S: AsyncRead + Send + Unpin + 'static>(mut source: S) -> impl Re
             }
         }
     });
-    Ahead { incoming, piece: Bytes::new() }
+    ReadAhead { incoming, piece: Bytes::new() }
 }
 
-struct Ahead {
+struct ReadAhead {
     incoming: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
 }
 
-impl Read for Ahead {
+impl Read for ReadAhead {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.piece.is_empty() {
             self.piece = self.incoming.blocking_recv().transpose()?.unwrap_or_default();
@@ -164,7 +164,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_read_ahead_comes_whole_and_with_its_error() {
-        let content: Vec<u8> = (0..3 * PIECE + 5).map(|at| at as u8).collect();
+        let content: Vec<u8> = (0..3 * CHUNK_SIZE + 5).map(|at| at as u8).collect();
         let broken = tokio_util::io::StreamReader::new(Box::pin(futures_util::stream::iter([
             Ok(Bytes::from(content.clone())),
             Err(io::Error::from(io::ErrorKind::ConnectionReset)),

@@ -119,7 +119,7 @@ impl From<gantry_engine::Error> for ApiError {
             _ if status == StatusCode::NOT_FOUND => Some(ErrorKind::NotFound),
             _ => None,
         };
-        Self::new(status, error.whole()).of_kind(kind)
+        Self::new(status, error.full_message()).of_kind(kind)
     }
 }
 
@@ -177,7 +177,7 @@ impl From<gantry_cluster::Error> for ApiError {
 impl From<gantry_migration::Error> for ApiError {
     fn from(error: gantry_migration::Error) -> Self {
         match error {
-            gantry_migration::Error::Refused(why) => Self::conflict(why),
+            gantry_migration::Error::Refused(reason) => Self::conflict(reason),
             error => Self::internal(chain(&error)),
         }
     }

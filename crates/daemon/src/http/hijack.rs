@@ -8,7 +8,7 @@
 
 use super::stream::{self, MULTIPLEXED, RAW};
 use super::{ApiError, Reply, websocket};
-use crate::server::cord::Tied;
+use crate::server::abortable::Abortable;
 use crate::server::linger::Lingering;
 use crate::server::memory;
 use crate::server::peer::wait_until_read;
@@ -86,7 +86,7 @@ impl Hijack {
         let content_type = if session.attachment.tty || !typed { RAW } else { MULTIPLEXED };
         let (status, body) = match self {
             Self::Upgrade(upgrade, protocol) => {
-                gantry_task::spawn(session.run_upgraded(upgrade, Wire::Plain));
+                gantry_task::spawn(session.run_upgraded(upgrade, Transport::Plain));
                 let mut response = answer(StatusCode::SWITCHING_PROTOCOLS, Body::empty(), content_type);
                 let headers = response.headers_mut();
                 headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -161,7 +161,7 @@ impl Hijack {
         };
         attachment.tty = true;
         let session = Session { attachment, at_end };
-        let wire = Wire::WebSocket(handshake.payload);
+        let wire = Transport::WebSocket(handshake.payload);
         gantry_task::spawn(async move {
             session.run_upgraded(upgrade, wire).await;
             then.await;
@@ -178,7 +178,7 @@ impl Hijack {
 
 /// How an upgraded connection carries a session's bytes.
 #[derive(Debug, Clone, Copy)]
-enum Wire {
+enum Transport {
     Plain,
     WebSocket(websocket::Payload),
 }
@@ -207,26 +207,28 @@ pub struct Session {
 }
 
 impl Session {
-    async fn run_upgraded(self, upgrade: OnUpgrade, wire: Wire) {
+    async fn run_upgraded(self, upgrade: OnUpgrade, wire: Transport) {
         match upgrade.await {
-            Ok(connection) => match connection.downcast::<TokioIo<Lingering<Prefixed<Tied<UnixStream>>>>>() {
-                Ok(parts) => {
-                    let stream = parts.io.into_inner().into_inner();
-                    wait_until_read(&stream).await;
-                    self.run_on(Prefixed::new(parts.read_buf, stream), wire).await;
+            Ok(connection) => {
+                match connection.downcast::<TokioIo<Lingering<Prefixed<Abortable<UnixStream>>>>>() {
+                    Ok(parts) => {
+                        let stream = parts.io.into_inner().into_inner();
+                        wait_until_read(&stream).await;
+                        self.run_on(Prefixed::new(parts.read_buf, stream), wire).await;
+                    }
+                    Err(connection) => self.run_on(TokioIo::new(connection), wire).await,
                 }
-                Err(connection) => self.run_on(TokioIo::new(connection), wire).await,
-            },
+            }
             Err(error) => tracing::debug!(%error, "client went before its connection was upgraded"),
         }
         memory::work_ended();
     }
 
-    async fn run_on(self, connection: impl AsyncRead + AsyncWrite + Unpin + Send, wire: Wire) {
+    async fn run_on(self, connection: impl AsyncRead + AsyncWrite + Unpin + Send, wire: Transport) {
         match wire {
-            Wire::Plain => self.run(connection).await,
-            Wire::WebSocket(payload) => {
-                let (near, far) = tokio::io::duplex(websocket::PIECE);
+            Transport::Plain => self.run(connection).await,
+            Transport::WebSocket(payload) => {
+                let (near, far) = tokio::io::duplex(websocket::MAX_FRAME_SIZE);
                 tokio::join!(self.run(near), websocket::carry(connection, far, payload));
             }
         }
@@ -300,7 +302,7 @@ impl Session {
             });
         }
         output.flat_map(move |frame| {
-            let lost = frame.as_ref().err().map(gantry_engine::Error::whole);
+            let lost = frame.as_ref().err().map(gantry_engine::Error::full_message);
             stream::then_broken(encode(tty, frame), lost)
         })
     }
@@ -313,7 +315,7 @@ fn encode(tty: bool, frame: gantry_engine::Result<Frame>) -> Bytes {
         Ok(frame) if tty => frame.bytes,
         Ok(frame) => frame_of(std_of(frame.stream), &frame.bytes),
         Err(error) => {
-            let text = format!("{}\n", error.whole());
+            let text = format!("{}\n", error.full_message());
             if tty { Bytes::from(text) } else { frame_of(Std::System, text.as_bytes()) }
         }
     }

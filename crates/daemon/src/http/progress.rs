@@ -12,14 +12,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Receives the progress reports.
-pub type Reports = UnboundedSender<JsonMessage>;
+pub type ProgressSender = UnboundedSender<JsonMessage>;
 
 type Task = AbortOnDropHandle<Result<(), ApiError>>;
 
 /// Runs the work, and answers with its reports.
 pub async fn run<F, W>(work: F) -> Reply
 where
-    F: FnOnce(Reports) -> W,
+    F: FnOnce(ProgressSender) -> W,
     W: Future<Output = Result<(), ApiError>> + Send + 'static,
 {
     let (sender, mut receiver) = unbounded_channel();
@@ -34,9 +34,9 @@ where
 }
 
 /// As [`run`], but a failure is always the last line.
-pub async fn run_told<F, W>(work: F) -> Reply
+pub async fn run_with_inline_error<F, W>(work: F) -> Reply
 where
-    F: FnOnce(Reports) -> W,
+    F: FnOnce(ProgressSender) -> W,
     W: Future<Output = Result<(), ApiError>> + Send + 'static,
 {
     run(work).await.or_else(|error| {
@@ -83,13 +83,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_failure_can_always_be_told_in_the_stream() {
-        let reply = run_told(|_reports| async { Err(ApiError::bad_request("rubbish")) }).await;
+        let reply = run_with_inline_error(|_reports| async { Err(ApiError::bad_request("rubbish")) }).await;
         assert!(text(reply).await.contains(r#""error":"rubbish""#));
     }
 
     #[tokio::test]
     async fn a_later_failure_is_the_last_line() {
-        let reply = run(|reports: Reports| async move {
+        let reply = run(|reports: ProgressSender| async move {
             let _ = reports.send(JsonMessage::status("one"));
             Err(ApiError::internal("broke"))
         });

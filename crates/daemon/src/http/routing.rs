@@ -38,7 +38,7 @@ macro_rules! methods {
         impl Methods {$(
             #[doc = concat!("Adds a handler for `", stringify!($filter), "`.")]
             pub fn $name<T>(self, handler: impl Handler<T, State>) -> Self {
-                Self(self.0.on(MethodFilter::$filter, Erased::new(handler)))
+                Self(self.0.on(MethodFilter::$filter, ErasedHandler::new(handler)))
             }
         )*}
     };
@@ -68,19 +68,19 @@ pub fn delete<T>(handler: impl Handler<T, State>) -> Methods {
 
 /// Routes requests with any method to the handler.
 pub fn any<T>(handler: impl Handler<T, State>) -> Methods {
-    Methods(axum::routing::any(Erased::new(handler)))
+    Methods(axum::routing::any(ErasedHandler::new(handler)))
 }
 
 #[derive(Clone)]
-struct Erased(Arc<dyn Fn(Request, State) -> BoxFuture<'static, Response> + Send + Sync>);
+struct ErasedHandler(Arc<dyn Fn(Request, State) -> BoxFuture<'static, Response> + Send + Sync>);
 
-impl Erased {
+impl ErasedHandler {
     fn new<T>(handler: impl Handler<T, State>) -> Self {
         Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
     }
 }
 
-impl Handler<(), State> for Erased {
+impl Handler<(), State> for ErasedHandler {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, state: State) -> Self::Future {

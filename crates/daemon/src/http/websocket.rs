@@ -13,7 +13,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame};
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 
 /// Most bytes of output in one frame.
-pub const PIECE: usize = 32 << 10;
+pub const MAX_FRAME_SIZE: usize = 32 << 10;
 
 /// The type of the output's frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub async fn carry(
         io::Result::Ok(())
     };
     let send = async {
-        let mut buffer = vec![0; PIECE];
+        let mut buffer = vec![0; MAX_FRAME_SIZE];
         loop {
             let count = from_session.read(&mut buffer).await?;
             if count == 0 {
@@ -103,7 +103,7 @@ pub async fn carry(
 }
 
 /// Sends messages until there are no more or the client is gone. What the client says is ignored.
-pub async fn tell(
+pub async fn send_messages(
     connection: impl AsyncRead + AsyncWrite + Send + Unpin,
     mut messages: impl Stream<Item = Message> + Send + Unpin,
 ) {
@@ -143,7 +143,7 @@ mod tests {
     #[tokio::test]
     async fn a_session_is_carried_both_ways_to_its_end() {
         let (client, connection) = tokio::io::duplex(1 << 10);
-        let (mut process, session) = tokio::io::duplex(PIECE);
+        let (mut process, session) = tokio::io::duplex(MAX_FRAME_SIZE);
         let carried = tokio::spawn(carry(connection, session, Payload::Text));
         let mut client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
         client.send(Message::Ping("ask".into())).await.unwrap();
@@ -166,7 +166,7 @@ mod tests {
     #[tokio::test]
     async fn output_that_is_cut_within_a_character_comes_as_it_is() {
         let (mut client, connection) = tokio::io::duplex(1 << 10);
-        let (mut process, session) = tokio::io::duplex(PIECE);
+        let (mut process, session) = tokio::io::duplex(MAX_FRAME_SIZE);
         let carried = tokio::spawn(carry(connection, session, Payload::Text));
         process.write_all(b"\xc3").await.unwrap();
         drop(process);

@@ -1,6 +1,6 @@
 //! The trace as lines of JSON. The file is opened for each write, so it can be rotated at any time.
 
-use super::news;
+use super::new_events;
 use gantry_model::id::ClusterId;
 use gantry_model::job::Run;
 use gantry_planner::{Changed, State};
@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The file.
-pub(super) struct Lines {
+pub(super) struct FileSink {
     path: PathBuf,
     /// Holds `mark`, so that the next daemon does not write the whole history again. Without it, events only come twice.
     mark_path: PathBuf,
@@ -18,7 +18,7 @@ pub(super) struct Lines {
     mark: (ClusterId, u64),
 }
 
-impl Lines {
+impl FileSink {
     pub fn new(path: PathBuf, data_root: &Path) -> Self {
         let mark_path = data_root.join("job-trace.json");
         let mark = std::fs::read(&mark_path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -35,7 +35,7 @@ impl Lines {
         for event in changes
             .iter()
             .filter(|change| change.now.is_some_and(|run| run.version.index > known))
-            .flat_map(news)
+            .flat_map(new_events)
         {
             serde_json::to_writer(&mut text, &event)?;
             text.push(b'\n');

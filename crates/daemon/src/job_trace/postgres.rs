@@ -10,7 +10,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long the database may take for one write.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A user who may only insert can't even say `IF NOT EXISTS`.
 const CREATE: &str = "DO $$ BEGIN IF to_regclass('gantry_job_events') IS NULL THEN
@@ -27,12 +27,12 @@ const INSERT: &str = "INSERT INTO gantry_job_events
 type Connection = (Client, AbortOnDropHandle<Result<(), tokio_postgres::Error>>);
 
 /// The table.
-pub(super) struct Table {
+pub(super) struct PostgresSink {
     config: Box<Config>,
     connection: Option<Connection>,
 }
 
-impl Table {
+impl PostgresSink {
     pub fn new(config: Box<Config>) -> Self {
         Self { config, connection: None }
     }
@@ -49,7 +49,7 @@ impl Table {
             self.connection = Some(connection);
             Ok(())
         };
-        tokio::time::timeout(PATIENCE, insert)
+        tokio::time::timeout(WRITE_TIMEOUT, insert)
             .await
             .map_err(|_| io::Error::other("the database does not answer"))?
     }

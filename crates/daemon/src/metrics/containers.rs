@@ -1,30 +1,30 @@
 //! Figures of the running containers, with cAdvisor's names and labels.
 
-use super::{Figure, Labels, bound, number};
-use crate::daemon::{Daemon, KEPT_LABELS};
+use super::{Labels, Metric, bound, number};
+use crate::daemon::{Daemon, EXPORTED_LABELS};
 use gantry_engine::stats::Stats;
 use gantry_engine::{ContainerView, HealthStatus};
 
 /// What a container has used so far.
-struct Used {
+struct ContainerUsage {
     labels: Labels,
     view: ContainerView,
     stats: Stats,
 }
 
 /// The figure with the value of each container.
-fn each(mut figure: Figure, all: &[Used], value: impl Fn(&Used) -> f64) -> Figure {
+fn each(mut figure: Metric, all: &[ContainerUsage], value: impl Fn(&ContainerUsage) -> f64) -> Metric {
     figure.values = all.iter().map(|used| (used.labels.clone(), value(used))).collect();
     figure
 }
 
 /// The figure with several values of each container, which a label tells apart.
 fn parts<'a, I: Iterator<Item = (String, f64)>>(
-    mut figure: Figure,
+    mut figure: Metric,
     label: &'static str,
-    all: &'a [Used],
-    values: impl Fn(&'a Used) -> I,
-) -> Figure {
+    all: &'a [ContainerUsage],
+    values: impl Fn(&'a ContainerUsage) -> I,
+) -> Metric {
     for used in all {
         let labelled = values(used).map(|(part, value)| {
             let labels = used.labels.iter().cloned().chain([(label, part)]).collect();
@@ -36,13 +36,13 @@ fn parts<'a, I: Iterator<Item = (String, f64)>>(
 }
 
 /// All of them. Of too many containers the oldest are named, so that series don't come and go.
-pub async fn figures(daemon: &Daemon) -> Vec<Figure> {
+pub async fn metrics(daemon: &Daemon) -> Vec<Metric> {
     let mut running = daemon.running(|view| view).await;
     running.sort_by_key(|(view, _)| view.created);
     let left_out = bound(&mut running, "gantry_containers_left_out");
-    let all: Vec<Used> = running
+    let all: Vec<ContainerUsage> = running
         .into_iter()
-        .map(|(view, stats)| Used { labels: labels(daemon, &view), view, stats })
+        .map(|(view, stats)| ContainerUsage { labels: labels(daemon, &view), view, stats })
         .collect();
     [usage(&all), traffic(&all), state(&all), vec![left_out]].into_iter().flatten().collect()
 }
@@ -51,46 +51,48 @@ fn labels(daemon: &Daemon, view: &ContainerView) -> Labels {
     let mut labels =
         vec![("id", view.id.to_string()), ("name", view.name.clone()), ("image", daemon.image_name(view))];
     let own = &view.spec.program.labels;
-    labels.extend(KEPT_LABELS.iter().filter_map(|(label, name, _)| Some((*name, own.get(*label)?.clone()))));
+    labels.extend(
+        EXPORTED_LABELS.iter().filter_map(|(label, name, _)| Some((*name, own.get(*label)?.clone()))),
+    );
     labels
 }
 
-fn usage(all: &[Used]) -> Vec<Figure> {
+fn usage(all: &[ContainerUsage]) -> Vec<Metric> {
     let seconds = |nanoseconds: u64| number(nanoseconds) / 1e9;
-    let working = |used: &Used| number(used.stats.memory.in_use());
+    let working = |used: &ContainerUsage| number(used.stats.memory.in_use());
     vec![
-        each(Figure::counter("container_cpu_usage_seconds", "Processor time"), all, |used| {
+        each(Metric::counter("container_cpu_usage_seconds", "Processor time"), all, |used| {
             seconds(used.stats.cpu.total)
         }),
-        each(Figure::counter("container_cpu_user_seconds", "Processor time in user mode"), all, |used| {
+        each(Metric::counter("container_cpu_user_seconds", "Processor time in user mode"), all, |used| {
             seconds(used.stats.cpu.user)
         }),
-        each(Figure::counter("container_cpu_system_seconds", "Processor time in the kernel"), all, |used| {
+        each(Metric::counter("container_cpu_system_seconds", "Processor time in the kernel"), all, |used| {
             seconds(used.stats.cpu.system)
         }),
         each(
-            Figure::counter("container_cpu_cfs_throttled_seconds", "Time for which a limit held it up"),
+            Metric::counter("container_cpu_cfs_throttled_seconds", "Time for which a limit held it up"),
             all,
             |used| seconds(used.stats.cpu.throttled_time),
         ),
-        each(Figure::gauge("container_memory_usage_bytes", "Memory with all caches"), all, |used| {
+        each(Metric::gauge("container_memory_usage_bytes", "Memory with all caches"), all, |used| {
             number(used.stats.memory.usage)
         }),
-        each(Figure::gauge("container_memory_working_set_bytes", "Memory in use"), all, working),
+        each(Metric::gauge("container_memory_working_set_bytes", "Memory in use"), all, working),
         each(
-            Figure::gauge("container_spec_memory_limit_bytes", "Limit of the memory; 0 means none"),
+            Metric::gauge("container_spec_memory_limit_bytes", "Limit of the memory; 0 means none"),
             all,
             |used| number(used.view.spec.resources.memory),
         ),
-        each(Figure::gauge("container_processes", "Processes and threads"), all, |used| {
+        each(Metric::gauge("container_processes", "Processes and threads"), all, |used| {
             number(used.stats.pids)
         }),
     ]
 }
 
-fn traffic(all: &[Used]) -> Vec<Figure> {
-    type Read = fn(&gantry_engine::stats::InterfaceStats) -> u64;
-    let networks: [(&'static str, &'static str, Read); 8] = [
+fn traffic(all: &[ContainerUsage]) -> Vec<Metric> {
+    type InterfaceCounter = fn(&gantry_engine::stats::InterfaceStats) -> u64;
+    let networks: [(&'static str, &'static str, InterfaceCounter); 8] = [
         ("container_network_receive_bytes", "Bytes received", |all| all.rx_bytes),
         ("container_network_receive_packets", "Packets received", |all| all.rx_packets),
         ("container_network_receive_errors", "Errors when receiving", |all| all.rx_errors),
@@ -101,19 +103,19 @@ fn traffic(all: &[Used]) -> Vec<Figure> {
         ("container_network_transmit_packets_dropped", "Packets dropped when sending", |all| all.tx_dropped),
     ];
     let networks = networks.into_iter().map(|(name, help, read)| {
-        parts(Figure::counter(name, help), "interface", all, move |used| {
+        parts(Metric::counter(name, help), "interface", all, move |used| {
             used.stats.networks.iter().map(move |(interface, all)| (interface.clone(), number(read(all))))
         })
     });
-    type Disk = fn(&gantry_engine::stats::BlkioEntry) -> u64;
-    let disks: [(&'static str, &'static str, Disk); 4] = [
+    type BlkioCounter = fn(&gantry_engine::stats::BlkioEntry) -> u64;
+    let disks: [(&'static str, &'static str, BlkioCounter); 4] = [
         ("container_fs_reads_bytes", "Bytes read from a disk", |disk| disk.read_bytes),
         ("container_fs_writes_bytes", "Bytes written to a disk", |disk| disk.write_bytes),
         ("container_fs_reads", "Reads from a disk", |disk| disk.reads),
         ("container_fs_writes", "Writes to a disk", |disk| disk.writes),
     ];
     let disks = disks.into_iter().map(|(name, help, read)| {
-        parts(Figure::counter(name, help), "device", all, move |used| {
+        parts(Metric::counter(name, help), "device", all, move |used| {
             let device = |disk: &gantry_engine::stats::BlkioEntry| format!("{}:{}", disk.major, disk.minor);
             used.stats.blkio.iter().map(move |disk| (device(disk), number(read(disk))))
         })
@@ -121,9 +123,10 @@ fn traffic(all: &[Used]) -> Vec<Figure> {
     networks.chain(disks).collect()
 }
 
-fn state(all: &[Used]) -> Vec<Figure> {
-    let started = |used: &Used| used.view.state.started_at.map_or(0.0, |time| number(time.as_second()));
-    let mut health = Figure::gauge("gantry_container_healthy", "1 if its health check passes, 0 if not");
+fn state(all: &[ContainerUsage]) -> Vec<Metric> {
+    let started =
+        |used: &ContainerUsage| used.view.state.started_at.map_or(0.0, |time| number(time.as_second()));
+    let mut health = Metric::gauge("gantry_container_healthy", "1 if its health check passes, 0 if not");
     let checked = all.iter().filter_map(|used| Some((used, used.view.state.health.as_ref()?)));
     health.values = checked
         .map(|(used, health)| {
@@ -131,8 +134,8 @@ fn state(all: &[Used]) -> Vec<Figure> {
         })
         .collect();
     vec![
-        each(Figure::gauge("container_start_time_seconds", "When it started, since 1970"), all, started),
-        each(Figure::counter("gantry_container_restarts", "Starts by its restart policy"), all, |used| {
+        each(Metric::gauge("container_start_time_seconds", "When it started, since 1970"), all, started),
+        each(Metric::counter("gantry_container_restarts", "Starts by its restart policy"), all, |used| {
             number(used.view.restart_count)
         }),
         health,

@@ -1,6 +1,6 @@
 //! Figures of networks: who is in them, and how full they are.
 
-use super::{Figure, bound, number};
+use super::{Metric, bound, number};
 use crate::daemon::Daemon;
 use gantry_model::network::Network;
 use gantry_model::subnet::IpFamily;
@@ -8,18 +8,18 @@ use gantry_planner::State;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// All of them.
-pub fn figures(daemon: &Daemon) -> Vec<Figure> {
-    let mut figures = of_node(daemon);
-    figures.extend(daemon.cluster.known_state().iter().flat_map(|state| of_swarm(state)));
-    figures
+pub fn metrics(daemon: &Daemon) -> Vec<Metric> {
+    let mut metrics = of_node(daemon);
+    metrics.extend(daemon.cluster.known_state().iter().flat_map(|state| of_swarm(state)));
+    metrics
 }
 
-fn of_node(daemon: &Daemon) -> Vec<Figure> {
+fn of_node(daemon: &Daemon) -> Vec<Metric> {
     // Overlay networks are not in the node's list. They are known by the containers in them.
     let mut sizes: BTreeMap<String, f64> =
         daemon.networks.list().iter().map(|network| (network.spec.name.clone(), size(network))).collect();
     let mut members: BTreeMap<String, f64> = sizes.keys().map(|name| (name.clone(), 0.0)).collect();
-    let mut interfaces = Figure::gauge(
+    let mut interfaces = Metric::gauge(
         "gantry_network_interface_info",
         "The network to which an interface of a container leads",
     );
@@ -40,9 +40,9 @@ fn of_node(daemon: &Daemon) -> Vec<Figure> {
     let left_out = bound(&mut members, "gantry_networks_left_out");
     let sizes = members.iter().filter_map(|(name, _)| Some((name.as_str(), sizes.remove(name)?)));
     vec![
-        Figure::gauge("gantry_network_containers", "Running containers of this node in a network")
+        Metric::gauge("gantry_network_containers", "Running containers of this node in a network")
             .by("network", members.iter().map(|(name, count)| (name.as_str(), *count))),
-        Figure::gauge("gantry_network_addresses", "IPv4 addresses that the subnets of a local network have")
+        Metric::gauge("gantry_network_addresses", "IPv4 addresses that the subnets of a local network have")
             .by("network", sizes),
         left_out,
         bound(&mut interfaces.values, "gantry_network_interfaces_left_out"),
@@ -51,7 +51,7 @@ fn of_node(daemon: &Daemon) -> Vec<Figure> {
 }
 
 /// The managers give out the addresses of overlay networks, so only they know how many are left.
-fn of_swarm(state: &State) -> [Figure; 3] {
+fn of_swarm(state: &State) -> [Metric; 3] {
     let tasks = state.tasks().iter().filter(|task| !task.status.state.is_terminal());
     let of_tasks = tasks.flat_map(|task| &task.networks_attachments);
     let of_tasks = of_tasks.flat_map(|own| own.addresses.iter().map(|address| (&own.network_id, address)));
@@ -67,9 +67,9 @@ fn of_swarm(state: &State) -> [Figure; 3] {
     let used = |network: &Network| number(used.get(&network.id).map_or(0, HashSet::len));
     [
         bound(&mut all, "gantry_swarm_networks_left_out"),
-        Figure::gauge("gantry_swarm_network_addresses", "IPv4 addresses that the subnets of a network have")
+        Metric::gauge("gantry_swarm_network_addresses", "IPv4 addresses that the subnets of a network have")
             .by("network", all.iter().map(|network| (network.spec.name.as_str(), size(network)))),
-        Figure::gauge("gantry_swarm_network_used_addresses", "Those of them that tasks and services have")
+        Metric::gauge("gantry_swarm_network_used_addresses", "Those of them that tasks and services have")
             .by("network", all.iter().map(|network| (network.spec.name.as_str(), used(network)))),
     ]
 }

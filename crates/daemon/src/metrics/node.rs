@@ -1,80 +1,84 @@
 //! Figures of the node and of the daemon's process.
 
-use super::{Figure, number};
-use crate::collection::Kind;
+use super::{Metric, number};
 use crate::daemon::Daemon;
+use crate::gc::Kind;
 use crate::host;
 
 /// All of them.
-pub fn figures(daemon: &Daemon) -> Vec<Figure> {
+pub fn metrics(daemon: &Daemon) -> Vec<Metric> {
     let counts = daemon.engine.containers.counts();
     let states = [("running", counts.running), ("paused", counts.paused), ("stopped", counts.stopped)];
-    let mut figures = vec![
-        Figure::gauge("gantry_info", "The version of the daemon")
+    let mut metrics = vec![
+        Metric::gauge("gantry_info", "The version of the daemon")
             .by("version", [(env!("CARGO_PKG_VERSION"), 1.0)]),
-        Figure::gauge("gantry_containers", "Containers of this node by their state")
+        Metric::gauge("gantry_containers", "Containers of this node by their state")
             .by("state", states.map(|(state, count)| (state, number(count)))),
-        Figure::gauge("gantry_images", "Images of this node").of(number(daemon.image_count())),
-        Figure::gauge("gantry_networks", "Networks of this node").of(number(daemon.networks.list().len())),
-        Figure::gauge("machine_cpu_cores", "Processors of the machine").of(number(daemon.host.cpus)),
-        Figure::gauge("machine_memory_bytes", "Memory of the machine").of(number(daemon.host.memory)),
+        Metric::gauge("gantry_images", "Images of this node").with_value(number(daemon.image_count())),
+        Metric::gauge("gantry_networks", "Networks of this node")
+            .with_value(number(daemon.networks.list().len())),
+        Metric::gauge("machine_cpu_cores", "Processors of the machine").with_value(number(daemon.host.cpus)),
+        Metric::gauge("machine_memory_bytes", "Memory of the machine").with_value(number(daemon.host.memory)),
     ];
-    if let Some(disk) = host::Disk::of(&daemon.settings.data_root) {
-        figures.extend([
-            Figure::gauge("gantry_data_size_bytes", "Size of the file system with the daemon's data")
-                .of(number(disk.size)),
-            Figure::gauge("gantry_data_free_bytes", "What the daemon can still use of it")
-                .of(number(disk.free)),
+    if let Some(disk) = host::Disk::for_path(&daemon.settings.data_root) {
+        metrics.extend([
+            Metric::gauge("gantry_data_size_bytes", "Size of the file system with the daemon's data")
+                .with_value(number(disk.size)),
+            Metric::gauge("gantry_data_free_bytes", "What the daemon can still use of it")
+                .with_value(number(disk.free)),
         ]);
     }
-    figures.extend(collection(daemon));
-    figures.extend(process());
-    figures
+    metrics.extend(gc(daemon));
+    metrics.extend(process());
+    metrics
 }
 
-fn collection(daemon: &Daemon) -> Vec<Figure> {
+fn gc(daemon: &Daemon) -> Vec<Metric> {
     let status = daemon.collector.status();
     let removed =
         Kind::ALL.map(|kind| (kind.as_str(), status.removed.get(&kind).copied().unwrap_or_default()));
     vec![
-        Figure::gauge("gantry_data_reclaimable_bytes", "What could still go after the last collection")
-            .of(number(status.reclaimable.unwrap_or_default())),
-        Figure::counter("gantry_collected", "Things that were removed because nothing used them")
+        Metric::gauge("gantry_data_reclaimable_bytes", "What could still go after the last collection")
+            .with_value(number(status.reclaimable.unwrap_or_default())),
+        Metric::counter("gantry_collected", "Things that were removed because nothing used them")
             .by("kind", removed.map(|(kind, (count, _))| (kind, number(count)))),
-        Figure::counter("gantry_collected_bytes", "Their size")
+        Metric::counter("gantry_collected_bytes", "Their size")
             .by("kind", removed.map(|(kind, (_, bytes))| (kind, number(bytes)))),
     ]
 }
 
 /// The node's own registry.
-pub async fn registry(daemon: &Daemon) -> Vec<Figure> {
+pub async fn registry(daemon: &Daemon) -> Vec<Metric> {
     // A bucket would be listed for each scrape, which costs time and money.
-    let is_in_folder = daemon.settings.own_registry.storage.is_none();
-    let Some(registry) = daemon.registry.clone().filter(|_| is_in_folder) else { return Vec::new() };
+    let is_in_dir = daemon.settings.own_registry.storage.is_none();
+    let Some(registry) = daemon.registry.clone().filter(|_| is_in_dir) else { return Vec::new() };
     let looked = gantry_task::spawn_blocking(move || registry.usage()).await;
     let Ok(Ok(usage)) = looked else { return Vec::new() };
     vec![
-        Figure::gauge("gantry_registry_repositories", "Repositories of this node's registry")
-            .of(number(usage.repositories)),
-        Figure::gauge("gantry_registry_blobs", "Blobs of this node's registry").of(number(usage.blobs)),
-        Figure::gauge("gantry_registry_size_bytes", "Size of these blobs").of(number(usage.bytes)),
+        Metric::gauge("gantry_registry_repositories", "Repositories of this node's registry")
+            .with_value(number(usage.repositories)),
+        Metric::gauge("gantry_registry_blobs", "Blobs of this node's registry")
+            .with_value(number(usage.blobs)),
+        Metric::gauge("gantry_registry_size_bytes", "Size of these blobs").with_value(number(usage.bytes)),
     ]
 }
 
 /// The daemon's process, as Prometheus' own clients describe theirs.
-fn process() -> Vec<Figure> {
+fn process() -> Vec<Metric> {
     let (descriptors, _) = host::own_use();
-    let mut figures =
-        vec![Figure::gauge("process_open_fds", "Open descriptors of the daemon").of(number(descriptors))];
+    let mut metrics = vec![
+        Metric::gauge("process_open_fds", "Open descriptors of the daemon").with_value(number(descriptors)),
+    ];
     if let Some(own) = Process::read() {
-        figures.extend([
-            Figure::counter("process_cpu_seconds", "Processor time of the daemon").of(own.cpu_seconds),
-            Figure::gauge("process_resident_memory_bytes", "Memory of the daemon").of(own.memory),
-            Figure::gauge("process_start_time_seconds", "When the daemon started, since 1970")
-                .of(own.started),
+        metrics.extend([
+            Metric::counter("process_cpu_seconds", "Processor time of the daemon")
+                .with_value(own.cpu_seconds),
+            Metric::gauge("process_resident_memory_bytes", "Memory of the daemon").with_value(own.memory),
+            Metric::gauge("process_start_time_seconds", "When the daemon started, since 1970")
+                .with_value(own.started),
         ]);
     }
-    figures
+    metrics
 }
 
 struct Process {

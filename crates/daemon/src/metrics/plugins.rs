@@ -2,7 +2,7 @@
 
 use crate::daemon::Daemon;
 use crate::http::error::chain;
-use gantry_plugin::{Kind, Managed, Nothing};
+use gantry_plugin::{EmptyResponse, Kind, Managed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +31,7 @@ pub async fn serve(daemon: Arc<Daemon>, stop: CancellationToken) {
 async fn serve_one(daemon: Arc<Daemon>, plugin: Managed) {
     let start = async {
         let found = daemon.engine.config().plugins.find(Kind::Metrics, &plugin.name).await?;
-        found.call::<Nothing>("MetricsCollector.StartMetrics", &()).await
+        found.call::<EmptyResponse>("MetricsCollector.StartMetrics", &()).await
     };
     let start = async {
         if let Err(error) = start.await {

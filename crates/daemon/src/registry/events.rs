@@ -2,7 +2,7 @@
 
 use crate::daemon::Daemon;
 use gantry_engine::Event;
-use gantry_registry::News;
+use gantry_registry::RegistryEvent;
 use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -19,12 +19,12 @@ pub(crate) async fn forward_events(daemon: Arc<Daemon>, stop: CancellationToken)
     }
 }
 
-fn event(news: News) -> Event {
+fn event(news: RegistryEvent) -> Event {
     let named = |action: &str, name: String| Event::local("repository", action, &name).with("name", name);
     match news {
-        News::Pushed(name) => named("push", name),
-        News::Deleted(name) => named("delete", name),
-        News::Collected(bytes) => {
+        RegistryEvent::Pushed(name) => named("push", name),
+        RegistryEvent::Deleted(name) => named("delete", name),
+        RegistryEvent::Collected(bytes) => {
             Event::local("repository", "prune", "").with("reclaimed", bytes.to_string())
         }
     }

@@ -5,11 +5,11 @@
 //! The client has the lock for as long as it reads the answer. So a client that is killed lets go of it. On a
 //! cluster, clients ask the leader's node.
 
+use crate::auth::{Principal, admission};
 use crate::daemon::Shared;
 use crate::executor;
 use crate::http::routing::{Routes, post};
-use crate::http::{ApiError, Call, Json, Reply, stream};
-use crate::rights::{Actor, admission};
+use crate::http::{ApiError, Json, Reply, RequestContext, stream};
 use axum::extract::Path;
 use bytes::Bytes;
 use futures_util::{StreamExt, future, stream as streams};
@@ -17,7 +17,7 @@ use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_engine::CreateRequest;
 use gantry_model::container::ReadOnlyDepth;
 use gantry_model::service::ServiceSpec;
-use gantry_rights::{Kind, Verb};
+use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};
@@ -34,7 +34,7 @@ pub(super) fn routes() -> Routes {
 /// Body of `POST /gantry/services/containers`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct SingleBody {
+struct OneOffBody {
     /// The service whose containers this one is like.
     service: ServiceSpec,
     /// What differs, as in `POST /containers/create`.
@@ -44,7 +44,12 @@ struct SingleBody {
 }
 
 /// Creates a container that is like those of a service, but belongs to no task.
-async fn create(daemon: Shared, actor: Actor, call: Call, Json(mut body): Json<SingleBody>) -> Reply {
+async fn create(
+    daemon: Shared,
+    principal: Principal,
+    call: RequestContext,
+    Json(mut body): Json<OneOffBody>,
+) -> Reply {
     if !body.use_aliases {
         body.service.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
     }
@@ -58,14 +63,14 @@ async fn create(daemon: Shared, actor: Actor, call: Call, Json(mut body): Json<S
         files: Vec::new(),
     };
     let state = daemon.cluster.state().await?;
-    if !actor.is_unlimited() {
-        actor.claim(
+    if !principal.is_unlimited() {
+        principal.claim(
             Verb::Create,
             Kind::Container,
             asked.name.as_deref().unwrap_or_default(),
             &mut body.service.labels,
         )?;
-        admission::service::template(&daemon, &actor, &state, &mut body.service)?;
+        admission::service::template(&daemon, &principal, &state, &mut body.service)?;
         // This container is made here and now, so its own admission sees all that it names.
         if let Some(container) = &mut body.service.task_template.container_spec {
             container.labels.retain(|key, _| !key.starts_with(gantry_engine::LABEL_SAME));
@@ -73,7 +78,7 @@ async fn create(daemon: Shared, actor: Actor, call: Call, Json(mut body): Json<S
     }
     let request = executor::single(&daemon.engine, body.service, asked, &state, &daemon.name);
     let request = request.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let created = admission::container::create(&daemon, &actor, request).await?;
+    let created = admission::container::create(&daemon, &principal, request).await?;
     let answer = CreateResponse { id: created.id.to_string(), warnings: created.warnings };
     stream::with_status(StatusCode::CREATED, &answer)
 }
@@ -83,7 +88,7 @@ async fn create(daemon: Shared, actor: Actor, call: Call, Json(mut body): Json<S
 pub struct Locks(Mutex<HashMap<String, Weak<Lock<()>>>>);
 
 impl Locks {
-    fn of(&self, name: &str) -> Arc<Lock<()>> {
+    fn get(&self, name: &str) -> Arc<Lock<()>> {
         let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(name).and_then(Weak::upgrade) {
@@ -97,11 +102,11 @@ impl Locks {
 
 /// Answers with an empty line as soon as the client has the lock. Without `wait=1`, it is refused if another client has
 /// it.
-async fn lock(daemon: Shared, actor: Actor, Path(name): Path<String>, call: Call) -> Reply {
-    if !actor.is_unlimited() {
-        admission::release::application(&actor, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
+async fn lock(daemon: Shared, principal: Principal, Path(name): Path<String>, call: RequestContext) -> Reply {
+    if !principal.is_unlimited() {
+        admission::release::application(&principal, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
     }
-    let lock = daemon.applications.of(&name);
+    let lock = daemon.applications.get(&name);
     let taken = Arc::clone(&lock).try_lock_owned();
     if taken.is_err() && !call.query.flag("wait") {
         return Err(ApiError::conflict(format!("somebody else is changing the application {name}")));
@@ -130,11 +135,11 @@ mod tests {
     #[tokio::test]
     async fn an_application_has_one_lock_until_nobody_knows_it() {
         let locks = Locks::default();
-        let first = locks.of("shop").try_lock_owned().expect("free");
-        assert!(locks.of("shop").try_lock_owned().is_err());
-        assert!(locks.of("wiki").try_lock_owned().is_ok());
+        let first = locks.get("shop").try_lock_owned().expect("free");
+        assert!(locks.get("shop").try_lock_owned().is_err());
+        assert!(locks.get("wiki").try_lock_owned().is_ok());
         drop(first);
-        assert!(locks.of("shop").try_lock_owned().is_ok());
+        assert!(locks.get("shop").try_lock_owned().is_ok());
         assert_eq!(locks.0.lock().unwrap().len(), 1, "those that nobody has are forgotten");
     }
 }

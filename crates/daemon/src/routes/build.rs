@@ -1,16 +1,16 @@
 //! The endpoints of builds: BuildKit's protocol, the classic `POST /build`, and the build cache.
 
+use crate::auth::Principal;
+use crate::auth::credentials::random;
 use crate::builds::backend::Backend;
 use crate::builds::cache::{self, Filter, word};
-use crate::builds::classic::{self, Order, Origin};
-use crate::builds::here::{self, Source};
+use crate::builds::classic::{self, BuildParams, ContextSource};
+use crate::builds::local::{self, Source};
 use crate::daemon::{Daemon, Shared};
 use crate::http::hijack::Hijack;
 use crate::http::routing::{Routes, post};
-use crate::http::{ApiError, Call, Json, Reply, body, progress, stream};
-use crate::rights::Actor;
-use crate::rights::credentials::random;
-use crate::server::peer::Caller;
+use crate::http::{ApiError, Json, Reply, RequestContext, body, progress, stream};
+use crate::server::peer::PeerPid;
 use crate::telemetry::span::carried;
 use axum::Extension;
 use axum::body::Body;
@@ -20,11 +20,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use gantry_api::build::BuildOrder;
+use gantry_api::build::BuildBody;
 use gantry_api::progress::JsonMessage;
 use gantry_api::time::{format, parse_bound};
-use gantry_builder::{Kept, Removal, Room};
-use gantry_buildkit::{Direct, Offer, Server, Told};
+use gantry_builder::{CacheRecord, PruneRequest, StorageLimits};
+use gantry_buildkit::{HttpBuildEvent, HttpBuildRequest, Server, SessionHandshake};
 use http::HeaderMap;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -44,19 +44,19 @@ pub(super) fn routes() -> Routes {
         .route("/build", post(build))
         .route("/build/cancel", post(cancel))
         .route("/build/prune", post(prune))
-        .route("/gantry/build", post(build_here))
+        .route("/gantry/build", post(build_local))
         .route("/gantry/build/archive", post(build_sent))
 }
 
 /// `POST /grpc`: the client calls the builder.
-async fn grpc(daemon: Shared, actor: Actor, hijack: Hijack) -> Reply {
-    let server = daemon.builds.server(&daemon, actor)?;
+async fn grpc(daemon: Shared, principal: Principal, hijack: Hijack) -> Reply {
+    let server = daemon.builds.server(&daemon, principal)?;
     hijack.upgrade("h2c", move |connection| async move { server.serve(connection).await })
 }
 
 /// `POST /session`: the builder calls the client.
-async fn session(daemon: Shared, actor: Actor, headers: HeaderMap, hijack: Hijack) -> Reply {
-    let (server, offer) = (daemon.builds.server(&daemon, actor)?, Offer::read(&headers));
+async fn session(daemon: Shared, principal: Principal, headers: HeaderMap, hijack: Hijack) -> Reply {
+    let (server, offer) = (daemon.builds.server(&daemon, principal)?, SessionHandshake::read(&headers));
     hijack.upgrade("h2c", move |connection| async move {
         if let Err(error) = server.sessions().serve(connection, offer).await {
             tracing::debug!(error = gantry_model::error::chain(&error), "a build's session ended");
@@ -65,30 +65,32 @@ async fn session(daemon: Shared, actor: Actor, headers: HeaderMap, hijack: Hijac
 }
 
 /// `POST /build`. Clients that ask for version 2 read BuildKit's status messages; others read lines of text.
-async fn build(daemon: Shared, actor: Actor, call: Call, request: Request) -> Reply {
-    let order = Order::read(&call, request.headers())?;
+async fn build(daemon: Shared, principal: Principal, call: RequestContext, request: Request) -> Reply {
+    let order = BuildParams::read(&call, request.headers())?;
     let remote = call.query.text("remote").filter(|remote| !remote.is_empty());
     if call.query.text("version") == Some("2") {
-        let server = daemon.builds.server(&daemon, actor)?;
+        let server = daemon.builds.server(&daemon, principal)?;
         return match call.query.text("buildid").and_then(|id| id.strip_prefix("upload-request:")) {
             Some(id) => upload(&server, id, request.into_body()).await,
             None => build_as_buildkit(&server, &call, order, request.into_body()),
         };
     }
     let origin = match remote {
-        Some(url) => Origin::Remote(url.to_owned()),
-        None => Origin::Archive(body::reader(request.into_body())),
+        Some(url) => ContextSource::Remote(url.to_owned()),
+        None => ContextSource::Archive(body::reader(request.into_body())),
     };
     let daemon = Arc::clone(&daemon);
-    progress::run(move |reports| async move { classic::build(&daemon, &actor, order, origin, reports).await })
-        .await
+    progress::run(
+        move |reports| async move { classic::build(&daemon, &principal, order, origin, reports).await },
+    )
+    .await
 }
 
 /// `POST /build/cancel`: Ctrl-C of a client that has asked for version 2. A build that is over or of another tenant is no error.
-async fn cancel(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn cancel(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let id = call.query.text("id").filter(|id| !id.is_empty());
     let id = id.ok_or_else(|| ApiError::bad_request("cancel a build: the parameter id is missing"))?;
-    daemon.builds.server(&daemon, actor)?.cancel(id);
+    daemon.builds.server(&daemon, principal)?.cancel(id);
     Ok(Response::default())
 }
 
@@ -116,7 +118,12 @@ struct Output {
     attrs: Option<BTreeMap<String, String>>,
 }
 
-fn build_as_buildkit(server: &Server<Backend>, call: &Call, order: Order, body: Body) -> Reply {
+fn build_as_buildkit(
+    server: &Server<Backend>,
+    call: &RequestContext,
+    order: BuildParams,
+    body: Body,
+) -> Reply {
     let text = |name: &str| call.query.text(name).filter(|text| !text.is_empty());
     if order.network.is_some() {
         let mode = text("networkmode").unwrap_or_default();
@@ -136,7 +143,7 @@ fn build_as_buildkit(server: &Server<Backend>, call: &Call, order: Order, body: 
         Some(id) => id.to_owned(),
         None => format!("{:032x}", u128::from_ne_bytes(random()?)),
     };
-    let direct = Direct {
+    let direct = HttpBuildRequest {
         id,
         session: text("session").unwrap_or_default().to_owned(),
         options: order.options,
@@ -148,17 +155,17 @@ fn build_as_buildkit(server: &Server<Backend>, call: &Call, order: Order, body: 
             .collect(),
         origin,
     };
-    let lines = server.order(direct).map(|told| {
+    let lines = server.start_http_build(direct).map(|told| {
         let message = match told {
-            Told::Status(message) => JsonMessage {
+            HttpBuildEvent::Status(message) => JsonMessage {
                 id: Some("moby.buildkit.trace".to_owned()),
                 ..JsonMessage::aux(STANDARD.encode(message).into())
             },
-            Told::End(Ok(answer)) => {
+            HttpBuildEvent::End(Ok(answer)) => {
                 let id = answer.get("containerimage.digest").cloned().unwrap_or_default();
                 JsonMessage { id: Some("moby.image.id".to_owned()), ..JsonMessage::aux(json!({ "ID": id })) }
             }
-            Told::End(Err(failure)) => JsonMessage::failure(failure.message()),
+            HttpBuildEvent::End(Err(failure)) => JsonMessage::failure(failure.message()),
         };
         Ok(Bytes::from(message.to_line()))
     });
@@ -166,25 +173,25 @@ fn build_as_buildkit(server: &Server<Backend>, call: &Call, order: Order, body: 
 }
 
 /// `POST /gantry/build`.
-async fn build_here(
+async fn build_local(
     daemon: Shared,
-    actor: Actor,
-    caller: Option<Extension<Caller>>,
-    Json(order): Json<BuildOrder>,
+    principal: Principal,
+    caller: Option<Extension<PeerPid>>,
+    Json(order): Json<BuildBody>,
 ) -> Reply {
-    let source = Source::Folders(caller.map(|Extension(caller)| caller));
-    follow(Arc::clone(&daemon), actor, (order, source)).await
+    let source = Source::Dirs(caller.map(|Extension(caller)| caller));
+    follow(Arc::clone(&daemon), principal, (order, source)).await
 }
 
 /// `POST /gantry/build/archive`.
-async fn build_sent(daemon: Shared, actor: Actor, request: Request) -> Reply {
-    follow(Arc::clone(&daemon), actor, here::read_order(request.into_body()).await?).await
+async fn build_sent(daemon: Shared, principal: Principal, request: Request) -> Reply {
+    follow(Arc::clone(&daemon), principal, local::read_request(request.into_body()).await?).await
 }
 
 /// Answers with the news of a build. It ends when its client goes.
-async fn follow(daemon: Arc<Daemon>, actor: Actor, order: (BuildOrder, Source)) -> Reply {
+async fn follow(daemon: Arc<Daemon>, principal: Principal, order: (BuildBody, Source)) -> Reply {
     let (sender, receiver) = unbounded_channel();
-    let work = carried(async move { here::build(&daemon, &actor, order, sender).await });
+    let work = carried(async move { local::build(&daemon, &principal, order, sender).await });
     let work = AbortOnDropHandle::new(gantry_task::spawn(work));
     let mut news = UnboundedReceiverStream::new(receiver);
     // Without any news, the order itself was wrong.
@@ -202,7 +209,7 @@ async fn follow(daemon: Arc<Daemon>, actor: Actor, order: (BuildOrder, Source)) 
 }
 
 /// `POST /build/prune`.
-async fn prune(daemon: Shared, call: Call) -> Reply {
+async fn prune(daemon: Shared, call: RequestContext) -> Reply {
     let filters = call.query.filters()?;
     let known = ["until", "id", "type", "description", "inuse", "shared", "private", "unused-for"];
     let filters = filters.only(&known)?;
@@ -212,8 +219,10 @@ async fn prune(daemon: Shared, call: Call) -> Reply {
     let filter = Filter::parse(&[wanted.collect::<Vec<_>>().join(",")]).map_err(ApiError::bad_request)?;
     let number = |name: &str| call.query.number::<u64>(name).map(Option::unwrap_or_default);
     let reserved = number("keep-storage")?.max(number("reserved-space")?);
-    let room = Room { reserved, max_used: number("max-used-space")?, min_free: number("min-free-space")? };
-    let removal = Removal { unused_since, with_shared: call.query.flag("all"), room, ..Removal::default() };
+    let limits =
+        StorageLimits { reserved, max_used: number("max-used-space")?, min_free: number("min-free-space")? };
+    let removal =
+        PruneRequest { unused_since, with_shared: call.query.flag("all"), limits, ..PruneRequest::default() };
     let removed = cache::remove(&daemon.node.builder, removal, &filter).await;
     let removed = removed.map_err(|error| ApiError::internal(error.whole()))?;
     let bytes: u64 = removed.iter().filter(|part| !part.is_shared).map(|part| part.size).sum();
@@ -223,11 +232,12 @@ async fn prune(daemon: Shared, call: Call) -> Reply {
 
 /// The build cache in `/system/df`.
 pub(super) async fn usage(daemon: &Daemon) -> Result<Vec<Value>, ApiError> {
-    let parts = daemon.node.builder.kept().await.map_err(|error| ApiError::internal(error.whole()))?;
+    let parts =
+        daemon.node.builder.cache_records().await.map_err(|error| ApiError::internal(error.whole()))?;
     Ok(parts.iter().map(shown).collect())
 }
 
-fn shown(part: &Kept) -> Value {
+fn shown(part: &CacheRecord) -> Value {
     json!({
         "ID": part.id,
         "Type": word(part.kind),

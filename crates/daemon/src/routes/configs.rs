@@ -1,14 +1,14 @@
 //! The endpoints below `/configs`.
 
 use super::swarm::version;
+use crate::auth::resource::Resource;
+use crate::auth::{PinnedId, Principal, admission};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{Call, Json, Reply, stream};
-use crate::rights::subject::Thing;
-use crate::rights::{Actor, Pinned, admission};
+use crate::http::{Json, Reply, RequestContext, stream};
 use gantry_api::filters::Filters;
 use gantry_model::secret::{Config, DataSpec};
-use gantry_rights::{Kind, Verb};
+use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 
@@ -24,11 +24,12 @@ pub(super) fn routes() -> Routes {
 /// The filters for lists of configs.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let found = daemon.cluster.configs().await?;
     let wanted = found.iter().filter(|config| {
-        matches(&filters, config) && actor.may(&Thing::data(Kind::Config, "", &config.spec).act(Verb::Read))
+        matches(&filters, config)
+            && principal.may(&Resource::data(Kind::Config, "", &config.spec).operation(Verb::Read))
     });
     stream::json(&wanted.map(public).collect::<Vec<_>>())
 }
@@ -45,34 +46,34 @@ fn public(config: &Config) -> Config {
     config.clone()
 }
 
-async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     stream::json(&public(&daemon.cluster.config(&id).await?))
 }
 
-async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) -> Reply {
-    admission::data(&actor, Kind::Config, &mut spec, None)?;
-    admission::release::create(&daemon, &actor, &mut spec).await?;
+async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {
+    admission::data(&principal, Kind::Config, &mut spec, None)?;
+    admission::release::create(&daemon, &principal, &mut spec).await?;
     let id = daemon.cluster.create_config(spec).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
 
 async fn update(
     daemon: Shared,
-    actor: Actor,
-    Pinned(id): Pinned,
-    call: Call,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
     Json(mut spec): Json<DataSpec>,
 ) -> Reply {
-    if !actor.is_unlimited() {
+    if !principal.is_unlimited() {
         let old = daemon.cluster.config(&id).await?.spec;
-        admission::data(&actor, Kind::Config, &mut spec, Some(&old))?;
-        admission::release::update(&actor, &spec, &old)?;
+        admission::data(&principal, Kind::Config, &mut spec, Some(&old))?;
+        admission::release::update(&principal, &spec, &old)?;
     }
     daemon.cluster.update_config(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     daemon.cluster.remove_config(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

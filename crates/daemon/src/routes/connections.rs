@@ -18,7 +18,7 @@ pub(super) fn routes() -> Routes {
 /// Whom a container calls, and who calls it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Caller {
+struct ContainerConnections {
     #[serde(rename = "ContainerID")]
     container_id: String,
     name: String,
@@ -26,23 +26,23 @@ struct Caller {
     #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
     service_id: Option<String>,
     #[serde(flatten)]
-    talks: Talks,
+    talks: Connections,
 }
 
 /// The connections of a container. Of one that has ended, only the side that closed it first still knows.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Talks {
+struct Connections {
     /// Those that it has opened: the others' addresses and ports.
-    calls: Vec<Call>,
+    calls: Vec<ConnectionCount>,
     /// Those that others have opened: their addresses, and the container's ports.
-    called_by: Vec<Call>,
+    called_by: Vec<ConnectionCount>,
 }
 
 /// Connections to one address and port.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Call {
+struct ConnectionCount {
     address: IpAddr,
     port: u16,
     count: usize,
@@ -55,14 +55,14 @@ async fn connections(daemon: Shared) -> Reply {
         let caller = |view: gantry_engine::ContainerView| {
             let table = |name: &str| std::fs::read_to_string(format!("/proc/{}/net/{name}", view.state.pid));
             let tables = ["tcp", "tcp6"].map(|name| table(name).unwrap_or_default()).concat();
-            Caller {
+            ContainerConnections {
                 service_id: view.spec.program.labels.get("com.docker.swarm.service.id").cloned(),
                 container_id: view.id.to_string(),
                 name: view.name,
-                talks: talks(&tables),
+                talks: parse_connections(&tables),
             }
         };
-        running.into_iter().map(caller).filter(|one| one.talks != Talks::default()).collect::<Vec<_>>()
+        running.into_iter().map(caller).filter(|one| one.talks != Connections::default()).collect::<Vec<_>>()
     });
     let callers =
         read.await.map_err(|error| ApiError::internal(format!("read the tables of sockets: {error}")))?;
@@ -70,8 +70,8 @@ async fn connections(daemon: Shared) -> Reply {
 }
 
 /// The connections in the tables of sockets. Others have opened those at whose local port somebody listens.
-fn talks(tables: &str) -> Talks {
-    const LISTENS: &str = "0A";
+fn parse_connections(tables: &str) -> Connections {
+    const TCP_LISTEN: &str = "0A";
     let mut listening = BTreeSet::new();
     let mut open = Vec::new();
     for line in tables.lines() {
@@ -81,25 +81,25 @@ fn talks(tables: &str) -> Talks {
         };
         let (Some((_, local)), Some((address, port))) = (socket(local), socket(remote)) else { continue };
         match state {
-            LISTENS => drop(listening.insert(local)),
+            TCP_LISTEN => drop(listening.insert(local)),
             _ if !address.is_loopback() => open.push((local, address, port)),
             _ => {}
         }
     }
     let (from_others, own): (Vec<_>, Vec<_>) =
         open.into_iter().partition(|(local, ..)| listening.contains(local));
-    Talks {
+    Connections {
         calls: count(own.into_iter().map(|(_, address, port)| (address, port))),
         called_by: count(from_others.into_iter().map(|(local, address, _)| (address, local))),
     }
 }
 
-fn count(ends: impl Iterator<Item = (IpAddr, u16)>) -> Vec<Call> {
+fn count(ends: impl Iterator<Item = (IpAddr, u16)>) -> Vec<ConnectionCount> {
     let mut counts: BTreeMap<(IpAddr, u16), usize> = BTreeMap::new();
     for end in ends {
         *counts.entry(end).or_default() += 1;
     }
-    counts.into_iter().map(|((address, port), count)| Call { address, port, count }).collect()
+    counts.into_iter().map(|((address, port), count)| ConnectionCount { address, port, count }).collect()
 }
 
 /// `0100007F:1F90`: groups of four bytes in the machine's order, then the port.
@@ -131,9 +131,13 @@ mod tests {
   sl  local_address                         remote_address                        st
    0: 0000000000000000FFFF00000500000A:D434 0000000000000000FFFF00000800000A:0050 01 0
 ";
-        let call = |last, port, count| Call { address: Ipv4Addr::new(10, 0, 0, last).into(), port, count };
+        let call = |last, port, count| ConnectionCount {
+            address: Ipv4Addr::new(10, 0, 0, last).into(),
+            port,
+            count,
+        };
         let wanted =
-            Talks { calls: vec![call(7, 5432, 2), call(8, 80, 1)], called_by: vec![call(6, 8080, 1)] };
-        assert_eq!(talks(tables), wanted);
+            Connections { calls: vec![call(7, 5432, 2), call(8, 80, 1)], called_by: vec![call(6, 8080, 1)] };
+        assert_eq!(parse_connections(tables), wanted);
     }
 }

@@ -9,16 +9,16 @@ mod process;
 mod relays;
 mod view;
 
+use crate::auth::{PinnedId, Principal, admission};
 use crate::daemon::{Daemon, Shared};
 use crate::http::routing::{Routes, delete, get, post, put};
-use crate::http::{ApiError, Call, Heard, Reply, stream};
-use crate::rights::{Actor, Pinned, admission};
+use crate::http::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use axum::extract::Path;
 use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
 use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
 use gantry_engine::{CreateRequest, UpdateRequest};
 use gantry_model::container::{ReadOnlyDepth, Resources, StopTimeout};
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +56,7 @@ pub(super) fn routes() -> Routes {
         .route("/containers/{id}/archive", put(archive::put).get(archive::get).head(archive::head))
 }
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let mut filters = call.query.filters()?;
     // Old clients send these as parameters of their own.
     for name in ["before", "since"] {
@@ -68,9 +68,11 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
         call.query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|n| *n > 0);
     let all = call.query.flag("all") || limit.is_some();
     let mut found = daemon.engine.containers.list_filtered(&filters.to_lists(), all, None)?;
-    found.retain(|container| actor.sees(Kind::Container, &container.name, &container.spec.program.labels));
+    found
+        .retain(|container| principal.sees(Kind::Container, &container.name, &container.spec.program.labels));
     found.truncate(limit.unwrap_or(usize::MAX));
-    let links = daemon.engine.containers.link_names(|name, labels| actor.sees(Kind::Container, name, labels));
+    let links =
+        daemon.engine.containers.link_names(|name, labels| principal.sees(Kind::Container, name, labels));
     let mut answer = Vec::with_capacity(found.len());
     for container in &found {
         let mut item = summary(&daemon, container);
@@ -84,7 +86,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
             match daemon.engine.containers.size(container.id.as_str()).await {
                 Ok(size) => (item.size_rw, item.size_root_fs) = (Some(size.rw), Some(size.root_fs)),
                 Err(error) => {
-                    tracing::warn!(container = container.name, error = error.whole(), "count its size")
+                    tracing::warn!(container = container.name, error = error.full_message(), "count its size")
                 }
             }
         }
@@ -93,7 +95,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     stream::json(&answer)
 }
 
-async fn inspect(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let mut answer = view::inspect(&container);
     mesh::add_to_inspection(&daemon, &container, &mut answer);
@@ -111,27 +113,27 @@ async fn inspect(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
 /// both. A refusal would stop the client, which also asks here before it looks for an image such as `team/app`.
 async fn inspect_link(
     daemon: Shared,
-    actor: Actor,
+    principal: Principal,
     Path((parent, alias)): Path<(String, String)>,
-    call: Call,
+    call: RequestContext,
 ) -> Reply {
     let containers = &daemon.engine.containers;
     let seen = |reference: &str| {
         let found = containers.get(reference).ok();
         found
-            .filter(|it| actor.sees(Kind::Container, &it.name, &it.spec.program.labels))
+            .filter(|it| principal.sees(Kind::Container, &it.name, &it.spec.program.labels))
             .map(|it| it.id.to_string())
     };
     let linked = seen(&parent).and_then(|parent| seen(&containers.linked_as(&parent, &alias)?));
     let linked = linked.ok_or_else(|| ApiError::not_found(format!("No such container: {parent}/{alias}")))?;
-    inspect(daemon, Pinned(linked), call).await
+    inspect(daemon, PinnedId(linked), call).await
 }
 
 async fn create(
     daemon: Shared,
-    actor: Actor,
-    call: Call,
-    Heard(mut body, ignored): Heard<CreateBody>,
+    principal: Principal,
+    call: RequestContext,
+    JsonWithWarnings(mut body, ignored): JsonWithWarnings<CreateBody>,
 ) -> Reply {
     if body.config == Default::default() {
         return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
@@ -156,7 +158,7 @@ async fn create(
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
         files: Vec::new(),
     };
-    let created = admission::container::create(&daemon, &actor, request).await?;
+    let created = admission::container::create(&daemon, &principal, request).await?;
     let warnings = created.warnings.into_iter().chain(warnings).collect();
     let answer = CreateResponse { id: created.id.to_string(), warnings };
     stream::with_status(StatusCode::CREATED, &answer)
@@ -177,7 +179,7 @@ fn choose_network(body: &mut CreateBody) {
 }
 
 /// Gives fields the meaning that they had in older versions of the API.
-fn for_older_clients(daemon: &Daemon, call: &Call, body: &mut CreateBody) -> Result<(), ApiError> {
+fn for_older_clients(daemon: &Daemon, call: &RequestContext, body: &mut CreateBody) -> Result<(), ApiError> {
     if !call.since(44) && body.networking_config.endpoints_config.len() > 1 {
         return Err(ApiError::bad_request("Container cannot be created with multiple network endpoints"));
     }
@@ -190,14 +192,19 @@ fn for_older_clients(daemon: &Daemon, call: &Call, body: &mut CreateBody) -> Res
     Ok(())
 }
 
-async fn rename(daemon: Shared, actor: Actor, Pinned(id): Pinned, call: Call) -> Reply {
+async fn rename(daemon: Shared, principal: Principal, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let name = call
         .query
         .text("name")
         .ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
-    if !actor.is_unlimited() {
+    if !principal.is_unlimited() {
         let labels = &daemon.engine.containers.get(&id)?.spec.program.labels;
-        actor.demand(&Act::new(Verb::Update, Kind::Container, name.trim_start_matches('/'), labels))?;
+        principal.require(&Operation::new(
+            Verb::Update,
+            Kind::Container,
+            name.trim_start_matches('/'),
+            labels,
+        ))?;
     }
     daemon.engine.containers.rename(&id, name).await?;
     stream::empty(StatusCode::NO_CONTENT)
@@ -216,38 +223,38 @@ pub(super) struct UpdateBody {
     stop_timeout: Option<i64>,
 }
 
-gantry_model::beside!(UpdateBody: resources);
+gantry_model::flatten_fields!(UpdateBody: resources);
 
 async fn update(
     daemon: Shared,
-    actor: Actor,
-    Pinned(id): Pinned,
-    call: Call,
-    Heard(mut body, ignored): Heard<UpdateBody>,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+    JsonWithWarnings(mut body, ignored): JsonWithWarnings<UpdateBody>,
 ) -> Reply {
     if !call.since(40) {
         // At that version, an update could not change this limit.
         body.resources.pids_limit = None;
     }
     if admission::host::has_priority(&body.resources) {
-        actor.demand(&Act::named(Verb::Use, Kind::Privileged, "priority"))?;
+        principal.require(&Operation::named(Verb::Use, Kind::Privileged, "priority"))?;
     }
     let policy = body.restart_policy.filter(|policy| !policy.name.is_empty());
     let restart = policy.as_ref().map(gantry_api::config::restart_policy).transpose()?;
-    let stop_timeout = body.stop_timeout.map(StopTimeout::of_seconds);
+    let stop_timeout = body.stop_timeout.map(StopTimeout::from_seconds);
     let update = UpdateRequest { resources: body.resources, restart, stop_timeout };
     let mut warnings = daemon.engine.containers.update(&id, update).await?;
     warnings.extend(ignored);
     stream::json(&WarningsResponse { warnings })
 }
 
-async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
     let pruned = daemon
         .engine
         .containers
         .prune_among(&filters.to_lists(), |name, labels| {
-            actor.may(&Act::new(Verb::Delete, Kind::Container, name, labels))
+            principal.may(&Operation::new(Verb::Delete, Kind::Container, name, labels))
         })
         .await?;
     let containers_deleted = (!pruned.removed.is_empty()).then_some(pruned.removed);

@@ -1,11 +1,11 @@
 //! The endpoints `/exec` and `/containers/{id}/exec`: further processes in running containers.
 
 use super::containers::lifecycle_size;
+use crate::auth::{PinnedId, Principal};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
 use crate::http::websocket::{Handshake, Payload};
-use crate::http::{ApiError, Call, Hijack, InputEnd, Json, Reply, stream};
-use crate::rights::{Actor, Pinned};
+use crate::http::{ApiError, Hijack, InputEnd, Json, Reply, RequestContext, stream};
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
 use gantry_engine::error::Conflict;
 use gantry_engine::{ExecSpec, ExecStart, ExecView};
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::{HeaderMap, StatusCode};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -27,12 +27,17 @@ pub(super) fn routes() -> Routes {
         .route("/gantry/exec/{id}/terminal", get(terminal))
 }
 
-async fn create(daemon: Shared, actor: Actor, Pinned(id): Pinned, Json(body): Json<ExecCreateBody>) -> Reply {
+async fn create(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    Json(body): Json<ExecCreateBody>,
+) -> Reply {
     if body.cmd.is_empty() {
         return Err(ApiError::bad_request("No exec command specified"));
     }
     if body.privileged {
-        actor.demand(&Act::named(Verb::Use, Kind::Privileged, "mode"))?;
+        principal.require(&Operation::named(Verb::Use, Kind::Privileged, "mode"))?;
     }
     let spec = ExecSpec {
         cmd: body.cmd,
@@ -54,7 +59,7 @@ async fn create(daemon: Shared, actor: Actor, Pinned(id): Pinned, Json(body): Js
 async fn start(
     daemon: Shared,
     Path(id): Path<String>,
-    call: Call,
+    call: RequestContext,
     hijack: Hijack,
     request: Request,
 ) -> Reply {
@@ -94,7 +99,7 @@ async fn start(
 async fn terminal(
     daemon: Shared,
     Path(id): Path<String>,
-    call: Call,
+    call: RequestContext,
     headers: HeaderMap,
     hijack: Hijack,
 ) -> Reply {
@@ -126,7 +131,7 @@ fn hang_up(pid: i32) {
     }
 }
 
-async fn resize(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn resize(daemon: Shared, Path(id): Path<String>, call: RequestContext) -> Reply {
     let (rows, columns) = lifecycle_size(&call)?;
     daemon.engine.processes.resize(&id, rows, columns).await?;
     stream::empty(StatusCode::OK)

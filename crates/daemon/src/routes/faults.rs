@@ -1,15 +1,15 @@
 //! The endpoints below `/gantry/faults`, and those below `/gantry/injections`, which managers call on each node.
 
+use crate::auth::Principal;
 use crate::daemon::Shared;
-use crate::faults::control::{self, Namesake};
 use crate::faults::injections;
+use crate::faults::operations::{self, OnNameConflict};
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Json, Reply, stream};
-use crate::rights::Actor;
+use crate::http::{ApiError, Json, Reply, RequestContext, stream};
 use axum::extract::Path;
-use gantry_model::fault::{FaultSpec, Orders};
+use gantry_model::fault::{FaultSpec, InjectionRequest};
 use gantry_model::id::ConfigId;
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use jiff::SignedDuration;
 use serde_json::json;
@@ -26,72 +26,73 @@ pub(super) fn routes() -> Routes {
         .route("/gantry/faults/{name}", get(inspect).delete(remove))
         .route("/gantry/faults/{name}/stop", post(stop))
         .route("/gantry/faults/{name}/report", get(report))
-        .route("/gantry/injections", get(lasting).put(obey))
-        .route("/gantry/injections/survey", get(survey))
+        .route("/gantry/injections", get(active_injections).put(reconcile))
+        .route("/gantry/injections/survey", get(inventory))
         .route("/gantry/injections/stop", post(stop_here))
         .route("/gantry/injections/records/{id}", get(record).delete(forget))
 }
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
-    let all = control::all(&daemon).await?.into_iter().map(|fault| fault.shown(daemon.cluster.now()));
+    let all = operations::all(&daemon).await?.into_iter().map(|fault| fault.view(daemon.cluster.now()));
     let wanted = all.filter(|fault| {
         filters.part("name", &fault.spec.name)
             && filters.exact("state", fault.state.as_str())
             && filters.labels(&fault.spec.labels)
-            && actor.may(&Act::on_all(Verb::Read, Kind::Fault))
+            && principal.may(&Operation::on_all(Verb::Read, Kind::Fault))
     });
     stream::json(&wanted.collect::<Vec<_>>())
 }
 
 /// With `check=1` nothing is created. With `replace=1` a fault of this name that is over goes.
-async fn create(daemon: Shared, call: Call, Json(spec): Json<FaultSpec>) -> Reply {
-    let namesake = if call.query.strict_flag("replace")? { Namesake::Goes } else { Namesake::Stays };
+async fn create(daemon: Shared, call: RequestContext, Json(spec): Json<FaultSpec>) -> Reply {
+    let namesake =
+        if call.query.strict_flag("replace")? { OnNameConflict::Goes } else { OnNameConflict::Stays };
     if call.query.strict_flag("check")? {
-        control::check(&daemon, &spec, namesake).await?;
+        operations::check(&daemon, &spec, namesake).await?;
         return stream::empty(StatusCode::NO_CONTENT);
     }
-    let id = control::create(&daemon, &spec, namesake).await?;
+    let id = operations::create(&daemon, &spec, namesake).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
 
 async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&control::find(&daemon, &name).await?.1.shown(daemon.cluster.now()))
+    stream::json(&operations::find(&daemon, &name).await?.1.view(daemon.cluster.now()))
 }
 
 async fn remove(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&control::remove(&daemon, &name).await?)
+    stream::json(&operations::remove(&daemon, &name).await?)
 }
 
 async fn stop(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&control::stop(&daemon, Some(name.as_str()).filter(|name| *name != ALL)).await?)
+    stream::json(&operations::stop(&daemon, Some(name.as_str()).filter(|name| *name != ALL)).await?)
 }
 
 async fn report(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&control::report(&daemon, &name).await?)
+    stream::json(&operations::report(&daemon, &name).await?)
 }
 
-async fn lasting(daemon: Shared) -> Reply {
-    let (injections, warnings) = control::lasting(&daemon).await;
+async fn active_injections(daemon: Shared) -> Reply {
+    let (injections, warnings) = operations::active_injections(&daemon).await;
     stream::json(&json!({ "Injections": injections, "Warnings": warnings }))
 }
 
-async fn obey(daemon: Shared, Json(orders): Json<Orders>) -> Reply {
+async fn reconcile(daemon: Shared, Json(orders): Json<InjectionRequest>) -> Reply {
     // A leader that gives up waiting must not leave them half done.
-    let obeyed = gantry_task::spawn(injections::obey(daemon.0, orders)).await;
+    let obeyed = gantry_task::spawn(injections::reconcile(daemon.0, orders)).await;
     stream::json(
         &obeyed.map_err(|error| ApiError::internal(format!("carry out the orders of faults: {error}")))?,
     )
 }
 
-async fn survey(daemon: Shared, call: Call) -> Reply {
+async fn inventory(daemon: Shared, call: RequestContext) -> Reply {
     let age = call.query.all("age").find_map(|millis| millis.parse().ok()).map(SignedDuration::from_millis);
     stream::json(
-        &injections::survey(&daemon, &call.query.all("label").collect(), age.unwrap_or_default()).await,
+        &injections::inventory(&daemon, &call.query.all("label").collect(), age.unwrap_or_default()).await,
     )
 }
 
-async fn stop_here(daemon: Shared, call: Call) -> Reply {
+async fn stop_here(daemon: Shared, call: RequestContext) -> Reply {
     let faults = call.query.all("fault").map(id).collect::<Result<_, _>>()?;
     daemon.injections.stop(&faults).await;
     stream::json(&())

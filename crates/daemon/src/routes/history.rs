@@ -2,20 +2,20 @@
 //! `container`, `service` or `volume` (its size), and `span=hour|day|now`.
 
 use crate::daemon::Shared;
-use crate::history::{Span, Subject};
+use crate::history::{Subject, TimeRange};
 use crate::http::routing::{Routes, get};
-use crate::http::{ApiError, Call, Reply, stream};
+use crate::http::{ApiError, Reply, RequestContext, stream};
 
 /// The endpoint.
 pub(super) fn routes() -> Routes {
     Routes::default().route("/gantry/history", get(history))
 }
 
-async fn history(daemon: Shared, call: Call) -> Reply {
+async fn history(daemon: Shared, call: RequestContext) -> Reply {
     let span = match call.query.text("span").unwrap_or("hour") {
-        "hour" => Span::Hour,
-        "day" => Span::Day,
-        "now" => Span::Now,
+        "hour" => TimeRange::Hour,
+        "day" => TimeRange::Day,
+        "now" => TimeRange::Now,
         other => {
             let message = format!("invalid span {other:?}: expected hour, day or now");
             return Err(ApiError::bad_request(message));
@@ -28,5 +28,5 @@ async fn history(daemon: Shared, call: Call) -> Reply {
             call.query.text("volume").map_or(Subject::Node, |name| Subject::Volume(name.to_owned()))
         }
     };
-    stream::json(&daemon.history.curves(&subject, span))
+    stream::json(&daemon.history.charts(&subject, span))
 }

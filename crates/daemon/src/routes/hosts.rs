@@ -1,15 +1,15 @@
 //! `GET /gantry/hosts`: the host names for which the front door answers, as the managers know them.
 
+use crate::auth::Principal;
+use crate::auth::resource::sees_service;
 use crate::daemon::Shared;
-use crate::front::acme::certificates;
 use crate::http::routing::{Routes, get};
 use crate::http::{Reply, stream};
-use crate::rights::Actor;
-use crate::rights::subject::sees_service;
-use gantry_model::front::FrontService;
+use crate::http_ingress::acme::certificates;
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
-use gantry_planner::assignment::front_services;
-use gantry_router::labels::{self, Named};
+use gantry_planner::assignment::http_ingress_services;
+use gantry_router::labels::{self, NamedMiddlewares};
 use serde::Serialize;
 
 /// The endpoint.
@@ -36,16 +36,16 @@ struct Row {
 }
 
 /// What the last task of a service without tasks has complained about.
-fn why_no_task(state: &State, service: &FrontService) -> Option<String> {
+fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
     let all = state.tasks_of_service(&service.id).filter(|task| !task.status.err.is_empty());
     let last = all.max_by_key(|task| task.created_at).filter(|_| service.tasks.is_empty())?;
     Some(format!("no task runs: {}", last.status.err))
 }
 
-async fn list(daemon: Shared, actor: Actor) -> Reply {
+async fn list(daemon: Shared, principal: Principal) -> Reply {
     let state = daemon.cluster.state().await?;
-    let services = front_services(&state);
-    let named = Named::of(services.iter().map(|service| &**service));
+    let services = http_ingress_services(&state);
+    let named = NamedMiddlewares::from_services(services.iter().map(|service| &**service));
     let refused = daemon.certificates.all();
     let certificates = certificates(&state);
     let certified_until = |host: &&str| {
@@ -53,14 +53,13 @@ async fn list(daemon: Shared, actor: Actor) -> Reply {
         of_host.map(|certificate| certificate.until).max()
     };
     let mut rows = Vec::new();
-    for service in services
-        .iter()
-        .filter(|front| state.service(&front.id).is_some_and(|it| sees_service(&actor, &it.spec)))
-    {
+    for service in services.iter().filter(|http_ingress| {
+        state.service(&http_ingress.id).is_some_and(|it| sees_service(&principal, &it.spec))
+    }) {
         for route in labels::read(service, &named).routes {
             let hosts = route.rule.hosts().unwrap_or_default();
             let no_certificate = refused.iter().find(|(host, _)| hosts.contains(&host.as_str()));
-            let trouble = route.closed.or_else(|| no_certificate.map(|(_, why)| why.clone()));
+            let trouble = route.closed.or_else(|| no_certificate.map(|(_, reason)| reason.clone()));
             let trouble = trouble.or_else(|| why_no_task(&state, service));
             rows.push(Row {
                 port: service.port(route.target.port),

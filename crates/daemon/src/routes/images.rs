@@ -11,11 +11,11 @@ mod search;
 pub(super) mod transfer;
 mod verify;
 
+use crate::auth::Principal;
+use crate::auth::admission::image as admission;
 use crate::daemon::{Daemon, Shared};
 use crate::http::routing::{Routes, any, get, post};
-use crate::http::{ApiError, Call, Reply, stream};
-use crate::rights::Actor;
-use crate::rights::admission::image as admission;
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use crate::routes::containers::STORAGE_DRIVER;
 use axum::extract::{Path, Request};
 use gantry_api::container::GraphDriver;
@@ -27,7 +27,7 @@ use gantry_engine::Event;
 use gantry_images::{ContainerUse, Image, PruneOptions, Removed, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
-use gantry_rights::{Kind, Verb};
+use gantry_rbac::{Kind, Verb};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,22 +52,22 @@ pub(super) fn routes() -> Routes {
 /// Dispatches requests for one image by method and the last part of the path.
 async fn by_name(
     daemon: Shared,
-    actor: Actor,
+    principal: Principal,
     Path(rest): Path<String>,
-    call: Call,
+    call: RequestContext,
     request: Request,
 ) -> Reply {
     let (name, verb) = rest.rsplit_once('/').unwrap_or((&rest, ""));
     let admitted = |verb: Verb, name: &str| {
-        actor.visit.is_about(verb.as_str(), Kind::Image.as_str(), name);
-        admission::demand(&daemon, &actor, verb, name)
+        principal.audit_event.is_about(verb.as_str(), Kind::Image.as_str(), name);
+        admission::require(&daemon, &principal, verb, name)
     };
     match (request.method(), verb) {
         (&Method::GET, "json") => inspect(&daemon, &admitted(Verb::Read, name)?, &call).await,
         (&Method::GET, "history") => history(&daemon, &admitted(Verb::Read, name)?, &call).await,
-        (&Method::GET, "get") => transfer::save(&daemon, &actor, vec![name.to_owned()], &call).await,
-        (&Method::POST, "push") => transfer::push(&daemon, &actor, name, &call).await,
-        (&Method::POST, "tag") => tag(&daemon, &actor, name, &call).await,
+        (&Method::GET, "get") => transfer::save(&daemon, &principal, vec![name.to_owned()], &call).await,
+        (&Method::POST, "push") => transfer::push(&daemon, &principal, name, &call).await,
+        (&Method::POST, "tag") => tag(&daemon, &principal, name, &call).await,
         (&Method::DELETE, _) => remove(&daemon, &admitted(Verb::Delete, &rest)?, &call).await,
         _ => Err(ApiError::not_found("page not found")),
     }
@@ -76,16 +76,16 @@ async fn by_name(
 /// Runs work on the image store in a thread that may block.
 async fn blocking<T: Send + 'static>(
     daemon: &Daemon,
-    act: impl FnOnce(&Arc<Store>) -> Result<T, gantry_images::Error> + Send + 'static,
+    operation: impl FnOnce(&Arc<Store>) -> Result<T, gantry_images::Error> + Send + 'static,
 ) -> Result<T, ApiError> {
     let images = Arc::clone(&daemon.images);
-    match gantry_task::spawn_blocking(move || act(&images)).await {
+    match gantry_task::spawn_blocking(move || operation(&images)).await {
         Ok(result) => Ok(result?),
         Err(error) => Err(ApiError::internal(format!("work on the image store: {error}"))),
     }
 }
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let mut filters = call.query.filters()?;
     // Old clients send this parameter.
     if let Some(pattern) = call.query.text("filter") {
@@ -95,7 +95,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let images = Arc::clone(&daemon.images);
     let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &filters))).await??;
     found.retain(|image| {
-        admission::may(&actor, Verb::Read, &image.id.to_string(), &image.repo_tags, &image.labels)
+        admission::may(&principal, Verb::Read, &image.id.to_string(), &image.repo_tags, &image.labels)
     });
     let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
     // Intermediate images are listed only on request.
@@ -109,7 +109,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     if has_manifests {
         let engine = daemon.engine.clone();
         let all = move |images: &Arc<Store>| {
-            Ok(found.iter().map(|image| manifests::of(images, &engine, &image.id)).collect::<Vec<_>>())
+            Ok(found.iter().map(|image| manifests::for_image(images, &engine, &image.id)).collect::<Vec<_>>())
         };
         for (entry, manifests) in answer.iter_mut().zip(blocking(&daemon, all).await?) {
             entry.manifests = Some(manifests);
@@ -119,7 +119,12 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
 }
 
 /// An entry of a list.
-fn summary(daemon: &Daemon, image: &gantry_images::Summary, call: &Call, count: bool) -> ImageSummary {
+fn summary(
+    daemon: &Daemon,
+    image: &gantry_images::Summary,
+    call: &RequestContext,
+    count: bool,
+) -> ImageSummary {
     let size = i64::try_from(image.size).unwrap_or(i64::MAX);
     let users =
         || i64::try_from(daemon.engine.containers.users_of_image(&image.id.to_string()).len()).unwrap_or(-1);
@@ -139,7 +144,10 @@ fn summary(daemon: &Daemon, image: &gantry_images::Summary, call: &Call, count: 
 }
 
 /// All images and the total size of their layers, for `/system/df`.
-pub(super) async fn usage(daemon: &Daemon, call: &Call) -> Result<(Vec<ImageSummary>, i64), ApiError> {
+pub(super) async fn usage(
+    daemon: &Daemon,
+    call: &RequestContext,
+) -> Result<(Vec<ImageSummary>, i64), ApiError> {
     let (list, shared, size) =
         blocking(daemon, |images| Ok((images.list(), images.shared_sizes(), images.layers_size()))).await?;
     let images = list.iter().map(|image| {
@@ -150,24 +158,24 @@ pub(super) async fn usage(daemon: &Daemon, call: &Call) -> Result<(Vec<ImageSumm
     Ok((images.collect(), i64::try_from(size).unwrap_or(i64::MAX)))
 }
 
-async fn inspect(daemon: &Daemon, name: &str, call: &Call) -> Reply {
+async fn inspect(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
     let name = transfer::meant(daemon, name, call).await?;
     let (engine, all) = (daemon.engine.clone(), call.since(48) && call.query.flag("manifests"));
     let (image, manifests) = blocking(daemon, move |images| {
         let image = images.get(&name)?;
-        let manifests = all.then(|| manifests::of(images, &engine, &image.id));
+        let manifests = all.then(|| manifests::for_image(images, &engine, &image.id));
         Ok((image, manifests))
     })
     .await?;
     stream::json(&ImageInspect { manifests, ..view(&image, call) })
 }
 
-fn view(image: &Image, call: &Call) -> ImageInspect {
+fn view(image: &Image, call: &RequestContext) -> ImageInspect {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let size = i64::try_from(image.size).unwrap_or(i64::MAX);
     let last = image.config.history.as_ref().and_then(|history| history.last()?.comment.clone());
-    let lower: Vec<_> = image.layer_folders.iter().map(|path| path.to_string_lossy()).collect();
-    let folders = BTreeMap::from([("LowerDir".to_owned(), lower.join(":"))]);
+    let lower: Vec<_> = image.layer_dirs.iter().map(|path| path.to_string_lossy()).collect();
+    let dirs = BTreeMap::from([("LowerDir".to_owned(), lower.join(":"))]);
     let diff_ids = image.record.layers.iter().map(|layer| layer.diff_id.to_string());
     ImageInspect {
         id: image.id.to_string(),
@@ -184,7 +192,7 @@ fn view(image: &Image, call: &Call) -> ImageInspect {
         os: image.config.os.clone(),
         size,
         virtual_size: (!call.since(44)).then_some(size),
-        graph_driver: GraphDriver { data: Some(folders), name: STORAGE_DRIVER.to_owned() },
+        graph_driver: GraphDriver { data: Some(dirs), name: STORAGE_DRIVER.to_owned() },
         root_fs: RootFs { r#type: "layers".to_owned(), layers: diff_ids.collect() },
         metadata: ImageMetadata { last_tag_time: time::format_or_never(image.record.tagged) },
         manifests: None,
@@ -219,7 +227,7 @@ fn whole_config(image: &Image, portable: bool) -> serde_json::Value {
     config.into()
 }
 
-async fn history(daemon: &Daemon, name: &str, call: &Call) -> Reply {
+async fn history(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
     let name = transfer::meant(daemon, name, call).await?;
     let steps = blocking(daemon, move |images| images.history(&name)).await?;
     let answer: Vec<HistoryEntry> = steps
@@ -236,9 +244,9 @@ async fn history(daemon: &Daemon, name: &str, call: &Call) -> Reply {
     stream::json(&answer)
 }
 
-async fn tag(daemon: &Daemon, actor: &Actor, name: &str, call: &Call) -> Reply {
+async fn tag(daemon: &Daemon, principal: &Principal, name: &str, call: &RequestContext) -> Reply {
     let target = target(call.query.required("repo")?, call.query.text("tag"))?;
-    let (name, named) = (admission::tag(daemon, actor, name, &target)?, target.familiar());
+    let (name, named) = (admission::tag(daemon, principal, name, &target)?, target.familiar());
     let id = blocking(daemon, move |images| images.tag(&name, &target)).await?;
     publish(daemon, "tag", &id.to_string(), &named);
     stream::empty(StatusCode::CREATED)
@@ -261,10 +269,10 @@ fn target(repo: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
     Ok(reference.with_default_tag())
 }
 
-async fn remove(daemon: &Daemon, name: &str, call: &Call) -> Reply {
+async fn remove(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
     let (name, force) = (name.to_owned(), call.query.flag("force"));
     let engine = daemon.engine.clone();
-    let known = Known::now(daemon);
+    let known = ImageSnapshot::now(daemon);
     let platforms =
         call.query.all("platforms").map(transfer::read_platform).collect::<Result<Vec<_>, _>>()?;
     let remove = move |images: &Arc<Store>| {
@@ -297,12 +305,12 @@ fn deleted(removed: Removed) -> ImageDeleted {
     }
 }
 
-async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["dangling", "label", "label!", "until"])?;
     let dangling_only = filters.flag("dangling")?.unwrap_or(true);
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
     let engine = daemon.engine.clone();
-    let known = Known::now(&daemon);
+    let known = ImageSnapshot::now(&daemon);
     let state = daemon.cluster.known_state().unwrap_or_default();
     let pruned = blocking(&daemon, move |images| {
         let of_jobs = images_of_jobs(images, &state);
@@ -310,7 +318,7 @@ async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
             let labels = filter::labels(&image.config);
             filters.labels(&labels)
                 && !of_jobs.contains(&image.id)
-                && admission::may_remove(&actor, image, &labels)
+                && admission::may_remove(&principal, image, &labels)
         };
         let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));
         let wanted = |image: &Image| !dangling_only && fits(image) && old(image);
@@ -379,12 +387,12 @@ fn spare(mut names: Vec<String>, needed: &BTreeSet<String>) -> Vec<String> {
 
 /// The images before a removal. Events identify an image by its id, which cannot be looked up afterwards.
 /// Layers have none.
-struct Known {
+struct ImageSnapshot {
     ids: BTreeSet<String>,
     names: BTreeMap<String, String>,
 }
 
-impl Known {
+impl ImageSnapshot {
     fn now(daemon: &Daemon) -> Self {
         let mut known = Self { ids: BTreeSet::new(), names: BTreeMap::new() };
         for image in daemon.images.list() {

@@ -1,11 +1,11 @@
 //! The endpoints below `/gantry/jobs`. A job is created and changed as the service that it is.
 
 use super::tasks::log_stream;
+use crate::auth::resource::sees_service;
+use crate::auth::{PinnedId, Principal};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Reply, stream};
-use crate::rights::subject::sees_service;
-use crate::rights::{Actor, Pinned};
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use axum::extract::Path;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
@@ -14,7 +14,7 @@ use gantry_model::id::TaskId;
 use gantry_model::job::{Job, JobAction, Run, RunId, RunState};
 use gantry_model::service::Service;
 use gantry_planner::schedule::{self, Timetable};
-use gantry_planner::validate::Invalid;
+use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find, job};
 use http::StatusCode;
 use jiff::Timestamp;
@@ -25,14 +25,14 @@ use std::sync::Arc;
 /// The filters for lists of jobs.
 const FILTERS: [&str; 5] = ["id", "label", "name", "state", "trouble"];
 /// How many coming times are listed: unless the client says otherwise, and at most.
-const TIMES: (usize, usize) = (10, 1000);
+const UPCOMING_LIMITS: (usize, usize) = (10, 1000);
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/gantry/jobs", get(list))
         .route("/gantry/jobs/{id}", get(inspect).delete(remove))
-        .route("/gantry/jobs/{id}/{action}", post(act))
+        .route("/gantry/jobs/{id}/{action}", post(apply_action))
         .route("/gantry/jobs/{id}/next", get(next))
         .route("/gantry/jobs/{id}/runs", get(history))
         .route("/gantry/jobs/{id}/runs/{run}", get(inspect_run))
@@ -41,11 +41,11 @@ pub(super) fn routes() -> Routes {
         .route("/gantry/schedule", get(try_schedule))
 }
 
-pub(super) fn refused(error: Invalid) -> ApiError {
+pub(super) fn refused(error: ValidationError) -> ApiError {
     gantry_cluster::Error::from(error).into()
 }
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     if daemon.is_outside_clusters() {
         return stream::json(&Vec::<Job>::new());
@@ -57,7 +57,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
             filters.prefix("id", service.id.as_str())
                 && filters.prefix("name", &service.spec.name)
                 && filters.labels(&service.spec.labels)
-                && sees_service(&actor, &service.spec)
+                && sees_service(&principal, &service.spec)
         });
         let jobs = services.filter_map(|service| job::summary(&state, service, now)).filter(|job| {
             let trouble = job.trouble.as_ref().map_or("none", |trouble| trouble.kind.as_str());
@@ -68,14 +68,14 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     listed.await.map_err(|error| ApiError::internal(format!("list the jobs: {error}")))?
 }
 
-async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     let state = daemon.cluster.state().await?;
     let (service, _) = find::job(&state, &id).map_err(refused)?;
     let spec = Some(daemon.cluster.service(service.id.as_str()).await?.spec);
     stream::json(&job::summary(&state, &service, daemon.cluster.now()).map(|job| Job { spec, ..job }))
 }
 
-async fn remove(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn remove(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let state = daemon.cluster.state().await?;
     let (service, _) = find::job(&state, &id).map_err(refused)?;
     let name = &service.spec.name;
@@ -89,11 +89,11 @@ async fn remove(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn act(
+async fn apply_action(
     daemon: Shared,
-    Pinned(id): Pinned,
+    PinnedId(id): PinnedId,
     Path((_, action)): Path<(String, String)>,
-    call: Call,
+    call: RequestContext,
 ) -> Reply {
     let run = call.query.number("run")?;
     let action = match action.as_str() {
@@ -111,10 +111,10 @@ async fn act(
 }
 
 fn shown<'r>(state: &State, runs: impl Iterator<Item = &'r Arc<Run>>) -> Reply {
-    stream::json(&runs.map(|run| job::shown(state, run)).collect::<Vec<Run>>())
+    stream::json(&runs.map(|run| job::run_view(state, run)).collect::<Vec<Run>>())
 }
 
-async fn next(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn next(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let (service, spec) = find::job(&*daemon.cluster.state().await?, &id).map_err(refused)?;
     let now = daemon.cluster.now();
     let origin = service.created_at.map_or(now, |created| created.timestamp());
@@ -122,7 +122,7 @@ async fn next(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
 }
 
 /// The times of a schedule that no job has yet.
-async fn try_schedule(daemon: Shared, call: Call) -> Reply {
+async fn try_schedule(daemon: Shared, call: RequestContext) -> Reply {
     let now = daemon.cluster.now();
     let zone = schedule::zone(call.query.text("zone").unwrap_or("UTC")).map_err(ApiError::bad_request)?;
     let times =
@@ -131,14 +131,17 @@ async fn try_schedule(daemon: Shared, call: Call) -> Reply {
     upcoming(&times, &call, now)
 }
 
-fn from(call: &Call, now: Timestamp) -> Result<Timestamp, ApiError> {
+fn from(call: &RequestContext, now: Timestamp) -> Result<Timestamp, ApiError> {
     Ok(gantry_api::time::parse_bound(call.query.get("from").unwrap_or(""), now)?.unwrap_or(now))
 }
 
-fn upcoming(times: &Timetable, call: &Call, now: Timestamp) -> Reply {
-    let count = call.query.number("count")?.unwrap_or(TIMES.0);
-    if count > TIMES.1 {
-        return Err(ApiError::bad_request(format!("invalid count {count}: expected at most {}", TIMES.1)));
+fn upcoming(times: &Timetable, call: &RequestContext, now: Timestamp) -> Reply {
+    let count = call.query.number("count")?.unwrap_or(UPCOMING_LIMITS.0);
+    if count > UPCOMING_LIMITS.1 {
+        return Err(ApiError::bad_request(format!(
+            "invalid count {count}: expected at most {}",
+            UPCOMING_LIMITS.1
+        )));
     }
     let coming = times.upcoming(from(call, now)?, count).into_iter();
     stream::json(
@@ -148,14 +151,14 @@ fn upcoming(times: &Timetable, call: &Call, now: Timestamp) -> Reply {
     )
 }
 
-async fn history(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn history(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["state", "cause"])?;
     if let Some(error) = filters.values("state").find_map(|word| word.parse::<RunState>().err()) {
         return Err(ApiError::bad_request(error.to_string()));
     }
     let state = daemon.cluster.state().await?;
     let runs = state.runs_of(&find::job(&state, &id).map_err(refused)?.0.id);
-    let runs = runs.iter().rev().map(|run| job::shown(&state, run));
+    let runs = runs.iter().rev().map(|run| job::run_view(&state, run));
     let runs = runs.filter(|run| {
         filters.exact("state", run.state.as_str()) && filters.exact("cause", run.cause.as_str())
     });
@@ -172,29 +175,33 @@ fn find_run(state: &State, id: &str, run: &str) -> Result<(Arc<Service>, Arc<Run
     Ok((service, run))
 }
 
-async fn inspect_run(daemon: Shared, Pinned(id): Pinned, Path((_, run)): Path<(String, String)>) -> Reply {
+async fn inspect_run(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    Path((_, run)): Path<(String, String)>,
+) -> Reply {
     let state = daemon.cluster.state().await?;
-    stream::json(&job::shown(&state, &find_run(&state, &id, &run)?.1))
+    stream::json(&job::run_view(&state, &find_run(&state, &id, &run)?.1))
 }
 
 async fn graph(
     daemon: Shared,
-    actor: Actor,
-    Pinned(id): Pinned,
+    principal: Principal,
+    PinnedId(id): PinnedId,
     Path((_, run)): Path<(String, String)>,
 ) -> Reply {
     let state = daemon.cluster.state().await?;
     let (service, run) = find_run(&state, &id, &run)?;
     let is_seen =
-        |run: &&Arc<Run>| state.service(&run.job_id).is_none_or(|job| sees_service(&actor, &job.spec));
+        |run: &&Arc<Run>| state.service(&run.job_id).is_none_or(|job| sees_service(&principal, &job.spec));
     shown(&state, job::related(&state, &service, &run).iter().filter(is_seen))
 }
 
 async fn logs(
     daemon: Shared,
-    Pinned(id): Pinned,
+    PinnedId(id): PinnedId,
     Path((_, run)): Path<(String, String)>,
-    call: Call,
+    call: RequestContext,
 ) -> Reply {
     let (_, run) = find_run(&*daemon.cluster.state().await?, &id, &run)?;
     let shards: Vec<String> = call.query.all("shard").map(str::to_owned).collect();
@@ -236,7 +243,7 @@ fn named(messages: LogMessages, cluster: Cluster, run: RunId) -> LogMessages {
 
 async fn name_of(cluster: &Cluster, run: &RunId, task: &TaskId) -> Option<String> {
     let state = cluster.state().await.ok()?;
-    let run = job::shown(&state, state.run(run)?);
+    let run = job::run_view(&state, state.run(run)?);
     run.shards.iter().find_map(|shard| {
         let (number, attempt) = (1..).zip(&shard.attempts).find(|(_, attempt)| attempt.task_id == *task)?;
         let is_only = run.shards.len() == 1 && shard.attempts.len() == 1;

@@ -1,7 +1,7 @@
 //! The endpoints below `/gantry/maintenance`.
 
 use super::jobs::refused;
-use super::settings::{Kind, Named, state};
+use super::settings::{Kind, NamedSettings, state};
 use crate::daemon::{Daemon, Shared};
 use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Json, Reply, stream};
@@ -19,11 +19,11 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn list(daemon: Shared) -> Reply {
-    stream::json(&maintenance::shown(&*state(&daemon).await?, daemon.cluster.now()))
+    stream::json(&maintenance::views(&*state(&daemon).await?, daemon.cluster.now()))
 }
 
 async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
-    let all = maintenance::shown(&*state(&daemon).await?, daemon.cluster.now());
+    let all = maintenance::views(&*state(&daemon).await?, daemon.cluster.now());
     stream::json(all.iter().find(|window| window.name == name).ok_or_else(|| WINDOW.missing(&name))?)
 }
 
@@ -32,12 +32,12 @@ async fn check(daemon: &Daemon, name: &str, wanted: &Settings) -> Result<(), Api
         .map_err(refused)
 }
 
-async fn create(daemon: Shared, Json(wanted): Json<Named>) -> Reply {
+async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
     check(&daemon, &wanted.name, &wanted.settings).await?;
     WINDOW.create(&daemon, &wanted).await
 }
 
-async fn update(daemon: Shared, Path(name): Path<String>, Json(wanted): Json<Named>) -> Reply {
+async fn update(daemon: Shared, Path(name): Path<String>, Json(wanted): Json<NamedSettings>) -> Reply {
     check(&daemon, &name, &wanted.settings).await?;
     WINDOW.replace(&daemon, &name, &wanted.settings).await
 }

@@ -2,7 +2,7 @@
 
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{Call, Json, Reply, progress, stream};
+use crate::http::{Json, Reply, RequestContext, progress, stream};
 use gantry_api::migration::Request;
 
 /// The endpoints.
@@ -26,7 +26,7 @@ async fn switch(daemon: Shared, Json(request): Json<Request>) -> Reply {
     progress::run(|reports| async move { Ok(daemon.migrations.switch(request, reports).await?) }).await
 }
 
-async fn back(daemon: Shared, call: Call) -> Reply {
+async fn back(daemon: Shared, call: RequestContext) -> Reply {
     let force = call.query.flag("force");
     progress::run(|reports| async move { Ok(daemon.migrations.back(force, reports).await?) }).await
 }

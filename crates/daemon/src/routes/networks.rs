@@ -1,12 +1,12 @@
 //! The endpoints below `/networks`: local networks of this node and, on managers, those of the cluster.
 
+use crate::auth::admission::host::HostAdmission;
+use crate::auth::resource::Resource;
+use crate::auth::{PinnedId, Principal, admission};
 use crate::daemon::{Daemon, Shared};
 use crate::executor::LABEL_TASK_ID;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Heard, Json, Reply, stream};
-use crate::rights::admission::host::Host;
-use crate::rights::subject::Thing;
-use crate::rights::{Actor, Pinned, admission};
+use crate::http::{ApiError, Json, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_api::container::ConnectBody;
 use gantry_api::filters::Filters;
 use gantry_api::network::{
@@ -19,7 +19,7 @@ use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::overlay::IpFamily;
 use gantry_model::pattern::name_matches;
 use gantry_network::{ErrorKind, Networks};
-use gantry_rights::{Labels, Verb};
+use gantry_rbac::{Labels, Verb};
 use http::StatusCode;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub(super) fn routes() -> Routes {
 /// The filters for lists of networks.
 const FILTERS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let dangling = filters.flag("dangling")?;
     if let Some(kind) = filters.one("type")
@@ -48,7 +48,9 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
         return Err(ApiError::bad_request(format!("invalid filter: 'type'='{kind}'")));
     }
     let mut found: Vec<Network> = all(&daemon).await;
-    found.retain(|network| matches(&filters, network) && admission::network::is_seen(&actor, &network.spec));
+    found.retain(|network| {
+        matches(&filters, network) && admission::network::is_seen(&principal, &network.spec)
+    });
     if let Some(wanted) = dangling {
         let unused = |network: &Network| !predefined(network) && !used(&daemon, network);
         found.retain(|network| unused(network) == wanted);
@@ -121,13 +123,18 @@ fn view(daemon: &Daemon, network: &Network, members: Members) -> NetworkInspect 
     view
 }
 
-async fn inspect(daemon: Shared, actor: Actor, Pinned(id): Pinned, call: Call) -> Reply {
+async fn inspect(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+) -> Reply {
     let verbose = call.query.strict_flag("verbose")?;
     let network = find(&daemon, &id, call.query.text("scope")).await?;
     let mut answer = view(&daemon, &network, Members::With);
-    if !actor.is_unlimited() {
+    if !principal.is_unlimited() {
         // Other teams are in the predefined networks, too.
-        let is_seen = |view: ContainerView| actor.may(&Thing::container(&view).act(Verb::Read));
+        let is_seen = |view: ContainerView| principal.may(&Resource::container(&view).operation(Verb::Read));
         answer.containers.retain(|id, _| daemon.engine.containers.get(id).is_ok_and(is_seen));
     }
     if answer.scope == "swarm" {
@@ -177,15 +184,15 @@ pub(crate) async fn find(daemon: &Daemon, reference: &str, scope: Option<&str>) 
 
 async fn create(
     daemon: Shared,
-    actor: Actor,
-    call: Call,
-    Heard(body, mut ignored): Heard<NetworkCreateBody>,
+    principal: Principal,
+    call: RequestContext,
+    JsonWithWarnings(body, mut ignored): JsonWithWarnings<NetworkCreateBody>,
 ) -> Reply {
     let mut spec = body.spec;
     if !call.since(48) && spec.enable_ipv4.take() == Some(false) {
         ignored.push("EnableIPv4 has no effect before API 1.48".to_owned());
     }
-    admission::network::create(&daemon, &actor, &mut spec)?;
+    admission::network::create(&daemon, &principal, &mut spec)?;
     add_default_options(&mut spec, &daemon.settings.defaults.networks);
     if spec.name.is_empty() {
         return Err(ApiError::bad_request("network name is missing"));
@@ -223,7 +230,7 @@ fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTree
     }
 }
 
-async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     let network = find(&daemon, &id, None).await?;
     if network.spec.scope == "swarm" {
         // As with Docker, containers of services that were told to stop do not keep a network in use, because
@@ -253,12 +260,17 @@ async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn connect(daemon: Shared, actor: Actor, Pinned(id): Pinned, Json(body): Json<ConnectBody>) -> Reply {
+async fn connect(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    Json(body): Json<ConnectBody>,
+) -> Reply {
     let network = network_name(&daemon, &id).await?;
-    let container = changed(&daemon, &actor, body.container)?;
-    let host = Host { daemon: &daemon, actor: &actor, labels: &Labels::new() };
+    let container = changed(&daemon, &principal, body.container)?;
+    let host = HostAdmission { daemon: &daemon, principal: &principal, labels: &Labels::new() };
     let network =
-        if actor.is_unlimited() { network } else { admission::network::join(host, &network).await? };
+        if principal.is_unlimited() { network } else { admission::network::join(host, &network).await? };
     let mut settings = body.endpoint_config.unwrap_or_default();
     // Clients send back the data of an inspection. A MAC address that was derived from the IP address is not
     // a request for that address.
@@ -273,26 +285,26 @@ async fn connect(daemon: Shared, actor: Actor, Pinned(id): Pinned, Json(body): J
 
 async fn disconnect(
     daemon: Shared,
-    actor: Actor,
-    Pinned(id): Pinned,
+    principal: Principal,
+    PinnedId(id): PinnedId,
     Json(body): Json<ConnectBody>,
 ) -> Reply {
     let network = network_name(&daemon, &id).await?;
     daemon
         .engine
         .containers
-        .disconnect(&network, &changed(&daemon, &actor, body.container)?, body.force)
+        .disconnect(&network, &changed(&daemon, &principal, body.container)?, body.force)
         .await?;
     stream::empty(StatusCode::OK)
 }
 
 /// Demands the right to change the networks of a container, and returns what leads to it.
-fn changed(daemon: &Daemon, actor: &Actor, container: String) -> Result<String, ApiError> {
-    if actor.is_unlimited() {
+fn changed(daemon: &Daemon, principal: &Principal, container: String) -> Result<String, ApiError> {
+    if principal.is_unlimited() {
         return Ok(container);
     }
-    let thing = Thing::container(&daemon.engine.containers.get(&container)?);
-    actor.demand(&thing.act(Verb::Update)).map(|()| thing.id)
+    let resource = Resource::container(&daemon.engine.containers.get(&container)?);
+    principal.require(&resource.operation(Verb::Update)).map(|()| resource.id)
 }
 
 /// The name under which the engine stores a container's endpoint in the network.
@@ -300,7 +312,7 @@ async fn network_name(daemon: &Daemon, reference: &str) -> Result<String, ApiErr
     Ok(find(daemon, reference, None).await?.spec.name)
 }
 
-async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
     let mut deleted = Vec::new();
@@ -309,7 +321,7 @@ async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
         let old = until.is_none_or(|until| made.is_some_and(|made| made < until));
         let local = network.spec.scope != "swarm"
             && !predefined(&network)
-            && actor.may(&Thing::network(&network).act(Verb::Delete));
+            && principal.may(&Resource::network(&network).operation(Verb::Delete));
         if !local || !old || !filters.labels(&network.spec.labels) || used(&daemon, &network) {
             continue;
         }
@@ -326,10 +338,10 @@ async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
 /// Runs a change of networks in a thread that may block.
 async fn blocking<T: Send + 'static>(
     daemon: &Daemon,
-    act: impl FnOnce(&Networks) -> Result<T, gantry_network::NetworkError> + Send + 'static,
+    operation: impl FnOnce(&Networks) -> Result<T, gantry_network::NetworkError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let networks = Arc::clone(&daemon.networks);
-    match gantry_task::spawn_blocking(move || act(&networks)).await {
+    match gantry_task::spawn_blocking(move || operation(&networks)).await {
         Ok(result) => Ok(result?),
         Err(error) => Err(ApiError::internal(format!("change the networks of this node: {error}"))),
     }

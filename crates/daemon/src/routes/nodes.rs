@@ -1,16 +1,16 @@
 //! The endpoints below `/nodes`.
 
 use super::swarm::version;
+use crate::auth::resource::sees_task;
+use crate::auth::{Principal, forwarded_identity};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Hijack, Json, Reply, stream};
-use crate::rights::subject::sees_task;
-use crate::rights::{Actor, introduction};
+use crate::http::{ApiError, Hijack, Json, Reply, RequestContext, stream};
 use axum::extract::Path;
 use gantry_api::filters::Filters;
 use gantry_model::node::{Availability, Node, NodeSpec};
 use gantry_model::task::Task;
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) fn routes() -> Routes {
 /// The filters for lists of nodes.
 const FILTERS: [&str; 6] = ["id", "label", "membership", "name", "node.label", "role"];
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     for (name, words) in [("role", ["manager", "worker"]), ("membership", ["accepted", "pending"])] {
         if let Some(other) = filters.values(name).find(|value| !words.contains(value)) {
@@ -65,14 +65,14 @@ fn shown(mut node: Node) -> Node {
     node
 }
 
-async fn inspect(daemon: Shared, actor: Actor, Path(id): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
     let node = shown(daemon.cluster.node(&id).await?);
     if node.description.resources.generic_resources.is_empty() {
         return stream::json(&node);
     }
     let state = daemon.cluster.state().await?;
     let holds = |task: &&Arc<Task>| {
-        task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&actor, &state, task)
+        task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&principal, &state, task)
     };
     let holders = state.tasks().sorted().into_iter().filter(holds).flat_map(|task| {
         task.assigned_generic_resources.iter().map(|one| {
@@ -86,24 +86,24 @@ async fn inspect(daemon: Shared, actor: Actor, Path(id): Path<String>) -> Reply 
 
 async fn update(
     daemon: Shared,
-    actor: Actor,
+    principal: Principal,
     Path(id): Path<String>,
-    call: Call,
+    call: RequestContext,
     Json(spec): Json<NodeSpec>,
 ) -> Reply {
-    actor.visit.is_about(Verb::Update.as_str(), Kind::Node.as_str(), &id);
-    if !actor.is_unlimited() {
+    principal.audit_event.is_about(Verb::Update.as_str(), Kind::Node.as_str(), &id);
+    if !principal.is_unlimited() {
         let old = daemon.cluster.node(&id).await?;
         let is_operated = NodeSpec { availability: old.spec.availability, ..spec.clone() } == old.spec;
-        let update = Act::on_all(Verb::Update, Kind::Node);
-        actor.demand(&if is_operated && !actor.may(&update) {
-            Act { verb: Verb::Operate, ..update }
+        let update = Operation::on_all(Verb::Update, Kind::Node);
+        principal.require(&if is_operated && !principal.may(&update) {
+            Operation { verb: Verb::Operate, ..update }
         } else {
             update
         })?;
         // A manager has all secrets.
         if spec.role != old.spec.role {
-            actor.demand(&Act::on_all(Verb::Update, Kind::Swarm))?;
+            principal.require(&Operation::on_all(Verb::Update, Kind::Swarm))?;
         }
         if old.version != version(&call)? {
             return Err(gantry_cluster::Error::out_of_sequence().into());
@@ -116,16 +116,16 @@ async fn update(
 }
 
 /// `POST /gantry/nodes/NODE/connect`: the connection becomes one to that node's API.
-async fn connect(daemon: Shared, actor: Actor, Path(id): Path<String>, hijack: Hijack) -> Reply {
+async fn connect(daemon: Shared, principal: Principal, Path(id): Path<String>, hijack: Hijack) -> Reply {
     let mut node = daemon.cluster.connect(&id).await?;
-    introduction::introduce(&daemon, &actor, &mut node).await?;
+    forwarded_identity::forward_identity(&daemon, &principal, &mut node).await?;
     hijack.upgrade("tcp", async move |mut client| {
         // Either side may go at any time.
         drop(tokio::io::copy_bidirectional(&mut client, &mut node).await);
     })
 }
 
-async fn remove(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn remove(daemon: Shared, Path(id): Path<String>, call: RequestContext) -> Reply {
     daemon.cluster.remove_node(&id, call.query.flag("force")).await?;
     stream::empty(StatusCode::OK)
 }

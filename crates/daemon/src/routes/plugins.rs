@@ -1,17 +1,17 @@
 //! The endpoints below `/plugins`: managed plug-ins.
 
 use super::images::transfer::{Lines, auth, parse};
+use crate::auth::Principal;
 use crate::daemon::{Daemon, Shared};
-use crate::http::progress::{self, Reports};
+use crate::http::progress::{self, ProgressSender};
 use crate::http::routing::{Routes, any, get, post};
-use crate::http::{ApiError, Call, Json, Reply, body, stream};
-use crate::rights::Actor;
+use crate::http::{ApiError, Json, Reply, RequestContext, body, stream};
 use axum::extract::{FromRequest, Path, Request};
 use gantry_api::progress::JsonMessage;
 use gantry_engine::PluginSource;
 use gantry_model::reference::Reference;
 use gantry_plugin::config::{Config, Privilege};
-use gantry_rights::{Act, Verb};
+use gantry_rbac::{Operation, Verb};
 use http::{Method, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,9 +32,9 @@ pub(super) fn routes() -> Routes {
 /// Dispatches requests for one plug-in, whose name may have slashes.
 async fn by_name(
     daemon: Shared,
-    actor: Actor,
+    principal: Principal,
     Path(rest): Path<String>,
-    call: Call,
+    call: RequestContext,
     request: Request,
 ) -> Reply {
     let (name, verb) = rest.rsplit_once('/').unwrap_or((&rest, ""));
@@ -42,7 +42,7 @@ async fn by_name(
     match (request.method(), verb) {
         (&Method::GET, "json") => {
             let plugin = plugins.get(name)?;
-            actor.demand(&Act::on_all(Verb::Read, gantry_rights::Kind::Plugin))?;
+            principal.require(&Operation::on_all(Verb::Read, gantry_rbac::Kind::Plugin))?;
             stream::json(&plugin)
         }
         (&Method::POST, "enable") => {
@@ -73,7 +73,7 @@ async fn by_name(
     }
 }
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["capability", "enabled"])?;
     let enabled = filters.flag("enabled")?;
     let mut all = daemon.engine.plugins.list();
@@ -85,8 +85,8 @@ async fn list(daemon: Shared, call: Call) -> Reply {
 }
 
 /// Refuses to take away a plug-in that something needs.
-fn check_unused(daemon: &Daemon, reference: &str, call: &Call) -> Result<(), ApiError> {
-    const NAMED: usize = 5;
+fn check_unused(daemon: &Daemon, reference: &str, call: &RequestContext) -> Result<(), ApiError> {
+    const MAX_LISTED_DEPENDENTS: usize = 5;
     let name = daemon.engine.plugins.get(reference)?.name;
     if daemon.settings.plugins.authorization.iter().any(|it| gantry_plugin::full_name(it) == name) {
         return Err(ApiError::conflict(format!(
@@ -97,33 +97,40 @@ fn check_unused(daemon: &Daemon, reference: &str, call: &Call) -> Result<(), Api
     if users.is_empty() || call.query.flag("force") {
         return Ok(());
     }
-    let more =
-        users.len().checked_sub(NAMED + 1).map(|rest| format!(" and {} more", rest + 1)).unwrap_or_default();
+    let more = users
+        .len()
+        .checked_sub(MAX_LISTED_DEPENDENTS + 1)
+        .map(|rest| format!(" and {} more", rest + 1))
+        .unwrap_or_default();
     Err(ApiError::conflict(format!(
         "plugin {name} is in use by {}{more}",
-        users[..users.len().min(NAMED)].join(", ")
+        users[..users.len().min(MAX_LISTED_DEPENDENTS)].join(", ")
     )))
 }
 
 /// What the registry has under the name in the parameter `remote`.
-async fn source(daemon: &Daemon, call: &Call, granted: Vec<Privilege>) -> Result<PluginSource, ApiError> {
+async fn source(
+    daemon: &Daemon,
+    call: &RequestContext,
+    granted: Vec<Privilege>,
+) -> Result<PluginSource, ApiError> {
     let reference = parse(call.query.required("remote")?)?.with_default_tag();
-    let offer = daemon.images.plugin_offer(&reference, auth(call), daemon.puller.registries()).await?;
+    let offer = daemon.images.remote_plugin(&reference, auth(call), daemon.puller.registries()).await?;
     Ok(PluginSource { reference, offer, granted })
 }
 
-async fn privileges(daemon: Shared, call: Call) -> Reply {
+async fn privileges(daemon: Shared, call: RequestContext) -> Reply {
     let config = Config::parse(&source(&daemon, &call, Vec::new()).await?.offer.config);
     stream::json(&config.map_err(|error| ApiError::bad_request(error.to_string()))?.privileges())
 }
 
-async fn create(daemon: Shared, call: Call, request: Request) -> Reply {
+async fn create(daemon: Shared, call: RequestContext, request: Request) -> Reply {
     let name = parse(call.query.required("name")?)?;
     daemon.engine.plugins.create(&name, body::blocking(body::reader(request.into_body()))).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn install(daemon: Shared, call: Call, Json(granted): Json<Vec<Privilege>>) -> Reply {
+async fn install(daemon: Shared, call: RequestContext, Json(granted): Json<Vec<Privilege>>) -> Reply {
     let source = source(&daemon, &call, granted).await?;
     let name = match (call.query.text("name"), source.reference.tag()) {
         (Some(alias), _) => parse(alias)?,
@@ -132,9 +139,9 @@ async fn install(daemon: Shared, call: Call, Json(granted): Json<Vec<Privilege>>
     let header = name.clone().with_default_tag().familiar().parse();
     let header = header.map_err(|_| ApiError::bad_request(format!("invalid name of a plugin: {name}")))?;
     let mut response = progress::run(move |reports| async move {
-        let done = Downloaded::of(&source);
+        let done = DownloadSummary::from_source(&source);
         daemon.engine.plugins.install(&name, source, &*Lines::sink(&reports)).await?;
-        done.tell(&reports);
+        done.report(&reports);
         Ok(())
     })
     .await?;
@@ -143,23 +150,23 @@ async fn install(daemon: Shared, call: Call, Json(granted): Json<Vec<Privilege>>
     Ok(response)
 }
 
-async fn upgrade(daemon: &Arc<Daemon>, name: &str, call: &Call, granted: Vec<Privilege>) -> Reply {
+async fn upgrade(daemon: &Arc<Daemon>, name: &str, call: &RequestContext, granted: Vec<Privilege>) -> Reply {
     let (id, daemon) = (daemon.engine.plugins.get(name)?.id, Arc::clone(daemon));
     let source = source(&daemon, call, granted).await?;
     progress::run(move |reports| async move {
-        let done = Downloaded::of(&source);
+        let done = DownloadSummary::from_source(&source);
         daemon.engine.plugins.upgrade(&id, source, &*Lines::sink(&reports)).await?;
-        done.tell(&reports);
+        done.report(&reports);
         Ok(())
     })
     .await
 }
 
 /// The last lines of a download.
-struct Downloaded([String; 2]);
+struct DownloadSummary([String; 2]);
 
-impl Downloaded {
-    fn of(source: &PluginSource) -> Self {
+impl DownloadSummary {
+    fn from_source(source: &PluginSource) -> Self {
         let name = source.reference.familiar();
         Self([
             format!("Digest: {}", source.offer.digest),
@@ -167,12 +174,12 @@ impl Downloaded {
         ])
     }
 
-    fn tell(self, reports: &Reports) {
+    fn report(self, reports: &ProgressSender) {
         self.0.into_iter().for_each(|line| drop(reports.send(JsonMessage::status(line))));
     }
 }
 
-async fn push(daemon: &Arc<Daemon>, name: &str, call: &Call) -> Reply {
+async fn push(daemon: &Arc<Daemon>, name: &str, call: &RequestContext) -> Reply {
     let (name, package) = (daemon.engine.plugins.get(name)?.name, daemon.engine.plugins.package(name)?);
     let (reference, auth, daemon): (Reference, _, _) = (parse(&name)?, auth(call), Arc::clone(daemon));
     progress::run(move |reports| async move {

@@ -1,6 +1,6 @@
 //! The endpoints below `/gantry/quotas`.
 
-use super::settings::{Kind, Named, state};
+use super::settings::{Kind, NamedSettings, state};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get};
 use crate::http::{Json, Reply, stream};
@@ -17,18 +17,18 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn list(daemon: Shared) -> Reply {
-    stream::json(&team::standings(&*state(&daemon).await?))
+    stream::json(&team::quota_statuses(&*state(&daemon).await?))
 }
 
 async fn inspect(daemon: Shared, Path(owner): Path<String>) -> Reply {
-    stream::json(&team::standing(&*state(&daemon).await?, &owner).ok_or_else(|| QUOTA.missing(&owner))?)
+    stream::json(&team::quota_status(&*state(&daemon).await?, &owner).ok_or_else(|| QUOTA.missing(&owner))?)
 }
 
-async fn create(daemon: Shared, Json(wanted): Json<Named>) -> Reply {
+async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
     QUOTA.create(&daemon, &wanted).await
 }
 
-async fn update(daemon: Shared, Path(owner): Path<String>, Json(wanted): Json<Named>) -> Reply {
+async fn update(daemon: Shared, Path(owner): Path<String>, Json(wanted): Json<NamedSettings>) -> Reply {
     QUOTA.replace(&daemon, &owner, &wanted.settings).await
 }
 

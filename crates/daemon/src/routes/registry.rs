@@ -18,7 +18,7 @@ pub(super) fn routes() -> Routes {
 async fn show(daemon: Shared) -> Reply {
     let address = daemon.settings.own_registry.listen.map(|address| address.to_string());
     let (tags, usage, waste) = ask(&daemon, "look at the registry", |registry| {
-        Ok((registry.tags()?, registry.usage()?, registry.waste(Options::default().blob_grace)?))
+        Ok((registry.tags()?, registry.usage()?, registry.reclaimable(Options::default().blob_grace)?))
     })
     .await?;
     let repositories: Vec<Value> =
@@ -42,13 +42,13 @@ async fn prune(daemon: Shared) -> Reply {
 /// Does something with the registry that blocks.
 async fn ask<T: Send + 'static>(
     daemon: &Daemon,
-    act: &str,
+    operation: &str,
     work: impl FnOnce(&Registry) -> Result<T, gantry_registry::problem::Problem> + Send + 'static,
 ) -> Result<T, ApiError> {
     let registry = daemon.registry.clone().ok_or_else(|| {
         ApiError::not_found("this node has no registry: `gantry daemon --registry-listen ADDRESS` starts one")
     })?;
     let done = gantry_task::spawn_blocking(move || work(&registry)).await;
-    let done = done.map_err(|error| ApiError::internal(format!("{act}: {error}")))?;
-    done.map_err(|error| ApiError::internal(format!("{act}: {}", chain(&error))))
+    let done = done.map_err(|error| ApiError::internal(format!("{operation}: {error}")))?;
+    done.map_err(|error| ApiError::internal(format!("{operation}: {}", chain(&error))))
 }

@@ -8,18 +8,18 @@ use super::jobs::refused;
 use super::services;
 use crate::daemon::{Daemon, Shared};
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Heard, Json, Reply, stream};
+use crate::http::{ApiError, Json, JsonWithWarnings, Reply, RequestContext, stream};
 use axum::extract::Path;
 use gantry_model::job::JobAction;
 use gantry_model::service::ServiceSpec;
-use gantry_planner::offer::{self, Launch, Wish};
+use gantry_planner::offer::{self, Launch, SubscribeRequest};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::time::Duration;
 
 /// How long a declined offer is not made again: unless the scheduler says otherwise, and at most.
-const REFUSAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_hours(24));
+const DECLINE_DURATION_LIMITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_hours(24));
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
@@ -44,7 +44,7 @@ struct SubscribeBody {
 async fn subscribe(daemon: Shared, Path(scheduler): Path<String>, Json(body): Json<SubscribeBody>) -> Reply {
     let SubscribeBody { owner, nano_cpus, memory_bytes } = body;
     offer::check_names(&scheduler, &owner).map_err(ApiError::bad_request)?;
-    subscription::open(daemon.0, Wish { scheduler, owner, nano_cpus, memory_bytes }).await
+    subscription::open(daemon.0, SubscribeRequest { scheduler, owner, nano_cpus, memory_bytes }).await
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -57,10 +57,10 @@ struct AcceptBody {
 async fn accept(
     daemon: Shared,
     Path(scheduler): Path<String>,
-    call: Call,
-    Heard(body, ignored): Heard<AcceptBody>,
+    call: RequestContext,
+    JsonWithWarnings(body, ignored): JsonWithWarnings<AcceptBody>,
 ) -> Reply {
-    let session = daemon.schedulers.of(&scheduler)?;
+    let session = daemon.schedulers.get(&scheduler)?;
     let (owner, node) = {
         let session = session.lock().await;
         (session.owner().to_owned(), session.node_of(&body.offer))
@@ -71,7 +71,7 @@ async fn accept(
         launch(&daemon, &call, Launch { scheduler, owner, node: Some(node), tasks: body.tasks }, ignored)
             .await;
     // Only now the state shows what is left of the room. A scheduler that repeats a mistake must not spin.
-    let rest = if launched.is_ok() { Duration::ZERO } else { REFUSAL.0 };
+    let rest = if launched.is_ok() { Duration::ZERO } else { DECLINE_DURATION_LIMITS.0 };
     session.lock().await.close(&body.offer, rest, daemon.cluster.now());
     launched
 }
@@ -87,14 +87,14 @@ struct QueueBody {
 async fn queue(
     daemon: Shared,
     Path(scheduler): Path<String>,
-    call: Call,
-    Heard(body, ignored): Heard<QueueBody>,
+    call: RequestContext,
+    JsonWithWarnings(body, ignored): JsonWithWarnings<QueueBody>,
 ) -> Reply {
     launch(&daemon, &call, Launch { scheduler, owner: body.owner, node: None, tasks: body.tasks }, ignored)
         .await
 }
 
-async fn launch(daemon: &Daemon, call: &Call, mut wanted: Launch, ignored: Vec<String>) -> Reply {
+async fn launch(daemon: &Daemon, call: &RequestContext, mut wanted: Launch, ignored: Vec<String>) -> Reply {
     for spec in &mut wanted.tasks {
         services::prepare(daemon, call, spec).await?;
     }
@@ -111,11 +111,11 @@ struct DeclineBody {
 }
 
 async fn decline(daemon: Shared, Path(scheduler): Path<String>, Json(body): Json<DeclineBody>) -> Reply {
-    let rest = body.refuse_seconds.map_or(Ok(REFUSAL.0), Duration::try_from_secs_f64);
+    let rest = body.refuse_seconds.map_or(Ok(DECLINE_DURATION_LIMITS.0), Duration::try_from_secs_f64);
     let rest = rest
         .map_err(|error| ApiError::bad_request(format!("invalid RefuseSeconds: {error}")))?
-        .min(REFUSAL.1);
-    let session = daemon.schedulers.of(&scheduler)?;
+        .min(DECLINE_DURATION_LIMITS.1);
+    let session = daemon.schedulers.get(&scheduler)?;
     match (&mut *session.lock().await, body.offer.as_str()) {
         (session, "") => session.rest(rest, daemon.cluster.now()),
         (session, offer) => session.close(offer, rest, daemon.cluster.now()),

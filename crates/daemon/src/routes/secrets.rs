@@ -1,17 +1,17 @@
 //! The endpoints below `/secrets`.
 
 use super::swarm::version;
+use crate::auth::resource::Resource;
+use crate::auth::{PinnedId, Principal, admission};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Json, Reply, stream};
-use crate::rights::subject::Thing;
-use crate::rights::{Actor, Pinned, admission};
+use crate::http::{ApiError, Json, Reply, RequestContext, stream};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_api::filters::Filters;
-use gantry_model::front::CERTIFICATE_LABEL;
+use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::secret::{DataSpec, Secret};
-use gantry_rights::{Kind, Verb};
+use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 
@@ -27,11 +27,12 @@ pub(super) fn routes() -> Routes {
 /// The filters for lists of secrets.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let found = daemon.cluster.secrets().await?;
     let wanted = found.iter().filter(|secret| {
-        matches(&filters, secret) && actor.may(&Thing::data(Kind::Secret, "", &secret.spec).act(Verb::Read))
+        matches(&filters, secret)
+            && principal.may(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Read))
     });
     stream::json(&wanted.map(public).collect::<Vec<_>>())
 }
@@ -50,12 +51,12 @@ fn public(secret: &Secret) -> Secret {
     secret
 }
 
-async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     stream::json(&public(&daemon.cluster.secret(&id).await?))
 }
 
-async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) -> Reply {
-    admission::data(&actor, Kind::Secret, &mut spec, None)?;
+async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {
+    admission::data(&principal, Kind::Secret, &mut spec, None)?;
     check_certificate(&spec)?;
     let id = daemon.cluster.create_secret(spec).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
@@ -65,9 +66,9 @@ async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) ->
 pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
     if spec.labels.contains_key(CERTIFICATE_LABEL) {
         let pem = STANDARD.decode(&spec.data).unwrap_or_default();
-        gantry_router::check_certificate(&pem).map_err(|why| {
+        gantry_router::check_certificate(&pem).map_err(|reason| {
             ApiError::bad_request(format!(
-                "secret {} can't be a certificate of the front door: {why}",
+                "secret {} can't be a certificate of the front door: {reason}",
                 spec.name
             ))
         })?;
@@ -77,19 +78,19 @@ pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
 
 async fn update(
     daemon: Shared,
-    actor: Actor,
-    Pinned(id): Pinned,
-    call: Call,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
     Json(mut spec): Json<DataSpec>,
 ) -> Reply {
-    if !actor.is_unlimited() {
-        admission::data(&actor, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
+    if !principal.is_unlimited() {
+        admission::data(&principal, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
     }
     daemon.cluster.update_secret(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     daemon.cluster.remove_secret(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

@@ -1,29 +1,29 @@
 //! The endpoints below `/services`.
 
-mod claims;
-mod foreign;
+mod conflicts;
+mod dry_run;
+mod extensions;
 mod ports;
-mod rehearsal;
-mod trial;
+mod preflight;
 
 use super::swarm::version;
 use super::tasks::log_stream;
+use crate::auth::resource::sees_service;
+use crate::auth::{PinnedId, Principal, admission};
 use crate::daemon::{Daemon, Shared};
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Heard, Reply, stream};
-use crate::rights::subject::sees_service;
-use crate::rights::{Actor, Pinned, admission};
+use crate::http::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use crate::telemetry::span;
 use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
 use gantry_model::container::Log;
-use gantry_model::front::{self, FrontService};
+use gantry_model::http_ingress::{self, HttpIngressService};
 use gantry_model::service::LogDriver;
 use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job, team};
 use gantry_planner::status::service_status;
-use gantry_rights::{Kind, Verb};
+use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 
@@ -35,8 +35,8 @@ pub(super) fn routes() -> Routes {
         .route("/services/{id}", get(inspect).delete(remove))
         .route("/services/{id}/update", post(update))
         .route("/services/{id}/logs", get(logs))
-        .route("/gantry/services/check", post(rehearsal::check))
-        .route("/gantry/tasks/check", post(trial::answer))
+        .route("/gantry/services/check", post(dry_run::check))
+        .route("/gantry/tasks/check", post(preflight::answer))
         .route("/gantry/settled", post(settled))
 }
 
@@ -45,10 +45,10 @@ const NAME_ATTEMPTS: u32 = 200;
 /// The filters for lists of services.
 const FILTERS: [&str; 5] = ["id", "label", "mode", "name", "runtime"];
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let mut found = daemon.cluster.services().await?;
-    found.retain(|service| matches(&filters, service) && sees_service(&actor, &service.spec));
+    found.retain(|service| matches(&filters, service) && sees_service(&principal, &service.spec));
     if call.query.strict_flag("status")? {
         let state = daemon.cluster.state().await?;
         for service in &mut found {
@@ -66,12 +66,12 @@ fn matches(filters: &Filters, service: &Service) -> bool {
         && filters.labels(&service.spec.labels)
 }
 
-async fn inspect(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let mut service = daemon.cluster.service(&id).await?;
     if call.query.strict_flag("insertDefaults")? {
         insert_defaults(&mut service.spec);
     } else if !call.is_own_client {
-        foreign::show_scale(&mut service);
+        extensions::show_scale(&mut service);
     }
     stream::json(&service)
 }
@@ -89,14 +89,18 @@ fn insert_defaults(spec: &mut ServiceSpec) {
 }
 
 /// Copies the client's registry credentials to the place where the nodes look for them.
-fn take_auth(spec: &mut ServiceSpec, call: &Call) {
+fn take_auth(spec: &mut ServiceSpec, call: &RequestContext) {
     if let (Some(container), Some(auth)) = (&mut spec.task_template.container_spec, call.raw_auth()) {
         container.pull_auth = Some(auth);
     }
 }
 
 /// Makes a client's specification of a new service ready for the leader.
-pub(super) async fn prepare(daemon: &Daemon, call: &Call, spec: &mut ServiceSpec) -> Result<(), ApiError> {
+pub(super) async fn prepare(
+    daemon: &Daemon,
+    call: &RequestContext,
+    spec: &mut ServiceSpec,
+) -> Result<(), ApiError> {
     clean(spec);
     check_host(daemon, spec)?;
     ports::settle(daemon, spec, None).await?;
@@ -106,17 +110,17 @@ pub(super) async fn prepare(daemon: &Daemon, call: &Call, spec: &mut ServiceSpec
 
 async fn create(
     daemon: Shared,
-    actor: Actor,
-    call: Call,
-    Heard(mut spec, mut ignored): Heard<ServiceSpec>,
+    principal: Principal,
+    call: RequestContext,
+    JsonWithWarnings(mut spec, mut ignored): JsonWithWarnings<ServiceSpec>,
 ) -> Reply {
-    admission::service::write(&daemon, &actor, &mut spec, None).await?;
+    admission::service::write(&daemon, &principal, &mut spec, None).await?;
     prepare(&daemon, &call, &mut spec).await?;
     ignored.extend(without_effect(&spec));
-    ignored.extend(front_complaints(&daemon, &spec));
+    ignored.extend(http_ingress_warnings(&daemon, &spec));
     let named = !spec.name.is_empty();
     let mut attempt = 0;
-    let cluster = daemon.cluster.on_behalf_of(span::present());
+    let cluster = daemon.cluster.on_behalf_of(span::current());
     let (id, warnings) = loop {
         if !named {
             spec.name = made_up_name(attempt)?;
@@ -151,31 +155,39 @@ fn without_effect(spec: &ServiceSpec) -> Vec<String> {
 }
 
 /// What the routers can't do of a service's labels.
-fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
-    let wanted =
-        FrontService { name: spec.name.clone(), labels: front::labels(spec), ..FrontService::default() };
+fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
+    let wanted = HttpIngressService {
+        name: spec.name.clone(),
+        labels: http_ingress::labels(spec),
+        ..HttpIngressService::default()
+    };
     let state = daemon.cluster.known_state();
-    let known =
-        state.iter().flat_map(|state| state.standing_services()).filter(|other| other.spec.name != spec.name);
-    let others: Vec<FrontService> = known
-        .map(|other| FrontService { labels: front::labels(&other.spec), ..FrontService::default() })
+    let known = state
+        .iter()
+        .flat_map(|state| state.persistent_services())
+        .filter(|other| other.spec.name != spec.name);
+    let others: Vec<HttpIngressService> = known
+        .map(|other| HttpIngressService {
+            labels: http_ingress::labels(&other.spec),
+            ..HttpIngressService::default()
+        })
         .filter(|other| !other.labels.is_empty())
         .collect();
     let is_unknown = |key: &&String| {
         key.starts_with("gantry.")
             && !key.starts_with("gantry.http.")
-            && !key.starts_with(front::SCALE_PREFIX)
+            && !key.starts_with(http_ingress::SCALE_PREFIX)
             && *key != gantry_compose::application::LABEL_SCALE
             && !function::is_label(key)
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
             && ![team::OWNER_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
-            && ![job::SINGLETON_LABEL, gantry_model::class::LABEL, gantry_model::fault::EXEMPT_LABEL]
+            && ![job::SINGLETON_LABEL, gantry_model::qos_class::LABEL, gantry_model::fault::EXEMPT_LABEL]
                 .contains(&key.as_str())
     };
     let unknown =
         spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} has no meaning for Gantry"));
-    unknown.chain(gantry_router::labels::complaints(&wanted, &others)).collect()
+    unknown.chain(gantry_router::labels::warnings(&wanted, &others)).collect()
 }
 
 /// A name for a service or a socket whose client gave none.
@@ -204,15 +216,15 @@ fn clean(spec: &mut ServiceSpec) {
 
 async fn update(
     daemon: Shared,
-    actor: Actor,
-    Pinned(mut id): Pinned,
-    call: Call,
-    Heard(mut spec, mut ignored): Heard<ServiceSpec>,
+    principal: Principal,
+    PinnedId(mut id): PinnedId,
+    call: RequestContext,
+    JsonWithWarnings(mut spec, mut ignored): JsonWithWarnings<ServiceSpec>,
 ) -> Reply {
     clean(&mut spec);
     check_host(&daemon, &spec)?;
     // This tries ports of the host. Who may not update gets no further than scaling.
-    if [Kind::Service, Kind::Job].into_iter().any(|kind| actor.rights.reach(Verb::Update, kind)) {
+    if [Kind::Service, Kind::Job].into_iter().any(|kind| principal.permissions.reach(Verb::Update, kind)) {
         ports::settle(&daemon, &mut spec, Some(&id)).await?;
     }
     let rollback = match call.query.text("rollback") {
@@ -221,24 +233,24 @@ async fn update(
         Some("previous") => Rollback::Previous,
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
-    if !call.is_own_client || !actor.policy.entries().is_empty() {
+    if !call.is_own_client || !principal.policy.entries().is_empty() {
         let old = daemon.cluster.service(&id).await?;
         if !call.is_own_client {
-            foreign::complete(&mut spec, &old);
+            extensions::complete(&mut spec, &old);
         }
         match rollback {
-            Rollback::No => admission::service::write(&daemon, &actor, &mut spec, Some(&old)).await?,
-            Rollback::Previous => admission::service::roll_back(&daemon, &actor, &old).await?,
+            Rollback::No => admission::service::write(&daemon, &principal, &mut spec, Some(&old)).await?,
+            Rollback::Previous => admission::service::roll_back(&daemon, &principal, &old).await?,
         }
         // The decision is about this version of this service.
-        if !actor.is_unlimited() && !old.was_read_at(version(&call)?) {
+        if !principal.is_unlimited() && !old.was_read_at(version(&call)?) {
             return Err(gantry_cluster::Error::out_of_sequence().into());
         }
         id = old.id.to_string();
     }
     take_auth(&mut spec, &call);
     ignored.extend(without_effect(&spec));
-    ignored.extend(front_complaints(&daemon, &spec));
+    ignored.extend(http_ingress_warnings(&daemon, &spec));
     let from = match call.query.text("registryAuthFrom") {
         None | Some("spec") => RegistryAuthFrom::Spec,
         Some("previous-spec") => RegistryAuthFrom::PreviousSpec,
@@ -246,7 +258,7 @@ async fn update(
             return Err(ApiError::bad_request(format!("unsupported registryAuthFrom value: {other}")));
         }
     };
-    let cluster = daemon.cluster.on_behalf_of(span::present());
+    let cluster = daemon.cluster.on_behalf_of(span::current());
     let warnings = cluster.update_service(&id, version(&call)?, spec, from, rollback).await?;
     ignored.extend(warnings);
     let warnings = (!ignored.is_empty()).then_some(ignored);
@@ -259,12 +271,12 @@ async fn settled(daemon: Shared) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     daemon.cluster.remove_service(&id).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let service = daemon.cluster.service(&id).await?;
     let tty = service.spec.task_template.container_spec.as_ref().is_some_and(|container| container.tty);
     let (options, shape) = log_stream(&call, tty)?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The body of a request that creates or replaces settings.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Named {
+pub(super) struct NamedSettings {
     /// Only a creation reads it.
     pub name: String,
     #[serde(deserialize_with = "nullable")]
@@ -51,7 +51,7 @@ impl Kind {
             .map_err(refused)
     }
 
-    pub async fn create(&self, daemon: &Daemon, wanted: &Named) -> Reply {
+    pub async fn create(&self, daemon: &Daemon, wanted: &NamedSettings) -> Reply {
         let config = self.config(&wanted.name, &wanted.settings)?;
         if settings::definition(&*state(daemon).await?, self.label, &wanted.name).is_some() {
             return Err(ApiError::conflict(format!(

@@ -3,14 +3,14 @@
 use super::swarm::{advertised, need_root, resolve};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Json, Reply, body, stream};
+use crate::http::{ApiError, Json, Reply, RequestContext, body, stream};
 use axum::body::Body;
 use axum::response::IntoResponse;
 use gantry_cluster::{RepairRequest, RestoreRequest, StoreSpec};
 use http::header;
 
 /// The largest backup. One of 200 000 tasks has a hundredth of that.
-const LARGEST: usize = 2 << 30;
+const MAX_BACKUP_SIZE: usize = 2 << 30;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
@@ -41,7 +41,7 @@ async fn key(daemon: Shared) -> Reply {
     Ok(daemon.cluster.store_key()?.into_response())
 }
 
-async fn move_to(daemon: Shared, call: Call, Json(to): Json<StoreSpec>) -> Reply {
+async fn move_to(daemon: Shared, call: RequestContext, Json(to): Json<StoreSpec>) -> Reply {
     if to.url.is_empty() {
         return Err(ApiError::bad_request("move the state: the request names no store (URL)"));
     }
@@ -56,7 +56,7 @@ async fn backup(daemon: Shared) -> Reply {
 /// The body is the request as one line of JSON, and then the backup.
 async fn restore(daemon: Shared, content: Body) -> Reply {
     need_root(&daemon, "restore a swarm")?;
-    let content = axum::body::to_bytes(content, LARGEST).await;
+    let content = axum::body::to_bytes(content, MAX_BACKUP_SIZE).await;
     let content = content.map_err(|e| ApiError::bad_request(format!("read the backup: {e}")))?;
     let mut parts = content.splitn(2, |byte| *byte == b'\n');
     let asked: RestoreRequest = body::parse(parts.next().unwrap_or_default())?;

@@ -1,15 +1,15 @@
 //! The endpoints below `/swarm`: create, join, leave, inspect and change the cluster.
 
+use crate::auth::Principal;
 use crate::daemon::{Daemon, Shared};
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Json, Reply, stream};
-use crate::rights::Actor;
-use gantry_cluster::{InitRequest, JoinRequest, Reach, Rotate, StoreSpec};
+use crate::http::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_cluster::{ClusterMode, InitRequest, JoinRequest, Rotate, StoreSpec};
 use gantry_model::node::Availability;
 use gantry_model::nullable;
 use gantry_model::service::Version;
 use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -44,7 +44,7 @@ pub(super) struct InitBody {
     spec: SwarmSpec,
     #[serde(deserialize_with = "nullable")]
     auto_lock_managers: bool,
-    availability: Option<Word>,
+    availability: Option<AvailabilityParam>,
     #[serde(deserialize_with = "nullable")]
     default_addr_pool: Vec<String>,
     #[serde(deserialize_with = "nullable")]
@@ -71,14 +71,14 @@ pub(super) struct JoinBody {
     remote_addrs: Vec<String>,
     #[serde(deserialize_with = "nullable")]
     join_token: String,
-    availability: Option<Word>,
+    availability: Option<AvailabilityParam>,
 }
 
 /// An availability. Clients may also send an empty one.
 #[derive(Debug, Serialize, Deserialize)]
-struct Word(String);
+struct AvailabilityParam(String);
 
-fn availability(word: Option<Word>) -> Result<Availability, ApiError> {
+fn availability(word: Option<AvailabilityParam>) -> Result<Availability, ApiError> {
     match word.as_ref().map_or("", |word| word.0.as_str()) {
         "" | "active" => Ok(Availability::Active),
         "pause" => Ok(Availability::Pause),
@@ -116,25 +116,26 @@ pub(super) fn advertised(daemon: &Daemon, text: &str) -> Result<String, ApiError
 }
 
 /// Refuses a cluster with other nodes if their packets could not get here.
-pub(super) fn need_root(daemon: &Daemon, act: &str) -> Result<(), ApiError> {
-    let why = "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
+pub(super) fn need_root(daemon: &Daemon, operation: &str) -> Result<(), ApiError> {
+    let reason =
+        "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
     if daemon.settings.isolation.is_rootless {
-        Err(ApiError::bad_request(format!("{act}: {why}")))
+        Err(ApiError::bad_request(format!("{operation}: {reason}")))
     } else {
         Ok(())
     }
 }
 
-async fn init(daemon: Shared, actor: Actor, Json(body): Json<InitBody>) -> Reply {
-    let act = Act::on_all(Verb::Update, Kind::Swarm);
+async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) -> Reply {
+    let operation = Operation::on_all(Verb::Update, Kind::Swarm);
     // Gantry's client asks for that before each deployment. Whoever has limited rights is in a cluster.
-    if body.alone && !actor.may(&act) {
+    if body.alone && !principal.may(&operation) {
         return Err(gantry_cluster::Error::already_in_swarm().into());
     }
-    actor.demand(&act)?;
+    principal.require(&operation)?;
     if !body.alone {
-        actor.visit.is_about(act.verb.as_str(), act.kind.as_str(), "");
-        actor.record()?;
+        principal.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), "");
+        principal.record()?;
         need_root(&daemon, "make a swarm")?;
     }
     let request = InitRequest {
@@ -157,7 +158,7 @@ async fn init(daemon: Shared, actor: Actor, Json(body): Json<InitBody>) -> Reply
         auto_lock_managers: body.auto_lock_managers || body.spec.encryption_config.auto_lock_managers,
         spec: with_defaults(body.spec),
         availability: availability(body.availability)?,
-        reach: if body.alone { Reach::Alone } else { Reach::Others },
+        reach: if body.alone { ClusterMode::SingleNode } else { ClusterMode::MultiNode },
         store: body.store,
     };
     let node = daemon.cluster.init(request).await?;
@@ -198,7 +199,7 @@ async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
     stream::empty(StatusCode::OK)
 }
 
-async fn leave(daemon: Shared, call: Call) -> Reply {
+async fn leave(daemon: Shared, call: RequestContext) -> Reply {
     daemon.cluster.leave(call.query.flag("force")).await?;
     stream::empty(StatusCode::OK)
 }
@@ -217,7 +218,7 @@ async fn inspect(daemon: Shared) -> Reply {
     stream::json(&SwarmView { cluster: info.cluster, join_tokens: info.join_tokens })
 }
 
-async fn update(daemon: Shared, call: Call, Json(spec): Json<SwarmSpec>) -> Reply {
+async fn update(daemon: Shared, call: RequestContext, Json(spec): Json<SwarmSpec>) -> Reply {
     let version = version(&call)?;
     let rotate = Rotate {
         worker_token: call.query.strict_flag("rotateWorkerToken")?,
@@ -229,7 +230,7 @@ async fn update(daemon: Shared, call: Call, Json(spec): Json<SwarmSpec>) -> Repl
 }
 
 /// The parameter `version`: the version that the client read.
-pub(super) fn version(call: &Call) -> Result<Version, ApiError> {
+pub(super) fn version(call: &RequestContext) -> Result<Version, ApiError> {
     let text = call.query.get("version").unwrap_or("");
     let index =
         text.parse().map_err(|_| ApiError::bad_request(format!("invalid swarm object version '{text}'")))?;

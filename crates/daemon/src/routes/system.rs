@@ -4,11 +4,11 @@ mod events;
 mod info;
 mod usage;
 
+use crate::auth::Principal;
 use crate::daemon::Shared;
 use crate::http::error::chain;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Json, Reply, stream};
-use crate::rights::Actor;
+use crate::http::{ApiError, Json, Reply, RequestContext, stream};
 use axum::response::Response;
 use futures_util::StreamExt;
 use gantry_api::auth::{AuthConfig, AuthResponse};
@@ -42,7 +42,7 @@ async fn ping(daemon: Shared) -> Response {
     // Old clients use BuildKit only if this says so.
     let builder = if daemon.settings.features.buildkit { "2" } else { "1" };
     headers.insert("builder-version", HeaderValue::from_static(builder));
-    headers.insert("swarm", HeaderValue::from_static(daemon.swarm_word()));
+    headers.insert("swarm", HeaderValue::from_static(daemon.swarm_header()));
     response
 }
 
@@ -109,7 +109,7 @@ const COMMIT: &str = match option_env!("GANTRY_COMMIT") {
 /// Clients show this value as the compiler, although its key mentions Go.
 const COMPILER: &str = "rust (no Go)";
 
-async fn events(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn events(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let now = Timestamp::now();
     let since = parse_bound(call.query.get("since").unwrap_or(""), now)?;
     let until = parse_bound(call.query.get("until").unwrap_or(""), now)?;
@@ -122,8 +122,8 @@ async fn events(daemon: Shared, actor: Actor, call: Call) -> Reply {
     }
     let filters = call.query.filters()?.only(&gantry_engine::events::FILTER_KEYS)?;
     let flow = daemon.engine.events(since, until, filters.to_lists())?;
-    let listening = Listening::begin(&daemon.listeners);
-    let mut sight = events::Sight::new(Arc::clone(&daemon), actor);
+    let listening = ListenerGuard::begin(&daemon.listeners);
+    let mut sight = events::EventVisibility::new(Arc::clone(&daemon), principal);
     let lines = flow.filter_map(move |event| {
         let _alive = &listening;
         std::future::ready(event.ok().filter(|event| sight.has(event)).map(|event| message(&event)))
@@ -132,16 +132,16 @@ async fn events(daemon: Shared, actor: Actor, call: Call) -> Reply {
 }
 
 /// Counts a client while it follows events.
-struct Listening(Arc<AtomicI64>);
+struct ListenerGuard(Arc<AtomicI64>);
 
-impl Listening {
+impl ListenerGuard {
     fn begin(count: &Arc<AtomicI64>) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(count))
     }
 }
 
-impl Drop for Listening {
+impl Drop for ListenerGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -1,12 +1,12 @@
 //! The endpoints below `/tasks`, and the logs of tasks and services.
 
 use super::containers::logs::{frame_or_raw, tail, timestamp};
+use crate::auth::resource::sees_task;
+use crate::auth::{PinnedId, Principal};
 use crate::daemon::Shared;
 use crate::http::hijack::frame_of;
 use crate::http::routing::{Routes, get};
-use crate::http::{ApiError, Call, Reply, stream};
-use crate::rights::subject::sees_task;
-use crate::rights::{Actor, Pinned};
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -37,7 +37,7 @@ pub(super) fn routes() -> Routes {
 const FILTERS: [&str; 8] =
     ["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let mut filters = call.query.filters()?.only(&FILTERS)?;
     let state = daemon.cluster.state().await?;
     // The filters may name services and nodes, but tasks contain only their ids.
@@ -75,7 +75,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
         has_container(task)
             && matches(&filters, task)
             && labelled(task)
-            && sees_task(&actor, &state, task)
+            && sees_task(&principal, &state, task)
             && desired.as_ref().is_none_or(|states| states.contains(&task.desired_state))
             && (!up_to_date || current(task))
     };
@@ -128,12 +128,12 @@ fn matches(filters: &Filters, task: &Task) -> bool {
         && filters.exact("runtime", task.spec.runtime.unwrap_or(TaskRuntime::Container).as_str())
 }
 
-async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     let task = daemon.cluster.task(&id).await?;
     stream::json(&shown(&task, &daemon.cluster.networks().await?)?)
 }
 
-async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let task = daemon.cluster.task(&id).await?;
     let tty = task.spec.container_spec.as_ref().is_some_and(|container| container.tty);
     let (options, shape) = log_stream(&call, tty)?;
@@ -142,14 +142,14 @@ async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
 }
 
 /// The format of the lines in a cluster log.
-pub(super) struct Shape {
+pub(super) struct LineFormat {
     tty: bool,
     timestamps: bool,
     details: bool,
 }
 
 /// Parses a client's request for a cluster log.
-pub(super) fn log_stream(call: &Call, tty: bool) -> Result<(LogOptions, Shape), ApiError> {
+pub(super) fn log_stream(call: &RequestContext, tty: bool) -> Result<(LogOptions, LineFormat), ApiError> {
     let query = &call.query;
     let options = LogOptions {
         stdout: query.flag("stdout"),
@@ -162,12 +162,12 @@ pub(super) fn log_stream(call: &Call, tty: bool) -> Result<(LogOptions, Shape), 
     if !options.stdout && !options.stderr {
         return Err(ApiError::bad_request("Bad parameters: you must choose at least one stream"));
     }
-    Ok((options, Shape { tty, timestamps: query.flag("timestamps"), details: query.flag("details") }))
+    Ok((options, LineFormat { tty, timestamps: query.flag("timestamps"), details: query.flag("details") }))
 }
 
-impl Shape {
+impl LineFormat {
     /// The answer.
-    pub(super) fn respond(self, messages: LogMessages, call: &Call) -> Response {
+    pub(super) fn respond(self, messages: LogMessages, call: &RequestContext) -> Response {
         let content_type = if self.tty || !call.since(42) { stream::RAW } else { stream::MULTIPLEXED };
         let chunks = messages.map(move |message| {
             Ok(match message {

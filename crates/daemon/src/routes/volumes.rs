@@ -3,16 +3,16 @@
 //! `GET /gantry/volumes/backup?name=` streams one. `POST /gantry/volumes/restore?name=&force=` takes one; with `check=1` it only
 //! says whether it would.
 
+use crate::auth::resource::ResourceParam;
+use crate::auth::{Principal, admission};
 use crate::daemon::Shared;
 use crate::http::routing::{Routes, get, post};
-use crate::http::{ApiError, Call, Json, Reply, body, stream};
-use crate::rights::subject::Subject;
-use crate::rights::{Actor, admission};
+use crate::http::{ApiError, Json, Reply, RequestContext, body, stream};
 use axum::body::Body;
 use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
-use gantry_engine::{Occupied, VolumeRequest, VolumeView};
-use gantry_rights::{Act, Kind, Verb};
+use gantry_engine::{OverwritePolicy, VolumeRequest, VolumeView};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 
 /// The endpoints.
@@ -27,15 +27,15 @@ pub(super) fn routes() -> Routes {
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
 }
 
-async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["dangling", "driver", "label", "name"])?;
     let (mut found, warnings) = daemon.engine.volumes.list_all(&filters.to_lists()).await?;
-    found.retain(|volume| actor.sees(Kind::Volume, &volume.name, &volume.labels));
+    found.retain(|volume| principal.sees(Kind::Volume, &volume.name, &volume.labels));
     let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
     stream::json(&VolumeList { volumes: found.iter().map(info).collect(), warnings })
 }
 
-async fn create(daemon: Shared, actor: Actor, Json(body): Json<VolumeCreateBody>) -> Reply {
+async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCreateBody>) -> Reply {
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::not_implemented("cluster volumes are not supported"));
     }
@@ -45,7 +45,7 @@ async fn create(daemon: Shared, actor: Actor, Json(body): Json<VolumeCreateBody>
         options: body.driver_opts,
         labels: body.labels,
     };
-    admission::volume::create(&daemon, &actor, &mut request)?;
+    admission::volume::create(&daemon, &principal, &mut request)?;
     let made = daemon.engine.volumes.create(request).await?;
     stream::with_status(StatusCode::CREATED, &info(&made))
 }
@@ -59,12 +59,12 @@ async fn update() -> ApiError {
     ApiError::not_implemented("cluster volumes are not supported")
 }
 
-async fn remove(daemon: Shared, Path(name): Path<String>, call: Call) -> Reply {
+async fn remove(daemon: Shared, Path(name): Path<String>, call: RequestContext) -> Reply {
     daemon.engine.volumes.remove(&name, call.query.flag("force")).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let mut filters = call.query.filters()?.only(&["all", "label", "label!"])?;
     // Before API 1.42, named volumes were removed too.
     if !call.since(42) && !filters.has("all") {
@@ -74,7 +74,7 @@ async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
         .engine
         .volumes
         .prune_among(&filters.to_lists(), |name, labels| {
-            actor.may(&Act::new(Verb::Delete, Kind::Volume, name, labels))
+            principal.may(&Operation::new(Verb::Delete, Kind::Volume, name, labels))
         })
         .await?;
     // Of all prune requests, only this one answers with an empty list instead of null.
@@ -84,19 +84,21 @@ async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
     })
 }
 
-fn name(call: &Call) -> Result<&str, ApiError> {
+fn name(call: &RequestContext) -> Result<&str, ApiError> {
     call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))
 }
 
-async fn backup(daemon: Shared, actor: Actor, call: Call) -> Reply {
-    actor.visit.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), name(&call)?);
-    actor.demand(&Subject::Volume.find(&daemon, name(&call)?, None, &actor).await?.act(Verb::Use))?;
+async fn backup(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), name(&call)?);
+    principal.require(
+        &ResourceParam::Volume.find(&daemon, name(&call)?, None, &principal).await?.operation(Verb::Use),
+    )?;
     let backup = daemon.engine.volumes.backup(name(&call)?).await?;
     Ok(stream::chunks("application/zstd", tokio_util::io::ReaderStream::with_capacity(backup, 128 << 10)))
 }
 
-async fn restore(daemon: Shared, call: Call, backup: Body) -> Reply {
-    let occupied = if call.query.flag("force") { Occupied::Replace } else { Occupied::Refuse };
+async fn restore(daemon: Shared, call: RequestContext, backup: Body) -> Reply {
+    let occupied = if call.query.flag("force") { OverwritePolicy::Replace } else { OverwritePolicy::Refuse };
     let (volumes, name) = (&daemon.engine.volumes, name(&call)?);
     if call.query.flag("check") {
         volumes.check_restore(name, occupied)?;

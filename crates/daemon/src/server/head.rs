@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The longest head. hyper has the same limit.
-const LIMIT: usize = 64 << 10;
+const MAX_HEAD_SIZE: usize = 64 << 10;
 
 /// The beginning of a connection.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub async fn peek(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Peek
         }
         match target(&buffer) {
             Target::Fine => {}
-            Target::Unfinished if buffer.len() < LIMIT => continue,
+            Target::Unfinished if buffer.len() < MAX_HEAD_SIZE => continue,
             Target::Unfinished => return Ok(Peeked::Ordinary(buffer.freeze())),
             Target::Encoded(bytes) => buffer = bytes,
         }
@@ -52,7 +52,7 @@ pub async fn peek(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Peek
             return Ok(Peeked::Ordinary(buffer.freeze()));
         }
         match parse(&buffer) {
-            Parse::More if buffer.len() < LIMIT => {}
+            Parse::More if buffer.len() < MAX_HEAD_SIZE => {}
             Parse::More | Parse::Other => return Ok(Peeked::Ordinary(buffer.freeze())),
             Parse::Hijack(mut head, end) => {
                 head.rest = buffer.freeze().slice(end..);

@@ -14,12 +14,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// The stream is closed after the client has been silent for this long.
-const QUIET: Duration = Duration::from_millis(500);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The stream is closed after this time, even if the client still sends.
-const WHOLE: Duration = Duration::from_secs(10);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many bytes are discarded at a time. The buffer is on the stack, because every connection ends here,
 /// and most have nothing left.
-const PIECE: usize = 8 << 10;
+const DISCARD_BUFFER_SIZE: usize = 8 << 10;
 
 /// The wrapper. Only its shutdown differs from that of the inner stream.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl<C> Lingering<C> {
 impl<C: AsyncRead + Unpin> Lingering<C> {
     /// Ready when the client has closed its side, or its time is over.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut piece = [0u8; PIECE];
+        let mut piece = [0u8; DISCARD_BUFFER_SIZE];
         loop {
             let mut buffer = ReadBuf::new(&mut piece);
             let read = Pin::new(&mut self.stream).poll_read(cx, &mut buffer);
@@ -59,13 +59,16 @@ impl<C: AsyncRead + Unpin> Lingering<C> {
             }
             // The timers are created only if the client is still there. Usually it is not.
             let timers = self.timers.get_or_insert_with(|| {
-                Box::pin(Timers { quiet: Box::pin(sleep(QUIET)), whole: Box::pin(sleep(WHOLE)) })
+                Box::pin(Timers {
+                    quiet: Box::pin(sleep(IDLE_TIMEOUT)),
+                    whole: Box::pin(sleep(LINGER_TIMEOUT)),
+                })
             });
             if timers.whole.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());
             }
             match read {
-                Poll::Ready(_) => timers.quiet.as_mut().reset(Instant::now() + QUIET),
+                Poll::Ready(_) => timers.quiet.as_mut().reset(Instant::now() + IDLE_TIMEOUT),
                 Poll::Pending => return timers.quiet.as_mut().poll(cx),
             }
         }
@@ -139,7 +142,7 @@ mod tests {
         let (client, server) = duplex(64);
         let start = Instant::now();
         Lingering::new(server).shutdown().await.unwrap();
-        assert!(start.elapsed() >= QUIET);
+        assert!(start.elapsed() >= IDLE_TIMEOUT);
         drop(client);
     }
 }

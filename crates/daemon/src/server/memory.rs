@@ -8,41 +8,41 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// If more work ends within this time, the memory will probably be used again.
-const QUIET: Duration = Duration::from_secs(1);
+const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// Threads for blocking work end after 10 s without work. Only then is their memory free.
-const IDLE_THREADS: Duration = Duration::from_secs(11);
+const IDLE_THREAD_DELAY: Duration = Duration::from_secs(11);
 /// The longest wait while work goes on.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_DELAY: Duration = Duration::from_secs(10);
 
 /// There is one allocator for the whole process, so this is global too.
-static ENDED: Notify = Notify::const_new();
+static WORK_ENDED: Notify = Notify::const_new();
 
 /// Call this when a connection has ended, or the session that took it over, or a step of a task.
 pub fn work_ended() {
-    ENDED.notify_one();
+    WORK_ENDED.notify_one();
 }
 
 /// Releases memory after work has ended. Stops at once on `stop`, because the daemon waits for
 /// this task.
-pub async fn give_back(stop: CancellationToken) {
+pub async fn release_when_idle(stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
-        () = tidy_up() => {}
+        () = release_after_work() => {}
     }
 }
 
-async fn tidy_up() {
+async fn release_after_work() {
     // The start was a burst, too.
     work_ended();
     loop {
-        ENDED.notified().await;
-        for quiet in [QUIET, IDLE_THREADS] {
+        WORK_ENDED.notified().await;
+        for quiet in [DEBOUNCE_DELAY, IDLE_THREAD_DELAY] {
             let since = Instant::now();
-            while since.elapsed() < LONGEST && timeout(quiet, ENDED.notified()).await.is_ok() {}
+            while since.elapsed() < MAX_DELAY && timeout(quiet, WORK_ENDED.notified()).await.is_ok() {}
             // This looks at every free block, so it must not run on a thread that serves others.
             let _ = gantry_task::spawn_blocking(process::trim_heap).await;
         }
-        if let Err(error) = process::forget_code() {
+        if let Err(error) = process::release_code_pages() {
             tracing::debug!(%error, "return the memory of code");
         }
     }
@@ -56,9 +56,9 @@ mod tests {
     async fn the_daemon_can_end_right_after_a_client_left() {
         let stop = CancellationToken::new();
         work_ended();
-        let tidying = tokio::spawn(give_back(stop.clone()));
+        let tidying = tokio::spawn(release_when_idle(stop.clone()));
         tokio::task::yield_now().await;
         stop.cancel();
-        timeout(QUIET / 2, tidying).await.expect("an end before the quiet time").expect("no panic");
+        timeout(DEBOUNCE_DELAY / 2, tidying).await.expect("an end before the quiet time").expect("no panic");
     }
 }

@@ -1,8 +1,8 @@
 //! The other end of a connection: who is there, and whether it has read everything that was sent.
 
+use crate::auth::Source;
+use crate::auth::forwarded_identity::ForwardedIdentity;
 use crate::http::ApiError;
-use crate::rights::Source;
-use crate::rights::introduction::Introduction;
 use rustls::pki_types::CertificateDer;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,7 +12,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
 /// How long to wait for a client that does not read.
-const PATIENCE: Duration = Duration::from_millis(250);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The other end of a connection.
 pub(crate) trait Peer {
@@ -25,20 +25,20 @@ pub(crate) trait Peer {
 
 /// The process at the other end of a connection, as the kernel knows it. Handlers find it among the request's extensions.
 #[derive(Debug, Clone, Copy)]
-pub struct Caller(pub i32);
+pub struct PeerPid(pub i32);
 
 /// A process that has opened a connection.
 #[derive(Debug, Clone, Copy)]
-pub struct Process {
+pub struct PeerProcess {
     /// Its user id.
     pub uid: u32,
     /// Its id, if the kernel says it.
     pid: Option<i32>,
 }
 
-impl Process {
+impl PeerProcess {
     /// Asks the kernel.
-    pub fn of(stream: &UnixStream) -> Self {
+    pub fn from_stream(stream: &UnixStream) -> Self {
         stream
             .peer_cred()
             .map_or(Self { uid: u32::MAX, pid: None }, |peer| Self { uid: peer.uid(), pid: peer.pid() })
@@ -49,13 +49,13 @@ impl Process {
 #[derive(Debug, Clone)]
 pub enum Client {
     /// A process of this machine.
-    Local(Process),
+    Local(PeerProcess),
     /// A process at the scoped socket of this name.
-    Scoped(Arc<str>, Process),
+    Scoped(Arc<str>, PeerProcess),
     /// Somebody at an address, with these certificates, the own one first. There may be none.
     Tls(Arc<[CertificateDer<'static>]>, IpAddr),
     /// A client of a manager or of the panel.
-    Introduced(Arc<Introduction>),
+    Forwarded(Arc<ForwardedIdentity>),
     /// A manager or the daemon itself; in a cluster without users also their clients.
     Cluster,
 }
@@ -73,7 +73,7 @@ impl Client {
                 Source::Process { uid: process.uid, pid: process.pid.unwrap_or(0) }
             }
             Self::Tls(_, address) => Source::Address(*address),
-            Self::Introduced(introduction) => introduction.source,
+            Self::Forwarded(introduction) => introduction.source,
             Self::Cluster => Source::Cluster,
         }
     }
@@ -90,8 +90,8 @@ impl Client {
 
     /// Marks a request as this client's.
     pub fn mark<B>(&self, request: &mut http::Request<B>) {
-        if let Self::Local(Process { pid: Some(pid), .. }) = self {
-            request.extensions_mut().insert(Caller(*pid));
+        if let Self::Local(PeerProcess { pid: Some(pid), .. }) = self {
+            request.extensions_mut().insert(PeerPid(*pid));
         }
         request.extensions_mut().insert(self.clone());
     }
@@ -115,7 +115,7 @@ pub(crate) async fn wait_until_read(peer: &impl Peer) {
         }
     };
     // After this time, the data is sent anyway.
-    let _ = tokio::time::timeout(PATIENCE, empty).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, empty).await;
 }
 
 impl Peer for UnixStream {

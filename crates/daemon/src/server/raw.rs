@@ -1,7 +1,7 @@
 //! A hijack without hyper: the answer is `200 OK` without a length, and then the connection is the process's
 //! stdio.
 
-use super::cord::Cord;
+use super::abortable::AbortHandle;
 use super::head::Head;
 use super::peer::{Client, Peer, wait_until_read};
 use super::prefixed::Prefixed;
@@ -17,11 +17,16 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 
 /// The longest body of such a request (`{"Detach":false,"Tty":false}`).
-const LIMIT: usize = 64 << 10;
+const MAX_BODY_SIZE: usize = 64 << 10;
 
 /// Serves one request, and the session that results from it.
-pub async fn serve<C>(head: Box<Head>, mut stream: C, client: Client, cord: &Cord, router: Router)
-where
+pub async fn serve<C>(
+    head: Box<Head>,
+    mut stream: C,
+    client: Client,
+    abort_handle: &AbortHandle,
+    router: Router,
+) where
     C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
     let Head { method, uri, headers, rest } = *head;
@@ -38,7 +43,7 @@ where
     *request.uri_mut() = uri;
     *request.headers_mut() = headers;
     client.mark(&mut request);
-    cord.mark(&mut request);
+    abort_handle.mark(&mut request);
     let (slot, session) = RawSlot::new();
     request.extensions_mut().insert(slot);
     let response = handle(router, request).await;
@@ -53,7 +58,7 @@ async fn body(
     length: usize,
     stream: &mut (impl AsyncRead + Unpin),
 ) -> std::io::Result<(Bytes, Bytes)> {
-    if length > LIMIT {
+    if length > MAX_BODY_SIZE {
         return Err(std::io::Error::other(format!("body of {length} bytes is too long")));
     }
     let mut buffer = BytesMut::from(rest);
@@ -124,7 +129,9 @@ mod tests {
         let (here, mut there) = UnixStream::pair().unwrap();
         let (headers, rest) = (http::HeaderMap::new(), Bytes::new());
         let head = Head { method: http::Method::POST, uri: path.parse().unwrap(), headers, rest };
-        tokio::spawn(async { serve(Box::new(head), here, Client::Cluster, &Cord::default(), router).await });
+        tokio::spawn(async {
+            serve(Box::new(head), here, Client::Cluster, &AbortHandle::default(), router).await
+        });
         let mut text = String::new();
         there.read_to_string(&mut text).await.unwrap();
         text.to_ascii_lowercase()

@@ -1,7 +1,7 @@
 //! Passes one request through the router. Removes the version prefix, and adds server and API version to
 //! every answer, and a warning about parameters that had no effect.
 
-use crate::authorization::VersionPrefix;
+use crate::authz_plugins::VersionPrefix;
 use crate::http::ApiError;
 use axum::Router;
 use axum::body::Body;
@@ -12,7 +12,7 @@ use http::{HeaderValue, Request, Uri, header};
 use tower::ServiceExt;
 
 /// So many unread parameters are named, with so many characters each.
-const NAMED: usize = 32;
+const MAX_REPORTED_PARAMS: usize = 32;
 
 /// Serves one request.
 pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
@@ -57,8 +57,11 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
 fn warn_of_unread(query: &Query, response: &mut Response) {
     let plain =
         |letter: char| if letter.is_ascii_alphanumeric() || "-_.".contains(letter) { letter } else { '?' };
-    let names: Vec<String> =
-        query.unread().take(NAMED).map(|name| name.chars().take(NAMED).map(plain).collect()).collect();
+    let names: Vec<String> = query
+        .unread()
+        .take(MAX_REPORTED_PARAMS)
+        .map(|name| name.chars().take(MAX_REPORTED_PARAMS).map(plain).collect())
+        .collect();
     if names.is_empty() {
         return;
     }

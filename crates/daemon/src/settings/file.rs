@@ -5,15 +5,15 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 /// The file that the package's units name. It may be missing.
-const OF_ROOT: &str = "/etc/gantry/daemon.json";
+const SYSTEM_CONFIG_PATH: &str = "/etc/gantry/daemon.json";
 
 /// The file that is read if no flag names one. It may be missing, too.
 pub(super) fn usual() -> PathBuf {
     if rustix::process::geteuid().is_root() {
-        return OF_ROOT.into();
+        return SYSTEM_CONFIG_PATH.into();
     }
     let home = || std::env::home_dir().unwrap_or_default().join(".config");
-    super::isolation::folder("XDG_CONFIG_HOME").unwrap_or_else(home).join("gantry/daemon.json")
+    super::isolation::dir("XDG_CONFIG_HOME").unwrap_or_else(home).join("gantry/daemon.json")
 }
 
 /// Keys of the file that differ from the name of the flag.
@@ -25,7 +25,7 @@ pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>,
     let text = match std::fs::read(path) {
         Err(error)
             if error.kind() == std::io::ErrorKind::NotFound
-                && [&*usual(), Path::new(OF_ROOT)].contains(&path) =>
+                && [&*usual(), Path::new(SYSTEM_CONFIG_PATH)].contains(&path) =>
         {
             return Ok(Vec::new());
         }

@@ -113,7 +113,7 @@ Logs
 ";
 
 /// The parsed command line.
-pub(super) enum Parsed {
+pub(super) enum ParsedArgs {
     Help,
     Version,
     Pairs(Vec<Pair>),
@@ -175,7 +175,7 @@ const RENAMED: [(&str, &str); 21] = [
     ("default-ulimit", "default-ulimits"),
 ];
 
-pub(super) fn parse(args: &[String]) -> Result<Parsed, SettingsError> {
+pub(super) fn parse(args: &[String]) -> Result<ParsedArgs, SettingsError> {
     let mut pairs = Vec::new();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -184,8 +184,8 @@ pub(super) fn parse(args: &[String]) -> Result<Parsed, SettingsError> {
             _ => (arg.as_str(), None),
         };
         let (name, value) = match (written, value) {
-            ("-h" | "--help", _) => return Ok(Parsed::Help),
-            ("-v" | "--version", _) => return Ok(Parsed::Version),
+            ("-h" | "--help", _) => return Ok(ParsedArgs::Help),
+            ("-v" | "--version", _) => return Ok(ParsedArgs::Version),
             ("-D", value) => ("debug", value.or_else(|| Some("true".to_owned()))),
             ("-H", value) => ("hosts", value),
             ("-l", value) => ("log-level", value),
@@ -212,7 +212,7 @@ pub(super) fn parse(args: &[String]) -> Result<Parsed, SettingsError> {
         };
         pairs.push((name.to_owned(), value));
     }
-    Ok(Parsed::Pairs(pairs))
+    Ok(ParsedArgs::Pairs(pairs))
 }
 
 /// Whether a flag exists. This is checked without its value, so that "unknown" is reported before "needs a

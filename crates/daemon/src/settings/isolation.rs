@@ -22,12 +22,12 @@ pub struct Isolation {
 }
 
 /// A folder by the XDG Base Directory Specification, which ignores relative paths.
-pub(super) fn folder(variable: &str) -> Option<PathBuf> {
+pub(super) fn dir(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute())
 }
 
-fn runtime_folder() -> PathBuf {
-    folder("XDG_RUNTIME_DIR")
+fn runtime_dir() -> PathBuf {
+    dir("XDG_RUNTIME_DIR")
         .unwrap_or_else(|| format!("/run/user/{}", rustix::process::geteuid().as_raw()).into())
 }
 
@@ -37,8 +37,8 @@ impl Settings {
         let mut settings = Self::default();
         if !rustix::process::geteuid().is_root() {
             let home = || std::env::home_dir().unwrap_or_default().join(".local/share");
-            settings.data_root = folder("XDG_DATA_HOME").unwrap_or_else(home).join("gantry");
-            settings.run_root = runtime_folder().join("gantry");
+            settings.data_root = dir("XDG_DATA_HOME").unwrap_or_else(home).join("gantry");
+            settings.run_root = runtime_dir().join("gantry");
             settings.isolation.is_rootless = true;
             if let Some(delegated) = rootless::delegated_cgroup() {
                 settings.cgroup_parent = format!("{delegated}/{CGROUP_PARENT}");
@@ -49,12 +49,12 @@ impl Settings {
 
     /// Where the API is served if no setting says it.
     pub(super) fn usual_socket(&self) -> PathBuf {
-        if self.isolation.is_rootless { runtime_folder() } else { "/run".into() }.join("gantry.sock")
+        if self.isolation.is_rootless { runtime_dir() } else { "/run".into() }.join("gantry.sock")
     }
 
     /// The folder of the keeper, if the daemon needs one.
-    pub fn rootless(&self) -> Option<rootless::Folder> {
-        self.isolation.is_rootless.then(|| rootless::Folder::of(&self.run_root))
+    pub fn rootless(&self) -> Option<rootless::PauseDir> {
+        self.isolation.is_rootless.then(|| rootless::PauseDir::new(&self.run_root))
     }
 
     /// Whether containers get cgroups. Root's usual place is closed to others.

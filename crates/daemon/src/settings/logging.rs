@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 /// Docker's log drivers on Linux that Gantry lacks.
-const LACKING: [&str; 2] = ["awslogs", "gcplogs"];
+const UNSUPPORTED_DRIVERS: [&str; 2] = ["awslogs", "gcplogs"];
 
 /// The options of log files. They count for `json-file`, `local` and the cache of other drivers, whichever is the default.
-pub(crate) const OF_FILES: [&str; 3] = ["max-size", "max-file", "compress"];
+pub(crate) const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
 
 /// Leaves out a driver of Docker's that Gantry lacks, and returns a warning. Otherwise no container could start, because each
 /// would be refused with this driver.
 pub(super) fn settle(driver: &mut Option<String>, options: &mut BTreeMap<String, String>) -> Option<String> {
     driver.take_if(|name| name.is_empty());
-    let name = driver.take_if(|name| LACKING.contains(&name.as_str()))?;
-    options.retain(|key, _| OF_FILES.contains(&key.as_str()));
+    let name = driver.take_if(|name| UNSUPPORTED_DRIVERS.contains(&name.as_str()))?;
+    options.retain(|key, _| FILE_OPTIONS.contains(&key.as_str()));
     Some(format!("log-driver={name} has no effect: containers log to json-file"))
 }
 

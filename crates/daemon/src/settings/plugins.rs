@@ -11,7 +11,7 @@ pub struct PluginSettings {
     /// The plug-ins that decide about each request, in this order.
     pub authorization: Vec<String>,
     /// Folders with sockets and specification files of plug-ins; empty: the default ones.
-    pub folders: Vec<PathBuf>,
+    pub dirs: Vec<PathBuf>,
     /// The time limit of a call to a plug-in.
     pub timeout: Option<Duration>,
 }
@@ -21,7 +21,7 @@ impl PluginSettings {
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "authorization-plugins" => self.authorization.push(value.to_owned()),
-            "plugin-dirs" => self.folders.push(value.into()),
+            "plugin-dirs" => self.dirs.push(value.into()),
             "plugin-timeout" => {
                 let seconds: NonZeroU32 = number(name, value, "a whole number of seconds from 1")?;
                 self.timeout = Some(Duration::from_secs(seconds.get().into()));

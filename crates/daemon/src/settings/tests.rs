@@ -60,8 +60,8 @@ fn refusals_name_what_is_wrong() {
 
 #[test]
 fn a_file_gives_what_flags_do_not() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("daemon.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("daemon.json");
     std::fs::write(
         &path,
         r#"{"data-root":"/from-file","labels":["x=y"],"runtimes":{"crun":{"path":"/usr/bin/crun"}},"debug":true,
@@ -111,8 +111,8 @@ const DOCKERD: &str = r#"{
 
 #[test]
 fn a_file_of_dockerd_s_is_taken_whole_and_what_has_no_effect_is_told() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("daemon.json");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("daemon.json");
     std::fs::write(&path, DOCKERD).unwrap();
     let file = path.to_str().unwrap();
     let settings = run(&["--config-file", file]).unwrap();

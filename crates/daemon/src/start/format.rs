@@ -5,7 +5,7 @@
 
 use super::{StartError, file, replace};
 use gantry_model::error::chain;
-use gantry_model::format::{self, Head};
+use gantry_model::format::{self, FormatHeader};
 use std::io;
 use std::path::Path;
 
@@ -14,11 +14,11 @@ const FORMAT: u32 = 1;
 const FILE: &str = "format.json";
 
 /// Refuses the data folder of a newer program, and marks any other as this program's. The caller has the folder's lock.
-pub fn claim(folder: &Path) -> Result<(), StartError> {
-    let path = folder.join(FILE);
+pub fn claim(dir: &Path) -> Result<(), StartError> {
+    let path = dir.join(FILE);
     match std::fs::read(&path) {
-        Ok(bytes) => match format::read::<Head>(&bytes, FORMAT) {
-            Ok(Head { format: FORMAT }) => Ok(()),
+        Ok(bytes) => match format::read::<FormatHeader>(&bytes, FORMAT) {
+            Ok(FormatHeader { format: FORMAT }) => Ok(()),
             Ok(_) => write(&path),
             Err(source) => Err(StartError::Format { path, source }),
         },
@@ -34,7 +34,7 @@ pub fn claim(folder: &Path) -> Result<(), StartError> {
 }
 
 fn write(path: &Path) -> Result<(), StartError> {
-    replace(path, &serde_json::json!(Head { format: FORMAT }).to_string())
+    replace(path, &serde_json::json!(FormatHeader { format: FORMAT }).to_string())
 }
 
 #[cfg(test)]
@@ -42,17 +42,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_marked_and_that_of_a_newer_program_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(FILE);
+    fn a_directory_is_marked_and_that_of_a_newer_program_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE);
         for _ in 0..2 {
-            claim(folder.path()).unwrap();
+            claim(dir.path()).unwrap();
             assert_eq!(std::fs::read(&path).unwrap(), br#"{"format":1}"#);
             std::fs::write(&path, r#"{"format":0}"#).unwrap();
         }
         std::fs::write(&path, r#"{"format":2,"more":true}"#).unwrap();
         assert_eq!(
-            chain(&claim(folder.path()).unwrap_err()),
+            chain(&claim(dir.path()).unwrap_err()),
             format!("read {}: format 2 is newer than this program, which reads up to 1", path.display())
         );
     }

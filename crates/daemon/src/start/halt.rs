@@ -3,7 +3,7 @@
 //! It runs when the daemon has ended, and opens only the engine. So no client, no restart policy and no cluster starts
 //! anything meanwhile. The next daemon starts containers by their policies, as after any reboot.
 
-use super::{StartError, blocking, on_threads, open_engine, parts};
+use super::{StartError, blocking, configs, on_threads, open_engine};
 use crate::http::error::chain;
 use crate::lock::DataLock;
 use crate::settings::Settings;
@@ -14,14 +14,15 @@ use gantry_model::container::{ContainerStatus, NetworkMode};
 
 /// Stops the containers, and takes their networks out of the kernel.
 pub fn run(settings: Settings) -> Result<(), StartError> {
-    if let Some(folder) = settings.rootless() {
-        folder.enter()?;
+    if let Some(dir) = settings.rootless() {
+        dir.enter()?;
     }
     on_threads(async {
         let _lock = DataLock::claim(&settings.data_root)?;
         super::format::claim(&settings.data_root)?;
-        let config = EngineConfig { restarts: false, ..parts::engine_config(&settings, "")? };
-        let (_, networks, engine) = open_engine(&settings, config, parts::network_config(&settings)?).await?;
+        let config = EngineConfig { restarts: false, ..configs::engine_config(&settings, "")? };
+        let (_, networks, engine) =
+            open_engine(&settings, config, configs::network_config(&settings)?).await?;
         let left = stop_all(&engine).await;
         engine.plugins.halt().await;
         engine.close().await;
@@ -31,7 +32,7 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
         blocking("taking the networks down", move || networks.take_down())
             .await?
             .map_err(StartError::Networks)?;
-        settings.rootless().iter().for_each(crate::rootless::Folder::dismiss);
+        settings.rootless().iter().for_each(crate::rootless::PauseDir::stop_pause_process);
         Ok(())
     })
 }

@@ -2,7 +2,7 @@
 
 use super::message::{Log, Source};
 use super::{Queue, Record};
-use crate::daemon::{Daemon, KEPT_LABELS};
+use crate::daemon::{Daemon, EXPORTED_LABELS};
 use futures_util::StreamExt;
 use gantry_engine::{ContainerView, LogOptions, StdStream};
 use gantry_model::container::ContainerStatus;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 /// How often new containers are looked for.
-const STEP: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows each running container.
 pub async fn follow_all(daemon: Arc<Daemon>, queue: &'static Queue, stop: CancellationToken) {
@@ -38,8 +38,8 @@ pub async fn follow_all(daemon: Arc<Daemon>, queue: &'static Queue, stop: Cancel
                 followed.insert(id.clone(), gantry_task::spawn(follow(daemon, queue, id, begun, attributes)));
             }
         }
-        since = since.max(now - STEP);
-        if stop.run_until_cancelled(tokio::time::sleep(STEP)).await.is_none() {
+        since = since.max(now - POLL_INTERVAL);
+        if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
             return followed.into_values().for_each(|task| task.abort());
         }
     }
@@ -55,7 +55,9 @@ fn attributes(daemon: &Daemon, view: &ContainerView) -> Arc<[(&'static str, Stri
         ("container.image.name", daemon.image_name(view)),
         ("host.name", daemon.name.clone()),
     ];
-    all.extend(KEPT_LABELS.iter().filter_map(|(label, _, name)| Some((*name, labels.get(*label)?.clone()))));
+    all.extend(
+        EXPORTED_LABELS.iter().filter_map(|(label, _, name)| Some((*name, labels.get(*label)?.clone()))),
+    );
     all.into()
 }
 
@@ -80,7 +82,7 @@ async fn follow(
             text,
             fields,
             source: Source::Container(Arc::clone(&attributes)),
-            place: None,
+            span_context: None,
         };
         // The log is on the disk, so it can wait for its turn.
         if queue.records.send(Record::Log(log)).await.is_err() {

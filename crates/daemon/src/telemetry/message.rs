@@ -1,6 +1,6 @@
 //! The messages: `ExportLogsServiceRequest` and `ExportTraceServiceRequest` of OTLP 1, in JSON.
 
-use super::span::{Place, Span};
+use super::span::{Span, SpanContext};
 use crate::daemon::Daemon;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ pub struct Log {
     pub fields: Vec<(&'static str, String)>,
     pub source: Source,
     /// The span in which it was written.
-    pub place: Option<Place>,
+    pub span_context: Option<SpanContext>,
 }
 
 impl Log {
@@ -35,7 +35,7 @@ impl Log {
         let text =
             format!("{count} logs and spans were lost, because they came faster than they could be sent");
         let (time, source) = (Timestamp::now(), Source::Daemon);
-        Log { time, level: "WARN", text, fields: Vec::new(), source, place: None }
+        Log { time, level: "WARN", text, fields: Vec::new(), source, span_context: None }
     }
 }
 
@@ -107,8 +107,8 @@ pub fn logs(logs: &[Log], about: &[(&'static str, String)]) -> Option<Value> {
             "severityText": log.level,
             "body": {"stringValue": log.text},
             "attributes": attributes(fields),
-            "traceId": log.place.as_ref().map_or("", |place| &place.trace),
-            "spanId": log.place.as_ref().map_or("", |place| &place.span),
+            "traceId": log.span_context.as_ref().map_or("", |place| &place.trace),
+            "spanId": log.span_context.as_ref().map_or("", |place| &place.span),
         }));
     }
     let group = |(source, records): (Attributes<'_>, Vec<Value>)| {
@@ -124,15 +124,15 @@ pub fn spans(spans: &[Span], about: &[(&'static str, String)]) -> Option<Value> 
     let one = |span: &Span| {
         let fields = span.fields.iter().map(|(key, value)| (*key, value.as_str()));
         json!({
-            "traceId": span.place.trace,
-            "spanId": span.place.span,
+            "traceId": span.context.trace,
+            "spanId": span.context.span,
             "parentSpanId": span.parent,
             "name": span.name,
             "kind": span.kind as u8,
             "startTimeUnixNano": nanoseconds(span.begun),
             "endTimeUnixNano": nanoseconds(span.ended),
             "attributes": attributes(fields),
-            "status": span.failure.as_ref().map_or(json!({}), |why| json!({"code": ERROR, "message": why})),
+            "status": span.failure.as_ref().map_or(json!({}), |reason| json!({"code": ERROR, "message": reason})),
         })
     };
     let all: Vec<Value> = spans.iter().map(one).collect();
@@ -153,7 +153,7 @@ mod tests {
             text: text.to_owned(),
             fields: vec![("error", "x".to_owned())],
             source: source.clone(),
-            place: None,
+            span_context: None,
         };
         let (web, own) = (Source::Container(container), Source::Daemon);
         let about = [("service.name", "gantry".to_owned())];

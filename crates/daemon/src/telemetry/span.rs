@@ -14,7 +14,7 @@ use std::fmt::{self, Display};
 
 tokio::task_local! {
     /// The span that goes on here.
-    static PRESENT: Place;
+    static CURRENT: SpanContext;
 }
 
 /// Attributes by their names.
@@ -22,20 +22,20 @@ pub type Fields<'a> = &'a [(&'static str, &'a str)];
 
 /// Where a span stands: its trace and its own id, in hex.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SpanContext {
     pub trace: String,
     /// Empty for the place above a trace's first span.
     pub span: String,
 }
 
-impl Place {
+impl SpanContext {
     /// The span that goes on here.
-    pub fn present() -> Option<Place> {
-        PRESENT.try_with(Clone::clone).ok()
+    pub fn current() -> Option<SpanContext> {
+        CURRENT.try_with(Clone::clone).ok()
     }
 
     /// Reads `00-TRACE-SPAN-FLAGS` (W3C Trace Context, section 3.2).
-    pub fn read(text: &str) -> Option<Place> {
+    pub fn read(text: &str) -> Option<SpanContext> {
         let mut parts = text.split('-').skip(1);
         let (trace, span) = (parts.next()?, parts.next()?);
         let is_id = |text: &str, length| {
@@ -43,38 +43,38 @@ impl Place {
                 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
                 && text.bytes().any(|byte| byte != b'0')
         };
-        let place = || Place { trace: trace.to_owned(), span: span.to_owned() };
+        let place = || SpanContext { trace: trace.to_owned(), span: span.to_owned() };
         (is_id(trace, 32) && is_id(span, 16)).then(place)
     }
 
     /// The beginning of the trace about something with this id. Whoever knows the id finds the same one.
-    pub fn about(id: &str) -> Place {
-        let mut trace = Digest::of(id.as_bytes()).hex();
+    pub fn about(id: &str) -> SpanContext {
+        let mut trace = Digest::from_content(id.as_bytes()).hex();
         trace.truncate(32);
-        Place { trace, span: String::new() }
+        SpanContext { trace, span: String::new() }
     }
 
-    fn below(parent: Option<&Place>) -> Place {
+    fn below(parent: Option<&SpanContext>) -> SpanContext {
         let trace = parent.map_or_else(message::random::<16>, |parent| parent.trace.clone());
-        Place { trace, span: message::random::<8>() }
+        SpanContext { trace, span: message::random::<8>() }
     }
 }
 
-impl Display for Place {
+impl Display for SpanContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{}-{}-01", self.trace, self.span)
     }
 }
 
 /// The header `traceparent` for what the present work causes elsewhere; empty if nobody collects traces.
-pub fn present() -> String {
-    Place::present().map(|place| place.to_string()).unwrap_or_default()
+pub fn current() -> String {
+    SpanContext::current().map(|place| place.to_string()).unwrap_or_default()
 }
 
 /// A span as it is told.
 #[derive(Debug)]
 pub struct Span {
-    pub place: Place,
+    pub context: SpanContext,
     /// The span above; empty if there is none.
     pub parent: String,
     pub name: String,
@@ -87,10 +87,10 @@ pub struct Span {
 }
 
 impl Span {
-    fn new(parent: Option<Place>, kind: Kind, name: &str, fields: Fields<'_>) -> Span {
+    fn new(parent: Option<SpanContext>, kind: Kind, name: &str, fields: Fields<'_>) -> Span {
         let now = Timestamp::now();
         Span {
-            place: Place::below(parent.as_ref()),
+            context: SpanContext::below(parent.as_ref()),
             parent: parent.map(|parent| parent.span).unwrap_or_default(),
             name: name.to_owned(),
             kind,
@@ -103,26 +103,26 @@ impl Span {
 }
 
 /// Work that goes on. Whoever drops it unfinished has given it up.
-struct Work(Option<Span>);
+struct ActiveSpan(Option<Span>);
 
-impl Work {
+impl ActiveSpan {
     fn end(mut self, failure: Option<String>, fields: Fields<'_>) {
         if let Some(mut span) = self.0.take() {
             span.fields.extend(fields.iter().map(|(key, value)| (*key, (*value).to_owned())));
-            tell(Span { failure, ended: Timestamp::now(), ..span });
+            export(Span { failure, ended: Timestamp::now(), ..span });
         }
     }
 }
 
-impl Drop for Work {
+impl Drop for ActiveSpan {
     fn drop(&mut self) {
         if let Some(span) = self.0.take() {
-            tell(Span { failure: Some("given up".to_owned()), ended: Timestamp::now(), ..span });
+            export(Span { failure: Some("given up".to_owned()), ended: Timestamp::now(), ..span });
         }
     }
 }
 
-fn tell(span: Span) {
+fn export(span: Span) {
     if let Some(queue) = RECORDS.get() {
         queue.add(Record::Span(span));
     }
@@ -135,7 +135,7 @@ pub async fn step<T, E>(
     fields: Fields<'_>,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    within(Place::present(), name, fields, |_| String::new(), work).await
+    within(SpanContext::current(), name, fields, |_| String::new(), work).await
 }
 
 /// Pulls an image as a span of its own, which says why that failed.
@@ -144,12 +144,13 @@ pub async fn pull<T, E: std::error::Error>(
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
     let fields = [("container.image.name", image)];
-    within(Place::present(), "pull image", &fields, |error| gantry_model::error::chain(error), work).await
+    within(SpanContext::current(), "pull image", &fields, |error| gantry_model::error::chain(error), work)
+        .await
 }
 
 /// Does work that was caused elsewhere. `reason` says what may be told of a failure.
 pub async fn within<T, E>(
-    parent: Option<Place>,
+    parent: Option<SpanContext>,
     name: &str,
     fields: Fields<'_>,
     reason: impl FnOnce(&E) -> String,
@@ -159,30 +160,30 @@ pub async fn within<T, E>(
         return work.await;
     }
     let span = Span::new(parent, Kind::Internal, name, fields);
-    let place = span.place.clone();
-    let open = Work(Some(span));
-    let outcome = PRESENT.scope(place, work).await;
+    let place = span.context.clone();
+    let open = ActiveSpan(Some(span));
+    let outcome = CURRENT.scope(place, work).await;
     open.end(outcome.as_ref().err().map(reason), &[]);
     outcome
 }
 
 /// Tells of work that has been watched from outside, with its beginning and its end.
 pub fn past(
-    parent: Option<Place>,
+    parent: Option<SpanContext>,
     name: &str,
     fields: Fields<'_>,
     (begun, ended): (Timestamp, Timestamp),
     failure: Option<String>,
 ) {
-    tell(Span { begun, ended, failure, ..Span::new(parent, Kind::Internal, name, fields) });
+    export(Span { begun, ended, failure, ..Span::new(parent, Kind::Internal, name, fields) });
 }
 
 /// The same work, which stays a part of the present span when another task does it.
 pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    let place = Place::present();
+    let place = SpanContext::current();
     async move {
         match place {
-            Some(place) => PRESENT.scope(place, work).await,
+            Some(place) => CURRENT.scope(place, work).await,
             None => work.await,
         }
     }
@@ -195,12 +196,13 @@ pub async fn request(request: Request, next: Next) -> Response {
     }
     let route = request.extensions().get::<MatchedPath>().map_or("", |path| path.as_str());
     let method = request.method().as_str();
-    let parent = request.headers().get("traceparent").and_then(|value| Place::read(value.to_str().ok()?));
+    let parent =
+        request.headers().get("traceparent").and_then(|value| SpanContext::read(value.to_str().ok()?));
     let fields = [("http.request.method", method), ("http.route", route)];
     let span = Span::new(parent, Kind::Server, &format!("{method} {route}"), &fields);
-    let place = span.place.clone();
-    let open = Work(Some(span));
-    let response = PRESENT.scope(place, next.run(request)).await;
+    let place = span.context.clone();
+    let open = ActiveSpan(Some(span));
+    let response = CURRENT.scope(place, next.run(request)).await;
     let status = response.status();
     let failure = status.is_server_error().then(String::new);
     open.end(failure, &[("http.response.status_code", status.as_str())]);
@@ -215,19 +217,19 @@ mod tests {
     fn a_request_may_belong_to_a_trace() {
         let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
         let text = format!("00-{trace}-{span}-01");
-        let place = Place::read(&text).expect("a place");
+        let place = SpanContext::read(&text).expect("a place");
         assert_eq!((place.trace.as_str(), place.span.as_str(), place.to_string()), (trace, span, text));
         for bad in ["", "00", "00-x-y-01", &format!("00-{}-{span}-01", "0".repeat(32))] {
-            assert_eq!(Place::read(bad), None, "{bad}");
+            assert_eq!(SpanContext::read(bad), None, "{bad}");
         }
     }
 
     #[tokio::test]
     async fn work_knows_its_span_in_another_task_too() {
-        let place = Place::about("a task");
-        let inner = PRESENT.scope(place.clone(), async {
+        let place = SpanContext::about("a task");
+        let inner = CURRENT.scope(place.clone(), async {
             let (with, without) =
-                (tokio::spawn(carried(async { Place::present() })), async { Place::present() });
+                (tokio::spawn(carried(async { SpanContext::current() })), async { SpanContext::current() });
             (with.await.expect("no panic"), tokio::spawn(without).await.expect("no panic"))
         });
         assert_eq!(inner.await, (Some(place), None));

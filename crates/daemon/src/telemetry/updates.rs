@@ -1,6 +1,6 @@
 //! Updates of services as spans. The leader tells of them when they end.
 
-use super::span::{self, Place};
+use super::span::{self, SpanContext};
 use crate::daemon::Daemon;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Service, UpdateState, UpdateStatus};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How often the services are looked at.
-const STEP: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The updates that go on, with their beginnings. An update that is taken back is one piece of work.
 #[derive(Debug, Default)]
@@ -43,15 +43,15 @@ impl Updates {
 /// Follows the services for as long as the daemon runs.
 pub async fn follow_all(daemon: Arc<Daemon>, stop: CancellationToken) {
     let (mut updates, mut last) = (Updates::default(), Timestamp::now());
-    while stop.run_until_cancelled(tokio::time::sleep(STEP)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         let now = Timestamp::now();
         let leads = daemon.cluster.log_state().is_some_and(|raft| raft.leads);
         if let Some(state) = daemon.cluster.known_state() {
             updates.0.retain(|id, _| state.services().contains(id.as_str()));
-            for service in state.standing_services() {
+            for service in state.persistent_services() {
                 // Every manager watches, so that the next leader knows when an update began.
                 if let Some(times) = updates.ended(service, last, now).filter(|_| leads) {
-                    tell(service, times);
+                    export_span(service, times);
                 }
             }
         }
@@ -59,12 +59,12 @@ pub async fn follow_all(daemon: Arc<Daemon>, stop: CancellationToken) {
     }
 }
 
-fn tell(service: &Service, times: (Timestamp, Timestamp)) {
+fn export_span(service: &Service, times: (Timestamp, Timestamp)) {
     let Some(UpdateStatus { state, message, .. }) = &service.update_status else { return };
     let name = service.spec.name.as_str();
     let fields = [("gantry.service.name", name), ("gantry.update.state", state.as_str())];
     let failure = (*state != UpdateState::Completed).then(|| message.clone());
-    let parent = Place::read(&service.trace).unwrap_or_else(|| Place::about(service.id.as_str()));
+    let parent = SpanContext::read(&service.trace).unwrap_or_else(|| SpanContext::about(service.id.as_str()));
     span::past(Some(parent), &format!("update service {name}"), &fields, times, failure);
 }
 

@@ -1,16 +1,16 @@
 //! Checks the list of the API's fields with a running daemon. A field with an effect appears in an
 //! inspection, and others are refused or cause a warning.
 
-use crate::harness::{Answer, TestDaemon};
+use crate::harness::{TestDaemon, TestResponse};
 use crate::list::{self, Row};
 use serde_json::{Value, json};
 
-fn read(answer: &Answer) -> Value {
+fn read(answer: &TestResponse) -> Value {
     serde_json::from_str(&answer.body).unwrap_or_default()
 }
 
 /// Compares an answer with the verdict in the list. `shown` is the matching part of an inspection.
-fn judge(row: &Row, answer: &Answer, warnings: &Value, shown: impl FnOnce() -> Value) {
+fn judge(row: &Row, answer: &TestResponse, warnings: &Value, shown: impl FnOnce() -> Value) {
     let done = (200..300).contains(&answer.status);
     let refused = matches!(answer.status, 400 | 403 | 404 | 501) && !answer.message().is_empty();
     let warned = row.keys().iter().flatten().any(|key| warnings.to_string().contains(key.as_str()));

@@ -9,13 +9,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Longest wait for any condition.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running daemon. It is killed at the end, together with its containers.
 pub struct TestDaemon {
     child: Child,
     /// Folder with data, run state and log.
-    pub folder: tempfile::TempDir,
+    pub dir: tempfile::TempDir,
     /// Name of its cgroup and nftables table.
     pub name: String,
 }
@@ -33,29 +33,29 @@ pub fn gantry() -> PathBuf {
 impl TestDaemon {
     /// Starts a daemon, and waits until it answers. Needs root.
     pub fn start(test: &str) -> Self {
-        let folder = tempfile::Builder::new().prefix("gtyd-").tempdir().expect("temporary folder");
+        let dir = tempfile::Builder::new().prefix("gtyd-").tempdir().expect("temporary folder");
         let name = format!("gtyd-{}-{test}", std::process::id());
-        std::fs::write(folder.path().join("daemon.json"), "{}").expect("write the settings");
-        let child = Self::spawn(folder.path(), &name);
-        let mut daemon = Self { child, folder, name };
+        std::fs::write(dir.path().join("daemon.json"), "{}").expect("write the settings");
+        let child = Self::spawn(dir.path(), &name);
+        let mut daemon = Self { child, dir, name };
         daemon.wait_ready();
         daemon
     }
 
-    fn spawn(folder: &Path, name: &str) -> Child {
+    fn spawn(dir: &Path, name: &str) -> Child {
         let log =
-            std::fs::OpenOptions::new().create(true).append(true).open(folder.join("log")).expect("log file");
+            std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).expect("log file");
         let arg = |key: &str, value: &Path| format!("--{key}={}", value.display());
         // With setsid, all its processes can be killed by their process group.
         Command::new("unshare")
             .args(["--net", "--mount", "--propagation", "slave", "--"])
             .arg(gantry())
             .arg("daemon")
-            .arg(arg("config-file", &folder.join("daemon.json")))
-            .arg(arg("data-root", &folder.join("data")))
-            .arg(arg("run-root", &folder.join("run")))
+            .arg(arg("config-file", &dir.join("daemon.json")))
+            .arg(arg("data-root", &dir.join("data")))
+            .arg(arg("run-root", &dir.join("run")))
             .arg(arg("runtime-path", &built("GANTRY_RUNTIME")))
-            .arg(format!("--host=unix://{}", folder.join("api.sock").display()))
+            .arg(format!("--host=unix://{}", dir.join("api.sock").display()))
             .args([format!("--cgroup-parent={name}"), "--log-level=debug".to_owned()])
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("log file"))
@@ -66,7 +66,7 @@ impl TestDaemon {
     }
 
     fn wait_ready(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while UnixStream::connect(self.socket()).is_err() {
             if let Some(status) = self.child.try_wait().expect("child") {
                 panic!("the daemon ended with {status}: {}", self.log());
@@ -78,7 +78,7 @@ impl TestDaemon {
 
     /// Starts the daemon again with this daemon.json.
     pub fn restart_with(&mut self, settings: &serde_json::Value) {
-        std::fs::write(self.folder.path().join("daemon.json"), settings.to_string())
+        std::fs::write(self.dir.path().join("daemon.json"), settings.to_string())
             .expect("write the settings");
         self.crash_and_restart();
     }
@@ -88,13 +88,13 @@ impl TestDaemon {
         self.child.kill().expect("kill");
         self.child.wait().expect("wait");
         let _ = std::fs::remove_file(self.socket());
-        self.child = Self::spawn(self.folder.path(), &self.name);
+        self.child = Self::spawn(self.dir.path(), &self.name);
         self.wait_ready();
     }
 
     /// The content of its log.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
     /// Sets the loopback link of its namespace up. A manager calls itself there.
@@ -106,13 +106,13 @@ impl TestDaemon {
 
     /// The path of its socket.
     pub fn socket(&self) -> PathBuf {
-        self.folder.path().join("api.sock")
+        self.dir.path().join("api.sock")
     }
 
     /// Opens a connection.
     pub fn connect(&self) -> UnixStream {
         let stream = UnixStream::connect(self.socket()).expect("connect");
-        stream.set_read_timeout(Some(PATIENCE)).expect("timeout");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("timeout");
         stream
     }
 
@@ -128,12 +128,12 @@ impl TestDaemon {
     }
 
     /// Sends a request. Returns status and body.
-    pub fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+    pub fn call(&self, method: &str, path: &str, body: &str) -> TestResponse {
         self.call_with(method, path, "Content-Type: application/json\r\n", body.as_bytes())
     }
 
     /// Sends a request with additional headers.
-    pub fn call_with(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Answer {
+    pub fn call_with(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> TestResponse {
         let mut request = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{headers}Content-Length: {}\r\n\r\n",
             body.len()
@@ -145,7 +145,7 @@ impl TestDaemon {
         let _ = stream.write_all(&request);
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
-        Answer::parse(&answer)
+        TestResponse::parse(&answer)
     }
 
     /// Imports /bin/busybox as the image `busybox`.
@@ -193,7 +193,7 @@ impl TestDaemon {
 
     /// By design, the resolver outlives the daemon. It is found by the folder in its command line.
     fn kill_resolver(&self) {
-        let own = self.folder.path().to_string_lossy().into_owned();
+        let own = self.dir.path().to_string_lossy().into_owned();
         for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else {
                 continue;
@@ -212,7 +212,7 @@ impl TestDaemon {
 
 /// An answer.
 #[derive(Debug)]
-pub struct Answer {
+pub struct TestResponse {
     /// Status code; 0 if there was none.
     pub status: u16,
     /// Head, in lower case.
@@ -221,7 +221,7 @@ pub struct Answer {
     pub body: String,
 }
 
-impl Answer {
+impl TestResponse {
     /// Parses an answer.
     pub fn parse(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes).into_owned();

@@ -7,7 +7,7 @@ mod list;
 mod parameters;
 mod settings;
 
-use harness::{Answer, TestDaemon};
+use harness::{TestDaemon, TestResponse};
 use std::io::{Read, Write};
 
 #[test]
@@ -151,9 +151,9 @@ fn a_second_daemon_on_the_same_data_is_refused() {
     let daemon = TestDaemon::start("second");
     let output = std::process::Command::new(harness::gantry())
         .arg("daemon")
-        .arg(format!("--data-root={}", daemon.folder.path().join("data").display()))
-        .arg(format!("--run-root={}", daemon.folder.path().join("run2").display()))
-        .arg(format!("--host=unix://{}", daemon.folder.path().join("other.sock").display()))
+        .arg(format!("--data-root={}", daemon.dir.path().join("data").display()))
+        .arg(format!("--run-root={}", daemon.dir.path().join("run2").display()))
+        .arg(format!("--host=unix://{}", daemon.dir.path().join("other.sock").display()))
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -203,7 +203,7 @@ fn a_connection_is_hijacked_with_and_without_upgrade() {
             assert_eq!(stream.read(&mut byte).unwrap(), 1, "{}", String::from_utf8_lossy(&head));
             head.push(byte[0]);
         }
-        let head = Answer::parse(&head);
+        let head = TestResponse::parse(&head);
         assert_eq!(head.status, if upgrade { 101 } else { 200 }, "{}", head.head);
         assert!(head.head.contains("application/vnd.docker.multiplexed-stream"), "{}", head.head);
         stream.write_all(b"hello\n").unwrap();
@@ -223,7 +223,7 @@ fn a_connection_is_hijacked_with_and_without_upgrade() {
     let missing = daemon.raw(
         b"POST /exec/nope/start HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}",
     );
-    assert_eq!(Answer::parse(&missing).message(), "No such exec instance: nope");
+    assert_eq!(TestResponse::parse(&missing).message(), "No such exec instance: nope");
 }
 
 #[test]

@@ -3,14 +3,14 @@
 use crate::harness::{TestDaemon, busybox_tar};
 use serde_json::Value;
 
-const TOLD: &str = "parameters without effect: ";
+const WARNING_PREFIX: &str = "parameters without effect: ";
 
 #[test]
 fn a_misspelt_parameter_is_named_in_a_warning() {
     let daemon = TestDaemon::start("misspelt");
     let head = |query: &str| daemon.call("GET", &format!("/containers/json?{query}"), "").head;
     let told = head("all=1&filter=x&empty=&a%22%0A=1");
-    assert!(told.contains(&format!("warning: 299 - \"{TOLD}filter a??\"")), "{told}");
+    assert!(told.contains(&format!("warning: 299 - \"{WARNING_PREFIX}filter a??\"")), "{told}");
     assert!(!head("all=1").contains("warning"));
 }
 
@@ -33,8 +33,10 @@ fn parameters_are_read_or_listed() {
             json => daemon.call(method, &target, json),
         };
         let log = daemon.log();
-        let unread =
-            log[before..].lines().find_map(|line| line.split_once(TOLD)).map_or("", |(_, names)| names);
+        let unread = log[before..]
+            .lines()
+            .find_map(|line| line.split_once(WARNING_PREFIX))
+            .map_or("", |(_, names)| names);
         if answer.status.to_string() != *status || unread != listed {
             wrong.push(format!("{line}\n  {} {}, unread: {unread}", answer.status, answer.message()));
         }

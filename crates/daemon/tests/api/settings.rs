@@ -34,7 +34,7 @@ fn the_default_bridge_can_be_switched_off_and_on() {
 #[test]
 fn features_can_be_switched_off() {
     let mut daemon = TestDaemon::start("features");
-    for (settings, folders, builder) in [
+    for (settings, dirs, builder) in [
         (json!({"features": {"cdi": true}}), json!(["/etc/cdi", "/var/run/cdi"]), 2),
         (json!({"features": {"cdi": false}, "cdi-spec-dirs": ["/x"]}), json!([]), 2),
         (json!({"features": {"buildkit": false}, "cdi-spec-dirs": ["/x"]}), json!(["/x"]), 1),
@@ -42,7 +42,7 @@ fn features_can_be_switched_off() {
     ] {
         daemon.restart_with(&settings);
         let info: Value = serde_json::from_str(&daemon.call("GET", "/info", "").body).unwrap();
-        assert_eq!(info["CDISpecDirs"], folders, "{settings}");
+        assert_eq!(info["CDISpecDirs"], dirs, "{settings}");
         assert!(
             daemon.call("GET", "/_ping", "").head.contains(&format!("builder-version: {builder}")),
             "{settings}"

@@ -9,12 +9,12 @@ pub struct InvalidWord {
     /// The word, or its beginning.
     pub word: String,
     /// Why.
-    pub cause: Substitution,
+    pub cause: SubstitutionError,
 }
 
 /// Why a word cannot be replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Substitution {
+pub enum SubstitutionError {
     /// `'` or `"` is open at the end.
     #[error("unexpected end of statement while looking for matching {0}")]
     OpenQuote(&'static str),

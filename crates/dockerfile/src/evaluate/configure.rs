@@ -2,7 +2,7 @@
 
 use super::{Evaluator, fail, signal::is_signal};
 use crate::error::{Error, InvalidStep, shown};
-use crate::instruction::{Command, CommandLine, Pairs, Written};
+use crate::instruction::{Command, CommandLine, Pairs, SourceText};
 use crate::lint::Rule;
 use crate::quote;
 use gantry_model::container::{HealthCheck, HealthTest};
@@ -19,7 +19,7 @@ impl Evaluator<'_> {
     pub(super) fn configure(
         &mut self,
         command: &Command,
-        written: &Written,
+        written: &SourceText,
     ) -> Result<Option<String>, Error> {
         Ok(Some(match command {
             Command::OnBuild(trigger) => {
@@ -57,7 +57,7 @@ impl Evaluator<'_> {
     }
 
     /// Instructions that replace one part of the configuration.
-    fn configure_one(&mut self, command: &Command, written: &Written) -> Result<String, Error> {
+    fn configure_one(&mut self, command: &Command, written: &SourceText) -> Result<String, Error> {
         let program = &mut self.state.program;
         Ok(match command {
             Command::HealthCheck(health) => {
@@ -98,15 +98,15 @@ impl Evaluator<'_> {
         })
     }
 
-    fn arg(&mut self, arguments: &[(String, Option<String>)], written: &Written) -> Result<String, Error> {
+    fn arg(&mut self, arguments: &[(String, Option<String>)], written: &SourceText) -> Result<String, Error> {
         let mut text = "ARG".to_owned();
         for (name, default) in arguments {
             self.secret("ARG", name, written);
-            let surroundings = self.surroundings;
-            let value = match (surroundings.options.build_args.get(name), default) {
+            let global_scope = self.global_scope;
+            let value = match (global_scope.options.build_args.get(name), default) {
                 (Some(given), _) => Some(given.clone()),
                 (None, Some(default)) => Some(self.word(default, written)?),
-                (None, None) => surroundings.globals.get(name).map(str::to_owned),
+                (None, None) => global_scope.globals.get(name).map(str::to_owned),
             };
             self.state.arguments.set(name, value.as_deref().unwrap_or_default());
             text.extend([" ", name]);
@@ -120,7 +120,7 @@ impl Evaluator<'_> {
         Ok(text)
     }
 
-    fn env(&mut self, pairs: &Pairs, written: &Written) -> Result<String, Error> {
+    fn env(&mut self, pairs: &Pairs, written: &SourceText) -> Result<String, Error> {
         let pairs = self.pairs(pairs, written)?;
         for (name, value) in &pairs {
             self.secret("ENV", name, written);
@@ -131,7 +131,7 @@ impl Evaluator<'_> {
     }
 
     /// Replaces variables. All pairs of a line see the values from before it.
-    fn pairs(&mut self, pairs: &Pairs, written: &Written) -> Result<Vec<(String, String)>, Error> {
+    fn pairs(&mut self, pairs: &Pairs, written: &SourceText) -> Result<Vec<(String, String)>, Error> {
         if pairs.is_legacy {
             let keyword = &written.keyword;
             self.linter.warn(Rule::LegacyKeyValueFormat, written, || {
@@ -148,7 +148,7 @@ impl Evaluator<'_> {
     }
 
     /// The arguments of `CMD` and `ENTRYPOINT`. Their variables are left to the shell.
-    fn command_line(&mut self, name: &'static str, line: &CommandLine, written: &Written) -> Vec<String> {
+    fn command_line(&mut self, name: &'static str, line: &CommandLine, written: &SourceText) -> Vec<String> {
         self.once(name, written);
         match line {
             CommandLine::Exec(arguments) => arguments.clone(),
@@ -167,7 +167,7 @@ impl Evaluator<'_> {
     }
 
     /// Only the last instruction of some kinds counts; the warning points at the one before.
-    fn once(&mut self, name: &'static str, written: &Written) {
+    fn once(&mut self, name: &'static str, written: &SourceText) {
         if let Some(before) = self.last.insert(name, written.lines) {
             self.linter.warn_at(Rule::MultipleInstructionsDisallowed, before, &written.comments, || {
                 format!(
@@ -178,8 +178,8 @@ impl Evaluator<'_> {
         }
     }
 
-    fn secret(&mut self, keyword: &str, name: &str, written: &Written) {
-        const SECRETS: &[&str] = &[
+    fn secret(&mut self, keyword: &str, name: &str, written: &SourceText) {
+        const SECRET_WORDS: &[&str] = &[
             "apikey",
             "auth",
             "credential",
@@ -191,11 +191,11 @@ impl Evaluator<'_> {
             "secret",
             "token",
         ];
-        const HARMLESS: &[&str] = &["public", "file", "version"];
+        const NON_SECRET_WORDS: &[&str] = &["public", "file", "version"];
         let has = |words: &[&str]| {
             name.split('_').any(|part| words.iter().any(|word| part.eq_ignore_ascii_case(word)))
         };
-        if has(SECRETS) && !has(HARMLESS) {
+        if has(SECRET_WORDS) && !has(NON_SECRET_WORDS) {
             self.linter.warn(Rule::SecretsUsedInArgOrEnv, written, || {
                 format!("Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})")
             });

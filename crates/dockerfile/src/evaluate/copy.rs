@@ -5,7 +5,7 @@ use crate::error::{Error, InvalidStep, shown};
 use crate::expand::Style;
 use crate::git::{self, Git};
 use crate::ignore::Patterns;
-use crate::instruction::{Add, Copy, Files, Written};
+use crate::instruction::{Add, Copy, Files, SourceText};
 use crate::lint::Rule;
 use crate::mode::Mode;
 use crate::path;
@@ -20,21 +20,21 @@ enum Kind<'a> {
 }
 
 impl Evaluator<'_> {
-    pub(super) fn copy(&mut self, copy: &Copy, written: &Written) -> Result<(), Error> {
+    pub(super) fn copy(&mut self, copy: &Copy, written: &SourceText) -> Result<(), Error> {
         let from = match &copy.from {
             Some(name) => {
-                self.surroundings.source(name, self.stage).map_err(|problem| fail(written, problem))?
+                self.global_scope.source(name, self.stage).map_err(|problem| fail(written, problem))?
             }
             None => Source::Context,
         };
         self.files(&copy.files, &Kind::Copy { from, parents: copy.parents }, written)
     }
 
-    pub(super) fn add(&mut self, add: &Add, written: &Written) -> Result<(), Error> {
+    pub(super) fn add(&mut self, add: &Add, written: &SourceText) -> Result<(), Error> {
         self.files(&add.files, &Kind::Add(add), written)
     }
 
-    fn files(&mut self, files: &Files, kind: &Kind, written: &Written) -> Result<(), Error> {
+    fn files(&mut self, files: &Files, kind: &Kind, written: &SourceText) -> Result<(), Error> {
         let owner = self.word(&files.owner, written)?;
         let mode = self.word(&files.mode, written)?;
         let sources = self.words(&files.sources, written)?;
@@ -56,7 +56,7 @@ impl Evaluator<'_> {
             .map(|mode| Mode::parse(mode).ok_or_else(|| fail(written, InvalidStep::Mode(shown(mode)))));
         let operation = Operation::Copy(step::Copy {
             items,
-            target: path::target(self.state.folder(), &target),
+            target: path::target(self.state.dir(), &target),
             owner: Some(owner).filter(|owner| !owner.is_empty()),
             mode: parsed.transpose()?,
             link: files.link,
@@ -67,7 +67,7 @@ impl Evaluator<'_> {
         self.push(operation, Some(History { created_by, empty_layer: false }), title, written)
     }
 
-    fn sources(&mut self, sources: &[String], kind: &Kind, written: &Written) -> Result<Vec<Item>, Error> {
+    fn sources(&mut self, sources: &[String], kind: &Kind, written: &SourceText) -> Result<Vec<Item>, Error> {
         let checksum = match kind {
             Kind::Add(add) => self.word(&add.checksum, written)?,
             Kind::Copy { .. } => String::new(),
@@ -92,7 +92,7 @@ impl Evaluator<'_> {
         Ok(items)
     }
 
-    fn local(&mut self, source: &str, kind: &Kind, written: &Written) -> Result<Item, Error> {
+    fn local(&mut self, source: &str, kind: &Kind, written: &SourceText) -> Result<Item, Error> {
         let (from, parents, unpack) = match kind {
             Kind::Copy { from, parents } => (from.clone(), *parents, false),
             Kind::Add(add) => (Source::Context, false, add.unpack.unwrap_or(true)),
@@ -106,8 +106,8 @@ impl Evaluator<'_> {
     }
 
     /// Nobody can copy what `.dockerignore` leaves out. With exceptions in it, that cannot be told without the files.
-    fn ignored(&mut self, source: &str, act: &str, written: &Written) {
-        let ignored = &self.surroundings.options.ignored;
+    fn ignored(&mut self, source: &str, operation: &str, written: &SourceText) {
+        let ignored = &self.global_scope.options.ignored;
         if ignored.is_empty() || ignored.has_exceptions() {
             return;
         }
@@ -119,12 +119,12 @@ impl Evaluator<'_> {
         };
         if is_ignored {
             self.linter.warn(Rule::CopyIgnoredFile, written, || {
-                format!("Attempting to {act} file {shown:?} that is excluded by .dockerignore")
+                format!("Attempting to {operation} file {shown:?} that is excluded by .dockerignore")
             });
         }
     }
 
-    pub(super) fn work_dir(&mut self, written_path: &str, written: &Written) -> Result<(), Error> {
+    pub(super) fn work_dir(&mut self, written_path: &str, written: &SourceText) -> Result<(), Error> {
         let path = self.word(written_path, written)?;
         if !self.state.has_work_dir && !path.starts_with('/') {
             self.linter.warn(Rule::WorkdirRelativePath, written, || {
@@ -132,7 +132,7 @@ impl Evaluator<'_> {
             });
         }
         self.state.has_work_dir = true;
-        let path = path::join(self.state.folder(), &path);
+        let path = path::join(self.state.dir(), &path);
         self.state.program.working_dir.clone_from(&path);
         let history = Some(History { created_by: format!("WORKDIR {path}"), empty_layer: path == "/" });
         if path == "/" {
@@ -140,7 +140,7 @@ impl Evaluator<'_> {
         }
         let owner = Some(self.state.program.user.clone()).filter(|user| !user.is_empty());
         let title = self.title(written)?;
-        self.push(Operation::MakeFolder { path, owner }, history, title, written)
+        self.push(Operation::MakeDir { path, owner }, history, title, written)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{Evaluator, fail};
 use crate::boolean;
 use crate::error::{Error, InvalidInstruction, InvalidMount, InvalidPlan, shown};
-use crate::instruction::Written;
+use crate::instruction::SourceText;
 use crate::path;
 use crate::step::{Access, Mount, MountKind, Sharing, Source};
 use crate::suggest;
@@ -68,7 +68,7 @@ const SHARINGS: &[(&str, Sharing)] =
     &[("shared", Sharing::Shared), ("private", Sharing::Private), ("locked", Sharing::Locked)];
 
 impl Evaluator<'_> {
-    pub(super) fn mount(&mut self, written_fields: &[String], written: &Written) -> Result<Mount, Error> {
+    pub(super) fn mount(&mut self, written_fields: &[String], written: &SourceText) -> Result<Mount, Error> {
         let mut fields = Fields::default();
         for field in written_fields {
             let pair = match field.split_once('=') {
@@ -82,7 +82,7 @@ impl Evaluator<'_> {
             ("", Kind::Cache) => Source::Scratch,
             ("", _) => Source::Context,
             (name, _) => self
-                .surroundings
+                .global_scope
                 .source(name, self.stage)
                 .map_err(|problem: InvalidPlan| fail(written, problem))?,
         };
@@ -103,7 +103,7 @@ impl Evaluator<'_> {
             Kind::Tmpfs => MountKind::Tmpfs { size: fields.size.filter(|size| *size > 0) },
             Kind::Cache => {
                 let id = if id.is_empty() { path::clean(&target) } else { id };
-                let space = self.surroundings.options.build_args.get("BUILDKIT_CACHE_MOUNT_NS");
+                let space = self.global_scope.options.build_args.get("BUILDKIT_CACHE_MOUNT_NS");
                 let id = format!("{}/{id}", space.map_or("", String::as_str));
                 MountKind::Cache { id, from, path, sharing: fields.sharing.unwrap_or_default() }
             }
@@ -122,7 +122,7 @@ impl Evaluator<'_> {
         };
         let may_have_no_target = matches!(kind, Kind::Secret | Kind::Ssh);
         if !(target.is_empty() && may_have_no_target) {
-            target = path::clean(&path::join(self.state.folder(), &target));
+            target = path::clean(&path::join(self.state.dir(), &target));
         }
         let read_only = fields.read_only.unwrap_or(!matches!(kind, Kind::Cache | Kind::Tmpfs));
         Mount { kind: made, target, read_only, access: fields.access }

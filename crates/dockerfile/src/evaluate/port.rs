@@ -2,7 +2,7 @@
 
 use super::{Evaluator, fail};
 use crate::error::{Error, InvalidStep, shown};
-use crate::instruction::Written;
+use crate::instruction::SourceText;
 use crate::lint::Rule;
 use gantry_model::container::Port;
 use gantry_model::overlay::Transport;
@@ -10,17 +10,17 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 /// What a port takes from the budget. All ports of a protocol can be named sixteen times.
-const COST: usize = 250;
+const PORT_COST: usize = 250;
 
 impl Evaluator<'_> {
     /// Exposes ports, and tells them as the history does.
-    pub(super) fn expose(&mut self, ports: &[String], written: &Written) -> Result<Vec<String>, Error> {
+    pub(super) fn expose(&mut self, ports: &[String], written: &SourceText) -> Result<Vec<String>, Error> {
         let mut exposed = Vec::new();
         for port in ports {
             let words = self.word(port, written)?;
             for word in words.split_whitespace() {
                 let (range, protocol) = self.port(word, written)?;
-                self.budget.spend(range.clone().count() * COST)?;
+                self.budget.spend(range.clone().count() * PORT_COST)?;
                 for number in range {
                     let port = Port { number, protocol };
                     exposed.push(port.to_string());
@@ -31,7 +31,7 @@ impl Evaluator<'_> {
         Ok(exposed)
     }
 
-    fn port(&mut self, text: &str, written: &Written) -> Result<(RangeInclusive<u16>, Transport), Error> {
+    fn port(&mut self, text: &str, written: &SourceText) -> Result<(RangeInclusive<u16>, Transport), Error> {
         let (host, port) = text.rsplit_once(':').map_or((None, text), |(host, port)| (Some(host), port));
         let (port, protocol) = port.split_once('/').unwrap_or((port, ""));
         if protocol.bytes().any(|b| b.is_ascii_uppercase()) {

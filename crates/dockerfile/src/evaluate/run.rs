@@ -3,13 +3,13 @@
 use super::{Evaluator, fail};
 use crate::error::{Error, InvalidStep};
 use crate::expand::{Style, expand};
-use crate::instruction::{CommandLine, Heredoc, Run, Written};
+use crate::instruction::{CommandLine, Heredoc, Run, SourceText};
 use crate::path;
 use crate::step::{self, History, Mount, MountKind, Operation};
 use std::sync::Arc;
 
 /// Where a script is seen that stands in the Dockerfile.
-const SCRIPTS: &str = "/dev/pipes";
+const SCRIPTS_DIR: &str = "/dev/pipes";
 
 /// A command with what belongs to it.
 struct Command {
@@ -20,7 +20,7 @@ struct Command {
 }
 
 impl Evaluator<'_> {
-    pub(super) fn run(&mut self, run: &Run, written: &Written) -> Result<(), Error> {
+    pub(super) fn run(&mut self, run: &Run, written: &SourceText) -> Result<(), Error> {
         let mut mounts = Vec::with_capacity(run.mounts.len());
         for fields in &run.mounts {
             mounts.push(self.mount(fields, written)?);
@@ -38,7 +38,7 @@ impl Evaluator<'_> {
             env,
             proxies: self.proxies(),
             user: self.state.program.user.clone(),
-            working_dir: self.state.folder().to_owned(),
+            working_dir: self.state.dir().to_owned(),
             mounts,
             script: command.script,
             network: run.network,
@@ -64,7 +64,7 @@ impl Evaluator<'_> {
                 let text = one.stripped();
                 let summary = Some(summary(&one.content));
                 if text.starts_with("#!") {
-                    let path = format!("{SCRIPTS}/{}", path::file_name(&one.name));
+                    let path = format!("{SCRIPTS_DIR}/{}", path::file_name(&one.name));
                     in_shell(&path.clone(), Some((path, text)), summary)
                 } else {
                     in_shell(&text, None, summary)
@@ -100,7 +100,7 @@ impl Evaluator<'_> {
 
     fn run_title(
         &mut self,
-        written: &Written,
+        written: &SourceText,
         summary: Option<String>,
         mounts: &[Mount],
     ) -> Result<String, Error> {
@@ -114,7 +114,7 @@ impl Evaluator<'_> {
             })
         };
         let value = |name: &str| if is_secret(name) { Some("****") } else { variables.get(name) };
-        let text = match expand(&text, self.surroundings.file.escape, Style::Shown, &value) {
+        let text = match expand(&text, self.global_scope.file.escape, Style::Shown, &value) {
             Ok(found) => {
                 self.budget.spend(found.cost)?;
                 found.text
@@ -126,7 +126,7 @@ impl Evaluator<'_> {
 
     /// A variable of the image or an argument beats the proxy of the same name.
     fn proxies(&self) -> Arc<Vec<String>> {
-        let all = &self.surroundings.proxies;
+        let all = &self.global_scope.proxies;
         let is_free = |line: &&String| {
             line.split_once('=').is_some_and(|(name, _)| self.state.variables.get(name).is_none())
         };

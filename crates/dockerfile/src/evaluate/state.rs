@@ -3,7 +3,7 @@
 use crate::path;
 use crate::plan::Base;
 use crate::variables::Variables;
-use gantry_model::container::Program;
+use gantry_model::container::ProcessConfig;
 use std::sync::Arc;
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -18,7 +18,7 @@ pub(super) struct State {
     /// `ENV`, which stays in the image.
     pub env: Variables,
     /// The rest of the image's configuration.
-    pub program: Program,
+    pub program: ProcessConfig,
     pub author: Option<String>,
     /// `WORKDIR` was there.
     pub has_work_dir: bool,
@@ -34,7 +34,7 @@ impl State {
         if env.get("PATH").is_none() {
             env.set("PATH", PATH);
         }
-        let mut program = Program { env: Vec::new(), on_build: None, ..base.program.clone() };
+        let mut program = ProcessConfig { env: Vec::new(), on_build: None, ..base.program.clone() };
         if !program.working_dir.is_empty() {
             program.working_dir = path::join("", &program.working_dir);
         }
@@ -81,8 +81,8 @@ impl State {
     }
 
     /// The image's whole configuration.
-    pub fn program(&self) -> Program {
-        Program { env: self.env.to_lines(), ..self.program.clone() }
+    pub fn program(&self) -> ProcessConfig {
+        ProcessConfig { env: self.env.to_lines(), ..self.program.clone() }
     }
 
     /// A command line behind the shell.
@@ -95,7 +95,7 @@ impl State {
     }
 
     /// The working directory; `/` if there is none.
-    pub fn folder(&self) -> &str {
+    pub fn dir(&self) -> &str {
         if self.program.working_dir.is_empty() { "/" } else { &self.program.working_dir }
     }
 }

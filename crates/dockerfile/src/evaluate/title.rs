@@ -1,7 +1,7 @@
 //! A title is how users see a step: `[stage-1 2/5] RUN make`.
 
 use crate::instruction::Command;
-use crate::plan::{Planned, Surroundings};
+use crate::plan::{GlobalScope, PlannedStage};
 use crate::step::{Source, StageId};
 use crate::variables::Variables;
 use gantry_model::platform::Platform;
@@ -20,8 +20,8 @@ pub(super) struct Titles {
 
 impl Titles {
     pub fn new<'a>(
-        surroundings: &Surroundings,
-        planned: &Planned,
+        global_scope: &GlobalScope,
+        planned: &PlannedStage,
         stage: StageId,
         commands: impl Iterator<Item = &'a Command>,
     ) -> Titles {
@@ -29,11 +29,11 @@ impl Titles {
             matches!(command, Command::Run(_) | Command::Copy(_) | Command::Add(_) | Command::WorkDir(_))
         };
         let has_base = matches!(planned.from, Source::Image(..) | Source::Named(_));
-        let is_alone = surroundings.file.stages.len() == 1;
+        let is_alone = global_scope.file.stages.len() == 1;
         Titles {
             is_trigger: false,
-            platform: surroundings.options.shows_platform.then(|| planned.platform.clone()),
-            name: if is_alone { String::new() } else { format!("{} ", surroundings.name(stage)) },
+            platform: global_scope.options.shows_platform.then(|| planned.platform.clone()),
+            name: if is_alone { String::new() } else { format!("{} ", global_scope.name(stage)) },
             index: 0,
             total: usize::from(has_base) + commands.filter(is_step).count(),
         }

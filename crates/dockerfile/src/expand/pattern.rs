@@ -1,9 +1,9 @@
 //! A pattern is what `${V#p}` and its kin look for: `*` is any text, `?` any character, and a backslash protects both.
 
-use crate::error::{Substitution, shown};
+use crate::error::{SubstitutionError, shown};
 
 /// Steps that matching may take. A value and a pattern of usual length take some hundreds.
-const MOST_STEPS: usize = 10_000_000;
+const MAX_STEPS: usize = 10_000_000;
 
 /// From where a value is trimmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub(super) enum End {
 
 /// Which of several matches counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum Greediness {
     Shortest,
     Longest,
 }
@@ -31,9 +31,9 @@ pub(super) fn trim(
     value: &str,
     pattern: &str,
     end: End,
-    reach: Reach,
+    reach: Greediness,
     cost: &mut usize,
-) -> Result<String, Substitution> {
+) -> Result<String, SubstitutionError> {
     let mut parts = parse(pattern)?;
     let mut chars: Vec<char> = value.chars().collect();
     if end == End::Back {
@@ -54,19 +54,19 @@ pub(super) fn replace(
     new: &str,
     all: bool,
     cost: &mut usize,
-) -> Result<String, Substitution> {
+) -> Result<String, SubstitutionError> {
     let parts = parse(pattern)?;
     let chars: Vec<char> = value.chars().collect();
     let (mut text, mut at, mut steps) = (String::new(), 0, 0);
     // Behind a match, an empty one does not count.
     let mut after_match = false;
     while at <= chars.len() {
-        let length = matched(&parts, &chars[at..], Reach::Longest, &mut steps)?;
+        let length = matched(&parts, &chars[at..], Greediness::Longest, &mut steps)?;
         let found = length.filter(|length| *length > 0 || !after_match);
         if found.is_some() {
             text.push_str(new);
-            if text.len() > super::LONGEST {
-                return Err(Substitution::Large);
+            if text.len() > super::MAX_WORD_LEN {
+                return Err(SubstitutionError::Large);
             }
         }
         let length = found.unwrap_or(0);
@@ -84,7 +84,7 @@ pub(super) fn replace(
     Ok(text)
 }
 
-fn parse(pattern: &str) -> Result<Vec<Part>, Substitution> {
+fn parse(pattern: &str) -> Result<Vec<Part>, SubstitutionError> {
     let mut parts = Vec::new();
     let mut chars = pattern.chars();
     while let Some(c) = chars.next() {
@@ -97,7 +97,7 @@ fn parse(pattern: &str) -> Result<Vec<Part>, Substitution> {
                 Some(c @ ('*' | '?' | '\\' | '}' | '/')) => Part::Char(c),
                 other => {
                     let escaped = other.unwrap_or(' ');
-                    return Err(Substitution::Pattern { pattern: shown(pattern), escaped });
+                    return Err(SubstitutionError::Pattern { pattern: shown(pattern), escaped });
                 }
             },
             c => Part::Char(c),
@@ -110,9 +110,9 @@ fn parse(pattern: &str) -> Result<Vec<Part>, Substitution> {
 fn matched(
     parts: &[Part],
     chars: &[char],
-    reach: Reach,
+    reach: Greediness,
     steps: &mut usize,
-) -> Result<Option<usize>, Substitution> {
+) -> Result<Option<usize>, SubstitutionError> {
     let (mut places, mut next) = (Vec::new(), Vec::new());
     add(&mut places, parts, 0);
     let mut best = None;
@@ -120,11 +120,11 @@ fn matched(
         if places.last() == Some(&parts.len()) {
             best = Some(at);
         }
-        let is_enough = best.is_some() && reach == Reach::Shortest;
+        let is_enough = best.is_some() && reach == Greediness::Shortest;
         let Some(c) = chars.get(at).filter(|_| !is_enough && !places.is_empty()) else { break };
         *steps += places.len() + 1;
-        if *steps > MOST_STEPS {
-            return Err(Substitution::Costly);
+        if *steps > MAX_STEPS {
+            return Err(SubstitutionError::Costly);
         }
         for place in places.drain(..) {
             match parts.get(place) {

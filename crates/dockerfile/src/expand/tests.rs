@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn of(word: &str, style: Style) -> String {
+fn expand_word(word: &str, style: Style) -> String {
     let variables = [
         ("A", "1"),
         ("DIR", "/usr/bin"),
@@ -17,7 +17,7 @@ fn of(word: &str, style: Style) -> String {
 
 fn check(style: Style, cases: &[(&str, &str)]) {
     for (word, expected) in cases {
-        assert_eq!(of(word, style), *expected, "{word}");
+        assert_eq!(expand_word(word, style), *expected, "{word}");
     }
 }
 
@@ -108,7 +108,7 @@ fn names_are_told_apart() {
 fn hostile_words_end_soon() {
     let long = "a".repeat(100_000);
     let error = |word: &str| expand(word, '\\', Style::Word, &|_| Some(long.as_str())).unwrap_err().cause;
-    assert_eq!(error(&"${A:-".repeat(100_000)), Substitution::Deep);
-    assert_eq!(error(&"$A".repeat(10_000)), Substitution::Large);
-    assert_eq!(error(&format!("${{A//{}b/}}", "*a".repeat(10_000))), Substitution::Costly);
+    assert_eq!(error(&"${A:-".repeat(100_000)), SubstitutionError::Deep);
+    assert_eq!(error(&"$A".repeat(10_000)), SubstitutionError::Large);
+    assert_eq!(error(&format!("${{A//{}b/}}", "*a".repeat(10_000))), SubstitutionError::Costly);
 }

@@ -1,7 +1,7 @@
 //! The structure of a Dockerfile is what can be judged without the values of its variables.
 
 use super::{Linter, Rule};
-use crate::instruction::{Command, Dockerfile, Stage, Written};
+use crate::instruction::{Command, Dockerfile, SourceText, Stage};
 use std::collections::HashSet;
 
 /// Looks at keywords, names and comments.
@@ -54,7 +54,7 @@ fn stage_name(stage: &Stage, names: &mut HashSet<String>, linter: &mut Linter) {
     names.insert(name);
 }
 
-fn description(written: &Written, command: &Command, linter: &mut Linter) {
+fn description(written: &SourceText, command: &Command, linter: &mut Linter) {
     if let Command::Arg(arguments) = command {
         let names: Vec<&str> = arguments.iter().map(|(name, _)| name.as_str()).collect();
         describes(written, "ARG", &names, linter);
@@ -62,7 +62,7 @@ fn description(written: &Written, command: &Command, linter: &mut Linter) {
 }
 
 /// The last comment above a definition should begin with the name that it defines.
-fn describes(written: &Written, keyword: &str, names: &[&str], linter: &mut Linter) {
+fn describes(written: &SourceText, keyword: &str, names: &[&str], linter: &mut Linter) {
     let Some(comment) = written.comments.last() else { return };
     let first = comment.split(' ').next().unwrap_or_default();
     if !names.contains(&first) {

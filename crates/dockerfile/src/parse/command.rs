@@ -2,7 +2,7 @@
 
 use super::{files, flags, flags::Flags, json, run, words};
 use crate::error::{InvalidFlag, InvalidInstruction, shown};
-use crate::instruction::{Command, CommandLine, From, Heredoc, Written};
+use crate::instruction::{Command, CommandLine, From, Heredoc, SourceText};
 use crate::suggest;
 use gantry_model::container::{HealthCheck, HealthTest};
 use gantry_model::duration;
@@ -39,7 +39,7 @@ pub(super) enum Parsed {
 
 /// Reads a statement.
 pub(super) fn read(
-    written: &Written,
+    written: &SourceText,
     heredocs: Vec<Heredoc>,
     escape: char,
 ) -> Result<Parsed, InvalidInstruction> {
@@ -65,7 +65,12 @@ pub(super) fn read(
 }
 
 /// Instructions without flags.
-fn simple(keyword: &str, written: &Written, text: &str, escape: char) -> Result<Command, InvalidInstruction> {
+fn simple(
+    keyword: &str,
+    written: &SourceText,
+    text: &str,
+    escape: char,
+) -> Result<Command, InvalidInstruction> {
     Ok(match keyword {
         "CMD" => Command::Cmd(command_line(text)?),
         "ENTRYPOINT" => Command::Entrypoint(command_line(text)?),
@@ -138,7 +143,7 @@ fn is_stage_name(name: &str) -> bool {
 
 /// Keeps the trigger as a text: the image holds it in that form.
 fn on_build(
-    written: &Written,
+    written: &SourceText,
     text: &str,
     heredocs: Vec<Heredoc>,
     escape: char,
@@ -154,7 +159,7 @@ fn on_build(
         trigger.extend(["\n", &heredoc.content, &heredoc.name]);
     }
     // A mistake is told to whoever writes it, and not only to those who build on the image.
-    let inner = Written { keyword: keyword.to_owned(), text: text.to_owned(), ..written.clone() };
+    let inner = SourceText { keyword: keyword.to_owned(), text: text.to_owned(), ..written.clone() };
     read(&inner, heredocs, escape)?;
     Ok(trigger)
 }

@@ -2,16 +2,16 @@
 
 use super::heredoc;
 use crate::error::{Error, InvalidFile};
-use crate::instruction::{Heredoc, Written};
+use crate::instruction::{Heredoc, SourceText};
 use crate::source::Lines;
 
 /// The nearest comments are kept. What is further up describes no instruction.
-const MOST_COMMENTS: usize = 200;
+const MAX_COMMENTS: usize = 200;
 
 /// An instruction before its arguments are read.
 #[derive(Debug)]
 pub(super) struct Statement {
-    pub written: Written,
+    pub written: SourceText,
     pub heredocs: Vec<Heredoc>,
     /// The end of its text, if a blank line stands within.
     pub blank_line: Option<u32>,
@@ -49,8 +49,8 @@ impl<'a> Statements<'a> {
             match line.strip_prefix('#').map(str::trim) {
                 Some("") => self.comments.clear(),
                 Some(comment) => {
-                    if self.comments.len() == MOST_COMMENTS {
-                        self.comments.drain(..MOST_COMMENTS / 2);
+                    if self.comments.len() == MAX_COMMENTS {
+                        self.comments.drain(..MAX_COMMENTS / 2);
                     }
                     self.comments.push(comment.to_owned());
                 }
@@ -88,7 +88,7 @@ impl<'a> Statements<'a> {
         let heredocs = self.heredocs(text, begin)?;
         let lines = Lines { first: begin, last: self.line };
         let comments = std::mem::take(&mut self.comments);
-        let written = Written { lines, keyword, text: text.to_owned(), comments };
+        let written = SourceText { lines, keyword, text: text.to_owned(), comments };
         Ok(Some(Statement { written, heredocs, blank_line }))
     }
 

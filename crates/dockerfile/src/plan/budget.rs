@@ -3,7 +3,7 @@
 use crate::error::{Error, InvalidPlan};
 
 /// Bytes and steps that may be spent. Real Dockerfiles need less than a hundredth.
-const ALL: usize = 1 << 28;
+const LIMIT: usize = 1 << 28;
 
 /// What was spent.
 #[derive(Debug, Default)]
@@ -15,6 +15,6 @@ impl Budget {
     /// Takes note of work before it is done.
     pub fn spend(&mut self, work: usize) -> Result<(), Error> {
         self.spent = self.spent.saturating_add(work);
-        if self.spent > ALL { Err(Error::new(InvalidPlan::TooLarge)) } else { Ok(()) }
+        if self.spent > LIMIT { Err(Error::new(InvalidPlan::TooLarge)) } else { Ok(()) }
     }
 }

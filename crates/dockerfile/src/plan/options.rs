@@ -1,7 +1,7 @@
 //! Options are what a client asks of a build, as far as the language is concerned.
 
 use crate::ignore::Patterns;
-use gantry_model::container::Program;
+use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ impl Options {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Base {
     /// How its containers run.
-    pub program: Program,
+    pub program: ProcessConfig,
     /// Its author.
     pub author: Option<String>,
     /// What it runs on, if that is known.
@@ -67,7 +67,7 @@ pub struct Base {
 
 impl Default for Base {
     fn default() -> Self {
-        let program = Program { working_dir: "/".to_owned(), ..Program::default() };
+        let program = ProcessConfig { working_dir: "/".to_owned(), ..ProcessConfig::default() };
         Base { program, author: None, platform: None }
     }
 }

@@ -1,6 +1,6 @@
 //! Surroundings are what all stages of a build see: the file, the options, the global arguments and each other's names.
 
-use super::{Budget, Options, Planned, globals};
+use super::{Budget, Options, PlannedStage, globals};
 use crate::error::{Error, InvalidPlan, InvalidWord, shown};
 use crate::expand::{Expanded, Style, expand};
 use crate::instruction::{Command, Dockerfile, Stage};
@@ -18,7 +18,7 @@ const SCRATCH: &str = "scratch";
 
 /// What all stages of a build see.
 #[derive(Debug)]
-pub(crate) struct Surroundings {
+pub(crate) struct GlobalScope {
     pub file: Arc<Dockerfile>,
     pub options: Options,
     pub globals: Variables,
@@ -45,8 +45,8 @@ pub(super) fn names(command: &Command) -> impl Iterator<Item = &str> {
     copy.into_iter().chain(of_mounts)
 }
 
-impl Surroundings {
-    pub fn new(file: Arc<Dockerfile>, options: Options, budget: &mut Budget) -> Result<Surroundings, Error> {
+impl GlobalScope {
+    pub fn new(file: Arc<Dockerfile>, options: Options, budget: &mut Budget) -> Result<GlobalScope, Error> {
         let globals = globals::arguments(&file, &options, &options.build_args, budget)?;
         let defaults = globals::arguments(&file, &options, &Default::default(), budget).ok();
         let mut names: HashMap<String, Vec<StageId>> = HashMap::new();
@@ -62,7 +62,7 @@ impl Surroundings {
         let declared = arguments.flatten().map(|(name, _)| name.clone()).collect();
         let proxies = Arc::new(globals::proxies(&options.build_args));
         let epoch = globals::epoch(&options, &globals)?;
-        Ok(Surroundings { file, options, globals, proxies, epoch, names, declared, defaults })
+        Ok(GlobalScope { file, options, globals, proxies, epoch, names, declared, defaults })
     }
 
     /// A stage's name, or `stage-N`.
@@ -71,7 +71,7 @@ impl Surroundings {
     }
 
     /// Finds out where each stage begins.
-    pub fn stages(&self, budget: &mut Budget, linter: &mut Linter) -> Result<Vec<Planned>, Error> {
+    pub fn stages(&self, budget: &mut Budget, linter: &mut Linter) -> Result<Vec<PlannedStage>, Error> {
         let stages = self.file.stages.iter().enumerate();
         stages
             .map(|(index, stage)| {
@@ -88,7 +88,7 @@ impl Surroundings {
                     Some(context) => (Source::Named(context), true),
                     None => (self.base(&base.text, StageId(index), &platform).map_err(fail)?, false),
                 };
-                Ok(Planned {
+                Ok(PlannedStage {
                     from,
                     is_replaced,
                     platform,

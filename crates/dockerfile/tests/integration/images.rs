@@ -1,7 +1,7 @@
 //! What images are made of Dockerfiles: their history and their configuration, as Docker 28 makes them.
 
 use crate::build::{Build, PATH};
-use gantry_model::container::{HealthTest, Program};
+use gantry_model::container::{HealthTest, ProcessConfig};
 use std::time::Duration;
 
 fn check(cases: &[(&str, &[&str])]) {
@@ -88,7 +88,7 @@ fn heredocs_are_scripts_or_files() {
 }
 
 #[test]
-fn folders_add_up() {
+fn directories_add_up() {
     check(&[
         (
             "FROM base\nWORKDIR /a/b\nWORKDIR c/\nWORKDIR ../d",
@@ -99,14 +99,16 @@ fn folders_add_up() {
             &["- WORKDIR /", "- WORKDIR /", "COPY a . # buildkit"],
         ),
     ]);
-    let base = Program { working_dir: "/w".into(), ..Program::default() };
+    let base = ProcessConfig { working_dir: "/w".into(), ..ProcessConfig::default() };
     assert_eq!(Build::new("FROM base\nWORKDIR x").over(base).history(), ["WORKDIR /w/x"]);
 }
 
 #[test]
 fn triggers_run_first_and_do_not_pass_on() {
-    let base =
-        Program { on_build: Some(vec!["RUN one".into(), "COPY <<E /e\n$V\nE".into()]), ..Program::default() };
+    let base = ProcessConfig {
+        on_build: Some(vec!["RUN one".into(), "COPY <<E /e\n$V\nE".into()]),
+        ..ProcessConfig::default()
+    };
     let build = Build::new("FROM base AS x\nONBUILD RUN two\nRUN own").over(base.clone());
     assert_eq!(
         build.history(),
@@ -120,8 +122,11 @@ fn triggers_run_first_and_do_not_pass_on() {
 
 #[test]
 fn an_entrypoint_clears_the_command_of_the_base() {
-    let base =
-        Program { entrypoint: Some(vec!["e".into()]), cmd: Some(vec!["c".into()]), ..Program::default() };
+    let base = ProcessConfig {
+        entrypoint: Some(vec!["e".into()]),
+        cmd: Some(vec!["c".into()]),
+        ..ProcessConfig::default()
+    };
     let of = |file: &str| {
         let program = Build::new(file).over(base.clone()).result().unwrap().program.clone();
         program.command_line().join(" ")

@@ -1,8 +1,10 @@
 //! What there is to do for a Dockerfile: stages in order, copies and commands with all that they need.
 
 use crate::build::{Build, PATH};
-use gantry_dockerfile::{Access, Demand, Item, Mode, MountKind, Operation, Selection, Sharing, Source, Step};
-use gantry_model::container::Program;
+use gantry_dockerfile::{
+    Access, Item, Mode, MountKind, Operation, RequiredPaths, Selection, Sharing, Source, Step,
+};
+use gantry_model::container::ProcessConfig;
 
 fn steps(build: &Build) -> Vec<Step> {
     let steps = build.result().unwrap_or_else(|error| panic!("{error}")).steps.clone();
@@ -38,7 +40,8 @@ fn only_needed_stages_are_in_the_plan() {
 
 #[test]
 fn a_trigger_can_need_a_stage() {
-    let base = Program { on_build: Some(vec!["COPY --from=other /a /b".into()]), ..Program::default() };
+    let base =
+        ProcessConfig { on_build: Some(vec!["COPY --from=other /a /b".into()]), ..ProcessConfig::default() };
     let plan = Build::new("FROM x AS other\nFROM base").over(base.clone()).plan().unwrap();
     assert_eq!(plan.order().len(), 2);
     let error = Build::new("FROM base\nFROM x AS other\nCOPY --from=0 a b").over(base).result().unwrap_err();
@@ -93,7 +96,7 @@ fn names_mean_stages_then_contexts_then_images() {
 }
 
 #[test]
-fn a_command_sees_its_surroundings() {
+fn a_command_sees_its_environment() {
     let file = "FROM base\nENV A=1 HTTP_PROXY=x\nARG B=2 BUILDKIT_SBOM_SCAN_STAGE=true\nUSER u:g\nWORKDIR w\nRUN --network=none \
                 --security=insecure --device=v.com/d=1,required <<E\n#!/bin/x\ny\nE";
     let run = run(&Build::new(file).arg("http_proxy", "p").arg("no_proxy", "n"));
@@ -225,12 +228,12 @@ fn a_demand_names_what_is_read() {
     let demand = |file: &str| {
         let mut plan = Build::new(file).plan().unwrap();
         let stages: Vec<_> = plan.order().into_iter().map(|stage| plan.evaluate(stage).unwrap()).collect();
-        Demand::of(&Source::Context, stages.iter().map(|stage| &**stage))
+        RequiredPaths::for_source(&Source::Context, stages.iter().map(|stage| &**stage))
     };
-    assert_eq!(demand("FROM a\nRUN x"), Demand::Nothing);
-    assert_eq!(demand("FROM a\nCOPY a /b\nRUN --mount=target=/x y"), Demand::Everything);
+    assert_eq!(demand("FROM a\nRUN x"), RequiredPaths::Nothing);
+    assert_eq!(demand("FROM a\nCOPY a /b\nRUN --mount=target=/x y"), RequiredPaths::Everything);
     let paths = ["a", "c*"].map(str::to_owned).into();
-    assert_eq!(demand("FROM a\nCOPY ./a /b\nRUN --mount=source=c*,target=/x y"), Demand::Paths(paths));
+    assert_eq!(demand("FROM a\nCOPY ./a /b\nRUN --mount=source=c*,target=/x y"), RequiredPaths::Paths(paths));
 }
 
 #[test]

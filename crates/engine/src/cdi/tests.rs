@@ -16,18 +16,18 @@ devices:
 - {name: "1", containerEdits: {deviceNodes: [{path: /dev/full, permissions: r}], additionalGids: [44]}}
 "#;
 
-fn folders(files: &[(&str, &str)]) -> (tempfile::TempDir, Vec<PathBuf>) {
-    let folder = tempfile::tempdir().unwrap();
-    let folders = ["etc", "run"].map(|name| folder.path().join(name));
-    folders.iter().for_each(|path| std::fs::create_dir(path).unwrap());
-    files.iter().for_each(|(path, text)| std::fs::write(folder.path().join(path), text).unwrap());
-    (folder, folders.to_vec())
+fn dirs(files: &[(&str, &str)]) -> (tempfile::TempDir, Vec<PathBuf>) {
+    let dir = tempfile::tempdir().unwrap();
+    let dirs = ["etc", "run"].map(|name| dir.path().join(name));
+    dirs.iter().for_each(|path| std::fs::create_dir(path).unwrap());
+    files.iter().for_each(|(path, text)| std::fs::write(dir.path().join(path), text).unwrap());
+    (dir, dirs.to_vec())
 }
 
 #[test]
 fn a_container_gets_what_the_file_says() {
-    let (_folder, folders) = folders(&[("etc/nvidia.yaml", GPU)]);
-    let devices = Devices::read(&folders);
+    let (_dir, directories) = dirs(&[("etc/nvidia.yaml", GPU)]);
+    let devices = Devices::read(&directories);
     let mut spec = oci::Spec { process: Some(oci::Process::default()), ..oci::Spec::default() };
     let named = |name: &str| DeviceRequest::named(&format!("nvidia.com/gpu={name}"));
     give(&devices, &[named("0"), named("1"), named("0")], &mut spec);
@@ -44,19 +44,22 @@ fn a_container_gets_what_the_file_says() {
 }
 
 #[test]
-fn later_folders_go_first_and_broken_files_are_named() {
+fn later_directories_go_first_and_broken_files_are_named() {
     let json = r#"{"cdiVersion":"0.3.0","kind":"a.org/x","devices":[{"name":"0","containerEdits":{"env":["FROM=run"]}}]}"#;
     let twice = json.replace("FROM=run", "FROM=etc");
     let files =
         [("etc/a.json", &*twice), ("etc/b.json", &twice), ("run/a.json", json), ("run/c.yaml", "kind: [")];
-    let (_folder, folders) = folders(&files);
+    let (_dir, directories) = dirs(&files);
     let mut spec = oci::Spec { process: Some(oci::Process::default()), ..oci::Spec::default() };
-    let devices = Devices::read(&folders);
+    let devices = Devices::read(&directories);
     give(&devices, &[DeviceRequest::named("a.org/x=0")], &mut spec);
     assert_eq!(spec.process.unwrap().env, ["FROM=run"]);
-    let why = devices.choose(&[DeviceRequest::named("a.org/x=1")], &[]).unwrap_err().to_string();
-    assert!(why.contains("no file describes the device a.org/x=1") && why.contains("run/c.yaml"), "{why}");
-    assert!(Devices::read(&folders[..1]).names().is_empty(), "two files of a folder describe it");
+    let reason = devices.choose(&[DeviceRequest::named("a.org/x=1")], &[]).unwrap_err().to_string();
+    assert!(
+        reason.contains("no file describes the device a.org/x=1") && reason.contains("run/c.yaml"),
+        "{reason}"
+    );
+    assert!(Devices::read(&directories[..1]).names().is_empty(), "two files of a folder describe it");
 }
 
 #[test]
@@ -66,8 +69,8 @@ fn a_device_that_two_files_describe_in_different_ways_counts_once() {
     };
     let one = file("a.org/gpu", "{path: /dev/zero}, {path: /dev/full}");
     let other = file("b.org/gpu", "{path: /proc/self/root/dev/zero}");
-    let (_folder, folders) = folders(&[("etc/a.yaml", &one), ("etc/b.yaml", &other)]);
-    let views = Devices::read(&folders).views(&[]);
+    let (_dir, directories) = dirs(&[("etc/a.yaml", &one), ("etc/b.yaml", &other)]);
+    let views = Devices::read(&directories).views(&[]);
     assert_eq!(views.iter().map(|view| view.names.len()).collect::<Vec<_>>(), [2]);
 }
 
@@ -138,8 +141,8 @@ const AMD: &str = r#"{"cdiVersion": "0.6.0", "kind": "amd.com/gpu", "devices": [
 
 #[test]
 fn a_device_counts_once_whatever_its_names() {
-    let (_folder, folders) = folders(&[("run/nvidia.yaml", NVIDIA)]);
-    let devices = Devices::read(&folders);
+    let (_dir, directories) = dirs(&[("run/nvidia.yaml", NVIDIA)]);
+    let devices = Devices::read(&directories);
     let user = Claim {
         shared: devices.choose(&[DeviceRequest::named("nvidia.com/gpu=1")], &[]).unwrap(),
         ..Claim::default()
@@ -152,8 +155,8 @@ fn a_device_counts_once_whatever_its_names() {
         ("nvidia.com/gpu=2:0", false),
     ];
     assert_eq!(seen, expected.map(|(names, is_free)| (names.to_owned(), is_free)));
-    let why = devices.choose(&[DeviceRequest::named("nvidia.com/gpu=2:0")], &[]).unwrap_err().to_string();
-    assert!(why.ends_with("but /dev/nvidia-gone is gone"), "{why}");
+    let reason = devices.choose(&[DeviceRequest::named("nvidia.com/gpu=2:0")], &[]).unwrap_err().to_string();
+    assert!(reason.ends_with("but /dev/nvidia-gone is gone"), "{reason}");
     let mut spec = oci::Spec::default();
     give(&devices, &[gpus(1)], &mut spec);
     assert_eq!(spec.process.unwrap().user.additional_gids, [44]);
@@ -163,8 +166,8 @@ fn a_device_counts_once_whatever_its_names() {
 #[test]
 fn a_reserved_device_is_left_out_for_all_others() {
     for (file, text, vendor) in [("etc/nvidia.yaml", NVIDIA, "nvidia"), ("etc/amd.json", AMD, "amd")] {
-        let (_folder, folders) = folders(&[(file, text)]);
-        let devices = Devices::read(&folders);
+        let (_dir, directories) = dirs(&[(file, text)]);
+        let devices = Devices::read(&directories);
         let [first, second] = [0, 1].map(|number| vec![format!("{vendor}.com/gpu={number}")]);
         let holder = Claim {
             holder: "train".into(),
@@ -173,8 +176,8 @@ fn a_reserved_device_is_left_out_for_all_others() {
         };
         let rest = devices.choose(&[gpus(-1)], &[&holder]).unwrap();
         assert_eq!(rest.iter().map(|device| device.name.clone()).collect::<Vec<_>>(), second);
-        let why = devices.choose(&[gpus(2)], &[&holder]).unwrap_err().to_string();
-        assert!(why.ends_with(&format!("train has {}", first[0])), "{why}");
+        let reason = devices.choose(&[gpus(2)], &[&holder]).unwrap_err().to_string();
+        assert!(reason.ends_with(&format!("train has {}", first[0])), "{reason}");
         assert!(devices.reserve(&first, &[&holder]).is_err() && devices.reserve(&second, &[&holder]).is_ok());
         let user = Claim { shared: devices.choose(&[gpus(-1)], &[]).unwrap(), ..Claim::default() };
         assert!(devices.reserve(&second, &[&user]).is_err());
@@ -183,9 +186,9 @@ fn a_reserved_device_is_left_out_for_all_others() {
 
 #[test]
 fn a_node_without_permissions_gets_no_rule() {
-    let (_folder, folders) = folders(&[("etc/amd.json", AMD)]);
+    let (_dir, directories) = dirs(&[("etc/amd.json", AMD)]);
     let mut spec = oci::Spec::default();
-    give(&Devices::read(&folders), &[DeviceRequest::named("amd.com/gpu=1")], &mut spec);
+    give(&Devices::read(&directories), &[DeviceRequest::named("amd.com/gpu=1")], &mut spec);
     let linux = spec.linux.unwrap();
     assert_eq!((linux.devices.len(), linux.resources.unwrap().devices.len()), (2, 1));
 }

@@ -7,20 +7,20 @@ use crate::events::Event;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PERIOD: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-fn look(context: &Context) -> Vec<Device> {
-    Devices::read(&context.config.device_folders).present().collect()
+fn scan(context: &Context) -> Vec<Device> {
+    Devices::read(&context.config.device_dirs).present().collect()
 }
 
 /// Publishes the changes from now on, until the engine closes.
 pub(crate) fn begin(context: Arc<Context>) {
-    let mut known = look(&context);
+    let mut known = scan(&context);
     gantry_task::spawn(async move {
-        while context.closing.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+        while context.closing.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let own = Arc::clone(&context);
-            let Ok(now) = blocking("looking for devices", move || Ok(look(&own))).await else { return };
-            known.iter().filter(|old| !now.contains(old)).for_each(|old| tell_of_loss(&context, old));
+            let Ok(now) = blocking("looking for devices", move || Ok(scan(&own))).await else { return };
+            known.iter().filter(|old| !now.contains(old)).for_each(|old| report_loss(&context, old));
             for new in now.iter().filter(|new| !known.contains(new)) {
                 context.publish(Event::local("device", "add", &new.name).with("name", &new.name));
             }
@@ -29,7 +29,7 @@ pub(crate) fn begin(context: Arc<Context>) {
     });
 }
 
-fn tell_of_loss(context: &Context, device: &Device) {
+fn report_loss(context: &Context, device: &Device) {
     let mut claims = context.claims.all();
     claims.retain(|claim| claim.shared.iter().chain(&claim.reserved).any(|held| held.overlaps(device)));
     let containers = claims.into_iter().map(|claim| claim.holder).collect::<Vec<_>>().join(",");

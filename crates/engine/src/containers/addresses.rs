@@ -12,26 +12,26 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
 /// How many former names are remembered. A container is usually replaced within moments.
-const REMEMBERED: usize = 200;
+const MAX_FORMER_NAMES: usize = 200;
 
 /// The addresses of containers that were removed or renamed, by their former names, the newest last.
 #[derive(Debug, Default)]
-pub(crate) struct Departed(VecDeque<(String, BTreeMap<String, Vec<IpAddr>>)>);
+pub(crate) struct FormerAddresses(VecDeque<(String, BTreeMap<String, Vec<IpAddr>>)>);
 
-impl Departed {
+impl FormerAddresses {
     /// Remembers the addresses of a container under this name.
     pub fn remember(&mut self, name: &str, addresses: &BTreeMap<String, Vec<IpAddr>>) {
         if addresses.is_empty() {
             return;
         }
         self.0.retain(|(known, _)| known != name);
-        if self.0.len() == REMEMBERED {
+        if self.0.len() == MAX_FORMER_NAMES {
             self.0.pop_front();
         }
         self.0.push_back((name.to_owned(), addresses.clone()));
     }
 
-    fn of(&self, name: &str, network: &str) -> Vec<IpAddr> {
+    fn get(&self, name: &str, network: &str) -> Vec<IpAddr> {
         let known = self.0.iter().find(|(known, _)| known == name);
         known.and_then(|(_, addresses)| addresses.get(network).cloned()).unwrap_or_default()
     }
@@ -46,16 +46,16 @@ impl Containers {
             return;
         }
         {
-            let departed = self.departed();
+            let departed = self.former_addresses();
             for place in places.iter_mut() {
                 let network = place.network.as_str();
                 let last = own.addresses.get(network).cloned();
-                place.last = last.unwrap_or_else(|| departed.of(&own.name, network));
+                place.last = last.unwrap_or_else(|| departed.get(&own.name, network));
                 let others = departed.0.iter().filter(|(name, _)| *name != own.name);
                 place.kept.last.extend(others.filter_map(|(_, addresses)| addresses.get(network)).flatten());
             }
         }
-        for other in self.directory.all().iter().filter(|other| other.id != own.id) {
+        for other in self.index.all().iter().filter(|other| other.id != own.id) {
             claims_of(other, places);
         }
     }
@@ -79,16 +79,16 @@ mod tests {
 
     #[test]
     fn only_the_newest_departed_are_remembered() {
-        let mut departed = Departed::default();
+        let mut departed = FormerAddresses::default();
         let address = |n: u8| BTreeMap::from([("net".to_owned(), vec![IpAddr::from([10, 0, 0, n])])]);
         departed.remember("web", &address(1));
         departed.remember("web", &address(2));
         departed.remember("bare", &BTreeMap::new());
-        assert_eq!(departed.of("web", "net"), [IpAddr::from([10, 0, 0, 2])]);
-        assert!(departed.of("web", "other").is_empty() && departed.of("bare", "net").is_empty());
-        for n in 0..REMEMBERED {
+        assert_eq!(departed.get("web", "net"), [IpAddr::from([10, 0, 0, 2])]);
+        assert!(departed.get("web", "other").is_empty() && departed.get("bare", "net").is_empty());
+        for n in 0..MAX_FORMER_NAMES {
             departed.remember(&format!("c{n}"), &address(3));
         }
-        assert_eq!((departed.0.len(), departed.of("web", "net")), (REMEMBERED, vec![]));
+        assert_eq!((departed.0.len(), departed.get("web", "net")), (MAX_FORMER_NAMES, vec![]));
     }
 }

@@ -9,13 +9,13 @@ use crate::container::Container;
 use crate::context::blocking;
 use crate::error::{Error, Forbidden, Result, invalid, io, parameter};
 use crate::request::PathStat;
-use crate::rootfs::{self, Access, Place};
+use crate::rootfs::{self, Access, RootedPath};
 use gantry_images::layer::Decoder;
 use gantry_images::pack;
 use gantry_images::tarball::TarReader;
 use gantry_images::unpack::{Limits, Options, Replace, Whiteouts, unpack_with};
 use gantry_linux::root::{Links, Root};
-use gantry_linux::userns::Shift;
+use gantry_linux::userns::IdMap;
 use gantry_model::container::{UserNamespace, clean_path};
 use jiff::Timestamp;
 use rustix::fs::{FileType, Stat};
@@ -26,27 +26,27 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 
-const PIECE: usize = 128 * 1024;
+const CHUNK_SIZE: usize = 128 * 1024;
 
 /// A tar stream from or to a container.
 pub type ArchiveReader = Box<dyn tokio::io::AsyncRead + Send + Unpin>;
 
 impl Containers {
-    fn place(&self, container: &Container, path: &str, access: Access) -> Result<Place> {
+    fn resolve_path(&self, container: &Container, path: &str, access: Access) -> Result<RootedPath> {
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         let is_usual = container.record().spec.users == UserNamespace::Usual;
         let private = container.record().private_root.map(crate::ids::block);
         let remap = self.context.config.remap.as_ref().filter(|_| is_usual).or(private.as_ref());
-        rootfs::place(container, &path, access, remap, |name| self.volumes.visit(name))
+        rootfs::resolve_path(container, &path, access, remap, |name| self.volumes.mount_temporarily(name))
     }
 
     /// Information about a path in a container. A link in the last component is not followed, unless the path
     /// ends in `/` or `/.`.
     pub async fn archive_stat(&self, reference: &str, path: &str) -> Result<PathStat> {
-        let (this, container) = (self.clone(), self.directory.find(reference)?);
+        let (this, container) = (self.clone(), self.index.find(reference)?);
         let (path, reference) = (path.to_owned(), reference.to_owned());
         blocking("looking at a path", move || {
-            let place = this.place(&container, &path, Access::Read)?;
+            let place = this.resolve_path(&container, &path, Access::Read)?;
             stat_of(&place, &path, &reference)
         })
         .await
@@ -56,12 +56,12 @@ impl Containers {
     /// of the path; that is `.` for `FOLDER/.` and `/` for the root. Clients replace it by the name that they
     /// want.
     pub async fn archive_get(&self, reference: &str, path: &str) -> Result<(PathStat, ArchiveReader)> {
-        let (this, container) = (self.clone(), self.directory.find(reference)?);
+        let (this, container) = (self.clone(), self.index.find(reference)?);
         let (asked, named) = (path.to_owned(), reference.to_owned());
         let (stat, place) = {
             let container = Arc::clone(&container);
             blocking("looking at a path", move || {
-                let place = this.place(&container, &asked, Access::Read)?;
+                let place = this.resolve_path(&container, &asked, Access::Read)?;
                 Ok((stat_of(&place, &asked, &named)?, place))
             })
             .await?
@@ -69,7 +69,7 @@ impl Containers {
         let name = stat.name.clone();
         let links = if follows(path) { Links::Follow } else { Links::Keep };
         let reader = packed(move |out| pack_path(&place, links, &name, out))?;
-        self.directory.event(&container, "archive-path", &[]);
+        self.index.event(&container, "archive-path", &[]);
         Ok((stat, reader))
     }
 
@@ -84,7 +84,7 @@ impl Containers {
         keep_kind: bool,
         own: bool,
     ) -> Result<()> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let (near, far) = UnixStream::pair().map_err(io("make a pipe for", path))?;
         near.set_nonblocking(true).map_err(io("make a pipe for", path))?;
         let mut near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", path))?;
@@ -103,7 +103,7 @@ impl Containers {
         let (free, is_freed) = tokio::sync::oneshot::channel();
         let locked = async move { is_freed.await.is_err().then_some(operation) };
         let unpacking = blocking("unpacking an archive", move || {
-            let place = this.place(&owner, &path, Access::Write)?;
+            let place = this.resolve_path(&owner, &path, Access::Write)?;
             if place.is_of_process() {
                 // Nobody listens if the client has gone.
                 let _ = free.send(());
@@ -111,7 +111,7 @@ impl Containers {
             if !place.writable {
                 return Err(Forbidden::ReadOnlyRoot.into());
             }
-            let target = folder_at(&place, &path, &reference)?;
+            let target = dir_at(&place, &path, &reference)?;
             let user = if own { user_of(&owner)? } else { None };
             let unpack = || unpack_into(target, far, &path, keep_kind, user, place.shift.as_ref());
             match &place.shift {
@@ -126,16 +126,16 @@ impl Containers {
         if let Ok(Err(error)) = fed {
             return Err(invalid("the archive could not be read to its end", error));
         }
-        self.directory.event(&container, "extract-to-dir", &[]);
+        self.index.event(&container, "extract-to-dir", &[]);
         Ok(())
     }
 
     /// The whole file system of a container as a tar stream, without volumes.
     pub async fn export(&self, reference: &str) -> Result<ArchiveReader> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let subject = Arc::clone(&container);
         let root = blocking("mounting layers", move || rootfs::own_files(&subject)).await?;
-        self.directory.event(&container, "export", &[]);
+        self.index.event(&container, "export", &[]);
         packed(move |out| pack::pack(&root, out, Whiteouts::Literal).map_err(std::io::Error::other))
     }
 }
@@ -149,17 +149,17 @@ fn missing(path: &str, container: &str) -> Error {
     Error::NoSuchPath { path: path.to_owned(), container: container.to_owned() }
 }
 
-fn stat_of(place: &Place, asked: &str, container: &str) -> Result<PathStat> {
+fn stat_of(place: &RootedPath, asked: &str, container: &str) -> Result<PathStat> {
     let links = if follows(asked) { Links::Follow } else { Links::Keep };
-    let no_folder = || parameter(format!("{asked} in container {container}: not a directory"));
+    let no_dir = || parameter(format!("{asked} in container {container}: not a directory"));
     let stat = place.root.stat(&place.path, links).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotADirectory if asked.ends_with('/') => no_folder(),
+        std::io::ErrorKind::NotADirectory if asked.ends_with('/') => no_dir(),
         std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory => missing(asked, container),
         _ => error.into(),
     })?;
     let kind = FileType::from_raw_mode(stat.st_mode);
     if asked.ends_with('/') && kind != FileType::Directory {
-        return Err(no_folder());
+        return Err(no_dir());
     }
     let clean = clean_path(asked);
     let name = match clean.file_name() {
@@ -204,7 +204,7 @@ fn packed(
     near.set_nonblocking(true).map_err(io("make a pipe for", "archive"))?;
     let near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", "archive"))?;
     gantry_task::spawn_blocking(move || {
-        let mut out = BufWriter::with_capacity(PIECE, far);
+        let mut out = BufWriter::with_capacity(CHUNK_SIZE, far);
         let done = pack(&mut out).and_then(|()| out.flush());
         match done {
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
@@ -216,7 +216,7 @@ fn packed(
 }
 
 /// Packs a path and everything below it, under a given name.
-fn pack_path(place: &Place, links: Links, name: &str, out: &mut dyn Write) -> std::io::Result<()> {
+fn pack_path(place: &RootedPath, links: Links, name: &str, out: &mut dyn Write) -> std::io::Result<()> {
     let stat = place.root.stat(&place.path, links)?;
     let base = name.as_bytes();
     let mut packer = Packer { tar: tar::Builder::new(out), seen: HashMap::new(), shift: place.shift.clone() };
@@ -244,7 +244,7 @@ struct Packer<'a> {
     tar: tar::Builder<&'a mut dyn Write>,
     /// Names of files with several hard links, by device and inode.
     seen: HashMap<(u64, u64), Vec<u8>>,
-    shift: Option<Shift>,
+    shift: Option<IdMap>,
 }
 
 impl Packer<'_> {
@@ -319,7 +319,7 @@ impl Packer<'_> {
 
     /// GNU's format for names that are too long for a header: a preceding entry with the name as its content.
     fn long(&mut self, kind: tar::EntryType, name: &[u8]) -> std::io::Result<()> {
-        if name.len() <= NAME_FIELD {
+        if name.len() <= NAME_FIELD_LEN {
             return Ok(());
         }
         let mut header = tar::Header::new_gnu();
@@ -333,21 +333,21 @@ impl Packer<'_> {
 }
 
 /// Length of the name's field in a header.
-const NAME_FIELD: usize = 100;
+const NAME_FIELD_LEN: usize = 100;
 
-fn fill(field: &mut [u8; NAME_FIELD], name: &[u8]) {
+fn fill(field: &mut [u8; NAME_FIELD_LEN], name: &[u8]) {
     field.fill(0);
-    let length = name.len().min(NAME_FIELD);
+    let length = name.len().min(NAME_FIELD_LEN);
     field[..length].copy_from_slice(&name[..length]);
 }
 
 /// The folder of a container into which an archive is unpacked.
-fn folder_at(place: &Place, asked: &str, container: &str) -> Result<Root> {
-    let is_folder = |root: Root| match root.open_dir("") {
+fn dir_at(place: &RootedPath, asked: &str, container: &str) -> Result<Root> {
+    let is_dir = |root: Root| match root.open_dir("") {
         Ok(_) => Ok(root),
         Err(error) => Err(error),
     };
-    place.root.subroot(&place.path).and_then(is_folder).map_err(|error| match error.kind() {
+    place.root.subroot(&place.path).and_then(is_dir).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => missing(asked, container),
         std::io::ErrorKind::NotADirectory => parameter("extraction point is not a directory"),
         _ => error.into(),
@@ -370,10 +370,10 @@ fn unpack_into(
     path: &str,
     keep_kind: bool,
     owner: Option<(u32, u32)>,
-    shift: Option<&Shift>,
+    shift: Option<&IdMap>,
 ) -> Result<()> {
     let decoder = Decoder::new(source).map_err(io("read archive for", path))?;
-    let mut source = BufReader::with_capacity(PIECE, decoder);
+    let mut source = BufReader::with_capacity(CHUNK_SIZE, decoder);
     let mut reader = TarReader::new(&mut source);
     let refused = |error: gantry_images::unpack::UnpackError| {
         invalid(format!("unpack into {}", Path::new(path).display()), error)
@@ -405,15 +405,15 @@ mod tests {
 
     #[test]
     fn names_are_written_as_they_are() {
-        let folder = std::env::temp_dir().join(format!("gty-{}-names", std::process::id()));
-        let odd = folder.join(std::ffi::OsStr::from_bytes(b"odd\xff"));
+        let dir = std::env::temp_dir().join(format!("gty-{}-names", std::process::id()));
+        let odd = dir.join(std::ffi::OsStr::from_bytes(b"odd\xff"));
         std::fs::create_dir_all(&odd).unwrap();
         std::fs::write(odd.join("f"), "").unwrap();
         std::fs::hard_link(odd.join("f"), odd.join("twin")).unwrap();
         let long = "x".repeat(120);
-        std::os::unix::fs::symlink(&long, folder.join("link")).unwrap();
+        std::os::unix::fs::symlink(&long, dir.join("link")).unwrap();
         let packed_as = |name: &str| {
-            let place = Place::new(Root::open(&folder).unwrap(), "", true);
+            let place = RootedPath::new(Root::open(&dir).unwrap(), "", true);
             let mut out = Vec::new();
             pack_path(&place, Links::Follow, name, &mut out).unwrap();
             let mut archive = tar::Archive::new(&out[..]);
@@ -436,7 +436,7 @@ mod tests {
         ];
         let found = packed_as(".");
         let whole: Vec<_> = packed_as("/").into_iter().map(|(name, _)| name).collect();
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
         assert_eq!(found, dotted);
         let rooted: [&[u8]; 5] = [b"/", b"/link", b"/odd\xff/", b"/odd\xff/f", b"/odd\xff/twin"];
         assert_eq!(whole, rooted);
@@ -444,13 +444,13 @@ mod tests {
 
     #[test]
     fn trees_are_packed_under_their_name() {
-        let folder = std::env::temp_dir().join(format!("gty-{}-pack", std::process::id()));
-        let deep = folder.join("tree").join("d".repeat(120));
+        let dir = std::env::temp_dir().join(format!("gty-{}-pack", std::process::id()));
+        let deep = dir.join("tree").join("d".repeat(120));
         std::fs::create_dir_all(&deep).unwrap();
         std::fs::write(deep.join("file"), "hello").unwrap();
         std::os::unix::fs::symlink("file", deep.join("link")).unwrap();
         std::fs::hard_link(deep.join("file"), deep.join("twin")).unwrap();
-        let place = Place::new(Root::open(&folder).unwrap(), "tree", true);
+        let place = RootedPath::new(Root::open(&dir).unwrap(), "tree", true);
         let mut out = Vec::new();
         pack_path(&place, Links::Keep, "tree", &mut out).unwrap();
         let mut archive = tar::Archive::new(&out[..]);
@@ -463,7 +463,7 @@ mod tests {
             assert!(path.as_os_str().as_bytes().starts_with(b"tree"));
             names.push((path.file_name().unwrap().to_string_lossy().into_owned(), text));
         }
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
         assert_eq!(names.len(), 5);
         assert!(names.contains(&("file".to_owned(), "hello".to_owned())));
         assert!(names.contains(&("link".to_owned(), String::new())));

@@ -4,7 +4,7 @@ use super::Containers;
 use crate::container::Container;
 use crate::error::Result;
 use crate::record::Record;
-use crate::spec::Surroundings;
+use crate::spec::Environment;
 use crate::view::Confinement;
 use crate::{apparmor, selinux};
 use gantry_model::container::{IpcMode, MountSource, PidMode, Spec};
@@ -28,12 +28,12 @@ impl Containers {
             _ if spec.security.privileged => return Ok(None),
             (PidMode::Host, _) | (_, Some(IpcMode::Host)) => return Ok(None),
             (PidMode::Container(other), _) | (_, Some(IpcMode::Container(other))) => {
-                let theirs = self.directory.find(other)?.record().confinement.clone();
+                let theirs = self.index.find(other)?.record().confinement.clone();
                 return Ok(Some((theirs.process_label, theirs.mount_label)));
             }
             _ => {}
         }
-        let all = self.directory.all();
+        let all = self.index.all();
         let used: Vec<String> =
             all.iter().map(|other| other.record().confinement.process_label.clone()).collect();
         Ok(Some(selinux::labels(&selinux::contexts(), asked, &selinux::new_level(&used))))
@@ -44,7 +44,7 @@ impl Containers {
         &self,
         container: &Container,
         record: &Record,
-        around: &Surroundings,
+        around: &Environment,
         config: &mut oci::Spec,
     ) -> Result<()> {
         // The host may have got or lost AppArmor since the container was made.
@@ -60,7 +60,7 @@ impl Containers {
         Ok(())
     }
 
-    fn label_files(&self, record: &Record, around: &Surroundings, own: &str) -> Result<()> {
+    fn label_files(&self, record: &Record, around: &Environment, own: &str) -> Result<()> {
         let shared = selinux::shared(own);
         let shm = around.shm.iter().filter(|_| record.spec.ipc == Some(IpcMode::Shareable));
         // Containers that join its network get the same files in /etc.

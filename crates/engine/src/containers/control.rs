@@ -22,9 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a process may take to end after SIGKILL before the request fails.
-const AFTER_KILL: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after its start a program may still lack its signal handlers.
-const BEGINNING: Duration = Duration::from_secs(10);
+const STARTUP_WINDOW: Duration = Duration::from_secs(10);
 
 impl Containers {
     /// Stops a container: sends its stop signal, then SIGKILL when the time is over. Returns
@@ -36,7 +36,7 @@ impl Containers {
         timeout: Option<StopTimeout>,
     ) -> Result<()> {
         let signal = signal.filter(|s| !s.is_empty()).map(signal::parse_stop).transpose()?;
-        self.whole(reference, move |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             this.stop_container(&container, signal, timeout).await
         })
         .await
@@ -44,13 +44,13 @@ impl Containers {
 
     /// Stops a container because the machine goes down. This is not the user's stop, so its restart policy still holds.
     pub async fn halt(&self, reference: &str) -> Result<()> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let Some(run) = container.run() else { return Ok(()) };
-        let (signal, patience) = {
+        let (signal, timeout) = {
             let record = container.record();
-            (stop_signal(&record), self.patience(&record, None))
+            (stop_signal(&record), self.grace_period(&record, None))
         };
-        self.end_run(&container, run, signal, patience).await
+        self.end_run(&container, run, signal, timeout).await
     }
 
     pub(crate) async fn stop_container(
@@ -65,12 +65,12 @@ impl Containers {
         let Some(run) = container.run() else {
             return Err(Error::Already(container.id.short().to_owned(), "stopped"));
         };
-        let (signal, patience) = {
+        let (signal, time_limit) = {
             let mut record = container.record();
             record.stopped_by_user = true;
-            (signal.unwrap_or_else(|| stop_signal(&record)), self.patience(&record, timeout))
+            (signal.unwrap_or_else(|| stop_signal(&record)), self.grace_period(&record, timeout))
         };
-        self.end_run(container, run, signal, patience).await
+        self.end_run(container, run, signal, time_limit).await
     }
 
     /// Sends a signal, then SIGKILL when the time is over, and waits until the end is on the disk.
@@ -79,27 +79,31 @@ impl Containers {
         container: &Arc<Container>,
         run: Run,
         signal: i32,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> Result<()> {
         let gone = match self.signal_run(container, &run, signal).await {
-            Ok(()) => self.gone_within(&run, container, patience).await,
+            Ok(()) => self.gone_within(&run, container, timeout).await,
             // Any number is allowed as a stop signal, even if Linux does not have it. Then the process never
             // gets a signal, so there is no reason to wait.
             Err(error) => {
-                tracing::warn!(container = container.id.short(), error = error.whole(), "send a stop signal");
+                tracing::warn!(
+                    container = container.id.short(),
+                    error = error.full_message(),
+                    "send a stop signal"
+                );
                 false
             }
         };
         if !gone {
             self.signal_run(container, &run, signal::KILL).await?;
-            if !self.gone_within(&run, container, Some(AFTER_KILL)).await {
+            if !self.gone_within(&run, container, Some(KILL_TIMEOUT)).await {
                 return Err(refused("stop", container, "it did not end within 10 s after SIGKILL"));
             }
         }
-        self.directory.event(container, "stop", &[]);
+        self.index.event(container, "stop", &[]);
         // The record is saved, so that a container that the user stopped stays stopped even after a power
         // failure.
-        if container.life.borrow().removed { Ok(()) } else { self.directory.save(container).await }
+        if container.life.borrow().removed { Ok(()) } else { self.index.save(container).await }
     }
 
     /// Cancels a pending restart. Returns whether the container was waiting for one.
@@ -108,16 +112,16 @@ impl Containers {
         if container.status() != ContainerStatus::Restarting {
             return Ok(false);
         }
-        container.call_off_restart();
+        container.cancel_restart();
         container.record().stopped_by_user = true;
         container.step(Step::GaveUp, "stop")?;
         container.life.send_modify(|life| life.restarting = false);
-        self.directory.event(container, "stop", &[]);
-        self.directory.save(container).await?;
+        self.index.event(container, "stop", &[]);
+        self.index.save(container).await?;
         Ok(true)
     }
 
-    fn patience(&self, record: &Record, timeout: Option<StopTimeout>) -> Option<Duration> {
+    fn grace_period(&self, record: &Record, timeout: Option<StopTimeout>) -> Option<Duration> {
         match timeout.or(record.spec.program.stop_timeout) {
             Some(StopTimeout::Never) => None,
             Some(StopTimeout::After(time)) => Some(time),
@@ -126,7 +130,7 @@ impl Containers {
     }
 
     /// Waits until the end of a run has been recorded.
-    async fn gone_within(&self, run: &Run, container: &Container, patience: Option<Duration>) -> bool {
+    async fn gone_within(&self, run: &Run, container: &Container, timeout: Option<Duration>) -> bool {
         let mut life = container.life.subscribe();
         let same = || container.run().is_some_and(|now| now.is(run));
         let gone = async {
@@ -138,7 +142,7 @@ impl Containers {
                 }
             }
         };
-        match patience {
+        match timeout {
             None => {
                 gone.await;
                 true
@@ -150,7 +154,7 @@ impl Containers {
     /// Sends a signal to a run. A frozen container is thawed, so that it can receive the signal.
     async fn signal_run(&self, container: &Container, run: &Run, signal: i32) -> Result<()> {
         self.deliver(container, run, signal)?;
-        self.directory.event(container, "kill", &[("signal", signal.to_string())]);
+        self.index.event(container, "kill", &[("signal", signal.to_string())]);
         if container.status() == ContainerStatus::Paused {
             self.thaw(container).await?;
         }
@@ -162,13 +166,13 @@ impl Containers {
     fn deliver(&self, container: &Container, run: &Run, signal: i32) -> Result<()> {
         let age = {
             let started = container.record().state.started_at;
-            started.map_or(BEGINNING, |at| {
+            started.map_or(STARTUP_WINDOW, |at| {
                 Duration::try_from(Timestamp::now().duration_since(at)).unwrap_or_default()
             })
         };
         let send =
             move |run: &Run| run.signal(signal).map_err(crate::error::io("signal process of", &run.dir));
-        if age >= BEGINNING || !gantry_linux::process::loses_signal(run.pid, signal) {
+        if age >= STARTUP_WINDOW || !gantry_linux::process::loses_signal(run.pid, signal) {
             return send(run);
         }
         let (run, closing) = (run.clone(), self.context.closing.clone());
@@ -181,12 +185,12 @@ impl Containers {
                 }
             };
             tokio::select! {
-                _ = tokio::time::timeout(BEGINNING - age, ready) => {}
+                _ = tokio::time::timeout(STARTUP_WINDOW - age, ready) => {}
                 () = run.over.cancelled() => return,
                 () = closing.cancelled() => {}
             }
             if let Err(error) = send(&run) {
-                tracing::debug!(pid = run.pid, error = error.whole(), "send a signal that was kept");
+                tracing::debug!(pid = run.pid, error = error.full_message(), "send a signal that was kept");
             }
         });
         Ok(())
@@ -195,7 +199,7 @@ impl Containers {
     /// Sends a signal to a container's process. The default is SIGKILL. After SIGKILL this waits for the end.
     pub async fn kill(&self, reference: &str, signal: Option<&str>) -> Result<()> {
         let signal = signal.filter(|s| !s.is_empty()).map_or(Ok(signal::KILL), signal::parse)?;
-        self.whole(reference, move |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             this.kill_container(&container, signal).await
         })
         .await
@@ -220,9 +224,9 @@ impl Containers {
             return Err(Error::Paused(container.id.short().to_owned(), "sending a signal to it"));
         } else {
             self.deliver(container, &run, signal)?;
-            self.directory.event(container, "kill", &[("signal", signal.to_string())]);
+            self.index.event(container, "kill", &[("signal", signal.to_string())]);
         }
-        if signal == signal::KILL && !self.gone_within(&run, container, Some(AFTER_KILL)).await {
+        if signal == signal::KILL && !self.gone_within(&run, container, Some(KILL_TIMEOUT)).await {
             return Err(refused("kill", container, "it did not end within 10 s after SIGKILL"));
         }
         Ok(())
@@ -236,14 +240,14 @@ impl Containers {
         timeout: Option<StopTimeout>,
     ) -> Result<()> {
         let signal = signal.filter(|s| !s.is_empty()).map(signal::parse_stop).transpose()?;
-        self.whole(reference, move |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             // A container with auto-remove must not remove itself between stop and start, and who waits for its end must
             // not mistake this for it.
             container.keep.send_replace(true);
             let restarted = this.stop_and_start(&container, signal, timeout).await;
             container.keep.send_replace(false);
             restarted?;
-            this.directory.event(&container, "restart", &[]);
+            this.index.event(&container, "restart", &[]);
             Ok(())
         })
         .await
@@ -269,12 +273,12 @@ impl Containers {
 
     /// Whether somebody asked for the end of the container's last run.
     pub fn was_stopped(&self, reference: &str) -> bool {
-        self.directory.find(reference).is_ok_and(|container| container.record().stopped_by_user)
+        self.index.find(reference).is_ok_and(|container| container.record().stopped_by_user)
     }
 
     /// Waits until a container is not between the stop and the start of a restart.
     pub async fn restarted(&self, reference: &str) -> Result<()> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let mut keep = container.keep.subscribe();
         // The sender belongs to the container.
         let _ended = keep.wait_for(|keep| !keep).await;
@@ -283,7 +287,7 @@ impl Containers {
 
     /// Freezes all processes of a container.
     pub async fn pause(&self, reference: &str) -> Result<()> {
-        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
             match container.status() {
                 ContainerStatus::Running => {}
@@ -294,15 +298,15 @@ impl Containers {
             }
             this.freeze(&container).await?;
             container.step(Step::Paused, "pause")?;
-            this.directory.event(&container, "pause", &[]);
-            this.directory.save(&container).await
+            this.index.event(&container, "pause", &[]);
+            this.index.save(&container).await
         })
         .await
     }
 
     /// Thaws all processes of a container.
     pub async fn unpause(&self, reference: &str) -> Result<()> {
-        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
             if container.status() != ContainerStatus::Paused {
                 return Err(Conflict::NotPaused(container.id.clone()).into());
@@ -312,8 +316,8 @@ impl Containers {
             }
             this.thaw(&container).await?;
             container.step(Step::Unpaused, "unpause")?;
-            this.directory.event(&container, "unpause", &[]);
-            this.directory.save(&container).await
+            this.index.event(&container, "unpause", &[]);
+            this.index.save(&container).await
         })
         .await
     }
@@ -322,7 +326,7 @@ impl Containers {
     pub async fn rename(&self, reference: &str, name: &str) -> Result<()> {
         let name = name.to_owned();
         // A caller that gives up in the middle must not leave both names taken.
-        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             this.rename_whole(&container, &name).await
         })
         .await
@@ -342,30 +346,30 @@ impl Containers {
         if old == name {
             return Err(parameter("Renaming a container with the same name as its current name"));
         }
-        self.directory.take_name(&name, container.id.as_str())?;
+        self.index.take_name(&name, container.id.as_str())?;
         container.record().name.clone_from(&name);
         let was_unnamed = std::mem::take(&mut container.record().is_unnamed);
-        if let Err(error) = self.directory.save(container).await {
+        if let Err(error) = self.index.save(container).await {
             container.record().name = old;
             container.record().is_unnamed = was_unnamed;
-            self.directory.free_name(&name);
+            self.index.free_name(&name);
             return Err(error);
         }
-        self.directory.free_name(&old);
-        self.departed().remember(&old, &container.record().addresses);
+        self.index.free_name(&old);
+        self.former_addresses().remember(&old, &container.record().addresses);
         self.rename_in_networks(container).await;
-        self.directory.save_soon(container);
-        self.directory.event(container, "rename", &[("oldName", format!("/{old}"))]);
+        self.index.save_soon(container);
+        self.index.event(container, "rename", &[("oldName", format!("/{old}"))]);
         Ok(())
     }
 
     /// Changes limits, restart policy and the time to end. They apply to a running container at once. Returns warnings.
     pub async fn update(&self, reference: &str, update: UpdateRequest) -> Result<Vec<String>> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let _operation = container.operation.lock().await;
         let mut changed = container.record().clone();
         changed.spec.resources = limits::updated(&changed.spec.resources, &update.resources);
-        limits::check(&changed.spec.resources, &limits::Available::of_this_host())?;
+        limits::check(&changed.spec.resources, &limits::HostResources::detect())?;
         self.check_cgroups(&changed.spec.resources)?;
         if let Some(policy) = update.restart {
             if changed.spec.auto_remove && policy != RestartPolicy::No {
@@ -385,20 +389,20 @@ impl Containers {
             }
         }
         container.record().spec = changed.spec;
-        self.directory.save(&container).await?;
-        self.directory.event(&container, "update", &[]);
+        self.index.save(&container).await?;
+        self.index.event(&container, "update", &[]);
         Ok(limits::fixed(&update.resources))
     }
 
     /// Sets the size of a container's terminal.
     pub async fn resize(&self, reference: &str, rows: u16, columns: u16) -> Result<()> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let run = container.run().ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
         monitor::resize(&run.dir, rows, columns)
             .await
             .map_err(crate::error::io("resize the terminal through", &run.dir))?;
         let size = [("height", rows.to_string()), ("width", columns.to_string())];
-        self.directory.event(&container, "resize", &size);
+        self.index.event(&container, "resize", &size);
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //! reverse after a failure.
 
 use super::endpoints::{self, memberships, place_links};
-use super::{Containers, image_config, image_error, merge, mounts, places, restart};
+use super::{Containers, image_config, image_error, init_layer, merge, mounts, restart};
 use crate::cdi::Devices;
 use crate::config::EngineConfig;
 use crate::container::Container;
@@ -10,11 +10,11 @@ use crate::context::{blocking, random_id};
 use crate::error::{Error, Result, io, parameter, rejected};
 use crate::log_driver;
 use crate::record::{Record, Rootfs};
-use crate::request::{CreateRequest, Created, InjectedFile};
+use crate::request::{CreateRequest, CreateResult, InjectedFile};
 use crate::spec::{self, limits};
 use futures_util::future::BoxFuture;
 use gantry_model::container::{
-    ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Program, Resources, Spec, VolumesFrom,
+    ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, ProcessConfig, Resources, Spec, VolumesFrom,
     check_name,
 };
 use gantry_model::id::ContainerId;
@@ -32,7 +32,7 @@ pub(super) const DISK_LIMIT: &str = "--storage-opt size";
 
 impl Containers {
     /// Creates a container. It is durable when this returns.
-    pub fn create(&self, request: CreateRequest) -> BoxFuture<'_, Result<Created>> {
+    pub fn create(&self, request: CreateRequest) -> BoxFuture<'_, Result<CreateResult>> {
         Box::pin(async move {
             let this = self.clone();
             // A client that disconnects must not leave a half-made container.
@@ -42,15 +42,15 @@ impl Containers {
         })
     }
 
-    async fn create_whole(&self, request: CreateRequest) -> Result<Created> {
+    async fn create_whole(&self, request: CreateRequest) -> Result<CreateResult> {
         let mut spec = request.spec;
         // This is checked before the image's configuration is merged, because the ports that an image exposes
         // are not the user's request.
         endpoints::check_shared(&spec)?;
         let image = request.image_id.as_ref().unwrap_or(&spec.image);
         let image = self.image_for(image, request.platform.as_deref())?;
-        crate::same::check_image(&spec.image, &image.program.labels, &spec.program.labels)?;
-        self.check_same(&mut spec)?;
+        crate::label_guard::check_image(&spec.image, &image.program.labels, &spec.program.labels)?;
+        self.check_label_guard(&mut spec)?;
         spec.program = merge::merge(spec.program, &image.program)?;
         let mut warnings: Vec<String> = image.warning.into_iter().collect();
         self.complete(&mut spec, &mut warnings)?;
@@ -79,12 +79,12 @@ impl Containers {
             log,
             ..Record::new(id.clone(), name, spec)
         };
-        self.make_or_unmake(record, request.files, |_| Ok(())).await?;
-        Ok(Created { id, warnings })
+        self.make_or_roll_back(record, request.files, |_| Ok(())).await?;
+        Ok(CreateResult { id, warnings })
     }
 
     /// Makes a container whose name is taken for it, or leaves nothing of it. `fill` writes into its new folders, and may block.
-    pub(super) async fn make_or_unmake(
+    pub(super) async fn make_or_roll_back(
         &self,
         record: Record,
         files: Vec<InjectedFile>,
@@ -93,12 +93,12 @@ impl Containers {
         let (id, name) = (record.id.clone(), record.name.clone());
         match self.make(record, files, fill).await {
             Ok(container) => {
-                self.directory.event(&container, "create", &[]);
+                self.index.event(&container, "create", &[]);
                 Ok(())
             }
             Err(error) => {
-                self.directory.free_name(&name);
-                self.unmake(&id).await;
+                self.index.free_name(&name);
+                self.roll_back(&id).await;
                 Err(error)
             }
         }
@@ -119,7 +119,7 @@ impl Containers {
                 // overlayfs moves files from one to the other, which is possible only within a project.
                 crate::quota::limit(DISK_LIMIT, &record.rootfs.upper, &[&record.rootfs.work], bytes)?;
             }
-            this.make_folders(&mut record, files)?;
+            this.make_dirs(&mut record, files)?;
             fill(&mut record)?;
             Ok(record)
         })
@@ -128,8 +128,8 @@ impl Containers {
         self.hold_images(id.as_str(), &mut record.mounts).await?;
         self.volumes.prepare(id.as_str(), &mut record.mounts, &lower).await?;
         let container = Arc::new(Container::new(record));
-        self.directory.save(&container).await?;
-        self.directory.insert(Arc::clone(&container));
+        self.index.save(&container).await?;
+        self.index.insert(Arc::clone(&container));
         Ok(container)
     }
 
@@ -143,41 +143,45 @@ impl Containers {
         let image = images.resolve(&record.image_id).map_err(gone)?;
         let rootfs = images.prepare_rootfs(record.id.as_str(), &image).map_err(gone)?;
         let rootfs = Rootfs { lower: rootfs.lower, upper: rootfs.upper, work: rootfs.work };
-        self.with_places(rootfs, places::User::Container)
+        self.with_init_layer(rootfs, init_layer::LayerKind::Container)
     }
 
     /// Adds the layer with mount points above the image's layers. Blocks.
-    pub(super) fn with_places(&self, mut rootfs: Rootfs, user: places::User) -> Result<Rootfs> {
-        let places = places::layer(&self.context.config.data_dir.join("places"), &rootfs.lower, user)?;
+    pub(super) fn with_init_layer(&self, mut rootfs: Rootfs, user: init_layer::LayerKind) -> Result<Rootfs> {
+        let places = init_layer::layer(&self.context.config.data_dir.join("places"), &rootfs.lower, user)?;
         rootfs.lower.insert(0, places);
         Ok(rootfs)
     }
 
     /// Creates a container's folder and the files that it gets. Blocks.
-    pub(super) fn make_folders(&self, record: &mut Record, files: Vec<InjectedFile>) -> Result<()> {
-        let folder = self.context.container_folder(&record.id);
-        std::fs::DirBuilder::new().mode(0o700).create(&folder).map_err(io("create folder", &folder))?;
+    pub(super) fn make_dirs(&self, record: &mut Record, files: Vec<InjectedFile>) -> Result<()> {
+        let dir = self.context.container_dir(&record.id);
+        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create folder", &dir))?;
         record.files = self.write_files(&record.id, files)?;
         Ok(())
     }
 
     /// Undoes [`Self::make`]. Named volumes are kept, because the user knows them.
-    async fn unmake(&self, id: &ContainerId) {
+    async fn roll_back(&self, id: &ContainerId) {
         let (this, gone) = (self.clone(), id.clone());
         let removed = blocking("taking back a half-made container", move || {
             let rootfs = this.context.images.remove_rootfs(gone.as_str()).map_err(image_error);
-            let folder = this.context.discard(&this.context.container_folder(&gone));
-            rootfs.and(folder).and(this.remove_files(gone.as_str()))
+            let dir = this.context.discard(&this.context.container_dir(&gone));
+            rootfs.and(dir).and(this.remove_files(gone.as_str()))
         });
         if let Err(error) = removed.await {
             // The next opening of the engine removes the rest.
-            tracing::warn!(container = id.short(), error = error.whole(), "take back a half-made container");
+            tracing::warn!(
+                container = id.short(),
+                error = error.full_message(),
+                "take back a half-made container"
+            );
         }
         self.volumes.release(id.as_str());
         self.volumes.drop_of(id.as_str()).await;
     }
 
-    pub(super) fn image_for(&self, name: &str, platform: Option<&str>) -> Result<ImageFor> {
+    pub(super) fn image_for(&self, name: &str, platform: Option<&str>) -> Result<ResolvedImage> {
         if name.is_empty() {
             return Err(parameter("no image specified"));
         }
@@ -209,7 +213,7 @@ impl Containers {
                  and no specific platform was requested"
             )
         });
-        Ok(ImageFor { id: image.id.to_string(), os: own.os, program, warning })
+        Ok(ResolvedImage { id: image.id.to_string(), os: own.os, program, warning })
     }
 
     /// Names other containers by their ids, and fills in the engine's defaults.
@@ -250,10 +254,10 @@ impl Containers {
         check_runtime(&spec.runtime, config)?;
         self.check_users(spec)?;
         if !spec.resources.device_requests.is_empty() {
-            Devices::read(&config.device_folders).choose(&spec.resources.device_requests, &[])?;
+            Devices::read(&config.device_dirs).choose(&spec.resources.device_requests, &[])?;
         }
         log_driver::complete(&mut spec.log, config);
-        warnings.extend(limits::settle(&mut spec.resources, crate::devices::unified_cgroups()));
+        warnings.extend(limits::drop_unsupported(&mut spec.resources, crate::devices::unified_cgroups()));
         self.check_cgroups(&spec.resources)
     }
 
@@ -268,7 +272,7 @@ impl Containers {
     /// Finds a container that a create request refers to. If it does not exist, the error is a bad parameter:
     /// after "not found" on create, clients would pull the image.
     pub(super) fn named_in_request(&self, reference: &str) -> Result<Arc<Container>> {
-        self.directory.find(reference).map_err(|error| match error {
+        self.index.find(reference).map_err(|error| match error {
             Error::NoSuchContainer(_) => rejected(error),
             other => other,
         })
@@ -288,7 +292,7 @@ impl Containers {
     fn choose_name(&self, asked: Option<&str>, id: &ContainerId) -> Result<String> {
         if let Some(asked) = asked.filter(|name| !name.is_empty()) {
             let name = check_name(asked).map_err(rejected)?;
-            self.directory.take_name(name, id.as_str())?;
+            self.index.take_name(name, id.as_str())?;
             return Ok(name.to_owned());
         }
         for attempt in 0..NAME_ATTEMPTS {
@@ -296,21 +300,21 @@ impl Containers {
             // Without randomness, the names only repeat sooner.
             let _ = getrandom::fill(&mut random);
             let name = names::pick(random, attempt);
-            if self.directory.take_name(&name, id.as_str()).is_ok() {
+            if self.index.take_name(&name, id.as_str()).is_ok() {
                 return Ok(name);
             }
         }
         let name = id.short().to_owned();
-        self.directory.take_name(&name, id.as_str())?;
+        self.index.take_name(&name, id.as_str())?;
         Ok(name)
     }
 }
 
 /// The data that a container takes from its image.
-pub(super) struct ImageFor {
+pub(super) struct ResolvedImage {
     pub id: String,
     os: String,
-    pub program: Program,
+    pub program: ProcessConfig,
     warning: Option<String>,
 }
 
@@ -358,7 +362,7 @@ pub(super) fn check(spec: &Spec) -> Result<()> {
     if spec.resources == Resources::default() {
         return Ok(());
     }
-    limits::check(&spec.resources, &limits::Available::of_this_host())
+    limits::check(&spec.resources, &limits::HostResources::detect())
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
     // This also checks the driver options.
     attachment(network, membership)?;
     let wanted = &membership.wanted;
-    let invalid = |why: &str| parameter(format!("invalid config for network {network}: {why}"));
+    let invalid = |reason: &str| parameter(format!("invalid config for network {network}: {reason}"));
     if matches!(network, "host" | "none") {
         if !wanted.options.is_empty() {
             return Err(invalid("there is no interface that driver options could set"));

@@ -7,16 +7,16 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// How long an exit is remembered.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 /// How many exits are remembered.
-const MOST: usize = 10_000;
+const MAX_EXITS: usize = 10_000;
 
 /// The last exits, the newest last.
 #[derive(Debug, Default)]
-pub(crate) struct Exits(VecDeque<Remembered>);
+pub(crate) struct Exits(VecDeque<ExitRecord>);
 
 #[derive(Debug)]
-struct Remembered {
+struct ExitRecord {
     id: ContainerId,
     name: String,
     exit: Exit,
@@ -26,11 +26,11 @@ struct Remembered {
 impl Exits {
     /// Remembers an exit.
     pub fn remember(&mut self, container: &Container, exit: Exit, now: Instant) {
-        self.0.retain(|old| now.duration_since(old.at) < REMEMBERED);
-        if self.0.len() >= MOST {
+        self.0.retain(|old| now.duration_since(old.at) < RETENTION);
+        if self.0.len() >= MAX_EXITS {
             self.0.pop_front();
         }
-        self.0.push_back(Remembered { id: container.id.clone(), name: container.name(), exit, at: now });
+        self.0.push_back(ExitRecord { id: container.id.clone(), name: container.name(), exit, at: now });
     }
 
     /// Forgets the exit of a container that somebody removed on purpose.
@@ -39,10 +39,10 @@ impl Exits {
     }
 
     /// The last exit of a container by its name, its id, or a prefix of the id.
-    pub fn of(&self, reference: &str, now: Instant) -> Option<Exit> {
+    pub fn get(&self, reference: &str, now: Instant) -> Option<Exit> {
         let reference = reference.strip_prefix('/').unwrap_or(reference);
-        let mut fresh = self.0.iter().rev().filter(|old| now.duration_since(old.at) < REMEMBERED);
-        let fits = |old: &&Remembered| {
+        let mut fresh = self.0.iter().rev().filter(|old| now.duration_since(old.at) < RETENTION);
+        let fits = |old: &&ExitRecord| {
             old.name == reference || (!reference.is_empty() && old.id.as_str().starts_with(reference))
         };
         fresh.find(fits).map(|old| old.exit.clone())

@@ -2,8 +2,8 @@
 //! disk.
 
 use super::Containers;
+use crate::dirs::{is_mount_point, remove_small};
 use crate::error::{Result, io, parameter};
-use crate::folders::{is_mount_point, remove_small};
 use crate::request::InjectedFile;
 use gantry_model::id::ContainerId;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 /// Held while files are written or removed, so that nobody mounts or unmounts the memory beneath them.
-static CHANGING: Mutex<()> = Mutex::new(());
+static FILES_LOCK: Mutex<()> = Mutex::new(());
 /// The file system type of tmpfs in statfs(2).
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 impl Containers {
-    fn files_folder(&self, id: &str) -> PathBuf {
+    fn files_dir(&self, id: &str) -> PathBuf {
         self.context.config.run_dir.join("f").join(&id[..32.min(id.len())])
     }
 
@@ -25,28 +25,27 @@ impl Containers {
     /// of builds may be scripts.
     fn keep_files_in_memory(&self) -> Result<()> {
         use rustix::mount::{MountFlags, mount};
-        let folder = self.context.config.run_dir.join("f");
-        let kind = rustix::fs::statfs(&folder).map_err(|error| io("look at", &folder)(error.into()))?.f_type;
-        let flags =
-            rustix::fs::statvfs(&folder).map_err(|error| io("look at", &folder)(error.into()))?.f_flag;
-        let in_use = || std::fs::read_dir(&folder).is_ok_and(|mut entries| entries.next().is_some());
-        if kind == TMPFS && (!flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) || in_use()) {
+        let dir = self.context.config.run_dir.join("f");
+        let kind = rustix::fs::statfs(&dir).map_err(|error| io("look at", &dir)(error.into()))?.f_type;
+        let flags = rustix::fs::statvfs(&dir).map_err(|error| io("look at", &dir)(error.into()))?.f_flag;
+        let in_use = || std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some());
+        if kind == TMPFS_MAGIC && (!flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) || in_use()) {
             return Ok(());
         }
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
-        mount("gantry-files", &folder, "tmpfs", flags, Some(c"mode=0700,size=256m"))
-            .map_err(|error| io("mount memory on", &folder)(error.into()))
+        mount("gantry-files", &dir, "tmpfs", flags, Some(c"mode=0700,size=256m"))
+            .map_err(|error| io("mount memory on", &dir)(error.into()))
     }
 
     /// Removes a container's files in memory. The tmpfs is unmounted with the last of them.
     pub(crate) fn remove_files(&self, id: &str) -> Result<()> {
         let parent = self.context.config.run_dir.join("f");
-        let folder = self.files_folder(id);
-        if !folder.exists() {
+        let dir = self.files_dir(id);
+        if !dir.exists() {
             return Ok(());
         }
-        let _alone = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
-        remove_small(&folder)?;
+        let _alone = FILES_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        remove_small(&dir)?;
         let empty = std::fs::read_dir(&parent).is_ok_and(|mut entries| entries.next().is_none());
         if empty && is_mount_point(&parent) {
             // It may be in use again by now. Then it stays until the next removal.
@@ -64,18 +63,18 @@ impl Containers {
         if files.is_empty() {
             return Ok(Vec::new());
         }
-        let folder = self.files_folder(id.as_str());
-        let _alone = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        let dir = self.files_dir(id.as_str());
+        let _alone = FILES_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         self.keep_files_in_memory()?;
-        std::fs::DirBuilder::new().mode(0o700).create(&folder).map_err(io("create folder", &folder))?;
+        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create folder", &dir))?;
         let mut written = Vec::new();
         for (number, file) in files.into_iter().enumerate() {
             if !file.path.starts_with('/') {
                 return Err(parameter(format!("invalid file target {:?}: it must be absolute", file.path)));
             }
-            let path = folder.join(number.to_string());
+            let path = dir.join(number.to_string());
             if let Some(place) = file.path.strip_suffix("/.") {
-                write_folder(&path, &file)?;
+                write_dir(&path, &file)?;
                 written.push((place.to_owned(), path));
                 continue;
             }
@@ -93,7 +92,7 @@ impl Containers {
     }
 }
 
-fn write_folder(path: &Path, wanted: &InjectedFile) -> Result<()> {
+fn write_dir(path: &Path, wanted: &InjectedFile) -> Result<()> {
     std::fs::create_dir(path).map_err(io("create folder", path))?;
     std::os::unix::fs::chown(path, Some(wanted.uid), Some(wanted.gid)).map_err(io("set owner of", path))?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(wanted.mode & 0o7777);

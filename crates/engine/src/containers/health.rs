@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How many results are kept.
-const KEPT: usize = 5;
+const MAX_RESULTS: usize = 5;
 /// How many bytes of output are kept for each check.
-const OUTPUT: usize = 4096;
+const MAX_OUTPUT_BYTES: usize = 4096;
 
 /// A health check with its default times filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +63,12 @@ impl Check {
 }
 
 /// The status after one more result.
-fn judge(check_retries: u32, start_period_over: bool, mut health: Health, result: HealthResult) -> Health {
+fn apply_result(
+    check_retries: u32,
+    start_period_over: bool,
+    mut health: Health,
+    result: HealthResult,
+) -> Health {
     if result.exit_code == 0 {
         health.status = HealthStatus::Healthy;
         health.failing_streak = 0;
@@ -74,7 +79,7 @@ fn judge(check_retries: u32, start_period_over: bool, mut health: Health, result
         }
     }
     health.log.push(result);
-    if health.log.len() > KEPT {
+    if health.log.len() > MAX_RESULTS {
         health.log.remove(0);
     }
     health
@@ -119,25 +124,25 @@ impl Containers {
             let result = self.check_once(container, check).await;
             // The result of a check that was frozen together with its container does not count.
             if container.status() == gantry_model::container::ContainerStatus::Running {
-                self.note_health(container, check, result);
+                self.record_health(container, check, result);
             }
         }
     }
 
-    fn note_health(&self, container: &Arc<Container>, check: &Check, result: HealthResult) {
+    fn record_health(&self, container: &Arc<Container>, check: &Check, result: HealthResult) {
         let (old, new) = {
             let mut record = container.record();
             let over = since_start(record.state.started_at) >= check.start_period;
             let health = record.state.health.take().unwrap_or_default();
             let old = health.status;
-            let judged = judge(check.retries, over, health, result);
+            let judged = apply_result(check.retries, over, health, result);
             let new = judged.status;
             record.state.health = Some(judged);
             (old, new)
         };
         if old != new {
-            self.directory.save_soon(container);
-            self.directory.event(container, &format!("health_status: {}", new.as_str()), &[]);
+            self.index.save_soon(container);
+            self.index.event(container, &format!("health_status: {}", new.as_str()), &[]);
             // This wakes everyone who waits for a healthy container.
             container.life.send_modify(|_| {});
         }
@@ -152,7 +157,7 @@ impl Containers {
                 let time = gantry_model::duration::format(check.timeout);
                 (-1, Some(format!("Health check exceeded timeout ({time})")))
             }
-            Err(error) => (-1, Some(error.whole())),
+            Err(error) => (-1, Some(error.full_message())),
         };
         let output = report(problem, &output);
         HealthResult { start, end: Timestamp::now(), exit_code, output }
@@ -177,7 +182,7 @@ impl Containers {
             if let Some(mut attachment) = attachment {
                 while let Some(frame) = attachment.output.next().await {
                     // The rest of the output is read and dropped, so that the command is not blocked.
-                    if output.len() <= OUTPUT {
+                    if output.len() <= MAX_OUTPUT_BYTES {
                         output.extend_from_slice(&frame?.bytes);
                     }
                 }
@@ -194,7 +199,8 @@ impl Containers {
 
 /// The stored output of a check: why it did not end by itself, and what it printed before.
 fn report(problem: Option<String>, output: &[u8]) -> String {
-    let (kept, more) = if output.len() > OUTPUT { (&output[..OUTPUT], "...") } else { (output, "") };
+    let (kept, more) =
+        if output.len() > MAX_OUTPUT_BYTES { (&output[..MAX_OUTPUT_BYTES], "...") } else { (output, "") };
     let printed = format!("{}{more}", String::from_utf8_lossy(kept));
     match problem {
         None => printed,
@@ -221,25 +227,25 @@ mod tests {
     fn failures_in_a_row_make_it_unhealthy_and_one_success_healthy() {
         let mut health = Health::default();
         for expected in [HealthStatus::Starting, HealthStatus::Starting, HealthStatus::Unhealthy] {
-            health = judge(3, true, health, result(1));
+            health = apply_result(3, true, health, result(1));
             assert_eq!(health.status, expected);
         }
-        health = judge(3, true, health, result(0));
+        health = apply_result(3, true, health, result(0));
         assert_eq!((health.status, health.failing_streak), (HealthStatus::Healthy, 0));
         for _ in 0..9 {
-            health = judge(3, true, health, result(0));
+            health = apply_result(3, true, health, result(0));
         }
-        assert_eq!(health.log.len(), KEPT);
+        assert_eq!(health.log.len(), MAX_RESULTS);
     }
 
     #[test]
     fn failures_in_the_start_period_do_not_count() {
         let mut health = Health::default();
         for _ in 0..9 {
-            health = judge(1, false, health, result(1));
+            health = apply_result(1, false, health, result(1));
         }
         assert_eq!((health.status, health.failing_streak), (HealthStatus::Starting, 0));
-        assert_eq!(judge(1, true, health, result(1)).status, HealthStatus::Unhealthy);
+        assert_eq!(apply_result(1, true, health, result(1)).status, HealthStatus::Unhealthy);
     }
 
     #[test]
@@ -262,8 +268,8 @@ mod tests {
         assert_eq!(report(None, b"fine\n"), "fine\n");
         assert_eq!(report(Some("too slow".into()), b""), "too slow");
         assert_eq!(report(Some("too slow".into()), b"asking"), "too slow: asking");
-        let long = report(None, &[b'x'; OUTPUT + 1]);
-        assert!(long.len() == OUTPUT + 3 && long.ends_with("x..."));
+        let long = report(None, &[b'x'; MAX_OUTPUT_BYTES + 1]);
+        assert!(long.len() == MAX_OUTPUT_BYTES + 3 && long.ends_with("x..."));
     }
 
     #[test]

@@ -6,22 +6,22 @@
 
 use gantry_images::create::exposed_ports;
 use gantry_images::oci::{Healthcheck, RunConfig};
-use gantry_model::container::{Empty, HealthCheck, HealthTest, Program, StopTimeout, clean_path};
+use gantry_model::container::{Empty, HealthCheck, HealthTest, ProcessConfig, StopTimeout, clean_path};
 use std::path::Path;
 use std::time::Duration;
 
 /// The shortest possible time of a health check. Anything shorter is a number of seconds in a field for
 /// nanoseconds.
-const LEAST: i64 = 1_000_000;
+const MIN_HEALTH_DURATION: i64 = 1_000_000;
 
 /// Reads an image's configuration.
-pub fn program(image: Option<&RunConfig>) -> Program {
-    let Some(image) = image else { return Program::default() };
+pub fn program(image: Option<&RunConfig>) -> ProcessConfig {
+    let Some(image) = image else { return ProcessConfig::default() };
     let path = |path: &str| clean_path(path).to_string_lossy().into_owned();
     let ports = image.exposed_ports.iter().flatten().filter_map(|(port, _)| exposed_ports(port).ok());
     let variables = image.env.iter().flatten();
     let volumes = image.volumes.iter().flatten().map(|(volume, _)| clean_path(volume));
-    Program {
+    ProcessConfig {
         user: image.user.clone(),
         env: variables
             .filter(|entry| entry.find('=').is_some_and(|at| at > 0) && !entry.contains('\0'))
@@ -38,7 +38,7 @@ pub fn program(image: Option<&RunConfig>) -> Program {
             .collect(),
         labels: image.labels.clone().unwrap_or_default(),
         stop_signal: image.stop_signal.clone().filter(|signal| crate::signal::parse(signal).is_ok()),
-        stop_timeout: image.stop_timeout.map(StopTimeout::of_seconds),
+        stop_timeout: image.stop_timeout.map(StopTimeout::from_seconds),
         health: image.healthcheck.as_ref().and_then(health),
         on_build: None,
     }
@@ -53,7 +53,9 @@ fn health(check: &Healthcheck) -> Option<HealthCheck> {
         Some(_) => return None,
     };
     let time = |nanos: Option<i64>| {
-        nanos.filter(|nanos| *nanos >= LEAST).map(|nanos| Duration::from_nanos(nanos.unsigned_abs()))
+        nanos
+            .filter(|nanos| *nanos >= MIN_HEALTH_DURATION)
+            .map(|nanos| Duration::from_nanos(nanos.unsigned_abs()))
     };
     Some(HealthCheck {
         test,
@@ -66,7 +68,7 @@ fn health(check: &Healthcheck) -> Option<HealthCheck> {
 }
 
 /// Converts a container's program to an image configuration.
-pub fn run_config(program: &Program) -> RunConfig {
+pub fn run_config(program: &ProcessConfig) -> RunConfig {
     fn some<T>(list: T, is_empty: impl FnOnce(&T) -> bool) -> Option<T> {
         (!is_empty(&list)).then_some(list)
     }
@@ -129,7 +131,7 @@ mod tests {
         assert_eq!(ports, ["80/tcp", "8000/tcp", "8001/tcp"]);
         assert_eq!((program.working_dir.as_str(), program.stop_signal.as_deref()), ("/app/x", None));
         assert_eq!(program.health.as_ref().unwrap().interval, None);
-        crate::containers::merge::merge(Program::default(), &program).unwrap();
+        crate::containers::merge::merge(ProcessConfig::default(), &program).unwrap();
     }
 
     #[test]

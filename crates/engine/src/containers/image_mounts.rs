@@ -10,7 +10,7 @@ use crate::context::blocking;
 use crate::error::{Result, io, parameter};
 use crate::record::Record;
 use gantry_images::ErrorKind;
-use gantry_linux::mount::{Depth, Detached};
+use gantry_linux::mount::{Depth, DetachedMount};
 use gantry_linux::root::{Links, Root};
 use gantry_model::container::{ContainerMount, MountSource as Source};
 use gantry_model::digest::ImageId;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Folder for these mounts in the container's folder.
-const FOLDER: &str = "images";
+const DIR: &str = "images";
 
 impl Containers {
     /// Finds the images that the mounts name, and protects their layers for the container. Its root must
@@ -47,14 +47,14 @@ impl Containers {
     }
 
     /// Mounts the files of an image read-only, without attaching the mount.
-    pub(crate) fn mount_image(&self, container: &str, id: &str) -> Result<Detached> {
+    pub(crate) fn mount_image(&self, container: &str, id: &str) -> Result<DetachedMount> {
         let failed = |whole: String| io("mount image", Path::new(id))(std::io::Error::other(whole));
         let image = ImageId::parse(id).map_err(|error| failed(error.to_string()))?;
-        let folders = &self.context.images.held_image(container, &image).map_err(image_error)?;
-        let mount = match folders.as_slice() {
+        let dirs = &self.context.images.held_image(container, &image).map_err(image_error)?;
+        let mount = match dirs.as_slice() {
             // An overlay without an upper layer needs at least two lower ones.
-            [only] => Detached::bind(only, Depth::This),
-            more => Detached::overlay(more, None, false, false),
+            [only] => DetachedMount::bind(only, Depth::This),
+            more => DetachedMount::overlay(more, None, false, false),
         };
         mount.map_err(|error| failed(crate::error::whole(&error)))
     }
@@ -68,7 +68,7 @@ impl Containers {
         id: &str,
         subpath: &str,
     ) -> Result<(PathBuf, Option<OwnedFd>)> {
-        let path = self.context.container_folder(&record.id).join(FOLDER).join(number.to_string());
+        let path = self.context.container_dir(&record.id).join(DIR).join(number.to_string());
         std::fs::create_dir_all(&path).map_err(io("create folder", &path))?;
         // A mount may be left over from a run whose end nobody saw.
         unmount(&path);
@@ -90,15 +90,15 @@ impl Containers {
 
     /// Removes the mounts of a run.
     pub(crate) fn release_images(&self, container: &Container) {
-        let folder = self.context.container_folder(&container.id).join(FOLDER);
-        for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
+        let dir = self.context.container_dir(&container.id).join(DIR);
+        for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
             unmount(&entry.path());
         }
     }
 }
 
 fn unmount(path: &Path) {
-    while crate::folders::is_mount_point(path) {
+    while crate::dirs::is_mount_point(path) {
         if let Err(error) = gantry_linux::mount::unmount(path) {
             tracing::warn!(path = %path.display(), %error, "unmount an image");
             return;

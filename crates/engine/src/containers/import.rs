@@ -9,7 +9,7 @@ use crate::config::EngineConfig;
 use crate::error::{Conflict, Error, Result, io};
 use crate::log_driver;
 use crate::record::Record;
-use crate::request::{Created, ImportRequest};
+use crate::request::{CreateResult, ImportRequest};
 use gantry_model::container::{ContainerMount, ContainerStatus, MountSource};
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
@@ -41,29 +41,29 @@ impl Containers {
 
     /// Makes a container that does not run. Its image, volumes and networks must exist, and the containers that it names. It is
     /// durable when this returns.
-    pub async fn import(&self, request: ImportRequest, log: Log) -> Result<Created> {
+    pub async fn import(&self, request: ImportRequest, log: Log) -> Result<CreateResult> {
         let this = self.clone();
         let whole = gantry_task::spawn(async move { this.import_whole(request, log).await });
         whole.await.map_err(|_| Error::Cancelled("importing a container"))?
     }
 
-    async fn import_whole(&self, mut request: ImportRequest, log: Log) -> Result<Created> {
+    async fn import_whole(&self, mut request: ImportRequest, log: Log) -> Result<CreateResult> {
         Self::check_import(&request, &self.context.config)?;
-        if self.directory.find(request.id.as_str()).is_ok() {
+        if self.index.find(request.id.as_str()).is_ok() {
             return Err(Conflict::ContainerExists(request.id).into());
         }
         let (upper, mut warnings) = (request.upper.take(), Vec::new());
         let record = self.imported(request, &mut warnings)?;
         let (this, id) = (self.clone(), record.id.clone());
-        self.directory.take_name(&record.name, id.as_str())?;
+        self.index.take_name(&record.name, id.as_str())?;
         let fill = move |record: &mut Record| {
             if let Some(upper) = upper {
                 layer::copy(&upper, &record.rootfs.upper)?;
             }
             write_log(&this.context.log_path(&record.id), log)
         };
-        self.make_or_unmake(record, Vec::new(), fill).await?;
-        Ok(Created { id, warnings })
+        self.make_or_roll_back(record, Vec::new(), fill).await?;
+        Ok(CreateResult { id, warnings })
     }
 
     /// The record of such a container. Its specification was merged with its image's long ago.

@@ -6,17 +6,17 @@
 
 use super::Containers;
 use super::network::Network;
-use super::users::Users;
+use super::userns::UserNs;
 use crate::cdi::Devices;
 use crate::container::Container;
 use crate::context::blocking;
 use crate::devices;
+use crate::dirs::remove_small;
 use crate::error::{Error, Result, io};
-use crate::folders::remove_small;
-use crate::monitor::{self, NamedSocket, Spawned};
+use crate::monitor::{self, NamedSocket, SpawnedMonitor};
 use crate::record::{LogChoice, Record};
-use crate::run::{self, Launched};
-use crate::spec::{self, Surroundings};
+use crate::run::{self, LaunchedRun};
+use crate::spec::{self, Environment};
 use futures_util::future::BoxFuture;
 use gantry_model::container::IpcMode;
 use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
@@ -28,22 +28,22 @@ use std::sync::{Arc, PoisonError};
 /// The namespaces that are made before the process.
 struct Namespaces {
     network: Network,
-    users: Option<Users>,
+    users: Option<UserNs>,
 }
 
 /// A start whose files are written.
-struct Prepared {
+struct PreparedLaunch {
     dir: PathBuf,
     monitor: MonitorConfig,
     /// Contains descriptors that paths of mount sources refer to. It must live until the mounts exist.
-    around: Surroundings,
+    around: Environment,
     /// It must live until the process is in it.
-    _users: Option<Users>,
+    _users: Option<UserNs>,
 }
 
 impl Containers {
     /// Starts the process of a container that does not run. The caller must hold the operation lock.
-    pub(super) fn launch<'a>(&'a self, container: &'a Arc<Container>) -> BoxFuture<'a, Result<Launched>> {
+    pub(super) fn launch<'a>(&'a self, container: &'a Arc<Container>) -> BoxFuture<'a, Result<LaunchedRun>> {
         Box::pin(async move {
             // This may wait for a receiver, which must not hold up other starts.
             let queue = self.processes.begin_forwarding(container).await?;
@@ -51,7 +51,11 @@ impl Containers {
         })
     }
 
-    async fn launch_now(&self, container: &Arc<Container>, queue: Option<QueueConfig>) -> Result<Launched> {
+    async fn launch_now(
+        &self,
+        container: &Arc<Container>,
+        queue: Option<QueueConfig>,
+    ) -> Result<LaunchedRun> {
         let launched = match self.begin(container).await {
             Ok((namespaces, spawned)) => self.launch_in(container, namespaces, spawned, queue).await,
             Err(error) => Err(error),
@@ -59,8 +63,12 @@ impl Containers {
         if launched.is_err() {
             self.after_run(container).await;
             // After a failed start, the monitor's exit status must not count as the end of a run.
-            if let Err(error) = remove_small(&self.context.run_folder(container.id.as_str())) {
-                tracing::warn!(container = container.id.short(), error = error.whole(), "remove run folder");
+            if let Err(error) = remove_small(&self.context.run_dir(container.id.as_str())) {
+                tracing::warn!(
+                    container = container.id.short(),
+                    error = error.full_message(),
+                    "remove run folder"
+                );
             }
         }
         launched
@@ -88,14 +96,14 @@ impl Containers {
         let _ = done.await;
     }
 
-    async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, Spawned)> {
-        let berth = container.record().spec.berth.clone();
-        if let Some(berth) = &berth {
+    async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, SpawnedMonitor)> {
+        let shared_sandbox = container.record().spec.shared_sandbox.clone();
+        if let Some(shared_sandbox) = &shared_sandbox {
             // The monitor inherits the sockets, so it comes after their network.
             let spec = container.record().spec.clone();
             self.check_users(&spec)?;
             let network = self.begin_network(container, None).await?;
-            let sockets = self.sockets_of(container, berth, network.netns.clone()).await?;
+            let sockets = self.sockets_of(container, shared_sandbox, network.netns.clone()).await?;
             let spawned = self.begin_monitor(container, sockets).await?;
             return Ok((Namespaces { network, users: None }, spawned));
         }
@@ -115,10 +123,14 @@ impl Containers {
     }
 
     /// Starts the monitor in a fresh folder, while others prepare what it needs.
-    async fn begin_monitor(&self, container: &Arc<Container>, sockets: Vec<NamedSocket>) -> Result<Spawned> {
+    async fn begin_monitor(
+        &self,
+        container: &Arc<Container>,
+        sockets: Vec<NamedSocket>,
+    ) -> Result<SpawnedMonitor> {
         let (this, subject) = (self.clone(), Arc::clone(container));
         let begin = move || {
-            let dir = this.fresh_run_folder(&subject)?;
+            let dir = this.fresh_run_dir(&subject)?;
             monitor::spawn_with(&this.context.monitor_program, subject.id.as_str(), &dir, &sockets)
         };
         blocking("starting a monitor", begin).await
@@ -128,39 +140,39 @@ impl Containers {
         &self,
         container: &Arc<Container>,
         namespaces: Namespaces,
-        mut spawned: Spawned,
+        mut spawned: SpawnedMonitor,
         queue: Option<QueueConfig>,
-    ) -> Result<Launched> {
+    ) -> Result<LaunchedRun> {
         let (this, subject) = (self.clone(), Arc::clone(container));
         let prepared = blocking("preparing a start", move || this.prepare(&subject, namespaces)).await?;
-        let Prepared { dir, monitor, around, _users } = prepared;
+        let PreparedLaunch { dir, monitor, around, _users } = prepared;
         spawned.configure(&MonitorConfig { queue, ..monitor }).await?;
         let pid = match spawned.report().await? {
             Report::Created { pid } => pid,
             Report::Failed(failure) => return Err(start_error(explain_init(failure, &around))),
             other @ Report::Started { .. } => return Err(unexpected(container, &other)),
         };
-        self.order(container, spawned, dir, pid).await.map_err(|error| match error {
+        self.send_start(container, spawned, dir, pid).await.map_err(|error| match error {
             Error::Start(failure) => Error::Start(explain_init(failure, &around)),
             other => other,
         })
     }
 
     /// Writes all files that the monitor reads. Blocks.
-    fn prepare(&self, container: &Container, namespaces: Namespaces) -> Result<Prepared> {
+    fn prepare(&self, container: &Container, namespaces: Namespaces) -> Result<PreparedLaunch> {
         let Namespaces { network, users } = namespaces;
-        let dir = self.context.run_folder(container.id.as_str());
+        let dir = self.context.run_dir(container.id.as_str());
         let record = container.record().clone();
-        let around = self.surroundings(container, &record, &network)?;
+        let around = self.prepare_environment(container, &record, &network)?;
         let mut spec = spec::build(&record, &around)?;
         self.give_devices(&record, &dir, &mut spec)?;
         self.confine(container, &record, &around, &mut spec)?;
         match &users {
             Some(users) => self.shift(&record, &around, users, &mut spec)?,
-            None => spec::users::fit_to_own(&mut spec),
+            None => spec::userns::fit_to_own(&mut spec),
         }
         let config = serde_json::to_vec(&spec).map_err(|source| Error::Document {
-            act: format!("write the OCI configuration of {}", container.id.short()),
+            operation: format!("write the OCI configuration of {}", container.id.short()),
             source,
         })?;
         let path = dir.join("config.json");
@@ -170,7 +182,7 @@ impl Containers {
         if record.spec.auto_remove && record.has_run {
             forget_volatile(&record.rootfs.work)?;
         }
-        Ok(Prepared { dir, monitor, around, _users: users })
+        Ok(PreparedLaunch { dir, monitor, around, _users: users })
     }
 
     /// Claims the devices that vendors describe, and adds them to the configuration.
@@ -179,7 +191,7 @@ impl Containers {
         if requests.is_empty() && reserved.is_empty() {
             return Ok(());
         }
-        let devices = Devices::read(&self.context.config.device_folders);
+        let devices = Devices::read(&self.context.config.device_dirs);
         let names = self.context.claims.add((record.id.as_str(), &record.name), dir, |own, others| {
             own.reserved = devices.reserve(reserved, others)?;
             own.shared = devices.choose(requests, others)?;
@@ -189,13 +201,13 @@ impl Containers {
     }
 
     /// The container exists. This records its process, connects waiting clients, and gives the start order.
-    async fn order(
+    async fn send_start(
         &self,
         container: &Arc<Container>,
-        mut spawned: Spawned,
+        mut spawned: SpawnedMonitor,
         dir: PathBuf,
         pid: i32,
-    ) -> Result<Launched> {
+    ) -> Result<LaunchedRun> {
         let launched = run::watch(dir.clone(), pid).await?;
         let pending = std::mem::take(&mut *container.pending.lock().unwrap_or_else(PoisonError::into_inner));
         for client in pending {
@@ -204,7 +216,7 @@ impl Containers {
         }
         // A short process can exit before the report arrives, so a later time could be after `finished_at`.
         let started_at = Timestamp::now();
-        spawned.order_start().await?;
+        spawned.send_start().await?;
         match spawned.report().await? {
             Report::Started { .. } => {
                 container.record().state.started_at = Some(started_at);
@@ -215,8 +227,8 @@ impl Containers {
         }
     }
 
-    fn fresh_run_folder(&self, container: &Container) -> Result<PathBuf> {
-        let dir = self.context.run_folder(container.id.as_str());
+    fn fresh_run_dir(&self, container: &Container) -> Result<PathBuf> {
+        let dir = self.context.run_dir(container.id.as_str());
         remove_small(&dir)?;
         // External runtimes find the mounted file system in this folder.
         let inner = dir.join("rootfs");
@@ -252,7 +264,13 @@ impl Containers {
             queue: None,
             restore: None,
             lease: record.spec.leased.then(|| self.context.lease_path()),
-            sockets: record.spec.berth.iter().flat_map(|berth| &berth.sockets).map(|_| 1).sum(),
+            sockets: record
+                .spec
+                .shared_sandbox
+                .iter()
+                .flat_map(|shared_sandbox| &shared_sandbox.sockets)
+                .map(|_| 1)
+                .sum(),
         })
     }
 
@@ -302,7 +320,7 @@ fn forget_volatile(work: &Path) -> Result<()> {
 
 /// If the init is mounted but the kernel reports it as missing, its dynamic loader is missing. This adds what
 /// to do about it.
-fn explain_init(mut failure: Failure, around: &Surroundings) -> Failure {
+fn explain_init(mut failure: Failure, around: &Environment) -> Failure {
     if around.init.is_some() && failure.exit_code == 127 {
         failure.message +=
             " (--init needs a statically linked gantry-runtime, or an init named in the configuration)";

@@ -1,7 +1,7 @@
 //! Starting a container, and what happens when its process ends: update of the record, restart policy,
 //! removal.
 
-use super::restart::{self, Ended};
+use super::restart::{self, RunOutcome};
 use super::{Containers, refused};
 use crate::container::Container;
 use crate::container::state::Step;
@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::monitor;
 use crate::record::Record;
 use crate::request::{Exit, RemoveOptions};
-use crate::run::{Launched, Run, lost, read_exit};
+use crate::run::{LaunchedRun, Run, lost, read_exit};
 use crate::signal;
 use crate::view::HealthStatus;
 use gantry_model::container::ContainerStatus;
@@ -23,16 +23,16 @@ use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
 /// Docker's exit code for a container whose end nobody saw, because the machine went down.
-pub(crate) const UNSEEN: i32 = 255;
+pub(crate) const UNKNOWN_EXIT_CODE: i32 = 255;
 
 impl Containers {
     /// Runs work on a container to its end, even if the client disconnects meanwhile.
-    pub(crate) async fn whole<T: Send + 'static>(
+    pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         reference: &str,
         work: impl AsyncWork<T>,
     ) -> Result<T> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let this = self.clone();
         gantry_task::spawn(async move { work.run(this, container).await })
             .await
@@ -41,7 +41,7 @@ impl Containers {
 
     /// Starts a container. Returns [`Error::Already`] if it runs.
     pub async fn start(&self, reference: &str) -> Result<()> {
-        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+        self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
             this.start_locked(&container).await
         })
@@ -61,17 +61,17 @@ impl Containers {
             }
             ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Restarting => {}
         }
-        container.call_off_restart();
+        container.cancel_restart();
         if container.record().has_run {
             // The start replaces the monitor's folder, which may be the only place that knows the last end. The writer logs errors.
-            let _ = self.directory.save(container).await;
+            let _ = self.index.save(container).await;
         }
         {
             let mut record = container.record();
             record.stopped_by_user = false;
             record.restart_count = 0;
         }
-        container.restart.lock().unwrap_or_else(PoisonError::into_inner).last_pause = None;
+        container.restart.lock().unwrap_or_else(PoisonError::into_inner).last_backoff = None;
         match self.launch(container).await {
             Ok(launched) => {
                 self.began(container, launched);
@@ -90,14 +90,14 @@ impl Containers {
         let remove = {
             let mut record = container.record();
             record.state.exit_code = exit_code;
-            record.state.error = error.whole();
+            record.state.error = error.full_message();
             record.state.finished_at = record.has_run.then(Timestamp::now);
             record.spec.auto_remove
         };
         // This step is allowed in every state in which a start is possible.
         let _ = container.step(Step::StartFailed, "start");
         container.drop_pending();
-        let exit = Exit { code: exit_code, error: Some(error.whole()) };
+        let exit = Exit { code: exit_code, error: Some(error.full_message()) };
         container.life.send_modify(|life| {
             life.running = false;
             life.restarting = false;
@@ -108,17 +108,17 @@ impl Containers {
             if let Err(error) = self.remove_locked(container, options).await {
                 tracing::warn!(
                     container = container.id.short(),
-                    error = error.whole(),
+                    error = error.full_message(),
                     "remove after a failed start"
                 );
             }
         } else {
-            self.directory.save_soon(container);
+            self.index.save_soon(container);
         }
     }
 
     /// Records a started process, and watches it.
-    pub(crate) fn began(&self, container: &Arc<Container>, launched: Launched) {
+    pub(crate) fn began(&self, container: &Arc<Container>, launched: LaunchedRun) {
         let is_first = !container.record().has_run;
         {
             let mut record = container.record();
@@ -133,17 +133,17 @@ impl Containers {
         }
         if let Err(error) = container.step(Step::Started, "start") {
             // The operation lock should make this impossible. The process runs, whatever the record says.
-            tracing::error!(container = container.id.short(), error = error.whole(), "record a start");
+            tracing::error!(container = container.id.short(), error = error.full_message(), "record a start");
         }
         self.adopt(container, launched);
         self.protect_memory(container);
         // A later start also ends a stop by the user, or counts as a restart. The monitor's folder says neither.
         if is_first {
-            self.directory.save_later(container);
+            self.index.save_later(container);
         } else {
-            self.directory.save_soon(container);
+            self.index.save_soon(container);
         }
-        self.directory.event(container, "start", &[]);
+        self.index.event(container, "start", &[]);
     }
 
     /// Makes the protection count that a container's class promises.
@@ -156,13 +156,13 @@ impl Containers {
         if let Err(error) =
             crate::devices::cgroup(&path).and_then(|cgroup| cgroup.pass_protection_up().map_err(failed))
         {
-            tracing::warn!(container = container.id.short(), error = error.whole(), "protect memory");
+            tracing::warn!(container = container.id.short(), error = error.full_message(), "protect memory");
         }
     }
 
     /// Makes a running process the container's present run, with its exit watcher and health checks.
-    pub(crate) fn adopt(&self, container: &Arc<Container>, launched: Launched) {
-        let Launched { run, exit } = launched;
+    pub(crate) fn adopt(&self, container: &Arc<Container>, launched: LaunchedRun) {
+        let LaunchedRun { run, exit } = launched;
         container.set_run(Some(run.clone()));
         container.life.send_modify(|life| {
             life.running = true;
@@ -240,7 +240,7 @@ impl Containers {
         for error in [done, forgotten].into_iter().filter_map(Result::err) {
             tracing::warn!(
                 container = container.id.short(),
-                error = error.whole(),
+                error = error.full_message(),
                 "remove what a dead monitor left"
             );
         }
@@ -249,20 +249,20 @@ impl Containers {
     /// Removes a runtime's state of a container, and the mount that external runtimes need.
     fn forget_runtime_state(&self, container: &Container) -> Result<()> {
         let runtime = container.record().spec.runtime.clone();
-        let rootfs = self.context.run_folder(container.id.as_str()).join("rootfs");
+        let rootfs = self.context.run_dir(container.id.as_str()).join("rootfs");
         // Usually nothing is mounted there, and the call fails with EINVAL.
         let _ = gantry_linux::mount::unmount(&rootfs);
-        crate::folders::remove_small(&self.context.runtime_root(&runtime).join(container.id.as_str()))
+        crate::dirs::remove_small(&self.context.runtime_root(&runtime).join(container.id.as_str()))
     }
 
     /// Records the end of a run, and decides what follows. The caller must hold the operation lock.
     pub(crate) async fn ended(&self, container: &Arc<Container>, status: ExitStatus) {
         container.set_run(None);
         container.drop_pending();
-        self.processes.tell_of_dropped_lines(container, status.untold_log_lines);
+        self.processes.report_dropped_lines(container, status.unreported_log_lines);
         self.after_run(container).await;
         let finished = status.finished_at.parse().unwrap_or_else(|_| Timestamp::now());
-        let (pause, ran, auto_remove) = self.note_end(container, &status, finished);
+        let (pause, ran, auto_remove) = self.record_exit(container, &status, finished);
         self.announce_end(container, &status, ran);
         let keep = *container.keep.borrow();
         let exit = Exit { code: status.exit_code, error: status.error.clone() };
@@ -277,7 +277,7 @@ impl Containers {
             if let Err(error) = self.remove_locked(container, options).await {
                 tracing::warn!(
                     container = container.id.short(),
-                    error = error.whole(),
+                    error = error.full_message(),
                     "remove an ended container"
                 );
             }
@@ -285,9 +285,9 @@ impl Containers {
         }
         // The monitor's folder does not say who wanted the end.
         if container.record().stopped_by_user {
-            self.directory.save_soon(container);
+            self.index.save_soon(container);
         } else {
-            self.directory.save_later(container);
+            self.index.save_later(container);
         }
         container.life.send_modify(|life| {
             life.exits += 1;
@@ -302,7 +302,7 @@ impl Containers {
 
     /// Writes the end to the record. Returns the pause before a restart, the length of the run, and whether
     /// the container removes itself.
-    fn note_end(
+    fn record_exit(
         &self,
         container: &Container,
         status: &ExitStatus,
@@ -313,22 +313,22 @@ impl Containers {
             let mut record = container.record();
             let started = record.state.started_at.unwrap_or(finished);
             let ran = Duration::try_from(finished.duration_since(started)).unwrap_or_default();
-            let ended = Ended {
+            let ended = RunOutcome {
                 code: status.exit_code,
                 by_user: record.stopped_by_user,
                 restarts: record.restart_count,
                 ran,
-                last_pause: restart.last_pause,
+                last_pause: restart.last_backoff,
             };
             let pause = restart::decide(record.spec.restart, ended);
             fill_end(&mut record, status, finished);
             (pause, ran, record.spec.auto_remove)
         };
-        restart.last_pause = pause;
+        restart.last_backoff = pause;
         drop(restart);
         let step = if pause.is_some() { Step::ExitedToRestart } else { Step::Exited };
         if let Err(error) = container.step(step, "end") {
-            tracing::error!(container = container.id.short(), error = error.whole(), "record an end");
+            tracing::error!(container = container.id.short(), error = error.full_message(), "record an end");
         }
         // This comes after the step. Otherwise it would look like a running container that has become
         // unhealthy.
@@ -340,10 +340,10 @@ impl Containers {
 
     fn announce_end(&self, container: &Container, status: &ExitStatus, ran: Duration) {
         if status.oom_killed {
-            self.directory.event(container, "oom", &[]);
+            self.index.event(container, "oom", &[]);
         }
         let code = status.exit_code.to_string();
-        self.directory.event(
+        self.index.event(
             container,
             "die",
             &[("exitCode", code), ("execDuration", ran.as_secs().to_string())],
@@ -384,18 +384,18 @@ impl Containers {
             let mut restart = container.restart.lock().unwrap_or_else(PoisonError::into_inner);
             let mut record = container.record();
             record.state.exit_code = code;
-            record.state.error = error.whole();
-            let ended = Ended {
+            record.state.error = error.full_message();
+            let ended = RunOutcome {
                 code,
                 by_user: record.stopped_by_user,
                 restarts: record.restart_count,
                 ran: Duration::ZERO,
-                last_pause: restart.last_pause,
+                last_pause: restart.last_backoff,
             };
-            restart.last_pause = restart::decide(record.spec.restart, ended);
-            restart.last_pause
+            restart.last_backoff = restart::decide(record.spec.restart, ended);
+            restart.last_backoff
         };
-        tracing::info!(container = container.id.short(), error = error.whole(), "restart failed");
+        tracing::info!(container = container.id.short(), error = error.full_message(), "restart failed");
         match pause {
             Some(pause) => self.schedule_restart(container, pause),
             None => self.start_failed(container, &error).await,

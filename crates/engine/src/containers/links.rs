@@ -19,7 +19,7 @@ impl Containers {
         }
         for link in &mut spec.links {
             let child = self
-                .directory
+                .index
                 .find(&link.container)
                 .map_err(|error| invalid(format!("could not get container for {}", link.container), error))?;
             if !child.record().networks.contains_key(BRIDGE) {
@@ -46,9 +46,11 @@ impl Containers {
         accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
     ) -> BTreeMap<String, Vec<String>> {
         let mut names = BTreeMap::<String, Vec<String>>::new();
-        for parent in self.directory.all() {
+        for parent in self.index.all() {
             let record = parent.record();
-            for link in links::of(&record).filter(|_| accepts(&record.name, &record.spec.program.labels)) {
+            for link in
+                links::for_record(&record).filter(|_| accepts(&record.name, &record.spec.program.labels))
+            {
                 names
                     .entry(link.container.clone())
                     .or_default()
@@ -60,16 +62,16 @@ impl Containers {
 
     /// The id of the container to which a link of another one leads.
     pub fn linked_as(&self, parent: &str, alias: &str) -> Option<String> {
-        let parent = self.directory.find(parent).ok()?;
+        let parent = self.index.find(parent).ok()?;
         let record = parent.record();
-        links::of(&record).find(|link| link.alias == alias).map(|link| link.container.clone())
+        links::for_record(&record).find(|link| link.alias == alias).map(|link| link.container.clone())
     }
 
     /// Updates the hosts files of the containers that are linked to one which has started or was renamed.
-    pub(crate) fn tell_linked(&self, container: &Container) {
-        for parent in self.directory.all().iter().filter(|parent| parent.id != container.id) {
+    pub(crate) fn update_linked_hosts(&self, container: &Container) {
+        for parent in self.index.all().iter().filter(|parent| parent.id != container.id) {
             let record = parent.record();
-            let is_linked = links::of(&record).any(|link| link.container == container.id.as_str());
+            let is_linked = links::for_record(&record).any(|link| link.container == container.id.as_str());
             drop(record);
             if !is_linked || parent.run().is_none() {
                 continue;
@@ -80,7 +82,7 @@ impl Containers {
             if let Err(error) = told {
                 tracing::warn!(
                     container = parent.id.short(),
-                    error = error.whole(),
+                    error = error.full_message(),
                     "tell a linked container"
                 );
             }
@@ -93,7 +95,7 @@ impl Containers {
             .trim_start_matches('/')
             .split_once('/')
             .ok_or_else(|| parameter(format!("{reference:?} names no link: the form is CONTAINER/ALIAS")))?;
-        let parent = self.directory.find(parent)?;
+        let parent = self.index.find(parent)?;
         let _operation = parent.operation.lock().await;
         {
             let mut record = parent.record();
@@ -109,7 +111,7 @@ impl Containers {
                 return Err(Error::NoSuchContainer(reference.to_owned()));
             }
         }
-        self.directory.save(&parent).await?;
+        self.index.save(&parent).await?;
         if let Ok(sandbox) = self.sandboxes.find(parent.id.as_str()) {
             self.write_texts(&parent, &sandbox.resolv_conf, &sandbox.hosts)?;
         }

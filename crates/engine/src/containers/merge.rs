@@ -1,18 +1,18 @@
 //! Merges the user's configuration with the image's, by Docker's rules.
 
 use crate::error::{Result, parameter};
-use gantry_model::container::{HealthCheck, Program, clean_path};
+use gantry_model::container::{HealthCheck, ProcessConfig, clean_path};
 
 /// Whether a label ties a container to a task, a run or a function. The daemon acts on these, so no image may bring them along.
 pub fn is_own_label(key: &str) -> bool {
     key.starts_with("com.docker.swarm.")
         || key.starts_with("gantry.task.")
-        || key.starts_with(crate::same::LABEL_SAME)
+        || key.starts_with(crate::label_guard::LABEL_SAME)
         || matches!(key, "gantry.run" | "gantry.function.host")
 }
 
 /// The user's program settings, with the image's values where the user set none.
-pub(crate) fn merge(mut user: Program, image: &Program) -> Result<Program> {
+pub(crate) fn merge(mut user: ProcessConfig, image: &ProcessConfig) -> Result<ProcessConfig> {
     user.env = merge_env(&user.env, &image.env);
     take_if_empty(&mut user.user, &image.user);
     take_if_empty(&mut user.working_dir, &image.working_dir);
@@ -38,7 +38,7 @@ pub(crate) fn merge(mut user: Program, image: &Program) -> Result<Program> {
 }
 
 /// If the user sets an entrypoint, the image's command is dropped. `[""]` drops the image's entrypoint.
-fn merge_command(user: &mut Program, image: &Program) {
+fn merge_command(user: &mut ProcessConfig, image: &ProcessConfig) {
     let no_words = |words: &Option<Vec<String>>| words.as_ref().is_none_or(Vec::is_empty);
     if no_words(&user.entrypoint) {
         if no_words(&user.cmd) {
@@ -53,7 +53,7 @@ fn merge_command(user: &mut Program, image: &Program) {
     }
 }
 
-fn check(config: &Program) -> Result<()> {
+fn check(config: &ProcessConfig) -> Result<()> {
     let count = |words: &Option<Vec<String>>| words.as_ref().map_or(0, Vec::len);
     if count(&config.entrypoint) == 0 && count(&config.cmd) == 0 {
         return Err(parameter("no command specified"));
@@ -121,20 +121,24 @@ mod tests {
         Some(list.iter().map(|w| (*w).to_owned()).collect())
     }
 
-    fn line(user: Program, image: &Program) -> Vec<String> {
+    fn line(user: ProcessConfig, image: &ProcessConfig) -> Vec<String> {
         merge(user, image).unwrap().command_line()
     }
 
     #[test]
     fn commands_follow_dockers_rules() {
-        let image = Program { entrypoint: words(&["/entry"]), cmd: words(&["serve"]), ..Program::default() };
-        let user = |entrypoint, cmd| Program { entrypoint, cmd, ..Program::default() };
+        let image = ProcessConfig {
+            entrypoint: words(&["/entry"]),
+            cmd: words(&["serve"]),
+            ..ProcessConfig::default()
+        };
+        let user = |entrypoint, cmd| ProcessConfig { entrypoint, cmd, ..ProcessConfig::default() };
         assert_eq!(line(user(None, None), &image), ["/entry", "serve"]);
         assert_eq!(line(user(None, words(&["x"])), &image), ["/entry", "x"]);
         assert_eq!(line(user(words(&["sh"]), None), &image), ["sh"]);
         assert_eq!(line(user(words(&["sh"]), words(&["-c"])), &image), ["sh", "-c"]);
         assert_eq!(line(user(words(&[""]), words(&["ls"])), &image), ["ls"]);
-        let nothing = merge(Program::default(), &Program::default()).unwrap_err();
+        let nothing = merge(ProcessConfig::default(), &ProcessConfig::default()).unwrap_err();
         assert_eq!(nothing.to_string(), "no command specified");
     }
 
@@ -159,10 +163,10 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused() {
-        let with = |change: fn(&mut Program)| {
-            let mut config = Program { cmd: words(&["x"]), ..Program::default() };
+        let with = |change: fn(&mut ProcessConfig)| {
+            let mut config = ProcessConfig { cmd: words(&["x"]), ..ProcessConfig::default() };
             change(&mut config);
-            merge(config, &Program::default())
+            merge(config, &ProcessConfig::default())
         };
         assert!(with(|_| ()).is_ok());
         assert!(with(|c| c.working_dir = "rel".into()).is_err());

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bind_that_shows_the_engines_folder_follows_the_host() {
+    fn a_bind_that_shows_the_engines_directory_follows_the_host() {
         let data = Path::new("/var/lib/gantry");
         let settled = |source: &str, propagation| {
             let mut mounts = [bind(source, "/h", propagation)];

@@ -7,7 +7,7 @@ use crate::container::Container;
 use crate::error::{Conflict, Error, Forbidden, Result, io, parameter};
 use crate::events::Event;
 use crate::record::Record;
-use crate::sandboxes::Given;
+use crate::sandboxes::ClusterAttachment;
 use gantry_model::container::{HostAddress, NetworkMode};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
 use gantry_network::{DnsSettings, Sandbox, SandboxSpec};
@@ -37,7 +37,7 @@ impl Containers {
                 return Ok(Network { netns: None, texts: Some(texts) });
             }
             NetworkMode::Container(other) => {
-                let other = self.directory.find(other)?;
+                let other = self.index.find(other)?;
                 let Some(run) = other.run() else {
                     return Err(Conflict::JoinStopped {
                         what: "network".to_owned(),
@@ -55,10 +55,10 @@ impl Containers {
             }
             NetworkMode::None | NetworkMode::Named(_) => {}
         }
-        self.directory.check_links(&record)?;
+        self.index.check_links(&record)?;
         let spec = SandboxSpec { owner, ..self.sandbox_spec(container, &record).await? };
-        let sandbox = match &record.spec.berth {
-            Some(berth) => self.enter_berth(container, berth, spec).await?,
+        let sandbox = match &record.spec.shared_sandbox {
+            Some(shared_sandbox) => self.enter_shared_sandbox(container, shared_sandbox, spec).await?,
             None => self.sandboxes.begin(spec).await?,
         };
         {
@@ -66,7 +66,7 @@ impl Containers {
             record.sandbox_key.clone_from(&sandbox.netns);
             keep_sandbox(&mut record, &sandbox);
         }
-        self.tell_linked(container);
+        self.update_linked_hosts(container);
         for endpoint in &sandbox.endpoints {
             self.network_event("connect", endpoint, container);
         }
@@ -76,7 +76,7 @@ impl Containers {
     async fn sandbox_spec(&self, container: &Container, record: &Record) -> Result<SandboxSpec> {
         let mut networks = Vec::new();
         for (name, membership) in in_order(record) {
-            let membership = self.attach_foreign(container, record, name, membership.clone()).await?;
+            let membership = self.attach_cluster_network(container, record, name, membership.clone()).await?;
             if let Some(kept) = container.record().networks.get_mut(name) {
                 kept.network_id.clone_from(&membership.network_id);
             }
@@ -100,7 +100,7 @@ impl Containers {
     }
 
     /// Requests an attachment to a network of the cluster, which this node itself does not know.
-    async fn attach_foreign(
+    async fn attach_cluster_network(
         &self,
         container: &Container,
         record: &Record,
@@ -115,9 +115,10 @@ impl Containers {
         }
         let unknown = || Error::NoSuchNetwork(name.to_owned());
         let Some(source) = self.sandboxes.source() else { return Err(unknown()) };
-        let names = foreign_names(record, &membership.wanted);
+        let names = cluster_dns_names(record, &membership.wanted);
         let given = source.attach(reference, &container.id, names, &membership.wanted).await;
-        let Given { network_id, addresses } = given.map_err(Error::Attachment)?.ok_or_else(unknown)?;
+        let ClusterAttachment { network_id, addresses } =
+            given.map_err(Error::Attachment)?.ok_or_else(unknown)?;
         membership.network_id = network_id;
         if !addresses.is_empty() {
             membership.wanted.addresses = addresses;
@@ -162,14 +163,18 @@ impl Containers {
                 record.networks.values_mut().filter_map(|membership| membership.endpoint.take()).collect();
             (record.spec.network.clone(), had)
         };
-        self.leave_berth(container).await;
+        self.leave_shared_sandbox(container).await;
         match mode {
             NetworkMode::Host | NetworkMode::Container(_) => return,
             NetworkMode::Sandbox(id) => return self.sandboxes.leave(&id, container.id.as_str()),
             NetworkMode::None | NetworkMode::Named(_) => {}
         }
         if let Err(error) = self.sandboxes.end(container.id.as_str()).await {
-            tracing::warn!(container = container.id.short(), error = error.whole(), "remove network sandbox");
+            tracing::warn!(
+                container = container.id.short(),
+                error = error.full_message(),
+                "remove network sandbox"
+            );
         }
         for endpoint in &had {
             self.network_event("disconnect", endpoint, container);
@@ -187,15 +192,19 @@ impl Containers {
                     keep_endpoint(&mut record.networks, endpoint);
                 }
                 drop(record);
-                self.tell_linked(container);
+                self.update_linked_hosts(container);
             }
             Err(error) => {
-                tracing::warn!(container = container.id.short(), error = error.whole(), "rename in networks");
+                tracing::warn!(
+                    container = container.id.short(),
+                    error = error.full_message(),
+                    "rename in networks"
+                );
             }
         }
         let Some(source) = self.sandboxes.source() else { return };
-        for membership in record.networks.values().filter(|one| self.is_foreign(&record, one)) {
-            let names = foreign_names(&record, &membership.wanted);
+        for membership in record.networks.values().filter(|one| self.is_cluster_network(&record, one)) {
+            let names = cluster_dns_names(&record, &membership.wanted);
             if let Err(error) = source.rename(&membership.network_id, &record.id, names).await {
                 let error = gantry_model::error::chain(&*error);
                 tracing::warn!(container = record.id.short(), error, "rename in a network of the cluster");
@@ -204,7 +213,7 @@ impl Containers {
     }
 
     /// Whether the container's attachment to a network comes from the cluster.
-    fn is_foreign(&self, record: &Record, membership: &Membership) -> bool {
+    fn is_cluster_network(&self, record: &Record, membership: &Membership) -> bool {
         !record.spec.program.labels.contains_key(TASK_LABEL)
             && !membership.network_id.is_empty()
             && self.sandboxes.network(&membership.network_id).is_none()
@@ -213,7 +222,7 @@ impl Containers {
     /// Repairs a running container's networks after an engine died during a connect, disconnect or rename. An
     /// unacknowledged connect is undone, and an unfinished disconnect is completed.
     pub(crate) async fn repair_networks(&self, container: &Container) {
-        self.find_berth(container);
+        self.recover_shared_sandbox(container);
         if let NetworkMode::Sandbox(id) = &container.record().spec.network {
             // If the sandbox no longer exists, there is nothing to leave.
             let _ = self.sandboxes.join(id, container.id.as_str());
@@ -224,7 +233,7 @@ impl Containers {
             Ok(Some(sandbox)) => sandbox,
             Ok(None) => return,
             Err(error) => {
-                let error = error.whole();
+                let error = error.full_message();
                 return tracing::warn!(container = container.id.short(), error, "look at networks again");
             }
         };
@@ -247,16 +256,16 @@ impl Containers {
         let left = self.sandboxes.disconnect(id, unknown).await;
         let told = left.and_then(|sandbox| self.write_texts(container, &sandbox.resolv_conf, &sandbox.hosts));
         if let Err(error) = told {
-            let error = error.whole();
+            let error = error.full_message();
             tracing::warn!(container = container.id.short(), error, "leave a network that was half joined");
         }
     }
 
     /// Returns a container's attachments to networks of the cluster, when it is removed.
-    pub(crate) async fn detach_foreign(&self, container: &Container) {
+    pub(crate) async fn detach_cluster_networks(&self, container: &Container) {
         let Some(source) = self.sandboxes.source() else { return };
         let record = container.record().clone();
-        for membership in record.networks.values().filter(|one| self.is_foreign(&record, one)) {
+        for membership in record.networks.values().filter(|one| self.is_cluster_network(&record, one)) {
             source.detach(&membership.network_id, &container.id).await;
         }
     }
@@ -276,7 +285,7 @@ impl Containers {
 
     /// Connects a container to a network: now if it runs, otherwise at its next start.
     pub async fn connect(&self, network: &str, reference: &str, wanted: EndpointSpec) -> Result<()> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let _operation = container.operation.lock().await;
         let record = container.record().clone();
         let apart = record.spec.network == NetworkMode::Host || is_shared(&record.spec.network);
@@ -304,7 +313,7 @@ impl Containers {
             };
             return Err(crate::sandboxes::error(twice));
         }
-        let given = self.attach_foreign(&container, &record, &name, membership.clone()).await?;
+        let given = self.attach_cluster_network(&container, &record, &name, membership.clone()).await?;
         let membership = Membership { network_id: given.network_id.clone(), ..membership };
         if container.run().is_some() {
             let mut place = attachment(&name, &given)?;
@@ -320,13 +329,13 @@ impl Containers {
         } else {
             container.record().networks.insert(name, Box::new(membership));
         }
-        self.directory.save(&container).await
+        self.index.save(&container).await
     }
 
     /// Disconnects a container from a network. With `force`, it is not an error if the container does not
     /// exist.
     pub async fn disconnect(&self, network: &str, reference: &str, force: bool) -> Result<()> {
-        let container = match self.directory.find(reference) {
+        let container = match self.index.find(reference) {
             Err(_) if force => return Ok(()),
             other => other?,
         };
@@ -374,17 +383,17 @@ impl Containers {
             source.detach(&membership.network_id, &container.id).await;
         }
         container.record().networks.remove(&name);
-        self.directory.save(&container).await
+        self.index.save(&container).await
     }
 
     /// Writes the two files in place. They are bind mounts, so the container would not see a file that
     /// replaces them.
     pub(crate) fn write_texts(&self, container: &Container, resolv_conf: &str, hosts: &str) -> Result<()> {
-        let folder = self.context.container_folder(&container.id);
+        let dir = self.context.container_dir(&container.id);
         let record = container.record().clone();
-        let hosts = format!("{hosts}{}", self.directory.link_hosts(&record));
+        let hosts = format!("{hosts}{}", self.index.link_hosts(&record));
         for (name, text) in [("resolv.conf", resolv_conf), ("hosts", hosts.as_str())] {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::write(&path, text).map_err(io("write", &path))?;
         }
         Ok(())
@@ -393,8 +402,8 @@ impl Containers {
 
 /// Refuses to change networks that the next container expects as they are.
 fn check_is_alone(record: &Record) -> Result<()> {
-    match record.spec.berth {
-        Some(_) => Err(Forbidden::SharedBerth(record.name.clone()).into()),
+    match record.spec.shared_sandbox {
+        Some(_) => Err(Forbidden::SharedSandbox(record.name.clone()).into()),
         None => Ok(()),
     }
 }
@@ -411,7 +420,7 @@ fn keep_sandbox(record: &mut Record, sandbox: &Sandbox) {
 }
 
 /// The DNS names of a container outside services in a network of the cluster.
-fn foreign_names(record: &Record, wanted: &EndpointSpec) -> Vec<String> {
+fn cluster_dns_names(record: &Record, wanted: &EndpointSpec) -> Vec<String> {
     let mut names = vec![record.name.clone(), record.id.short().to_owned(), record.hostname()];
     names.extend(wanted.aliases.iter().cloned());
     names

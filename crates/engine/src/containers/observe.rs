@@ -5,7 +5,7 @@ use super::{Containers, image_error, merge, ps};
 use crate::context::blocking;
 use crate::devices;
 use crate::error::{Conflict, Error, Result, rejected};
-use crate::request::{Change, ChangeKind, CommitRequest, Flow, ProcessList};
+use crate::request::{Change, ChangeKind, CommitRequest, ProcessList, ResultStream};
 use crate::stats::{self, BlkioEntry, CpuStats, MemoryStats, Stats};
 use gantry_images::create::{LayerSource, NewImage, NewLayer, apply_changes};
 use gantry_model::container::ContainerStatus;
@@ -17,7 +17,7 @@ use std::time::Duration;
 impl Containers {
     /// The processes of a running container, in the columns of `ps` (`-ef`, `aux`, `-o LIST`).
     pub async fn top(&self, reference: &str, arguments: &str) -> Result<ProcessList> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         if container.status() == ContainerStatus::Restarting {
             return Err(Conflict::Restarting(container.id.clone()).into());
         }
@@ -31,27 +31,27 @@ impl Containers {
             Ok(ps::table(&columns, &devices::cgroup(&path)?.processes()))
         })
         .await?;
-        self.directory.event(&container, "top", &[]);
+        self.index.event(&container, "top", &[]);
         Ok(processes)
     }
 
     /// The path of a container's cgroup; `None` if this engine has no cgroups.
     pub fn cgroup(&self, reference: &str) -> Result<Option<String>> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         Ok(self.context.config.has_cgroups.then(|| self.cgroup_of(&container)))
     }
 
     /// The present resource usage of a container. All values are zero if it does not run.
     pub async fn stats(&self, reference: &str) -> Result<Stats> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let Some(run) = container.run() else { return Ok(Stats::default()) };
         let path = self.cgroup_of(&container);
         blocking("reading statistics", move || read_stats(&path, run.pid)).await
     }
 
     /// Statistics each second until the container is removed.
-    pub fn stats_stream(&self, reference: &str) -> Result<Flow<Stats>> {
-        let container = self.directory.find(reference)?;
+    pub fn stats_stream(&self, reference: &str) -> Result<ResultStream<Stats>> {
+        let container = self.index.find(reference)?;
         let (this, closing) = (self.clone(), self.context.closing.clone());
         let life = container.life.subscribe();
         let mut timer = tokio::time::interval(Duration::from_secs(1));
@@ -71,7 +71,7 @@ impl Containers {
 
     /// The differences between a container and its image.
     pub async fn changes(&self, reference: &str) -> Result<Vec<Change>> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let (images, id) = (Arc::clone(&self.context.images), container.id.to_string());
         let changes =
             blocking("comparing with the image", move || images.changes(&id).map_err(image_error)).await?;
@@ -88,7 +88,7 @@ impl Containers {
 
     /// Creates an image from a container. Returns its id.
     pub async fn commit(&self, reference: &str, request: CommitRequest) -> Result<String> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let image = {
             let record = container.record();
             // Settings that the request leaves out come from the container.
@@ -140,12 +140,12 @@ impl Containers {
         if let Err(error) = thawed {
             tracing::error!(
                 container = container.id.short(),
-                error = error.whole(),
+                error = error.full_message(),
                 "thaw a committed container"
             );
         }
         let name = request.reference.unwrap_or_default();
-        self.directory.event(
+        self.index.event(
             &container,
             "commit",
             &[("comment", request.comment), ("imageID", id.clone()), ("imageRef", name)],

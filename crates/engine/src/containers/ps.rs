@@ -42,7 +42,7 @@ struct Process {
     resident_pages: u64,
 }
 
-const KNOWN: &[(&[&str], Column)] = &[
+const COLUMNS: &[(&[&str], Column)] = &[
     (&["pid"], Column { title: "PID", value: |p, _| p.pid.to_string() }),
     (&["ppid"], Column { title: "PPID", value: |p, _| p.ppid.to_string() }),
     (&["uid"], Column { title: "UID", value: |p, _| p.uid.to_string() }),
@@ -68,7 +68,7 @@ const KNOWN: &[(&[&str], Column)] = &[
 ];
 
 fn known(name: &str) -> Option<Column> {
-    KNOWN.iter().find(|(names, _)| names.contains(&name)).map(|(_, column)| *column)
+    COLUMNS.iter().find(|(names, _)| names.contains(&name)).map(|(_, column)| *column)
 }
 
 fn named(names: &[(&str, &'static str)]) -> Vec<Column> {

@@ -5,12 +5,12 @@ use super::{Containers, image_error};
 use crate::container::Container;
 use crate::container::state::Step;
 use crate::context::blocking;
+use crate::dirs::tree_size;
 use crate::error::{Error, ErrorKind, Result};
 use crate::events::Event;
 use crate::filter;
-use crate::folders::tree_size;
 use crate::record::Table;
-use crate::request::{Filters, Pruned, RemoveOptions, Size};
+use crate::request::{Filters, PruneResult, RemoveOptions, Size};
 use crate::run::Run;
 use crate::signal;
 use crate::view::ContainerView;
@@ -29,7 +29,7 @@ impl Containers {
         if options.link {
             return self.remove_link(reference).await;
         }
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let this = self.clone();
         gantry_task::spawn(async move {
             let removed = this.remove_container(&container, options).await;
@@ -68,7 +68,7 @@ impl Containers {
         if container.status() == ContainerStatus::Paused {
             self.thaw(container).await?;
         }
-        self.directory.event(container, "kill", &[("signal", signal::KILL.to_string())]);
+        self.index.event(container, "kill", &[("signal", signal::KILL.to_string())]);
         let gone = async {
             while container.run().is_some_and(|now| now.is(run)) {
                 if life.changed().await.is_err() {
@@ -77,7 +77,7 @@ impl Containers {
             }
         };
         tokio::time::timeout(Duration::from_secs(10), gone).await.map_err(|_| Error::Refused {
-            act: "remove",
+            operation: "remove",
             container: container.id.short().to_owned(),
             reason: "it did not end within 10 s after SIGKILL".to_owned(),
         })
@@ -85,7 +85,7 @@ impl Containers {
 
     /// Removes a container for a collector, unless anything has happened to it since it was seen. Returns whether it did.
     pub async fn collect(&self, seen: &ContainerView) -> Result<bool> {
-        let Ok(container) = self.directory.find(seen.id.as_str()) else { return Ok(false) };
+        let Ok(container) = self.index.find(seen.id.as_str()) else { return Ok(false) };
         let _operation = container.operation.lock().await;
         let now = self.view(&container);
         let is_awaited = !container.pending.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
@@ -120,7 +120,7 @@ impl Containers {
             if container.status() == ContainerStatus::Restarting && !options.force {
                 return Err(Error::StillRunning { name: container.name(), status: "restarting" });
             }
-            container.call_off_restart();
+            container.cancel_restart();
             container.step(Step::Remove, "remove")?;
             let anonymous = anonymous_volumes(container);
             if !options.volumes {
@@ -132,20 +132,20 @@ impl Containers {
             }
             // The container no longer exists from here on. The next opening of the engine removes any files that
             // are left.
-            self.directory.forget(container);
-            self.volumes.note_release(container.id.as_str(), used);
+            self.index.forget(container);
+            self.volumes.record_release(container.id.as_str(), used);
             self.volumes.release(container.id.as_str());
             {
                 let record = container.record();
-                self.departed().remember(&record.name, &record.addresses);
+                self.former_addresses().remember(&record.name, &record.addresses);
             }
-            self.detach_foreign(container).await;
-            self.leave_berth(container).await;
+            self.detach_cluster_networks(container).await;
+            self.leave_shared_sandbox(container).await;
             self.processes.forget_all(container);
             if let Err(error) = self.remove_parts(container, used).await {
                 tracing::warn!(
                     container = container.id.short(),
-                    error = error.whole(),
+                    error = error.full_message(),
                     "remove files of a container"
                 );
             }
@@ -153,7 +153,7 @@ impl Containers {
                 self.remove_anonymous_volumes(anonymous).await;
             }
             container.drop_pending();
-            self.directory.event(container, "destroy", &[]);
+            self.index.event(container, "destroy", &[]);
             container.life.send_modify(|life| {
                 life.removed = true;
                 life.running = false;
@@ -166,10 +166,10 @@ impl Containers {
     async fn remove_parts(&self, container: &Container, used: Timestamp) -> Result<()> {
         let (this, id) = (self.clone(), container.id.clone());
         blocking("removing a container's files", move || {
-            this.context.images.note_container_use(id.as_str(), used);
+            this.context.images.record_container_use(id.as_str(), used);
             let rootfs = this.context.images.remove_rootfs(id.as_str()).map_err(image_error);
-            let durable = this.context.discard(&this.context.container_folder(&id));
-            let run = this.context.discard_run(&this.context.run_folder(id.as_str()));
+            let durable = this.context.discard(&this.context.container_dir(&id));
+            let run = this.context.discard_run(&this.context.run_dir(id.as_str()));
             rootfs.and(durable).and(run).and(this.remove_files(id.as_str()))
         })
         .await
@@ -181,13 +181,15 @@ impl Containers {
                 Ok(()) | Err(Error::NoSuchVolume(_)) => {}
                 // Another container uses it through volumes-from.
                 Err(Error::VolumeInUse { .. }) => self.volumes.disown(&name, Timestamp::now()),
-                Err(error) => tracing::warn!(volume = name, error = error.whole(), "remove anonymous volume"),
+                Err(error) => {
+                    tracing::warn!(volume = name, error = error.full_message(), "remove anonymous volume")
+                }
             }
         }
     }
 
     /// Removes containers that do not run. Filters: until, label, label!.
-    pub async fn prune(&self, filters: &Filters) -> Result<Pruned> {
+    pub async fn prune(&self, filters: &Filters) -> Result<PruneResult> {
         self.prune_among(filters, |_, _| true).await
     }
 
@@ -196,11 +198,11 @@ impl Containers {
         &self,
         filters: &Filters,
         accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
-    ) -> Result<Pruned> {
+    ) -> Result<PruneResult> {
         filter::only(filters, &["until", "label", "label!"])?;
         let until = filter::until(filters, Timestamp::now())?;
-        let mut pruned = Pruned::default();
-        for container in self.directory.all() {
+        let mut pruned = PruneResult::default();
+        for container in self.index.all() {
             let chosen = {
                 let record = container.record();
                 matches!(
@@ -231,7 +233,7 @@ impl Containers {
 
     /// The size of a container's files in bytes.
     pub async fn size(&self, reference: &str) -> Result<Size> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let images = Arc::clone(&self.context.images);
         let id = container.id.to_string();
         let size =
@@ -243,8 +245,8 @@ impl Containers {
     /// Bytes that a container takes on the disk: what it has written, and its log.
     pub async fn footprint(&self, id: &ContainerId) -> Result<u64> {
         let written = u64::try_from(self.size(id.as_str()).await?.rw).unwrap_or(0);
-        let folder = self.context.container_folder(id);
-        blocking("container size", move || Ok(written + tree_size(&folder))).await
+        let dir = self.context.container_dir(id);
+        blocking("container size", move || Ok(written + tree_size(&dir))).await
     }
 
     /// All containers, with the sizes of their files.

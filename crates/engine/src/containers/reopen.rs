@@ -11,18 +11,18 @@
 //! | removing | | the removal is finished |
 //! | none | anything | the rest of a removal or creation: removed |
 
-use super::lifecycle::{UNSEEN, fill_end};
-use super::{Containers, image_error, places, restart};
+use super::lifecycle::{UNKNOWN_EXIT_CODE, fill_end};
+use super::{Containers, image_error, init_layer, restart};
 use crate::container::Container;
 use crate::container::state::Step;
 use crate::context::blocking;
 use crate::devices;
+use crate::dirs::{names, remove_small};
 use crate::error::Result;
-use crate::folders::{names, remove_small};
 use crate::monitor;
 use crate::record::Record;
 use crate::request::RemoveOptions;
-use crate::run::{self, Launched, lost, read_exit};
+use crate::run::{self, LaunchedRun, lost, read_exit};
 use gantry_model::container::ContainerStatus;
 use gantry_model::container::MountSource as Source;
 use gantry_runtime::monitor::ExitStatus;
@@ -40,24 +40,24 @@ impl Containers {
         self.sweep(&known).await?;
         self.processes.forwarders.resume(|id| known.contains(id));
         // A container may run although its record can't be read.
-        known.iter().for_each(|id| self.context.claims.resume(id, &self.context.run_folder(id)));
+        known.iter().for_each(|id| self.context.claims.resume(id, &self.context.run_dir(id)));
         for record in records {
             self.volumes.hold(record.id.as_str(), &record.mounts);
-            self.directory.insert(Arc::new(Container::new(record)));
+            self.index.insert(Arc::new(Container::new(record)));
         }
         let mut to_start = Vec::new();
-        for container in self.directory.all() {
+        for container in self.index.all() {
             let was = container.status();
             self.settle(&container, was).await;
             if self.wants_start(&container, was) {
                 to_start.push(container);
             }
         }
-        let runs = |id: &str| self.directory.find(id).is_ok_and(|container| container.run().is_some());
-        self.volumes.release_orphans(|id| self.directory.find(id).is_ok(), runs).await;
+        let runs = |id: &str| self.index.find(id).is_ok_and(|container| container.run().is_some());
+        self.volumes.release_orphans(|id| self.index.find(id).is_ok(), runs).await;
         self.processes.find_again().await;
         let alive: BTreeSet<String> = self
-            .directory
+            .index
             .all()
             .iter()
             .filter(|c| c.run().is_some())
@@ -80,24 +80,28 @@ impl Containers {
             // There is no step from "removing" to itself, so the container first becomes an ended one.
             container.record().state.status = ContainerStatus::Exited;
             if let Err(error) = self.remove_locked(container, options).await {
-                tracing::warn!(container = container.id.short(), error = error.whole(), "finish a removal");
+                tracing::warn!(
+                    container = container.id.short(),
+                    error = error.full_message(),
+                    "finish a removal"
+                );
             }
             return;
         }
-        let dir = self.context.run_folder(container.id.as_str());
+        let dir = self.context.run_dir(container.id.as_str());
         let ran = matches!(was, ContainerStatus::Running | ContainerStatus::Paused);
         if let Some(launched) = run::find(&dir).await {
             self.found_running(container, launched, was);
             self.repair_networks(container).await;
             self.resume_in_time(container);
-            self.directory.save_soon(container);
+            self.index.save_soon(container);
             return;
         }
         self.context.claims.release(container.id.as_str());
         self.processes.forwarders.end(container.id.as_str());
         match read_exit(&dir) {
-            Some(status) if ran || is_news(&container.record(), &status) => {
-                self.note_started(container, &status);
+            Some(status) if ran || is_unrecorded_exit(&container.record(), &status) => {
+                self.record_started(container, &status);
                 self.ended(container, status).await;
             }
             None if ran && dir.exists() => {
@@ -120,7 +124,7 @@ impl Containers {
         }
     }
 
-    fn found_running(&self, container: &Arc<Container>, launched: Launched, was: ContainerStatus) {
+    fn found_running(&self, container: &Arc<Container>, launched: LaunchedRun, was: ContainerStatus) {
         let path = self.cgroup_of(container);
         let frozen = devices::cgroup(&path).is_ok_and(|cgroup| cgroup.is_frozen());
         // criu thaws it for a moment while it writes its memory.
@@ -141,14 +145,14 @@ impl Containers {
             if let Source::Volume { name, .. } = &mount.source
                 && let Err(error) = self.volumes.mount_again(name, record.id.as_str())
             {
-                tracing::warn!(volume = name, error = error.whole(), "hold a volume again");
+                tracing::warn!(volume = name, error = error.full_message(), "hold a volume again");
             }
         }
         self.adopt(container, launched);
     }
 
     /// Records a run that the record does not know yet.
-    fn note_started(&self, container: &Container, status: &ExitStatus) {
+    fn record_started(&self, container: &Container, status: &ExitStatus) {
         let mut record = container.record();
         if !matches!(record.state.status, ContainerStatus::Running | ContainerStatus::Paused) {
             record.state.status = ContainerStatus::Running;
@@ -159,7 +163,7 @@ impl Containers {
 
     /// Records the end of a run that was interrupted because the machine went down.
     async fn unseen_end(&self, container: &Arc<Container>) {
-        let status = ExitStatus { exit_code: UNSEEN, signal: None, error: None, ..lost("") };
+        let status = ExitStatus { exit_code: UNKNOWN_EXIT_CODE, signal: None, error: None, ..lost("") };
         fill_end(&mut container.record(), &status, Timestamp::now());
         let remove = {
             let mut record = container.record();
@@ -171,19 +175,19 @@ impl Containers {
             record.networks.values_mut().for_each(|membership| membership.endpoint = None);
             record.spec.auto_remove
         };
-        container.life.send_modify(|life| life.exit.code = UNSEEN);
+        container.life.send_modify(|life| life.exit.code = UNKNOWN_EXIT_CODE);
         if remove {
             let options = RemoveOptions { force: true, volumes: true, link: false };
             if let Err(error) = self.remove_locked(container, options).await {
                 tracing::warn!(
                     container = container.id.short(),
-                    error = error.whole(),
+                    error = error.full_message(),
                     "remove an ended container"
                 );
             }
             return;
         }
-        self.directory.save_soon(container);
+        self.index.save_soon(container);
     }
 
     /// Whether the restart policy starts the container now. If [`Containers::ended`] recorded the end, the
@@ -199,7 +203,7 @@ impl Containers {
                 record.spec.restart,
                 record.stopped_by_user,
                 // If the end was seen, the policy has already decided.
-                was == ContainerStatus::Restarting || record.state.exit_code == UNSEEN,
+                was == ContainerStatus::Restarting || record.state.exit_code == UNKNOWN_EXIT_CODE,
                 record.state.exit_code,
             )
     }
@@ -219,7 +223,7 @@ impl Containers {
 
     /// Removes everything that belongs to no record.
     async fn sweep(&self, known: &BTreeSet<String>) -> Result<()> {
-        places::sweep(&self.context.config.data_dir.join("places"))?;
+        init_layer::sweep(&self.context.config.data_dir.join("places"))?;
         for name in names(&self.context.config.data_dir.join("containers"))? {
             if !known.contains(&name) {
                 self.unmount_below(&self.context.config.data_dir.join("containers").join(&name));
@@ -248,9 +252,9 @@ impl Containers {
         .await
     }
 
-    fn unmount_below(&self, folder: &Path) {
+    fn unmount_below(&self, dir: &Path) {
         // Shared memory of a container that was being removed when the daemon died. Usually there is none.
-        let shm = folder.join("shm");
+        let shm = dir.join("shm");
         if shm.exists() {
             let _ = gantry_linux::mount::unmount(&shm);
         }
@@ -268,7 +272,7 @@ impl Containers {
 }
 
 /// Whether an exit status belongs to a run whose end is not in the record.
-fn is_news(record: &Record, status: &ExitStatus) -> bool {
+fn is_unrecorded_exit(record: &Record, status: &ExitStatus) -> bool {
     match (record.state.finished_at, status.finished_at.parse::<Timestamp>()) {
         (Some(recorded), Ok(finished)) => finished > recorded,
         (None, Ok(_)) => true,

@@ -4,14 +4,14 @@ use crate::error::{Result, parameter};
 use gantry_model::container::RestartPolicy;
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(100);
-const LONGEST: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// A run of at least this length counts as a success, and resets the pause.
-const GOOD_RUN: Duration = Duration::from_secs(10);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// The data about an ended run that a restart depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ended {
+pub(crate) struct RunOutcome {
     /// Exit code.
     pub code: i32,
     /// Whether the user stopped it.
@@ -25,18 +25,18 @@ pub(crate) struct Ended {
 }
 
 /// The pause before the next start; `None` if the container is not started again.
-pub(crate) fn decide(policy: RestartPolicy, ended: Ended) -> Option<Duration> {
+pub(crate) fn decide(policy: RestartPolicy, ended: RunOutcome) -> Option<Duration> {
     if ended.by_user || !wants(policy, ended) {
         return None;
     }
     let pause = match ended.last_pause {
-        Some(last) if ended.ran < GOOD_RUN => (last * 2).min(LONGEST),
-        _ => FIRST,
+        Some(last) if ended.ran < BACKOFF_RESET_AFTER => (last * 2).min(MAX_BACKOFF),
+        _ => INITIAL_BACKOFF,
     };
     Some(pause)
 }
 
-fn wants(policy: RestartPolicy, ended: Ended) -> bool {
+fn wants(policy: RestartPolicy, ended: RunOutcome) -> bool {
     match policy {
         RestartPolicy::No => false,
         RestartPolicy::Always | RestartPolicy::UnlessStopped => true,
@@ -68,30 +68,35 @@ mod tests {
 
     const ON_FAILURE: RestartPolicy = RestartPolicy::OnFailure { retries: 0 };
 
-    const SHORT: Ended =
-        Ended { code: 1, by_user: false, restarts: 0, ran: Duration::from_secs(1), last_pause: None };
+    const SHORT: RunOutcome =
+        RunOutcome { code: 1, by_user: false, restarts: 0, ran: Duration::from_secs(1), last_pause: None };
 
     #[test]
     fn the_pause_doubles_to_a_minute_and_starts_over_after_a_good_run() {
         let mut pauses = Vec::new();
         let mut last = None;
         for _ in 0..12 {
-            last = decide(RestartPolicy::Always, Ended { last_pause: last, ..SHORT });
+            last = decide(RestartPolicy::Always, RunOutcome { last_pause: last, ..SHORT });
             pauses.push(last.unwrap().as_millis());
         }
         assert_eq!(pauses[..4], [100, 200, 400, 800]);
         assert_eq!(pauses[11], 60_000);
-        let good = Ended { last_pause: last, ran: Duration::from_secs(11), ..SHORT };
-        assert_eq!(decide(RestartPolicy::Always, good), Some(FIRST));
+        let good = RunOutcome { last_pause: last, ran: Duration::from_secs(11), ..SHORT };
+        assert_eq!(decide(RestartPolicy::Always, good), Some(INITIAL_BACKOFF));
     }
 
     #[test]
     fn policies_decide_as_dockers() {
         assert_eq!(decide(RestartPolicy::No, SHORT), None);
-        assert_eq!(decide(RestartPolicy::Always, Ended { by_user: true, ..SHORT }), None);
-        assert_eq!(decide(ON_FAILURE, Ended { code: 0, ..SHORT }), None);
-        assert!(decide(RestartPolicy::OnFailure { retries: 2 }, Ended { restarts: 1, ..SHORT }).is_some());
-        assert_eq!(decide(RestartPolicy::OnFailure { retries: 2 }, Ended { restarts: 2, ..SHORT }), None);
+        assert_eq!(decide(RestartPolicy::Always, RunOutcome { by_user: true, ..SHORT }), None);
+        assert_eq!(decide(ON_FAILURE, RunOutcome { code: 0, ..SHORT }), None);
+        assert!(
+            decide(RestartPolicy::OnFailure { retries: 2 }, RunOutcome { restarts: 1, ..SHORT }).is_some()
+        );
+        assert_eq!(
+            decide(RestartPolicy::OnFailure { retries: 2 }, RunOutcome { restarts: 2, ..SHORT }),
+            None
+        );
         assert!(at_open(RestartPolicy::Always, true, false, 0));
         assert!(!at_open(RestartPolicy::UnlessStopped, true, false, 0));
         assert!(at_open(RestartPolicy::UnlessStopped, false, true, 0));

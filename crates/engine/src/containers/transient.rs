@@ -3,15 +3,15 @@
 
 use super::create::{check, new_id};
 use super::endpoints::memberships;
-use super::{Containers, mounts, places};
+use super::{Containers, init_layer, mounts};
 use crate::container::Container;
 use crate::context::blocking;
+use crate::dirs::remove_small;
 use crate::error::Result;
-use crate::folders::remove_small;
 use crate::monitor::{self, Client, ClientOptions};
 use crate::record::{Record, Rootfs};
 use crate::request::{Attachment, Exit, InjectedFile, WaitCondition};
-use crate::run::{Launched, lost, read_exit};
+use crate::run::{LaunchedRun, lost, read_exit};
 use crate::signal;
 use gantry_model::container::Spec;
 use std::collections::BTreeMap;
@@ -44,7 +44,9 @@ impl Transient {
     /// Waits for its end. When this returns, its network and its mounts have been removed.
     pub fn done(&self) -> impl Future<Output = Exit> + Send + use<> {
         let life = self.container.life.subscribe();
-        async move { Container::wait(life, &crate::container::Life::default(), WaitCondition::Removed).await }
+        async move {
+            Container::wait(life, &crate::container::LifecycleState::default(), WaitCondition::Removed).await
+        }
     }
 
     /// Whether it has run into its `pids_limit`.
@@ -98,8 +100,8 @@ impl Containers {
         let id = record.id.clone();
         let (this, rootfs, files) = (self.clone(), request.rootfs, request.files);
         let made = blocking("preparing a process", move || {
-            record.rootfs = this.with_places(rootfs, places::User::Step)?;
-            this.make_folders(&mut record, files)?;
+            record.rootfs = this.with_init_layer(rootfs, init_layer::LayerKind::Step)?;
+            this.make_dirs(&mut record, files)?;
             Ok(Arc::new(Container::new(record)))
         });
         let launched = match made.await {
@@ -113,7 +115,7 @@ impl Containers {
                 return Err(error);
             }
         };
-        let Launched { run, exit } = launched;
+        let LaunchedRun { run, exit } = launched;
         container.set_run(Some(run.clone()));
         container.life.send_modify(|life| life.running = true);
         let (this, watched) = (self.clone(), Arc::clone(&container));
@@ -146,7 +148,7 @@ impl Containers {
         &self,
         container: &Arc<Container>,
         stdin: bool,
-    ) -> Result<(Launched, monitor::Ends)> {
+    ) -> Result<(LaunchedRun, monitor::ClientStreams)> {
         let (client, ends) = Client::new(ClientOptions {
             stdin,
             stdout: true,
@@ -162,12 +164,12 @@ impl Containers {
     async fn clear_transient(&self, id: gantry_model::id::ContainerId) {
         let (this, short) = (self.clone(), id.short().to_owned());
         let cleared = blocking("removing a process's files", move || {
-            let run = remove_small(&this.context.run_folder(id.as_str()));
-            let folder = this.context.discard(&this.context.container_folder(&id));
-            run.and(folder).and(this.remove_files(id.as_str()))
+            let run = remove_small(&this.context.run_dir(id.as_str()));
+            let dir = this.context.discard(&this.context.container_dir(&id));
+            run.and(dir).and(this.remove_files(id.as_str()))
         });
         if let Err(error) = cleared.await {
-            tracing::warn!(process = short, error = error.whole(), "remove the files of a process");
+            tracing::warn!(process = short, error = error.full_message(), "remove the files of a process");
         }
     }
 }

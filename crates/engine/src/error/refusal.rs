@@ -131,10 +131,10 @@ pub enum Conflict {
     #[error("plugin {0} is already disabled")]
     PluginDisabled(String),
     /// An enabled plug-in cannot be changed.
-    #[error("{act} plugin {name}: it is enabled; disable it first")]
+    #[error("{operation} plugin {name}: it is enabled; disable it first")]
     PluginInService {
         /// The change.
-        act: &'static str,
+        operation: &'static str,
         /// The plug-in.
         name: String,
     },
@@ -162,7 +162,7 @@ pub enum Conflict {
     },
     /// The disk has no room for the files of a move.
     #[error("the container has written files of {} MiB, holes included: a move needs four times that, and {} MiB are free", size >> 20, free >> 20)]
-    NoRoomToMove {
+    NoSpaceToMigrate {
         /// Bytes that the container has written.
         size: u64,
         /// Free bytes.
@@ -203,5 +203,5 @@ pub enum Forbidden {
     },
     /// The networks belong to a berth, which several containers share.
     #[error("container {0} passes its networks on with its listening sockets: update its service instead")]
-    SharedBerth(String),
+    SharedSandbox(String),
 }

@@ -1,6 +1,6 @@
 //! The OCI configuration of a managed plug-in: that of a container, with what the user has granted.
 
-use super::folder::{Folder, Record};
+use super::dir::{PluginDirs, Record};
 use crate::devices;
 use crate::error::{Result, parameter};
 use crate::spec::{environment, security};
@@ -11,12 +11,12 @@ use gantry_runtime::oci::{self, NamespaceKind, defaults};
 use std::path::Path;
 
 /// The path of its cgroup.
-pub(super) fn cgroup(folder: &Folder) -> String {
-    format!("/{}/{}", folder.context.config.cgroup_parent.trim_matches('/'), folder.id())
+pub(super) fn cgroup(dir: &PluginDirs) -> String {
+    format!("/{}/{}", dir.context.config.cgroup_parent.trim_matches('/'), dir.id())
 }
 
 /// Builds the configuration. As with Docker it has no seccomp filter: plug-ins are written and tested without one.
-pub(super) fn build(folder: &Folder, record: &Record) -> Result<oci::Spec> {
+pub(super) fn build(dir: &PluginDirs, record: &Record) -> Result<oci::Spec> {
     let Installed { config, settings, .. } = &record.plugin;
     let nodes = nodes(&record.plugin)?;
     let allowed = nodes.iter().map(|node| oci::DeviceRule {
@@ -39,7 +39,7 @@ pub(super) fn build(folder: &Folder, record: &Record) -> Result<oci::Spec> {
             additional_gids: Vec::new(),
         },
         args: [&config.entrypoint[..], &settings.args[..]].concat(),
-        env: environment(&settings.env, false, &crate::directory::host_name(), "/root"),
+        env: environment(&settings.env, false, &crate::index::host_name(), "/root"),
         cwd: if config.work_dir.is_empty() { "/".to_owned() } else { config.work_dir.clone() },
         capabilities: Some(defaults::capability_sets(&security::capabilities(&added)?)),
         ..oci::Process::default()
@@ -47,7 +47,7 @@ pub(super) fn build(folder: &Folder, record: &Record) -> Result<oci::Spec> {
     let linux = oci::Linux {
         namespaces: namespaces(config),
         devices: nodes,
-        cgroups_path: Some(cgroup(folder)),
+        cgroups_path: Some(cgroup(dir)),
         resources: Some(oci::Resources { devices: rules, ..oci::Resources::default() }),
         rootfs_propagation: Some("shared".to_owned()),
         masked_paths: defaults::masked_paths(),
@@ -56,11 +56,11 @@ pub(super) fn build(folder: &Folder, record: &Record) -> Result<oci::Spec> {
     };
     Ok(oci::Spec {
         oci_version: oci::OCI_VERSION.to_owned(),
-        root: Some(oci::Root { path: folder.package(record).rootfs(), readonly: false }),
+        root: Some(oci::Root { path: dir.package(record).rootfs(), readonly: false }),
         process: Some(process),
         hostname: None,
         domainname: None,
-        mounts: mounts(folder, &record.plugin)?,
+        mounts: mounts(dir, &record.plugin)?,
         hooks: None,
         annotations: Default::default(),
         linux: Some(linux),
@@ -87,7 +87,7 @@ fn namespaces(config: &Config) -> Vec<oci::Namespace> {
     namespaces
 }
 
-fn mounts(folder: &Folder, plugin: &Installed) -> Result<Vec<oci::Mount>> {
+fn mounts(dir: &PluginDirs, plugin: &Installed) -> Result<Vec<oci::Mount>> {
     let mount = |kind: &str, source: &Path, destination: &str, options: &[&str]| oci::Mount {
         destination: destination.to_owned(),
         kind: Some(kind.to_owned()),
@@ -97,9 +97,9 @@ fn mounts(folder: &Folder, plugin: &Installed) -> Result<Vec<oci::Mount>> {
     };
     let Installed { config, settings, .. } = plugin;
     let mut own =
-        vec![mount("bind", &folder.shared(), Managed::SHARED, &["bind", "rprivate", "nosuid", "nodev"])];
+        vec![mount("bind", &dir.shared(), Managed::SHARED, &["bind", "rprivate", "nosuid", "nodev"])];
     if !config.propagated_mount.is_empty() {
-        own.push(mount("bind", &folder.propagated(), &config.propagated_mount, &["rbind", "rshared"]));
+        own.push(mount("bind", &dir.propagated(), &config.propagated_mount, &["rbind", "rshared"]));
     }
     if !config.network.r#type.is_empty() {
         let files = ["/etc/hosts", "/etc/resolv.conf"].into_iter().filter(|path| Path::new(path).exists());

@@ -1,13 +1,13 @@
 //! Attaching to a container's stdio, even before its start, and reading its log.
 
 use super::Processes;
-use super::logs::{self, End, Log};
-use crate::container::{Container, Life};
+use super::logs::{self, EndReason, Log};
+use crate::container::{Container, LifecycleState};
 use crate::error::{Conflict, Error, Result, io};
 
-use crate::monitor::{Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
+use crate::monitor::{Client, ClientOptions, ClientStreams, DEFAULT_DETACH_KEYS, JoinOptions};
 use crate::record::LogChoice;
-use crate::request::{AttachOptions, Attachment, Flow, Frame, LogLine, LogOptions};
+use crate::request::{AttachOptions, Attachment, Frame, LogLine, LogOptions, ResultStream};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_model::container::ContainerStatus;
@@ -18,7 +18,7 @@ impl Processes {
     /// Connects to a container's stdio. If the container does not run yet, the connection is made during its
     /// start, before its process runs. So the client misses nothing.
     pub async fn attach(&self, reference: &str, options: AttachOptions) -> Result<Attachment> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         let (tty, close_stdin, open_stdin) = {
             let record = container.record();
             (record.spec.tty, record.spec.stdin_once, record.spec.open_stdin)
@@ -43,14 +43,15 @@ impl Processes {
                 detach_keys: tty.then_some(keys),
             });
             self.join(&container, client).await?;
-            let Ends { input, output } = ends;
+            let ClientStreams { input, output } = ends;
             (input, Some(output))
         } else {
             (None, None)
         };
-        self.directory.event(&container, "attach", &[]);
-        let empty = || -> Flow<Frame> { Box::pin(futures_util::stream::empty()) };
-        let output: Flow<Frame> = Box::pin(past.unwrap_or_else(empty).chain(live.unwrap_or_else(empty)));
+        self.index.event(&container, "attach", &[]);
+        let empty = || -> ResultStream<Frame> { Box::pin(futures_util::stream::empty()) };
+        let output: ResultStream<Frame> =
+            Box::pin(past.unwrap_or_else(empty).chain(live.unwrap_or_else(empty)));
         Ok(Attachment { tty, input, output })
     }
 
@@ -71,12 +72,12 @@ impl Processes {
 
     /// How to join a client to the present run, or to the one that is starting. `own` means that the client
     /// attached before the start.
-    pub(crate) fn joining(&self, container: &Arc<Container>, own: bool) -> Joining {
+    pub(crate) fn joining(&self, container: &Arc<Container>, own: bool) -> JoinOptions {
         let mut life = container.life.subscribe();
         let seen = life.borrow().exits;
         let (directory, attached, closing) =
-            (Arc::clone(&self.directory), Arc::clone(container), self.context.closing.clone());
-        Joining {
+            (Arc::clone(&self.index), Arc::clone(container), self.context.closing.clone());
+        JoinOptions {
             detached: Box::new(move || directory.event(&attached, "detach", &[])),
             recorded: Box::pin(async move {
                 tokio::select! {
@@ -88,7 +89,11 @@ impl Processes {
         }
     }
 
-    async fn past_output(&self, container: &Container, options: &AttachOptions) -> Result<Flow<Frame>> {
+    async fn past_output(
+        &self,
+        container: &Container,
+        options: &AttachOptions,
+    ) -> Result<ResultStream<Frame>> {
         let wanted = LogOptions { stdout: options.stdout, stderr: options.stderr, ..LogOptions::default() };
         let lines = self.logs(container.id.as_str(), wanted).await?;
         Ok(Box::pin(lines.map(|line| line.map(|line| Frame { stream: line.stream, bytes: line.bytes }))))
@@ -99,21 +104,21 @@ impl Processes {
         &'a self,
         reference: &'a str,
         mut options: LogOptions,
-    ) -> BoxFuture<'a, Result<Flow<LogLine>>> {
+    ) -> BoxFuture<'a, Result<ResultStream<LogLine>>> {
         Box::pin(async move {
-            let container = self.directory.find(reference)?;
+            let container = self.index.find(reference)?;
             let choice = container.record().log.clone();
             let LogChoice::JsonFile { max_file, .. } = choice else {
                 return self.logs_of_plugin(&container, options).await;
             };
             let mut life = container.life.subscribe();
-            let seen: Life = life.borrow_and_update().clone();
+            let seen: LifecycleState = life.borrow_and_update().clone();
             let created = !seen.running && !seen.restarting && container.status() == ContainerStatus::Created;
             options.follow &= seen.running || seen.restarting || created;
             let log = Log {
                 path: self.context.log_path(&container.id),
                 max_file,
-                monitor: options.follow.then(|| self.context.run_folder(container.id.as_str())),
+                monitor: options.follow.then(|| self.context.run_dir(container.id.as_str())),
             };
             let closing = self.context.closing.clone();
             let begun = {
@@ -123,10 +128,11 @@ impl Processes {
                 }
             };
             let ended = async move {
-                let over = |now: &Life| now.removed || now.exits > seen.exits || !(now.running || created);
+                let over =
+                    |now: &LifecycleState| now.removed || now.exits > seen.exits || !(now.running || created);
                 tokio::select! {
-                    _ = life.wait_for(over) => End::Over,
-                    () = closing.cancelled() => End::Closing,
+                    _ = life.wait_for(over) => EndReason::Over,
+                    () = closing.cancelled() => EndReason::Closing,
                 }
             };
             // The existing files are opened before the answer. So if the container is removed now, they can still

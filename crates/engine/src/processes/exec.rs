@@ -5,11 +5,11 @@ use super::Processes;
 use crate::container::Container;
 use crate::context::{blocking, random_id};
 use crate::error::{Conflict, Error, Result, io, parameter};
-use crate::monitor::{self, Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
-use crate::request::{Attachment, ExecSpec, ExecStart, ExecView, Flow, Frame, StdStream};
-use crate::run::{self, Launched, read_exit};
+use crate::monitor::{self, Client, ClientOptions, ClientStreams, DEFAULT_DETACH_KEYS, JoinOptions};
+use crate::request::{Attachment, ExecSpec, ExecStart, ExecView, Frame, ResultStream, StdStream};
+use crate::run::{self, LaunchedRun, read_exit};
 use crate::spec::{self, limits, security};
-use crate::{folders, rootfs};
+use crate::{dirs, rootfs};
 use gantry_model::container::ContainerStatus;
 use gantry_model::id::ContainerId;
 use gantry_runtime::monitor::frame::Subscription;
@@ -28,7 +28,7 @@ use tokio::sync::watch;
 /// Name of the file with an exec's specification, in its folder.
 const SPEC_FILE: &str = "exec.json";
 /// How long the exit code of an ended exec is available.
-const REMEMBERED: Duration = Duration::from_secs(300);
+const EXIT_RETENTION: Duration = Duration::from_secs(300);
 
 /// One exec.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl ExecRun {
 
 /// The data of an exec that is stored in its folder, so that a later engine finds it again.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct ExecRecord {
     id: String,
     container: ContainerId,
     spec: ExecSpec,
@@ -98,7 +98,7 @@ impl Processes {
 
     /// Prepares a process for a running container. Returns its id.
     pub async fn create(&self, reference: &str, spec: ExecSpec) -> Result<String> {
-        let container = self.directory.find(reference)?;
+        let container = self.index.find(reference)?;
         if spec.cmd.is_empty() {
             return Err(parameter("No exec command specified"));
         }
@@ -125,7 +125,7 @@ impl Processes {
         let exec = Arc::new(Exec::new(id.clone(), container.id.clone(), spec));
         self.lock().insert(id.clone(), exec);
         container.execs.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
-        self.directory.event(&container, &format!("exec_create: {words}"), &[("execID", id.clone())]);
+        self.index.event(&container, &format!("exec_create: {words}"), &[("execID", id.clone())]);
         Ok(id)
     }
 
@@ -146,7 +146,7 @@ impl Processes {
     /// specification.
     pub async fn start(&self, exec: &str, how: ExecStart) -> Result<Option<Attachment>> {
         let exec = self.find(exec)?;
-        let container = self.directory.find(exec.container.as_str())?;
+        let container = self.index.find(exec.container.as_str())?;
         self.check(&container)?;
         {
             let mut state = exec.state();
@@ -160,7 +160,7 @@ impl Processes {
             state.started = true;
         }
         let words = exec.spec.cmd.join(" ");
-        self.directory.event(&container, &format!("exec_start: {words}"), &[("execID", exec.id.clone())]);
+        self.index.event(&container, &format!("exec_start: {words}"), &[("execID", exec.id.clone())]);
         let (client, ends) = self.client(&exec, how);
         let size = match how {
             ExecStart::Attached { console_size: Some(size) } => Some(size),
@@ -177,14 +177,14 @@ impl Processes {
             // As with Docker, an attached client gets the reason in the stream, and reads the exit code from
             // the exec.
             Err(error @ Error::ExecStart(_)) if ends.is_some() => {
-                return Ok(Some(last_words(&exec, &error)));
+                return Ok(Some(error_attachment(&exec, &error)));
             }
             Err(error) => return Err(error),
         }
         Ok(ends.map(|ends| Attachment { tty: exec.spec.tty, input: ends.input, output: ends.output }))
     }
 
-    fn client(&self, exec: &Exec, how: ExecStart) -> (Option<Client>, Option<Ends>) {
+    fn client(&self, exec: &Exec, how: ExecStart) -> (Option<Client>, Option<ClientStreams>) {
         if how == ExecStart::Detached {
             return (None, None);
         }
@@ -231,10 +231,11 @@ impl Processes {
         size: Option<(u16, u16)>,
         client: Option<Client>,
     ) -> Result<(ExecRun, UnixStream)> {
-        let dir = self.context.exec_folder(&exec.id);
+        let dir = self.context.exec_dir(&exec.id);
         std::fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
         let mut spawned = monitor::spawn(&self.context.monitor_program, &exec.id, &dir)?;
-        let kept = Kept { id: exec.id.clone(), container: exec.container.clone(), spec: exec.spec.clone() };
+        let kept =
+            ExecRecord { id: exec.id.clone(), container: exec.container.clone(), spec: exec.spec.clone() };
         write_json(&dir.join(SPEC_FILE), &kept)?;
         let process = self.describe(container, &exec.spec, size).await?;
         let document = dir.join("process.json");
@@ -260,7 +261,7 @@ impl Processes {
         let mut client = client;
         if matches!(report, Report::Created { .. }) {
             joined = Some(self.join_client(container, exec, &dir, client.take()).await?);
-            spawned.order_start().await?;
+            spawned.send_start().await?;
             report = spawned.report().await?;
         }
         let pid = match report {
@@ -276,7 +277,7 @@ impl Processes {
             Some(exit) => exit,
             None => self.join_client(container, exec, &dir, client).await?,
         };
-        Ok((self.note_run(&dir, pid)?, exit))
+        Ok((self.record_run(&dir, pid)?, exit))
     }
 
     /// Joins the client to the exec's monitor, and subscribes to the exit.
@@ -288,9 +289,9 @@ impl Processes {
         client: Option<Client>,
     ) -> Result<UnixStream> {
         if let Some(client) = client {
-            let (directory, owner) = (Arc::clone(&self.directory), Arc::clone(container));
+            let (directory, owner) = (Arc::clone(&self.index), Arc::clone(container));
             let (mut ended, closing) = (exec.ended.subscribe(), self.context.closing.clone());
-            let joining = Joining {
+            let joining = JoinOptions {
                 detached: Box::new(move || directory.event(&owner, "exec_detach", &[])),
                 recorded: Box::pin(async move {
                     tokio::select! {
@@ -306,9 +307,9 @@ impl Processes {
     }
 
     /// Records the process of an exec, which may already have ended.
-    fn note_run(&self, dir: &Path, pid: i32) -> Result<ExecRun> {
+    fn record_run(&self, dir: &Path, pid: i32) -> Result<ExecRun> {
         let pidfd = gantry_linux::process::pidfd(pid).ok().map(Arc::new);
-        run::note(dir, pid)?;
+        run::record_pid(dir, pid)?;
         Ok(ExecRun { pid, pidfd, dir: dir.to_owned() })
     }
 
@@ -326,7 +327,7 @@ impl Processes {
         let options = security::options(&record.spec.security, &self.context.config.default_security);
         let capabilities =
             if exec.privileged { security::grantable() } else { security::granted(&record.spec)? };
-        let mut env = self.directory.link_environment(&record);
+        let mut env = self.index.link_environment(&record);
         env.extend(record.spec.program.env.iter().cloned());
         env.extend(exec.env.iter().cloned());
         let cwd = [&exec.working_dir, &record.spec.program.working_dir]
@@ -339,12 +340,12 @@ impl Processes {
             console_size: size.map(|(height, width)| oci::ConsoleSize { height, width }),
             user: spec::user(&identity),
             args: exec.cmd.clone(),
-            env: spec::environment(&env, exec.tty, &self.directory.hostname_of(&record), &identity.home),
+            env: spec::environment(&env, exec.tty, &self.index.hostname_of(&record), &identity.home),
             cwd,
             capabilities: Some(defaults::capability_sets(&capabilities)),
             rlimits: limits::rlimits(&record.spec.resources.ulimits, &self.context.config.default_ulimits)?,
             no_new_privileges: options.no_new_privileges.unwrap_or(false) && !exec.privileged,
-            oom_score_adj: Some(spec::users::oom_score(record.spec.oom_score_adj)),
+            oom_score_adj: Some(spec::userns::oom_score(record.spec.oom_score_adj)),
             ..oci::Process::default()
         };
         self.context.confine(&record.confinement, &mut process);
@@ -370,14 +371,14 @@ impl Processes {
 
     fn ended(&self, container: &Container, exec: &Arc<Exec>, code: i32) {
         let more = [("execID", exec.id.clone()), ("exitCode", code.to_string())];
-        self.directory.event(container, "exec_die", &more);
-        if let Err(error) = self.context.discard_run(&self.context.exec_folder(&exec.id)) {
-            tracing::warn!(exec = exec.id, error = error.whole(), "remove an exec's folder");
+        self.index.event(container, "exec_die", &more);
+        if let Err(error) = self.context.discard_run(&self.context.exec_dir(&exec.id)) {
+            tracing::warn!(exec = exec.id, error = error.full_message(), "remove an exec's folder");
         }
         let (processes, id) = (self.clone(), exec.id.clone());
         gantry_task::spawn(async move {
             tokio::select! {
-                () = tokio::time::sleep(REMEMBERED) => {}
+                () = tokio::time::sleep(EXIT_RETENTION) => {}
                 () = processes.context.closing.cancelled() => return,
             }
             processes.forget(&id);
@@ -386,7 +387,7 @@ impl Processes {
 
     fn forget(&self, id: &str) {
         let Some(exec) = self.lock().remove(id) else { return };
-        if let Ok(container) = self.directory.find(exec.container.as_str()) {
+        if let Ok(container) = self.index.find(exec.container.as_str()) {
             container.execs.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
         }
     }
@@ -455,27 +456,27 @@ impl Processes {
 
     /// Finds the execs of a previous engine. Running ones are watched, and ended ones report their exit code.
     pub(crate) async fn find_again(&self) {
-        let folder = self.context.config.run_dir.join("x");
-        let Ok(entries) = std::fs::read_dir(&folder) else { return };
+        let directory = self.context.config.run_dir.join("x");
+        let Ok(entries) = std::fs::read_dir(&directory) else { return };
         for dir in entries.flatten().map(|entry| entry.path()) {
             if !self.find_one(&dir).await
-                && let Err(error) = folders::remove_small(&dir)
+                && let Err(error) = dirs::remove_small(&dir)
             {
-                tracing::warn!(error = error.whole(), "remove a stray exec's folder");
+                tracing::warn!(error = error.full_message(), "remove a stray exec's folder");
             }
         }
     }
 
     async fn find_one(&self, dir: &Path) -> bool {
         let Ok(bytes) = std::fs::read(dir.join(SPEC_FILE)) else { return false };
-        let Ok(kept) = serde_json::from_slice::<Kept>(&bytes) else { return false };
-        let Ok(container) = self.directory.find(kept.container.as_str()) else { return false };
+        let Ok(kept) = serde_json::from_slice::<ExecRecord>(&bytes) else { return false };
+        let Ok(container) = self.index.find(kept.container.as_str()) else { return false };
         let exec = Arc::new(Exec::new(kept.id.clone(), kept.container, kept.spec));
         exec.state().started = true;
         self.lock().insert(kept.id.clone(), Arc::clone(&exec));
         container.execs.lock().unwrap_or_else(PoisonError::into_inner).insert(kept.id);
         if let Some(launched) = run::find(dir).await {
-            let Launched { run, exit } = launched;
+            let LaunchedRun { run, exit } = launched;
             let run = ExecRun { pid: run.pid, pidfd: Some(run.pidfd), dir: run.dir };
             exec.state().run = Some(run.clone());
             let processes = self.clone();
@@ -490,16 +491,16 @@ impl Processes {
 }
 
 /// An attachment that only reports why there is no process.
-fn last_words(exec: &Exec, error: &Error) -> Attachment {
-    let bytes = format!("{}\r\n", error.whole()).into();
+fn error_attachment(exec: &Exec, error: &Error) -> Attachment {
+    let bytes = format!("{}\r\n", error.full_message()).into();
     let frame = Frame { stream: StdStream::Stdout, bytes };
-    let output: Flow<Frame> = Box::pin(futures_util::stream::once(std::future::ready(Ok(frame))));
+    let output: ResultStream<Frame> = Box::pin(futures_util::stream::once(std::future::ready(Ok(frame))));
     Attachment { tty: exec.spec.tty, input: None, output }
 }
 
 fn write_json(path: &Path, document: &impl Serialize) -> Result<()> {
     let bytes = serde_json::to_vec(document)
-        .map_err(|source| Error::Document { act: format!("write {}", path.display()), source })?;
+        .map_err(|source| Error::Document { operation: format!("write {}", path.display()), source })?;
     std::fs::write(path, bytes).map_err(io("write", path))
 }
 
@@ -532,7 +533,7 @@ mod tests {
 
     #[test]
     fn an_exec_of_this_release_is_read() {
-        let kept: Kept = serde_json::from_str(include_str!("../../tests/records/exec.json")).unwrap();
+        let kept: ExecRecord = serde_json::from_str(include_str!("../../tests/records/exec.json")).unwrap();
         assert_eq!(kept.container.short(), "75ff2eef7ec9");
     }
 }

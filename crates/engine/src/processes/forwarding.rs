@@ -7,17 +7,17 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::log_driver;
-use crate::request::{Flow, LogLine, LogOptions, StdStream};
+use crate::request::{LogLine, LogOptions, ResultStream, StdStream};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use gantry_logging::{Entries, Forwarders, Origin, Report, Selection, Store, Stored};
+use gantry_logging::{Entries, Forwarders, Origin, Report, Selection, Store, StoredLine};
 use gantry_runtime::monitor::{Failure, QueueConfig};
 use jiff::Timestamp;
 use std::sync::Arc;
 
 pub(super) fn forwarders(context: &Arc<Context>) -> Forwarders {
-    let (folder, context) = (context.config.data_dir.join("log-queues"), Arc::clone(context));
+    let (dir, context) = (context.config.data_dir.join("log-queues"), Arc::clone(context));
     let plugins = context.config.plugins.clone();
-    Forwarders::new(folder, plugins, Arc::new(move |origin, report| context.publish(event(origin, report))))
+    Forwarders::new(dir, plugins, Arc::new(move |origin, report| context.publish(event(origin, report))))
 }
 
 /// The container may be gone by now, so its origin describes it.
@@ -55,7 +55,7 @@ impl Processes {
     }
 
     /// Tells of lines that a monitor has dropped, and could not note in its queue.
-    pub(crate) fn tell_of_dropped_lines(&self, container: &Container, lines: u64) {
+    pub(crate) fn report_dropped_lines(&self, container: &Container, lines: u64) {
         if lines > 0
             && let Some(origin) = origin(container)
         {
@@ -68,9 +68,9 @@ impl Processes {
         &self,
         container: &Container,
         options: LogOptions,
-    ) -> Result<Flow<LogLine>> {
+    ) -> Result<ResultStream<LogLine>> {
         let store = match origin(container) {
-            Some(origin) => Store::of(&origin, &self.context.config.plugins).await?,
+            Some(origin) => Store::for_origin(&origin, &self.context.config.plugins).await?,
             None => None,
         };
         let store = store.ok_or(Error::UnreadableLog)?;
@@ -92,7 +92,7 @@ fn origin(container: &Container) -> Option<Origin> {
 }
 
 async fn next_line(mut entries: Entries) -> gantry_plugin::Result<Option<(LogLine, Entries)>> {
-    let Some(Stored { is_stderr, time, bytes }) = entries.next().await? else { return Ok(None) };
+    let Some(StoredLine { is_stderr, time, bytes }) = entries.next().await? else { return Ok(None) };
     let stream = if is_stderr { StdStream::Stderr } else { StdStream::Stdout };
     Ok(Some((LogLine { stream, time, bytes }, entries)))
 }

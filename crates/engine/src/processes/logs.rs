@@ -5,16 +5,16 @@
 //! at any moment. All existing files are opened at the beginning. A reader that follows the log gets the
 //! later files from the monitor, already opened (`gantry_runtime::monitor::followers`).
 
+pub(crate) mod compression;
 mod feed;
 mod file;
-pub(crate) mod packing;
 mod record;
 
 use crate::context::blocking;
 use crate::error::{Error, Result, io};
 use crate::request::{LogLine, LogOptions, StdStream};
 use feed::Feed;
-use file::{CHUNK, Opened};
+use file::{CHUNK_SIZE, LogFile};
 use gantry_runtime::monitor::rotation::{Form, name};
 use jiff::Timestamp;
 use rustix::fs::inotify;
@@ -28,10 +28,10 @@ use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 
 /// How often the files are listed again if they were renamed meanwhile.
-const TRIES: usize = 100;
+const MAX_LIST_ATTEMPTS: usize = 100;
 /// A longer line cannot be one of our records. (The monitor splits lines at 16 KiB, and escapes make them up
 /// to six times longer.)
-const LONGEST_LINE: usize = 1 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// The files of a log.
 #[derive(Debug, Clone)]
@@ -46,9 +46,9 @@ pub(crate) struct Log {
 
 impl Log {
     /// Its files, oldest first, in a state between two rotations.
-    fn files(&self) -> Result<Vec<Opened>> {
-        for _ in 0..TRIES {
-            let found = self.look()?;
+    fn files(&self) -> Result<Vec<LogFile>> {
+        for _ in 0..MAX_LIST_ATTEMPTS {
+            let found = self.scan()?;
             let present = self.path.metadata().map(|data| (data.dev(), data.ino())).ok();
             // An open file keeps its inode. If it is the same as before, nothing was renamed meanwhile.
             if present == found.last().map(|newest| newest.id) {
@@ -56,13 +56,13 @@ impl Log {
             }
             std::thread::yield_now();
         }
-        self.look()
+        self.scan()
     }
 
     /// Lists the files from the newest name on. A rotation only moves files to higher numbers, so each file
     /// is found, at worst twice. A name may be missing for a moment although those after it exist.
-    fn look(&self) -> Result<Vec<Opened>> {
-        let mut found: Vec<Opened> = Vec::new();
+    fn scan(&self) -> Result<Vec<LogFile>> {
+        let mut found: Vec<LogFile> = Vec::new();
         for number in 0..=self.max_file {
             if let Some(opened) = self.numbered(number)?
                 && !found.iter().any(|other| other.is(&opened))
@@ -75,10 +75,10 @@ impl Log {
     }
 
     /// The file with a number. Its compressed form exists before the plain one is removed, so that is looked for first.
-    fn numbered(&self, number: u32) -> Result<Option<Opened>> {
+    fn numbered(&self, number: u32) -> Result<Option<LogFile>> {
         for form in [Form::Plain, Form::Packed] {
             let path = name(&self.path, number, form);
-            match File::open(&path).and_then(|file| Opened::new(file, form)) {
+            match File::open(&path).and_then(|file| LogFile::new(file, form)) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 opened => return opened.map(Some).map_err(io("open log", path)),
             }
@@ -102,9 +102,9 @@ impl Log {
 #[derive(Debug)]
 pub(crate) struct Reader {
     log: Log,
-    file: Option<Opened>,
+    file: Option<LogFile>,
     /// Files to read after the present one, in order.
-    next: VecDeque<Opened>,
+    next: VecDeque<LogFile>,
     /// Delivers later files.
     feed: Option<Feed>,
     /// The end of the last file for a reader that does not follow. Without it, a log that grows faster than
@@ -115,7 +115,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    fn open(log: Log, feed: Option<(Feed, Opened)>, tail: Option<usize>, follow: bool) -> Result<Reader> {
+    fn open(log: Log, feed: Option<(Feed, LogFile)>, tail: Option<usize>, follow: bool) -> Result<Reader> {
         let mut files = log.files()?;
         let feed = feed.map(|(feed, first)| {
             // Files that are newer than the feed's first one will be delivered again. The first file and all
@@ -148,7 +148,7 @@ impl Reader {
                 if last {
                     return Ok(Vec::new());
                 }
-                self.go_on();
+                self.next_file();
                 continue;
             }
             let lines = self.take_lines();
@@ -161,10 +161,10 @@ impl Reader {
     /// Reads from the present file once.
     fn read(&mut self) -> std::io::Result<usize> {
         let Some(present) = &mut self.file else { return Ok(0) };
-        let mut most = CHUNK;
+        let mut most = CHUNK_SIZE;
         if let (true, Some(end)) = (self.next.is_empty(), self.end) {
             let left = end.saturating_sub(present.file.stream_position()?);
-            most = most.min(usize::try_from(left).unwrap_or(CHUNK));
+            most = most.min(usize::try_from(left).unwrap_or(CHUNK_SIZE));
         }
         let old = self.rest.len();
         self.rest.resize(old + most, 0);
@@ -174,7 +174,7 @@ impl Reader {
     }
 
     /// Goes to the next file.
-    fn go_on(&mut self) {
+    fn next_file(&mut self) {
         if let (Some(feed), Some(done)) = (&self.feed, &self.file) {
             feed.left(done);
         }
@@ -184,7 +184,7 @@ impl Reader {
 
     fn take_lines(&mut self) -> Vec<LogLine> {
         let Some(end) = memchr::memrchr(b'\n', &self.rest) else {
-            if self.rest.len() > LONGEST_LINE {
+            if self.rest.len() > MAX_LINE_BYTES {
                 self.rest.clear();
             }
             return Vec::new();
@@ -222,7 +222,7 @@ impl Reader {
     }
 
     /// If a monitor opens its file again after a failure, it delivers the same file a second time.
-    fn append(&mut self, file: Opened) {
+    fn append(&mut self, file: LogFile) {
         if self.next.back().or(self.file.as_ref()).is_none_or(|last| last.id != file.id) {
             self.next.push_back(file);
         }
@@ -258,7 +258,7 @@ impl Reader {
 }
 
 /// Puts the files where the last `wanted` lines begin. Returns the index of the first one that has any of them.
-fn tail_start(all: &mut [Opened], wanted: usize) -> std::io::Result<usize> {
+fn tail_start(all: &mut [LogFile], wanted: usize) -> std::io::Result<usize> {
     let mut missing = wanted;
     for (index, opened) in all.iter_mut().enumerate().rev() {
         missing -= opened.keep_last(missing)?;
@@ -279,12 +279,12 @@ enum Watch {
 
 impl Watch {
     fn new(path: &Path) -> Watch {
-        let folder = path.parent().unwrap_or(Path::new("/"));
+        let dir = path.parent().unwrap_or(Path::new("/"));
         let flags = inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC;
         let events =
             inotify::WatchFlags::MODIFY | inotify::WatchFlags::CREATE | inotify::WatchFlags::MOVED_TO;
         let kernel = inotify::init(flags)
-            .and_then(|fd| inotify::add_watch(&fd, folder, events).map(|_| fd))
+            .and_then(|fd| inotify::add_watch(&fd, dir, events).map(|_| fd))
             .ok()
             .and_then(|fd| pipe::Receiver::from_owned_fd_unchecked(fd).ok());
         kernel.map_or(Watch::Clock, Watch::Kernel)
@@ -306,7 +306,7 @@ impl Watch {
 
 /// Why following a log ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum EndReason {
     /// The process has ended.
     Over,
     /// The engine closes, while the log continues.
@@ -316,7 +316,7 @@ pub(crate) enum End {
 /// Streams a log in batches. With `follow`, continues until `ended` resolves and everything was read.
 pub(crate) fn stream(
     options: LogOptions,
-    ended: impl Future<Output = End> + Send + 'static,
+    ended: impl Future<Output = EndReason> + Send + 'static,
     reader: impl Future<Output = Result<Reader>> + Send + 'static,
 ) -> mpsc::Receiver<Vec<Result<LogLine>>> {
     // A batch is the result of one read, so a client that does not read uses little memory.
@@ -333,7 +333,7 @@ pub(crate) fn stream(
 async fn pump(
     mut reader: Reader,
     options: &LogOptions,
-    ended: impl Future<Output = End> + Send,
+    ended: impl Future<Output = EndReason> + Send,
     sender: &mpsc::Sender<Vec<Result<LogLine>>>,
 ) -> Result<()> {
     // The watch is set up before the first read, so that it misses no later write.
@@ -355,8 +355,8 @@ async fn pump(
             tokio::select! {
                 more = reader.more(watch) => over = !more?,
                 end = &mut ended => match end {
-                    End::Over => over = true,
-                    End::Closing => return Err(Error::Incomplete("the daemon stops, and the container goes on")),
+                    EndReason::Over => over = true,
+                    EndReason::Closing => return Err(Error::Incomplete("the daemon stops, and the container goes on")),
                 },
                 () = until_deadline(options.until) => return Ok(()),
                 () = sender.closed() => return Ok(()),

@@ -11,7 +11,7 @@ use gantry_api::config::{ContainerConfig, EndpointSettings, HostConfig, Invalid}
 use gantry_linux::netlink::link::Mac;
 use gantry_model::container::ReadOnlyDepth;
 use gantry_model::endpoint::Membership;
-use gantry_model::format::{Head, Newer};
+use gantry_model::format::{FormatHeader, NewerFormatError};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub(super) enum FormatError {
     /// A newer engine wrote it.
     #[error(transparent)]
-    Newer(#[from] Newer),
+    Newer(#[from] NewerFormatError),
     /// The document is damaged.
     #[error("the record is damaged")]
     Damaged(#[from] serde_json::Error),
@@ -33,21 +33,21 @@ type Document = Map<String, Value>;
 
 /// Reads a container's record in any format that ever existed.
 pub(super) fn container(bytes: &[u8]) -> Result<Record, FormatError> {
-    let head @ Head { format } = serde_json::from_slice(bytes)?;
+    let head @ FormatHeader { format } = serde_json::from_slice(bytes)?;
     head.check(FORMAT)?;
     if format == FORMAT {
         return Ok(serde_json::from_slice(bytes)?);
     }
     let mut record: Document = serde_json::from_slice(bytes)?;
     if format < 2 {
-        to_second(&mut record)?;
+        to_v2(&mut record)?;
     }
-    to_third(&mut record)?;
+    to_v3(&mut record)?;
     record.insert("format".to_owned(), FORMAT.into());
     Ok(serde_json::from_value(Value::Object(record))?)
 }
 
-fn to_second(record: &mut Document) -> Result<(), FormatError> {
+fn to_v2(record: &mut Document) -> Result<(), FormatError> {
     let mut take = |key: &str| record.remove(key).unwrap_or_default();
     let config: ContainerConfig = serde_json::from_value(take("config"))?;
     let host: HostConfig = serde_json::from_value(take("host"))?;
@@ -58,7 +58,7 @@ fn to_second(record: &mut Document) -> Result<(), FormatError> {
     Ok(())
 }
 
-fn to_third(record: &mut Document) -> Result<(), FormatError> {
+fn to_v3(record: &mut Document) -> Result<(), FormatError> {
     let old = record.remove("networks").unwrap_or_default();
     let mut networks = BTreeMap::new();
     for (name, mut settings) in serde_json::from_value::<BTreeMap<String, EndpointSettings>>(old)? {
@@ -83,13 +83,13 @@ mod tests {
     use gantry_model::container::{NetworkMode, RestartPolicy};
 
     /// Written by a build of commit 9637184.
-    const FIRST: &str = include_str!("../../tests/records/container-1.json");
+    const RECORD_V1: &str = include_str!("../../tests/records/container-1.json");
     /// Written by a build of commit e3da302.
-    const SECOND: &str = include_str!("../../tests/records/container-2.json");
+    const RECORD_V2: &str = include_str!("../../tests/records/container-2.json");
 
     #[test]
     fn records_of_older_formats_are_migrated() {
-        for old in [FIRST, SECOND] {
+        for old in [RECORD_V1, RECORD_V2] {
             let record = container(old.as_bytes()).unwrap();
             assert_eq!((record.format, record.name.as_str()), (FORMAT, "web"));
             assert_eq!(record.spec.network, NetworkMode::Named("front".to_owned()));
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_newer_record_is_refused_by_its_format() {
-        let newer = FIRST.replace("\"format\":1", "\"format\":99");
+        let newer = RECORD_V1.replace("\"format\":1", "\"format\":99");
         let told = container(newer.as_bytes()).unwrap_err().to_string();
         assert!(told.starts_with("format 99 is newer"), "{told}");
     }

@@ -6,13 +6,13 @@ use gantry_runtime::oci;
 use rustix::fs::FileType;
 
 /// With less memory, not even the start would work. Docker refuses it too.
-const LEAST_MEMORY: i64 = 6 << 20;
+const MIN_MEMORY: i64 = 6 << 20;
 /// Default length of a CPU period in microseconds.
-const PERIOD: i64 = 100_000;
+const DEFAULT_CPU_PERIOD: i64 = 100_000;
 
 /// The resources of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Available {
+pub(crate) struct HostResources {
     /// Number of CPUs.
     pub cpus: i64,
     /// The CPUs as a list, `0-3`; empty if unknown.
@@ -25,9 +25,9 @@ pub(crate) struct Available {
     pub realtime: bool,
 }
 
-impl Available {
+impl HostResources {
     /// Reads them from the kernel.
-    pub fn of_this_host() -> Self {
+    pub fn detect() -> Self {
         let list = |kind: &str| {
             let path = format!("/sys/devices/system/{kind}/online");
             // A kernel without NUMA has no such file, and refuses memory nodes by itself.
@@ -49,7 +49,7 @@ impl Available {
 
 /// Removes limits that this kernel does not support. Returns a warning for each. The unified hierarchy has neither swappiness nor a
 /// switch for the OOM killer.
-pub(crate) fn settle(r: &mut Resources, unified: bool) -> Vec<String> {
+pub(crate) fn drop_unsupported(r: &mut Resources, unified: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     if unified && r.memory_swappiness.take().is_some_and(|value| value != -1) {
         warnings.push("Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. Memory swappiness discarded.".to_owned());
@@ -84,7 +84,7 @@ pub(crate) fn fixed(new: &Resources) -> Vec<String> {
 }
 
 /// Refuses contradictory or impossible limits.
-pub(crate) fn check(r: &Resources, available: &Available) -> Result<()> {
+pub(crate) fn check(r: &Resources, available: &HostResources) -> Result<()> {
     let cpus = available.cpus;
     if r.cpu_shares < 0 {
         return Err(parameter(format!(
@@ -92,13 +92,13 @@ pub(crate) fn check(r: &Resources, available: &Available) -> Result<()> {
             r.cpu_shares
         )));
     }
-    if r.memory < 0 || (r.memory > 0 && r.memory < LEAST_MEMORY) {
+    if r.memory < 0 || (r.memory > 0 && r.memory < MIN_MEMORY) {
         return Err(parameter("Minimum memory limit allowed is 6MB"));
     }
     if r.memory_swap < -1 {
         return Err(parameter(format!("Invalid value {} for MemorySwap: -1 means no limit", r.memory_swap)));
     }
-    if r.memory_reservation < 0 || (r.memory_reservation > 0 && r.memory_reservation < LEAST_MEMORY) {
+    if r.memory_reservation < 0 || (r.memory_reservation > 0 && r.memory_reservation < MIN_MEMORY) {
         return Err(parameter("Minimum memory reservation allowed is 6MB"));
     }
     if r.memory > 0 && r.memory_swap > 0 && r.memory_swap < r.memory {
@@ -190,11 +190,11 @@ fn cpuset(names: (&str, &str), text: &str, available: &str) -> Result<()> {
 /// Parses `0-2,4` as ranges.
 fn ranges(text: &str) -> Option<Vec<(u32, u32)>> {
     // No kernel has more. The limit matters because every number in a range is checked.
-    const MOST: u32 = 8192;
+    const MAX_CPUS: u32 = 8192;
     let one = |range: &str| {
         let (from, to) = range.split_once('-').unwrap_or((range, range));
         let (from, to) = (from.parse().ok()?, to.parse().ok()?);
-        (from <= to && to <= MOST).then_some((from, to))
+        (from <= to && to <= MAX_CPUS).then_some((from, to))
     };
     text.split(',').map(one).collect()
 }
@@ -213,9 +213,9 @@ pub(crate) fn to_oci(r: &Resources) -> Result<oci::Resources> {
     };
     let (mut quota, mut period) = (some(r.cpu_quota), positive(r.cpu_period));
     if r.nano_cpus > 0 {
-        period = positive(PERIOD);
+        period = positive(DEFAULT_CPU_PERIOD);
         // The kernel requires at least 1 ms in each period.
-        quota = Some((r.nano_cpus * PERIOD / 1_000_000_000).max(1_000));
+        quota = Some((r.nano_cpus * DEFAULT_CPU_PERIOD / 1_000_000_000).max(1_000));
     }
     let text = |s: &String| (!s.is_empty()).then(|| s.clone());
     let cpu = oci::Cpu {
@@ -367,8 +367,8 @@ pub(crate) fn updated(old: &Resources, new: &Resources) -> Resources {
 mod tests {
     use super::*;
 
-    fn two_cpus() -> Available {
-        Available {
+    fn two_cpus() -> HostResources {
+        HostResources {
             cpus: 2,
             cpu_list: "0-1".to_owned(),
             memory_nodes: "0".to_owned(),
@@ -396,7 +396,7 @@ mod tests {
         );
         // Without a list from the kernel, nothing can be checked.
         let r = Resources { cpuset_mems: "1".to_owned(), ..Resources::default() };
-        assert!(check(&r, &Available { memory_nodes: String::new(), ..two_cpus() }).is_ok());
+        assert!(check(&r, &HostResources { memory_nodes: String::new(), ..two_cpus() }).is_ok());
     }
 
     #[test]
@@ -442,10 +442,10 @@ mod tests {
         let mut r =
             Resources { memory_swappiness: Some(5), oom_kill_disable: Some(true), ..Resources::default() };
         let asked = r.clone();
-        assert_eq!(settle(&mut r, true).len(), 2);
+        assert_eq!(drop_unsupported(&mut r, true).len(), 2);
         assert_eq!(r, Resources::default());
         let mut r = asked.clone();
-        assert_eq!(settle(&mut r, false).len(), 1, "no memory limit");
+        assert_eq!(drop_unsupported(&mut r, false).len(), 1, "no memory limit");
         assert_eq!(r, asked);
         assert!(fixed(&Resources { memory: 7 << 20, ..Resources::default() }).is_empty());
         assert!(fixed(&asked)[0].starts_with("MemorySwappiness can't be changed"));

@@ -1,7 +1,7 @@
 //! The mounts in a container's OCI configuration: first Docker's default ones, then the engine's files and
 //! those of the user, with each folder before its children.
 
-use super::{INIT, Surroundings};
+use super::{Environment, INIT};
 use gantry_model::container::{
     ContainerMount, IpcMode, MountSource as Source, Propagation, ReadOnlyDepth, Spec,
 };
@@ -9,7 +9,7 @@ use gantry_runtime::oci::{self, defaults};
 use std::path::Path;
 
 /// All mounts in the order in which they are made.
-pub(super) fn all(spec: &Spec, around: &Surroundings, writable_cgroups: bool) -> Vec<oci::Mount> {
+pub(super) fn all(spec: &Spec, around: &Environment, writable_cgroups: bool) -> Vec<oci::Mount> {
     let asked = asked(spec, around);
     let covered = |path: &str| asked.iter().any(|mount| mount.destination == path);
     // If the user mounts his own /dev, the default mounts below it are left out.
@@ -36,15 +36,15 @@ pub(super) fn all(spec: &Spec, around: &Surroundings, writable_cgroups: bool) ->
 }
 
 /// The user's mounts, and the engine's files for this container.
-fn asked(spec: &Spec, around: &Surroundings) -> Vec<oci::Mount> {
+fn asked(spec: &Spec, around: &Environment) -> Vec<oci::Mount> {
     let covered = |path: &str| around.mounts.iter().any(|(mount, _)| mount.destination == path);
     let mut list: Vec<oci::Mount> = around.mounts.iter().map(|(mount, source)| one(mount, source)).collect();
     for (inside, path) in around.etc.iter().filter(|(inside, _)| !covered(inside)) {
         let options = ["rbind", "rprivate", "ro"];
         list.push(bind(inside, path, if spec.security.readonly_rootfs { &options } else { &options[..2] }));
     }
-    if let Some(folder) = around.shm.as_ref().filter(|_| !covered("/dev/shm")) {
-        list.push(bind("/dev/shm", folder, &["rbind", "nosuid", "noexec", "nodev"]));
+    if let Some(dir) = around.shm.as_ref().filter(|_| !covered("/dev/shm")) {
+        list.push(bind("/dev/shm", dir, &["rbind", "nosuid", "noexec", "nodev"]));
     }
     for (inside, path) in &around.files {
         list.push(bind(inside, path, &["bind", "rprivate", "ro"]));
@@ -54,7 +54,7 @@ fn asked(spec: &Spec, around: &Surroundings) -> Vec<oci::Mount> {
 }
 
 /// If a mount propagates, the root mount must propagate too.
-pub(super) fn rootfs_propagation(around: &Surroundings) -> Option<String> {
+pub(super) fn rootfs_propagation(around: &Environment) -> Option<String> {
     let has = |kinds: [Propagation; 2]| around.mounts.iter().any(|(m, _)| kinds.contains(&m.propagation));
     if has([Propagation::Shared, Propagation::Rshared]) {
         Some("shared".to_owned())
@@ -70,7 +70,7 @@ fn make_writable(mount: &mut oci::Mount) {
     mount.options.push("rw".to_owned());
 }
 
-fn size_shm(mount: &mut oci::Mount, spec: &Spec, around: &Surroundings) {
+fn size_shm(mount: &mut oci::Mount, spec: &Spec, around: &Environment) {
     let size = spec.shm_size.unwrap_or(around.default_shm_size);
     mount.options.retain(|option| !option.starts_with("size="));
     mount.options.push(format!("size={size}"));
@@ -122,10 +122,10 @@ fn one(mount: &ContainerMount, source: &Path) -> oci::Mount {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::Share;
+    use crate::spec::NamespaceMode;
     use gantry_linux::user::Identity;
 
-    fn around(mounts: &[(&str, &str)]) -> Surroundings {
+    fn environment(mounts: &[(&str, &str)]) -> Environment {
         let mount = |(inside, source): &(&str, &str)| {
             let mount = ContainerMount {
                 destination: (*inside).to_owned(),
@@ -142,12 +142,12 @@ mod tests {
             };
             (mount, (*source).into())
         };
-        Surroundings {
+        Environment {
             identity: Identity::default(),
             netns: None,
-            ipc: Share::Own,
-            pid: Share::Own,
-            uts: Share::Own,
+            ipc: NamespaceMode::Own,
+            pid: NamespaceMode::Own,
+            uts: NamespaceMode::Own,
             shm: None,
             hostname: String::new(),
             links: Vec::new(),
@@ -165,27 +165,27 @@ mod tests {
         }
     }
 
-    fn places(spec: &Spec, around: &Surroundings) -> Vec<String> {
+    fn destinations(spec: &Spec, around: &Environment) -> Vec<String> {
         all(spec, around, false).into_iter().map(|mount| mount.destination).collect()
     }
 
     #[test]
-    fn the_engines_files_lie_on_top_of_the_users_folders() {
-        let seen = places(&Spec::default(), &around(&[("/etc", "/mine"), ("/run", "/other")]));
+    fn the_engines_files_lie_on_top_of_the_users_directories() {
+        let seen = destinations(&Spec::default(), &environment(&[("/etc", "/mine"), ("/run", "/other")]));
         let at = |path: &str| seen.iter().position(|place| place == path).unwrap();
         assert!(at("/etc") < at("/etc/hosts") && at("/run") < at("/run/secrets/key"), "{seen:?}");
     }
 
     #[test]
     fn a_users_dev_replaces_all_that_is_below_it() {
-        let seen = places(&Spec::default(), &around(&[("/dev", "/dev")]));
+        let seen = destinations(&Spec::default(), &environment(&[("/dev", "/dev")]));
         assert!(!seen.iter().any(|place| place.starts_with("/dev/")), "{seen:?}");
     }
 
     #[test]
     fn without_ipc_there_is_no_shared_memory() {
         let spec = Spec { ipc: Some(IpcMode::None), ..Spec::default() };
-        let seen = places(&spec, &around(&[]));
+        let seen = destinations(&spec, &environment(&[]));
         assert!(!seen.iter().any(|place| place == "/dev/shm"), "{seen:?}");
     }
 
@@ -194,7 +194,7 @@ mod tests {
         for readonly_rootfs in [false, true] {
             let mut spec = Spec::default();
             spec.security.readonly_rootfs = readonly_rootfs;
-            let list = all(&spec, &around(&[]), false);
+            let list = all(&spec, &environment(&[]), false);
             let hosts = list.iter().find(|mount| mount.destination == "/etc/hosts").unwrap();
             assert_eq!(hosts.options.iter().any(|option| option == "ro"), readonly_rootfs);
         }

@@ -8,7 +8,7 @@
 //! A restore unpacks beside the volumes, reads the stream to its end, and only then gives the folder its name. The folder is
 //! in `leaving`, which the next start empties. So a restore that is interrupted leaves the volume as it was.
 
-use super::{LOCAL, Volumes, local, to_its_end};
+use super::{LOCAL, Volumes, local, run_to_completion};
 use crate::context::{blocking, random_id};
 use crate::error::{Cause, Conflict, Result, invalid, io, rejected, whole};
 use crate::request::{VolumeRequest, VolumeView};
@@ -33,19 +33,19 @@ use tokio_util::io::{ReaderStream, StreamReader};
 const MAGIC: [u8; 4] = 0x184D_2A57_u32.to_le_bytes();
 const FORMAT: u32 = 1;
 /// More than the labels that the API accepts.
-const LONGEST_HEAD: u32 = 16 << 20;
-const PIECE: usize = 128 << 10;
+const MAX_HEADER_BYTES: u32 = 16 << 20;
+const CHUNK_SIZE: usize = 128 << 10;
 
 /// What a backup says about its volume. Driver and options are not in it: they name devices and servers of one machine.
 #[derive(Debug, Serialize, Deserialize)]
-struct Head {
+struct BackupHeader {
     format: u32,
     labels: BTreeMap<String, String>,
 }
 
 /// What a restore does if the volume has files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occupied {
+pub enum OverwritePolicy {
     /// It fails.
     Refuse,
     /// It removes them.
@@ -57,12 +57,12 @@ impl Volumes {
     pub async fn backup(&self, name: &str) -> Result<impl AsyncRead + Send + use<>> {
         let mut labels = self.inspect(name).await?.labels;
         // A volume that is restored under a name is not one that `prune` may take.
-        labels.remove(super::ANONYMOUS);
+        labels.remove(super::ANONYMOUS_LABEL);
         let (this, volume) = (self.clone(), name.to_owned());
-        let (root, visit) = blocking("opening a volume", move || this.visit(&volume)).await?;
+        let (root, visit) = blocking("opening a volume", move || this.mount_temporarily(&volume)).await?;
         let (near, far) = UnixStream::pair().map_err(io("make a pipe for", name))?;
         let packing = gantry_task::spawn_blocking(move || {
-            let packed = write(&root, &Head { format: FORMAT, labels }, far);
+            let packed = write(&root, &BackupHeader { format: FORMAT, labels }, far);
             drop((root, visit));
             packed
         });
@@ -75,7 +75,7 @@ impl Volumes {
                 packed.inspect_err(|error| tracing::warn!(volume, error = whole(error), "back up a volume"));
             packed.map(|()| bytes::Bytes::new())
         });
-        Ok(StreamReader::new(ReaderStream::with_capacity(near, PIECE).chain(end)))
+        Ok(StreamReader::new(ReaderStream::with_capacity(near, CHUNK_SIZE).chain(end)))
     }
 
     /// Gives a volume the content of a backup, all at once. A new volume gets the labels of the backup, too.
@@ -83,16 +83,16 @@ impl Volumes {
         &self,
         name: &str,
         backup: impl Read + Send + 'static,
-        occupied: Occupied,
+        occupied: OverwritePolicy,
     ) -> Result<VolumeView> {
         self.check_restore(name, occupied)?;
         let (this, name) = (self.clone(), name.to_owned());
         // No volume can have this name.
         let stage = self.inner.context.config.data_dir.join("leaving").join(format!(".{}", random_id()?));
-        to_its_end("restoring a volume", async move {
+        run_to_completion("restoring a volume", async move {
             let restored = this.restore_through(&stage, name, backup, occupied).await;
             if let Err(error) = this.inner.context.discard(&stage) {
-                tracing::warn!(error = error.whole(), "files of a restore stay until the next start");
+                tracing::warn!(error = error.full_message(), "files of a restore stay until the next start");
             }
             restored
         })
@@ -104,33 +104,33 @@ impl Volumes {
         stage: &Path,
         name: String,
         backup: impl Read + Send + 'static,
-        occupied: Occupied,
+        occupied: OverwritePolicy,
     ) -> Result<VolumeView> {
         let (content, volume) = (stage.join("_data"), name.clone());
         let target = content.clone();
         let head = blocking("unpacking a backup", move || read(backup, &target, &volume)).await?;
         // Containers get their volumes under this lock, too.
-        let _alone = self.inner.locks.alone(&name).await;
+        let _alone = self.inner.locks.acquire(&name).await;
         self.check_restore(&name, occupied)?;
         let own = self.driver(LOCAL).path(&name);
-        let folder = own.parent().unwrap_or(&own);
+        let dir = own.parent().unwrap_or(&own);
         if let Some(record) = self.known(&name) {
             self.take_over(&record);
             rename(&content, &own, RenameFlags::EXCHANGE)?;
             return Ok(self.view(record));
         }
         // If the engine dies before the record is written, the next one finds a complete volume.
-        rename(stage, folder, RenameFlags::empty())?;
+        rename(stage, dir, RenameFlags::empty())?;
         let (driver, labels) = (LOCAL.to_owned(), head.labels);
         let request = VolumeRequest { name: Some(name.clone()), driver, options: BTreeMap::new(), labels };
         match self.ensure(name, request, false, None).await {
             Ok(record) => Ok(self.view(record)),
-            Err(error) => self.inner.context.discard(folder).and(Err(error)),
+            Err(error) => self.inner.context.discard(dir).and(Err(error)),
         }
     }
 
     /// Refuses a volume whose content can't be exchanged in one step, or must not be.
-    pub fn check_restore(&self, name: &str, occupied: Occupied) -> Result<()> {
+    pub fn check_restore(&self, name: &str, occupied: OverwritePolicy) -> Result<()> {
         check_volume_name(name).map_err(rejected)?;
         let Some(record) = self.known(name) else { return Ok(()) };
         if let Some(users) = self.users().remove(name) {
@@ -141,7 +141,7 @@ impl Volumes {
             return Err(Conflict::RestoreNotLocal(name.to_owned()).into());
         }
         let path = self.path(name);
-        if occupied == Occupied::Refuse && !crate::folders::names(&path)?.is_empty() {
+        if occupied == OverwritePolicy::Refuse && !crate::dirs::names(&path)?.is_empty() {
             return Err(Conflict::RestoreOccupied(name.to_owned()).into());
         }
         Ok(())
@@ -151,20 +151,22 @@ impl Volumes {
 fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
     renameat_with(CWD, from, CWD, to, flags)
         .map_err(|errno| io("move restored files to", to)(errno.into()))?;
-    to.parent().map_or(Ok(()), local::sync_folder)
+    to.parent().map_or(Ok(()), local::sync_dir)
 }
 
-fn write(root: &Root, head: &Head, mut out: impl Write) -> std::io::Result<()> {
+fn write(root: &Root, head: &BackupHeader, mut out: impl Write) -> std::io::Result<()> {
     let text = serde_json::to_vec(head)?;
     let length = u32::try_from(32 + text.len()).map_err(std::io::Error::other)?;
-    out.write_all(&[&MAGIC[..], &length.to_le_bytes(), Digest::of(&text).as_bytes(), &text].concat())?;
+    out.write_all(
+        &[&MAGIC[..], &length.to_le_bytes(), Digest::from_content(&text).as_bytes(), &text].concat(),
+    )?;
     let mut packed = zstd::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
     packed.include_checksum(true)?;
     gantry_images::pack::pack_with_root(root, &mut packed).map_err(std::io::Error::other)?;
     packed.finish()?.flush()
 }
 
-fn read_head(backup: &mut impl Read) -> std::io::Result<Head> {
+fn read_header(backup: &mut impl Read) -> std::io::Result<BackupHeader> {
     let (mut magic, mut length, mut digest) = ([0; 4], [0; 4], [0; 32]);
     backup.read_exact(&mut magic)?;
     if magic != MAGIC {
@@ -172,27 +174,27 @@ fn read_head(backup: &mut impl Read) -> std::io::Result<Head> {
     }
     backup.read_exact(&mut length)?;
     backup.read_exact(&mut digest)?;
-    let (length, mut text) = (u32::from_le_bytes(length).clamp(32, LONGEST_HEAD), Vec::new());
+    let (length, mut text) = (u32::from_le_bytes(length).clamp(32, MAX_HEADER_BYTES), Vec::new());
     backup.take(u64::from(length - 32)).read_to_end(&mut text)?;
-    if *Digest::of(&text).as_bytes() != digest {
+    if *Digest::from_content(&text).as_bytes() != digest {
         return Err(std::io::Error::other("its head does not match its checksum"));
     }
     Ok(serde_json::from_slice(&text)?)
 }
 
 /// Unpacks a backup into a new folder, and waits until the disk has it.
-fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
+fn read(mut backup: impl Read, dir: &Path, volume: &str) -> Result<BackupHeader> {
     let damaged = |error: Cause| {
         invalid(format!("restore volume {volume}: the backup is damaged or incomplete"), error)
     };
-    let head = read_head(&mut backup).map_err(|error| damaged(error.into()))?;
-    let known = format::Head { format: head.format }.check(FORMAT);
+    let head = read_header(&mut backup).map_err(|error| damaged(error.into()))?;
+    let known = format::FormatHeader { format: head.format }.check(FORMAT);
     known.map_err(|newer| invalid(format!("restore volume {volume}"), newer))?;
-    std::fs::create_dir_all(folder).map_err(io("create folder", folder))?;
-    let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", folder))?;
-    let mut tar = BufReader::with_capacity(PIECE, decoder);
+    std::fs::create_dir_all(dir).map_err(io("create folder", dir))?;
+    let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", dir))?;
+    let mut tar = BufReader::with_capacity(CHUNK_SIZE, decoder);
     let limits = Limits { entries: u64::MAX, bytes: u64::MAX, ..Limits::default() };
-    let unpacked = unpack(&mut TarReader::new(&mut tar), Root::open(folder)?, &limits, Whiteouts::Literal);
+    let unpacked = unpack(&mut TarReader::new(&mut tar), Root::open(dir)?, &limits, Whiteouts::Literal);
     match unpacked {
         Err(error @ (UnpackError::Refused { .. } | UnpackError::Root(_))) => {
             return Err(io("restore volume", volume)(std::io::Error::other(error)));
@@ -206,7 +208,7 @@ fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
     }
     // The checksum is behind the end of the tar.
     std::io::copy(&mut tar, &mut std::io::sink()).map_err(|error| damaged(error.into()))?;
-    File::open(folder).and_then(|open| Ok(rustix::fs::syncfs(open)?)).map_err(io("sync", folder))?;
+    File::open(dir).and_then(|open| Ok(rustix::fs::syncfs(open)?)).map_err(io("sync", dir))?;
     Ok(head)
 }
 
@@ -216,29 +218,28 @@ mod tests {
 
     #[test]
     fn a_backup_of_this_release_is_read_and_a_newer_one_refused() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let head =
-            read(include_bytes!("../../tests/records/volume-1.tar.zst").as_slice(), folder.path(), "v")
-                .unwrap();
+            read(include_bytes!("../../tests/records/volume-1.tar.zst").as_slice(), dir.path(), "v").unwrap();
         assert_eq!(head.labels["a"], "b");
-        assert_eq!(std::fs::read(folder.path().join("file")).unwrap(), b"content");
+        assert_eq!(std::fs::read(dir.path().join("file")).unwrap(), b"content");
         let mut newer = Vec::new();
-        write(&Root::open(folder.path()).unwrap(), &Head { format: 99, ..head }, &mut newer).unwrap();
-        let refusal = read(newer.as_slice(), folder.path(), "v").unwrap_err().whole();
+        write(&Root::open(dir.path()).unwrap(), &BackupHeader { format: 99, ..head }, &mut newer).unwrap();
+        let refusal = read(newer.as_slice(), dir.path(), "v").unwrap_err().full_message();
         assert!(refusal.starts_with("restore volume v: format 99 is newer"), "{refusal}");
     }
 
     #[test]
     fn no_backup_is_taken_with_a_byte_changed_or_missing() {
-        let folder = tempfile::tempdir().unwrap();
-        let source = folder.path().join("source");
+        let dir = tempfile::tempdir().unwrap();
+        let source = dir.path().join("source");
         std::fs::create_dir(&source).unwrap();
         std::fs::write(source.join("file"), "content").unwrap();
         let (head, mut backup) =
-            (Head { format: FORMAT, labels: [("a".into(), "b".into())].into() }, Vec::new());
+            (BackupHeader { format: FORMAT, labels: [("a".into(), "b".into())].into() }, Vec::new());
         write(&Root::open(&source).unwrap(), &head, &mut backup).unwrap();
         let restored = |name: String, bytes: &[u8]| {
-            let target = folder.path().join(name);
+            let target = dir.path().join(name);
             let labels = read(bytes, &target, "v").ok()?.labels;
             Some((labels, std::fs::read(target.join("file")).ok()))
         };

@@ -2,7 +2,7 @@
 
 use crate::error::{Result, io};
 use crate::rootfs::{mount_error, root_of};
-use gantry_linux::mount::Detached;
+use gantry_linux::mount::DetachedMount;
 use gantry_linux::root::{Links, Root};
 use std::path::{Path, PathBuf};
 
@@ -63,6 +63,6 @@ fn mount_layers(lower: &[PathBuf]) -> Result<Root> {
     match lower {
         // An overlay without an upper layer needs at least two lower ones.
         [only] => Ok(Root::open(only)?),
-        more => root_of(&Detached::overlay(more, None, false, false).map_err(mount_error)?),
+        more => root_of(&DetachedMount::overlay(more, None, false, false).map_err(mount_error)?),
     }
 }

@@ -1,7 +1,7 @@
 //! Volume drivers, which store the content of volumes. A driver is chosen by its name.
 
 use crate::error::Result;
-use gantry_plugin::Place;
+use gantry_plugin::HostPath;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ pub type Options = BTreeMap<String, String>;
 
 /// A volume that a driver has but the engine does not know.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct DiscoveredVolume {
     /// Its name.
     pub name: String,
     /// When it was created, if that is known.
@@ -34,7 +34,7 @@ pub trait VolumeDriver: Send + Sync + 'static {
     fn path(&self, name: &str) -> PathBuf;
 
     /// Makes the content available for one user, who may have it already. Several users may ask at the same time.
-    fn mount(&self, name: &str, options: &Options, user: &str) -> Result<Place>;
+    fn mount(&self, name: &str, options: &Options, user: &str) -> Result<HostPath>;
 
     /// Ends one use, which may never have begun.
     fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()>;
@@ -54,7 +54,7 @@ pub trait VolumeDriver: Send + Sync + 'static {
 
     /// Volumes of the driver that the engine does not know. Removals that a dead engine had started are first
     /// completed or undone.
-    fn found(&self, _is_known: &dyn Fn(&str) -> bool) -> Result<Vec<Found>> {
+    fn found(&self, _is_known: &dyn Fn(&str) -> bool) -> Result<Vec<DiscoveredVolume>> {
         Ok(Vec::new())
     }
 }

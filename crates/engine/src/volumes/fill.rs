@@ -38,7 +38,7 @@ impl Volumes {
             if is_external && copy::source(&lower, &inside)?.is_none() {
                 return Ok(());
             }
-            let visited = volumes.visit(&name)?;
+            let visited = volumes.mount_temporarily(&name)?;
             fill(&visited.0, &mark, &subpath, &lower, &inside)
         })
         .await

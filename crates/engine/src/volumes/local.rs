@@ -12,21 +12,21 @@
 //! | empty | none | it was being created: removed |
 //! | with content | none | a volume: somebody copied it there, or the records were lost |
 
-use super::driver::{Found, Options, VolumeDriver};
+use super::driver::{DiscoveredVolume, Options, VolumeDriver};
 use crate::context::Context;
+use crate::dirs::{is_mount_point, names, unmount};
 use crate::error::{Result, invalid, io, parameter};
-use crate::folders::{is_mount_point, names, unmount};
 use gantry_model::container::check_volume_name;
-use gantry_plugin::Place;
+use gantry_plugin::HostPath;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 /// Name of the file which marks that a volume is being filled.
-const FILLING: &str = "filling";
+const FILLING_MARKER: &str = "filling";
 
-const SIZE_IN_WORDS: &str = "the size of a volume";
+const SIZE_DESCRIPTION: &str = "the size of a volume";
 
 /// The driver for folders of this node.
 pub(super) struct Local {
@@ -40,7 +40,7 @@ impl Local {
         Self { context, mounted: Mutex::default() }
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    fn dir(&self, name: &str) -> PathBuf {
         self.context.config.data_dir.join("volumes").join(name)
     }
 
@@ -53,7 +53,7 @@ impl Local {
 impl VolumeDriver for Local {
     fn check(&self, options: &Options) -> Result<()> {
         if size(options)?.is_some() {
-            return crate::quota::check(SIZE_IN_WORDS, &self.context.config.data_dir);
+            return crate::quota::check(SIZE_DESCRIPTION, &self.context.config.data_dir);
         }
         if let Some(key) = options.keys().find(|key| !matches!(key.as_str(), "type" | "o" | "device")) {
             return Err(parameter(format!(
@@ -69,28 +69,29 @@ impl VolumeDriver for Local {
     fn create(&self, name: &str, options: &Options) -> Result<()> {
         let path = self.path(name);
         std::fs::create_dir_all(&path).map_err(io("create volume folder", &path))?;
-        size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_IN_WORDS, &path, &[], bytes))
+        size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_DESCRIPTION, &path, &[], bytes))
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder(name).join("_data")
+        self.dir(name).join("_data")
     }
 
-    fn mount(&self, name: &str, options: &Options, user: &str) -> Result<Place> {
+    fn mount(&self, name: &str, options: &Options, user: &str) -> Result<HostPath> {
         let path = self.path(name);
-        if is_folder(options) {
-            return if path.is_dir() { Ok(()) } else { self.create(name, options) }.map(|()| Place::of(path));
+        if is_dir(options) {
+            return if path.is_dir() { Ok(()) } else { self.create(name, options) }
+                .map(|()| HostPath::from_root(path));
         }
         let mut mounted = super::lock(&self.mounted);
         if !is_mount_point(&path) {
             mount_options(options, &path)?;
         }
         mounted.insert((name.to_owned(), user.to_owned()));
-        Ok(Place::of(path))
+        Ok(HostPath::from_root(path))
     }
 
     fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()> {
-        if is_folder(options) {
+        if is_dir(options) {
             return Ok(());
         }
         let (path, mut mounted) = (self.path(name), super::lock(&self.mounted));
@@ -103,18 +104,18 @@ impl VolumeDriver for Local {
         // The content of a file system that is mounted there must not be deleted with the volume.
         let path = self.path(name);
         unmount(&path).map_err(io("unmount volume", &path))?;
-        let (folder, leaving) = (self.folder(name), self.leaving(name));
+        let (dir, leaving) = (self.dir(name), self.leaving(name));
         self.context.discard(&leaving)?;
-        match std::fs::rename(&folder, &leaving) {
+        match std::fs::rename(&dir, &leaving) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(io("move out of the way", &folder)(error)),
-            Ok(()) => folder.parent().map_or(Ok(()), sync_folder),
+            Err(error) => Err(io("move out of the way", &dir)(error)),
+            Ok(()) => dir.parent().map_or(Ok(()), sync_dir),
         }
     }
 
     fn put_back(&self, name: &str) -> Result<()> {
-        let (folder, leaving) = (self.folder(name), self.leaving(name));
-        std::fs::rename(&leaving, &folder).map_err(io("move back", &leaving))
+        let (dir, leaving) = (self.dir(name), self.leaving(name));
+        std::fs::rename(&leaving, &dir).map_err(io("move back", &leaving))
     }
 
     fn discard(&self, name: &str) -> Result<()> {
@@ -125,16 +126,16 @@ impl VolumeDriver for Local {
         let option = |key: &str| options.get(key).map(String::as_str).unwrap_or_default();
         // A tmpfs is empty again before the container starts, and a read-only file system cannot be filled.
         let is_filled = option("type") != "tmpfs" && option("o").split(',').all(|word| word != "ro");
-        is_filled.then(|| self.folder(name).join(FILLING))
+        is_filled.then(|| self.dir(name).join(FILLING_MARKER))
     }
 
-    fn found(&self, is_known: &dyn Fn(&str) -> bool) -> Result<Vec<Found>> {
+    fn found(&self, is_known: &dyn Fn(&str) -> bool) -> Result<Vec<DiscoveredVolume>> {
         let data = &self.context.config.data_dir;
         for name in names(&data.join("leaving"))? {
             if !is_known(&name) {
                 self.discard(&name)?;
             } else if let Err(error) = self.put_back(&name) {
-                let error = error.whole();
+                let error = error.full_message();
                 tracing::error!(
                     volume = name,
                     error,
@@ -144,15 +145,15 @@ impl VolumeDriver for Local {
         }
         let mut found = Vec::new();
         for name in names(&data.join("volumes"))? {
-            let folder = self.folder(&name);
+            let dir = self.dir(&name);
             // A folder that was copied from elsewhere may contain other things.
-            if is_known(&name) || check_volume_name(&name).is_err() || is_removed_empty(&folder) {
+            if is_known(&name) || check_volume_name(&name).is_err() || is_removed_empty(&dir) {
                 continue;
             }
-            if folder.join("_data").is_dir() {
-                let changed = std::fs::metadata(&folder).and_then(|folder| folder.modified()).ok();
+            if dir.join("_data").is_dir() {
+                let changed = std::fs::metadata(&dir).and_then(|dir| dir.modified()).ok();
                 let created = changed.and_then(|time| Timestamp::try_from(time).ok());
-                found.push(Found { name, created: created.unwrap_or_else(Timestamp::now) });
+                found.push(DiscoveredVolume { name, created: created.unwrap_or_else(Timestamp::now) });
             }
         }
         Ok(found)
@@ -160,7 +161,7 @@ impl VolumeDriver for Local {
 }
 
 /// Whether a volume with these options is only a folder of the engine.
-pub(super) fn is_folder(options: &Options) -> bool {
+pub(super) fn is_dir(options: &Options) -> bool {
     options.keys().all(|key| key == "size")
 }
 
@@ -168,25 +169,25 @@ pub(super) fn is_folder(options: &Options) -> bool {
 fn size(options: &Options) -> Result<Option<u64>> {
     let Some(text) = options.get("size") else { return Ok(None) };
     match gantry_model::size::parse(text) {
-        _ if !is_folder(options) => {
+        _ if !is_dir(options) => {
             Err(parameter("the volume option size can't stand beside others; a tmpfs takes o=size=SIZE"))
         }
-        Ok(0) => Err(parameter(format!("set {SIZE_IN_WORDS}: it must be more than zero"))),
-        other => other.map(Some).map_err(|error| invalid(format!("set {SIZE_IN_WORDS}"), error)),
+        Ok(0) => Err(parameter(format!("set {SIZE_DESCRIPTION}: it must be more than zero"))),
+        other => other.map(Some).map_err(|error| invalid(format!("set {SIZE_DESCRIPTION}"), error)),
     }
 }
 
 /// Removes a volume's folder if it is empty. If a process was killed while it created or removed a volume,
 /// the inner folder may be missing.
-fn is_removed_empty(folder: &Path) -> bool {
-    let bare = names(folder).is_ok_and(|names| names.iter().all(|name| name == "_data"));
-    let _gone = bare && std::fs::remove_dir(folder.join("_data")).is_ok();
-    bare && std::fs::remove_dir(folder).is_ok()
+fn is_removed_empty(dir: &Path) -> bool {
+    let bare = names(dir).is_ok_and(|names| names.iter().all(|name| name == "_data"));
+    let _gone = bare && std::fs::remove_dir(dir.join("_data")).is_ok();
+    bare && std::fs::remove_dir(dir).is_ok()
 }
 
 /// Writes a folder's entries to disk, so that a rename in it is not undone by a power failure.
-pub(super) fn sync_folder(folder: &Path) -> Result<()> {
-    std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(io("sync", folder))
+pub(super) fn sync_dir(dir: &Path) -> Result<()> {
+    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(io("sync", dir))
 }
 
 /// Mounts a volume according to its options `type`, `device` and `o`.
@@ -243,12 +244,12 @@ fn with_address(kind: &str, option: &str) -> Result<String> {
 /// Binds a folder of the host as a volume. mount(2) ignores flags in a bind mount, so they are set before the
 /// mount is attached.
 fn bind_device(device: &Path, path: &Path, flags: u64) -> Result<()> {
-    use gantry_linux::mount::{Attributes, Depth, Detached, MountError, attr};
+    use gantry_linux::mount::{Attributes, Depth, DetachedMount, MountError, attr};
     let failed = |error: MountError| {
         let whole = crate::error::whole(&error);
         io("mount volume on", path)(std::io::Error::other(whole))
     };
-    let tree = Detached::bind(device, Depth::Recursive).map_err(failed)?;
+    let tree = DetachedMount::bind(device, Depth::Recursive).map_err(failed)?;
     // The flags MS_RDONLY, MS_NOSUID, MS_NODEV and MS_NOEXEC have the same numbers in mount_setattr(2). Those
     // for access times have not.
     let set = flags & (attr::RDONLY | attr::NOSUID | attr::NODEV | attr::NOEXEC);

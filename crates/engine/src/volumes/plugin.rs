@@ -11,7 +11,7 @@ use crate::request::{Filters, VolumeView};
 use gantry_linux::root::{Links, Root};
 use gantry_model::digest::Digest;
 use gantry_model::error::chain;
-use gantry_plugin::{Kind, Nothing, Place, Plugin, wait};
+use gantry_plugin::{EmptyResponse, HostPath, Kind, Plugin, wait};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,15 +21,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How the holders of mounts begin among the debts. The container's id follows.
-pub(super) const HOLDER: &str = "volume ";
+pub(super) const HOLDER_PREFIX: &str = "volume ";
 
 /// How long a question waits whose answer is not needed.
-const BRIEF: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A volume as its plug-in describes it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Described {
+pub(super) struct PluginVolume {
     name: String,
     mountpoint: String,
     created_at: String,
@@ -38,10 +38,10 @@ pub(super) struct Described {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Answer {
+struct VolumeResponse {
     mountpoint: String,
-    volume: Option<Described>,
-    volumes: Vec<Described>,
+    volume: Option<PluginVolume>,
+    volumes: Vec<PluginVolume>,
     capabilities: Capabilities,
 }
 
@@ -52,24 +52,25 @@ struct Capabilities {
 }
 
 /// The plug-in of this name. It is looked up for each call, because it may have been started again.
-pub(super) struct External {
+pub(super) struct PluginDriver {
     context: Arc<Context>,
     name: String,
 }
 
-impl External {
+impl PluginDriver {
     async fn plugin(&self) -> gantry_plugin::Result<Plugin> {
         self.context.config.plugins.find(Kind::Volume, &self.name).await
     }
 
-    fn tell(&self, method: &str, request: Value) -> Result<()> {
-        wait(async { self.plugin().await?.call::<Nothing>(method, &request).await })?;
+    fn send(&self, method: &str, request: Value) -> Result<()> {
+        wait(async { self.plugin().await?.call::<EmptyResponse>(method, &request).await })?;
         Ok(())
     }
 
     /// Describes a volume; `None` if the plug-in does not have it. The protocol has no other word for that than a refusal.
-    pub async fn get(&self, name: &str) -> Result<Option<Described>> {
-        match self.plugin().await?.call::<Answer>("VolumeDriver.Get", &json!({ "Name": name })).await {
+    pub async fn get(&self, name: &str) -> Result<Option<PluginVolume>> {
+        match self.plugin().await?.call::<VolumeResponse>("VolumeDriver.Get", &json!({ "Name": name })).await
+        {
             Err(error) if error.is_refusal() => Ok(None),
             answer => Ok(answer?.volume),
         }
@@ -77,21 +78,26 @@ impl External {
 
     /// Whether the plug-in certainly does not have a volume.
     pub async fn lacks(&self, name: &str) -> bool {
-        let answer = async { self.plugin().await?.call::<Answer>("VolumeDriver.List", &json!({})).await };
+        let answer =
+            async { self.plugin().await?.call::<VolumeResponse>("VolumeDriver.List", &json!({})).await };
         answer.await.is_ok_and(|answer| answer.volumes.iter().all(|volume| volume.name != name))
     }
 
     /// Whether its volumes are the same on all nodes. A plug-in need not say so.
     pub async fn is_global(&self) -> bool {
         let answer = async {
-            self.plugin().await?.within(BRIEF).call::<Answer>("VolumeDriver.Capabilities", &json!({})).await
+            self.plugin()
+                .await?
+                .within(PROBE_TIMEOUT)
+                .call::<VolumeResponse>("VolumeDriver.Capabilities", &json!({}))
+                .await
         };
         answer.await.is_ok_and(|answer| answer.capabilities.scope.eq_ignore_ascii_case("global"))
     }
 }
 
 /// Looks at a mount point on a thread of its own, because the server of its file system may never answer.
-fn probe(place: &Place, patience: Duration) -> std::result::Result<(), String> {
+fn probe(place: &HostPath, timeout: Duration) -> std::result::Result<(), String> {
     let identity = |root: &Root| root.stat("", Links::Follow).ok().map(|stat| (stat.st_dev, stat.st_ino));
     let (place, (tell, told)) = (place.clone(), std::sync::mpsc::channel());
     let look = move || match identity(&place.open().map_err(|error| chain(&error))?) {
@@ -101,30 +107,30 @@ fn probe(place: &Place, patience: Duration) -> std::result::Result<(), String> {
         _ => Ok(()),
     };
     std::thread::Builder::new().spawn(move || tell.send(look())).map_err(|error| error.to_string())?;
-    told.recv_timeout(patience).unwrap_or_else(|_| Err("its file system does not answer".to_owned()))
+    told.recv_timeout(timeout).unwrap_or_else(|_| Err("its file system does not answer".to_owned()))
 }
 
 fn holder(name: &str, user: &str) -> String {
-    format!("{HOLDER}{user} {name}")
+    format!("{HOLDER_PREFIX}{user} {name}")
 }
 
-impl VolumeDriver for External {
+impl VolumeDriver for PluginDriver {
     fn check(&self, _options: &Options) -> Result<()> {
         Ok(())
     }
 
     fn create(&self, name: &str, options: &Options) -> Result<()> {
-        self.tell("VolumeDriver.Create", json!({ "Name": name, "Opts": options }))
+        self.send("VolumeDriver.Create", json!({ "Name": name, "Opts": options }))
     }
 
     fn path(&self, _name: &str) -> PathBuf {
         PathBuf::new()
     }
 
-    fn mount(&self, name: &str, _options: &Options, user: &str) -> Result<Place> {
+    fn mount(&self, name: &str, _options: &Options, user: &str) -> Result<HostPath> {
         const MOUNT: &str = "VolumeDriver.Mount";
-        let (debts, holder) = (self.context.config.plugins.debts(), holder(name, user));
-        if let Some(place) = debts.recall(&holder) {
+        let (cleanups, holder) = (self.context.config.plugins.pending_cleanups(), holder(name, user));
+        if let Some(place) = cleanups.recall(&holder) {
             return Ok(place);
         }
         // Each mount has an id of its own, so a late Unmount cannot undo the next one.
@@ -132,29 +138,29 @@ impl VolumeDriver for External {
         let place = wait(async {
             let plugin = self.plugin().await?;
             let undo = ("VolumeDriver.Unmount", request.clone());
-            let answer: Answer =
-                debts.borrow(&holder, (&plugin, Kind::Volume), (MOUNT, request), undo).await?;
-            let place = plugin.place(Path::new(&answer.mountpoint));
+            let answer: VolumeResponse =
+                cleanups.call_with_cleanup(&holder, (&plugin, Kind::Volume), (MOUNT, request), undo).await?;
+            let place = plugin.host_path(Path::new(&answer.mountpoint));
             let checked = if answer.mountpoint.starts_with('/') {
-                probe(&place, plugin.patience())
+                probe(&place, plugin.timeout())
             } else {
                 Err("it is relative".to_owned())
             };
-            checked.map_err(|why| {
-                plugin.invalid(MOUNT, format!("{:?} is no mount point: {why}", answer.mountpoint))
+            checked.map_err(|reason| {
+                plugin.invalid(MOUNT, format!("{:?} is no mount point: {reason}", answer.mountpoint))
             })?;
-            debts.remember(&holder, &place).map(|()| place)
+            cleanups.remember(&holder, &place).map(|()| place)
         })?;
         Ok(place)
     }
 
     fn unmount(&self, name: &str, _options: &Options, user: &str) -> Result<()> {
-        self.context.config.plugins.debts().settle(&holder(name, user));
+        self.context.config.plugins.pending_cleanups().release(&holder(name, user));
         Ok(())
     }
 
     fn set_aside(&self, name: &str) -> Result<()> {
-        self.tell("VolumeDriver.Remove", json!({ "Name": name }))
+        self.send("VolumeDriver.Remove", json!({ "Name": name }))
     }
 
     fn put_back(&self, _name: &str) -> Result<()> {
@@ -166,18 +172,23 @@ impl VolumeDriver for External {
     }
 
     fn filling_mark(&self, name: &str, _options: &Options) -> Option<PathBuf> {
-        Some(self.context.config.data_dir.join(format!("filling-{}", Digest::of(name.as_bytes()).hex())))
+        Some(
+            self.context
+                .config
+                .data_dir
+                .join(format!("filling-{}", Digest::from_content(name.as_bytes()).hex())),
+        )
     }
 }
 
 impl Volumes {
     /// The plug-in behind the name of a driver, unless the engine has such a driver itself.
-    pub(super) fn external(&self, driver: &str) -> Option<External> {
+    pub(super) fn external(&self, driver: &str) -> Option<PluginDriver> {
         self.built_in(driver).is_none().then(|| self.plugin(driver))
     }
 
-    pub(super) fn plugin(&self, name: &str) -> External {
-        External { context: Arc::clone(&self.inner.context), name: name.to_owned() }
+    pub(super) fn plugin(&self, name: &str) -> PluginDriver {
+        PluginDriver { context: Arc::clone(&self.inner.context), name: name.to_owned() }
     }
 
     /// Asks all plug-ins for a volume that the engine does not know. One that fails counts only if it has listed the name: its
@@ -189,7 +200,8 @@ impl Volumes {
         let found = match listed_by.filter(|driver| plugins.known_as(driver).is_some()) {
             Some(driver) => self.plugin(&driver).get(name).await?.map(|described| (driver, described)),
             None => {
-                let answers = plugins.survey::<Answer>(Kind::Volume, "VolumeDriver.Get", &request).await;
+                let answers =
+                    plugins.broadcast::<VolumeResponse>(Kind::Volume, "VolumeDriver.Get", &request).await;
                 let mut found =
                     answers.into_iter().filter_map(|(driver, it)| Some((driver, it.ok()?.volume?)));
                 // Some plug-ins describe whatever they are asked for, as an empty volume.
@@ -219,10 +231,11 @@ impl Volumes {
             self.list(filters)?.into_iter().map(|view| (view.name.clone(), view)).collect();
         let plugins = &self.inner.context.config.plugins;
         let mut warnings = Vec::new();
-        for (driver, answer) in plugins.survey::<Answer>(Kind::Volume, "VolumeDriver.List", &json!({})).await
+        for (driver, answer) in
+            plugins.broadcast::<VolumeResponse>(Kind::Volume, "VolumeDriver.List", &json!({})).await
         {
             let Ok(answer) = answer.inspect_err(|error| warnings.push(chain(error))) else { continue };
-            let mut listed: BTreeMap<String, Described> =
+            let mut listed: BTreeMap<String, PluginVolume> =
                 answer.volumes.into_iter().map(|described| (described.name.clone(), described)).collect();
             lock(&self.inner.listed).insert(driver.clone(), listed.keys().cloned().collect());
             let users = self.users();
@@ -243,7 +256,7 @@ impl Volumes {
     }
 }
 
-impl Described {
+impl PluginVolume {
     fn record(&self, driver: String, is_global: bool) -> VolumeRecord {
         let created = self.created_at.parse().unwrap_or_else(|_| Timestamp::now());
         VolumeRecord { is_global, ..VolumeRecord::bare(self.name.clone(), driver, created) }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Where the content of a shared volume is after [`Volumes::gather`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Gathered {
+pub enum GatherOutcome {
     /// In the engine's folder.
     Here,
     /// Where it was, because that is another file system.
@@ -26,32 +26,32 @@ impl Volumes {
         LOCAL.clone_into(&mut request.driver);
         self.check(&mut request)?;
         let name = request.name.clone().ok_or_else(|| parameter("a shared volume needs a name"))?;
-        let _alone = self.inner.locks.alone(&name).await;
+        let _alone = self.inner.locks.acquire(&name).await;
         if self.known(&name).is_some() {
             return Err(Conflict::VolumeExists(name).into());
         }
         // The link comes first, so there is never an empty volume of this name.
         let link = self.driver(LOCAL).path(&name);
-        let folder = link.parent().unwrap_or(&link);
-        let made = std::fs::create_dir(folder).and_then(|()| std::os::unix::fs::symlink(&content, &link));
-        made.and_then(|()| std::fs::File::open(folder)?.sync_all()).map_err(io("make the link", &link))?;
+        let dir = link.parent().unwrap_or(&link);
+        let made = std::fs::create_dir(dir).and_then(|()| std::os::unix::fs::symlink(&content, &link));
+        made.and_then(|()| std::fs::File::open(dir)?.sync_all()).map_err(io("make the link", &link))?;
         let record = self.ensure(name, request, false, None).await;
         if record.is_err() {
-            crate::folders::remove_small(folder)?;
+            crate::dirs::remove_small(dir)?;
         }
         Ok(self.view(record?))
     }
 
     /// Moves the content of a shared volume into the engine's folder, in one step. Containers may be using it. A link is left in
     /// its place. Can be repeated. Blocks.
-    pub fn gather(&self, name: &str, content: &Path) -> Result<Gathered> {
+    pub fn gather(&self, name: &str, content: &Path) -> Result<GatherOutcome> {
         let own = self.driver(LOCAL).path(name);
         let leads = |link: &Path, to: &Path| link.read_link().is_ok_and(|target| target == to);
         if leads(&own, content) {
             match renameat_with(CWD, content, CWD, &own, RenameFlags::EXCHANGE) {
                 Ok(()) => {}
                 // The content is a mount of its own, or its file system can't exchange names.
-                Err(Errno::XDEV | Errno::BUSY | Errno::INVAL) => return Ok(Gathered::Elsewhere),
+                Err(Errno::XDEV | Errno::BUSY | Errno::INVAL) => return Ok(GatherOutcome::Elsewhere),
                 Err(errno) => return Err(io("move", content)(errno.into())),
             }
         }
@@ -63,6 +63,6 @@ impl Volumes {
                 std::os::unix::fs::symlink(&own, &draft).and_then(|()| std::fs::rename(&draft, content));
             replaced.map_err(io("make the link", content))?;
         }
-        Ok(if leads(content, &own) { Gathered::Here } else { Gathered::Unshared })
+        Ok(if leads(content, &own) { GatherOutcome::Here } else { GatherOutcome::Unshared })
     }
 }

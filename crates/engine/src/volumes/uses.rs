@@ -43,7 +43,7 @@ impl Volumes {
                 VolumeRequest { name: Some(name.clone()), driver, options, ..Default::default() };
             self.check(&mut request)?;
             let Some(known) = self.known(name) else { continue };
-            crate::same::check("volume", name, &known.labels, labels)?;
+            crate::label_guard::check("volume", name, &known.labels, labels)?;
             check_agrees(&known, &request)?;
         }
         Ok(())
@@ -72,7 +72,7 @@ impl Volumes {
             // After 404, clients would pull an image.
             self.check(&mut request).map_err(rejected)?;
             *name = named(&request)?;
-            let _alone = self.inner.locks.alone(name).await;
+            let _alone = self.inner.locks.acquire(name).await;
             let owner = anonymous.then_some(container);
             let ensured = self.ensure(name.clone(), request, *anonymous, owner).await;
             let record = ensured.map_err(|error| match error.kind() {
@@ -94,7 +94,7 @@ impl Volumes {
         let known = lock(&self.inner.known).clone();
         for record in known.into_values().filter(|record| record.owner.as_deref() == Some(container)) {
             if let Err(error) = self.remove(&record.name, true).await {
-                let error = error.whole();
+                let error = error.full_message();
                 tracing::warn!(volume = record.name, error, "remove a volume that nobody got");
             }
         }
@@ -137,9 +137,9 @@ impl Volumes {
     }
 
     /// The content of a volume that no running container need have. It stays mounted until the second value is dropped. Blocks.
-    pub(crate) fn visit(&self, name: &str) -> Result<(Root, Visit)> {
+    pub(crate) fn mount_temporarily(&self, name: &str) -> Result<(Root, MountGuard)> {
         let record = self.record(name)?;
-        let visit = Visit { volumes: self.clone(), record: record.clone(), user: random_id()? };
+        let visit = MountGuard { volumes: self.clone(), record: record.clone(), user: random_id()? };
         let place = self.driver(&record.driver).mount(name, &record.options, &visit.user)?;
         Ok((place.open()?, visit))
     }
@@ -159,12 +159,12 @@ impl Volumes {
 
     fn end_use(&self, record: &VolumeRecord, user: &str) {
         if let Err(error) = self.driver(&record.driver).unmount(&record.name, &record.options, user) {
-            tracing::warn!(volume = record.name, error = error.whole(), "unmount volume");
+            tracing::warn!(volume = record.name, error = error.full_message(), "unmount volume");
         }
     }
 
     /// Publishes that a container that starts has mounted a volume.
-    pub(crate) fn tell_of_mount(&self, name: &str, container: &str, mount: &ContainerMount) {
+    pub(crate) fn report_mount(&self, name: &str, container: &str, mount: &ContainerMount) {
         let event = self
             .use_of("mount", name, container)
             .with("destination", &mount.destination)
@@ -174,7 +174,7 @@ impl Volumes {
     }
 
     /// Publishes that a container that has ended uses its volumes no more.
-    pub(crate) fn tell_of_unmounts(&self, mounts: &[ContainerMount], container: &str) {
+    pub(crate) fn report_unmounts(&self, mounts: &[ContainerMount], container: &str) {
         for name in mounts.iter().filter_map(volume_of) {
             self.inner.context.publish(self.use_of("unmount", name, container));
         }
@@ -188,14 +188,14 @@ impl Volumes {
 
 /// A use of a volume by the engine itself. Dropping it blocks.
 #[derive(Debug)]
-pub(crate) struct Visit {
+pub(crate) struct MountGuard {
     volumes: Volumes,
     /// The volume may be removed meanwhile.
     record: VolumeRecord,
     user: String,
 }
 
-impl Drop for Visit {
+impl Drop for MountGuard {
     fn drop(&mut self) {
         self.volumes.end_use(&self.record, &self.user);
     }

@@ -59,7 +59,7 @@ fn names_conflict_and_references_resolve() {
         );
         node.engine.containers.remove("two", RemoveOptions::default()).await.unwrap();
         assert!(node.engine.containers.list().is_empty());
-        let missing = request("", ContainerConfigOf::image("nothing/here"), no_network());
+        let missing = request("", TestConfig::image("nothing/here"), no_network());
         assert_eq!(
             refused(node.engine.containers.create(missing).await).1,
             "No such image: nothing/here:latest"
@@ -68,8 +68,8 @@ fn names_conflict_and_references_resolve() {
     });
 }
 
-struct ContainerConfigOf;
-impl ContainerConfigOf {
+struct TestConfig;
+impl TestConfig {
     fn image(name: &str) -> gantry_api::config::ContainerConfig {
         gantry_api::config::ContainerConfig { image: name.into(), ..Default::default() }
     }

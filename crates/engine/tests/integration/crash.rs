@@ -13,32 +13,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The variable with the node's folder, for the process that is killed.
-const FOLDER: &str = "GTY_CRASH_FOLDER";
+const DIR: &str = "GTY_CRASH_FOLDER";
 const ROUNDS: u32 = 12;
 
 #[test]
 fn whatever_kill_9_leaves_is_put_in_order() {
-    in_namespaces(|folder| {
-        make_image(&gantry_images::Store::open(folder.path().join("images")).unwrap(), folder.path());
-        let mut folder = folder;
+    in_namespaces(|dir| {
+        make_image(&gantry_images::Store::open(dir.path().join("images")).unwrap(), dir.path());
+        let mut dir = dir;
         for round in 0..ROUNDS {
-            kill_a_busy_process(folder.path(), round);
+            kill_a_busy_process(dir.path(), round);
             let (give, take) = std::sync::mpsc::channel();
             on_runtime(async move {
-                let node = Node::open(folder).await;
+                let node = Node::open(dir).await;
                 check(&node, round).await;
                 give.send(node.close().await).unwrap();
             });
-            folder = take.recv().unwrap();
+            dir = take.recv().unwrap();
         }
     });
 }
 
 /// Runs the other test of this file in its own process, and kills it after a time that grows with the rounds.
-fn kill_a_busy_process(folder: &Path, round: u32) {
+fn kill_a_busy_process(dir: &Path, round: u32) {
     let mut process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "crash::busy_until_killed", "--nocapture"])
-        .env(FOLDER, folder)
+        .env(DIR, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
         .spawn()
@@ -54,16 +54,16 @@ fn kill_a_busy_process(folder: &Path, round: u32) {
 /// Creates, starts, stops and removes containers until it is killed. Only the child process of the other test does so.
 #[test]
 fn busy_until_killed() {
-    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
+    let Some(dir) = std::env::var_os(DIR).map(PathBuf::from) else { return };
     on_runtime(async move {
-        let opening = folder.clone();
+        let opening = dir.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let images = gantry_images::Store::open(opening.join("images")).unwrap();
             (images, harness::open_networks(&opening))
         });
         let (images, networks) = opened.await.unwrap();
-        let cgroup = folder.file_name().unwrap().to_string_lossy().into_owned();
-        let engine = harness::open_engine(&folder, &harness::monitor(), &cgroup, &images, &networks).await;
+        let cgroup = dir.file_name().unwrap().to_string_lossy().into_owned();
+        let engine = harness::open_engine(&dir, &harness::monitor(), &cgroup, &images, &networks).await;
         println!("open");
         let workers = (0..3).map(|worker| {
             let engine = engine.clone();
@@ -128,7 +128,7 @@ async fn check(node: &Node, round: u32) {
         if container.state.status != ContainerStatus::Running {
             within(node.engine.containers.start(id))
                 .await
-                .unwrap_or_else(|e| panic!("round {round}: {}", e.whole()));
+                .unwrap_or_else(|e| panic!("round {round}: {}", e.full_message()));
         }
         assert_eq!(node.exec(id, "echo alive").await.1, "alive\n", "round {round}");
     }

@@ -66,10 +66,10 @@ fn anonymous_volumes_go_with_their_container_if_asked() {
 #[test]
 fn a_volume_with_a_device_is_mounted_while_it_is_used() {
     on_node(|node| async move {
-        let folder = node.path().join("shared");
-        std::fs::create_dir(&folder).unwrap();
-        std::fs::write(folder.join("here"), "yes\n").unwrap();
-        let options = [("type", "none"), ("o", "bind"), ("device", folder.to_str().unwrap())];
+        let dir = node.path().join("shared");
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::write(dir.join("here"), "yes\n").unwrap();
+        let options = [("type", "none"), ("o", "bind"), ("device", dir.to_str().unwrap())];
         let request = VolumeRequest {
             name: Some("bound".into()),
             options: options.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
@@ -78,16 +78,16 @@ fn a_volume_with_a_device_is_mounted_while_it_is_used() {
         node.engine.volumes.create(request).await.unwrap();
         let host = with(|h| h.binds = vec!["bound:/mnt".into()]);
         assert_eq!(node.output(sh("cat /mnt/here"), host).await.1, "yes\n");
-        let folder = node.engine.volumes.get("bound").unwrap().mountpoint;
-        assert_eq!(std::fs::read_dir(folder).unwrap().count(), 0, "unmounted again");
+        let dir = node.engine.volumes.get("bound").unwrap().mountpoint;
+        assert_eq!(std::fs::read_dir(dir).unwrap().count(), 0, "unmounted again");
         let bad = VolumeRequest { name: Some("../up".into()), ..VolumeRequest::default() };
         assert_eq!(refused(node.engine.volumes.create(bad).await).0, ErrorKind::InvalidParameter);
         node
     });
 }
 
-fn bound(name: &str, folder: &std::path::Path, o: &str) -> VolumeRequest {
-    let options = [("type", "none"), ("o", o), ("device", folder.to_str().unwrap())];
+fn bound(name: &str, dir: &std::path::Path, o: &str) -> VolumeRequest {
+    let options = [("type", "none"), ("o", o), ("device", dir.to_str().unwrap())];
     VolumeRequest {
         name: Some(name.into()),
         options: options.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
@@ -98,13 +98,13 @@ fn bound(name: &str, folder: &std::path::Path, o: &str) -> VolumeRequest {
 #[test]
 fn a_read_only_device_of_a_volume_stays_unchanged() {
     on_node(|node| async move {
-        let folder = node.path().join("shared");
-        std::fs::create_dir(&folder).unwrap();
-        node.engine.volumes.create(bound("fixed", &folder, "bind,ro,nosuid")).await.unwrap();
+        let dir = node.path().join("shared");
+        std::fs::create_dir(&dir).unwrap();
+        node.engine.volumes.create(bound("fixed", &dir, "bind,ro,nosuid")).await.unwrap();
         let host = with(|h| h.binds = vec!["fixed:/mnt".into()]);
         let (code, _, err) = node.output(sh("echo x > /mnt/made"), host).await;
         assert!(code != 0 && err.contains("Read-only"), "{err}");
-        assert_eq!(std::fs::read_dir(folder).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(dir).unwrap().count(), 0);
         node
     });
 }
@@ -112,10 +112,10 @@ fn a_read_only_device_of_a_volume_stays_unchanged() {
 #[test]
 fn what_a_volume_shows_of_the_host_is_not_deleted_with_it() {
     on_node(|node| async move {
-        let folder = node.path().join("shared");
-        std::fs::create_dir(&folder).unwrap();
-        std::fs::write(folder.join("precious"), "x").unwrap();
-        node.engine.volumes.create(bound("kept", &folder, "bind")).await.unwrap();
+        let dir = node.path().join("shared");
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::write(dir.join("precious"), "x").unwrap();
+        node.engine.volumes.create(bound("kept", &dir, "bind")).await.unwrap();
         let host = with(|h| h.binds = vec!["kept:/mnt".into()]);
         let id = node.run("user", sh("while ! test -e /tmp/go; do sleep 0.02; done"), host).await;
         let pid = node.engine.containers.get(&id).unwrap().state.pid;
@@ -129,16 +129,16 @@ fn what_a_volume_shows_of_the_host_is_not_deleted_with_it() {
         assert_eq!(std::fs::read_dir(&mountpoint).unwrap().count(), 0, "unmounted");
         node.engine.containers.remove(&id, RemoveOptions::default()).await.unwrap();
         // This simulates a failed unmount.
-        rustix::mount::mount_bind(&folder, &mountpoint).unwrap();
+        rustix::mount::mount_bind(&dir, &mountpoint).unwrap();
         node.engine.volumes.remove("kept", false).await.unwrap();
         let node = node.reopen().await;
-        assert!(folder.join("precious").exists());
+        assert!(dir.join("precious").exists());
         node
     });
 }
 
 #[test]
-fn a_folder_of_a_volume_is_never_the_hosts() {
+fn a_directory_of_a_volume_is_never_the_hosts() {
     on_node(|node| async move {
         let outside = node.path().join("outside");
         std::fs::create_dir(&outside).unwrap();
@@ -168,13 +168,13 @@ fn a_folder_of_a_volume_is_never_the_hosts() {
         let reason = refused(node.engine.containers.start(&id).await).1;
         assert!(reason.contains("link"), "{reason}");
         assert!(node.engine.containers.archive_stat(&id, "/p/").await.is_err(), "nor by a copy");
-        for (subpath, why) in [
+        for (subpath, cause) in [
             ("top", "escapes the base directory, base: volume vol"),
             ("none", "cannot access path none in volume vol"),
         ] {
             let id = node.create(subpath, sh("true"), part(subpath)).await;
             let reason = refused(node.engine.containers.start(&id).await).1;
-            assert!(reason.contains(why), "{reason}");
+            assert!(reason.contains(cause), "{reason}");
             assert!(node.engine.containers.archive_stat(&id, "/p/").await.is_err(), "nor by a copy");
         }
         node

@@ -1,9 +1,9 @@
 //! Integration tests of the engine, with real containers. They need root.
 
+mod cluster_networks;
 mod containers;
 mod crash;
 mod files;
-mod foreign_networks;
 mod harness;
 mod parts;
 mod races;

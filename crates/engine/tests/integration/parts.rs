@@ -3,7 +3,7 @@
 
 use crate::harness::{self, Node, collect, command, no_network, on_node, refused, sh, within};
 use gantry_engine::{ErrorKind, Result, Rootfs, TransientRequest, VolumeDriver, VolumeRequest};
-use gantry_model::container::{NetworkMode, Program, Spec};
+use gantry_model::container::{NetworkMode, ProcessConfig, Spec};
 use gantry_network::{Attachment, SandboxSpec};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ async fn member(node: &Node, name: &str, config: gantry_api::config::ContainerCo
     let mut request = harness::request(name, config, no_network());
     request.spec.network = NetworkMode::Sandbox(POD.to_owned());
     let id: String = node.engine.containers.create(request).await.unwrap().id.into();
-    node.engine.containers.start(&id).await.unwrap_or_else(|e| panic!("start {name}: {}", e.whole()));
+    node.engine.containers.start(&id).await.unwrap_or_else(|e| panic!("start {name}: {}", e.full_message()));
     id
 }
 
@@ -67,10 +67,10 @@ fn a_process_runs_on_a_root_and_leaves_only_what_it_wrote() {
         let rootfs = Rootfs { lower: layers.lower, upper: layers.upper.clone(), work: layers.work };
         let step = |script: &str| TransientRequest {
             spec: Spec {
-                program: Program {
+                program: ProcessConfig {
                     cmd: Some(vec!["sh".into(), "-c".into(), script.into()]),
                     env: vec!["PATH=/bin".into()],
-                    ..Program::default()
+                    ..ProcessConfig::default()
                 },
                 network: NetworkMode::None,
                 ..Spec::default()
@@ -102,24 +102,24 @@ fn a_process_runs_on_a_root_and_leaves_only_what_it_wrote() {
     });
 }
 
-fn is_empty(folder: &Path) -> bool {
-    std::fs::read_dir(folder).map_or(true, |mut entries| entries.next().is_none())
+fn is_empty(dir: &Path) -> bool {
+    std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
 }
 
 /// A driver that keeps volumes in its own folder, and records the calls.
-struct Shelf {
-    folder: PathBuf,
+struct RecordingDriver {
+    dir: PathBuf,
     asked: Mutex<Vec<String>>,
 }
 
-impl Shelf {
-    fn note(&self, act: &str, name: &str) -> Result<()> {
-        self.asked.lock().unwrap().push(format!("{act} {name}"));
+impl RecordingDriver {
+    fn record(&self, operation: &str, name: &str) -> Result<()> {
+        self.asked.lock().unwrap().push(format!("{operation} {name}"));
         Ok(())
     }
 }
 
-impl VolumeDriver for Shelf {
+impl VolumeDriver for RecordingDriver {
     fn check(&self, options: &BTreeMap<String, String>) -> Result<()> {
         match options.keys().next() {
             Some(key) => Err(gantry_engine::Error::Parameter(format!("shelf knows no option {key:?}"))),
@@ -129,32 +129,32 @@ impl VolumeDriver for Shelf {
 
     fn create(&self, name: &str, _: &BTreeMap<String, String>) -> Result<()> {
         std::fs::create_dir_all(self.path(name)).unwrap();
-        self.note("create", name)
+        self.record("create", name)
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 
-    fn mount(&self, name: &str, _: &BTreeMap<String, String>, _: &str) -> Result<gantry_plugin::Place> {
-        self.note("mount", name).map(|()| gantry_plugin::Place::of(self.path(name)))
+    fn mount(&self, name: &str, _: &BTreeMap<String, String>, _: &str) -> Result<gantry_plugin::HostPath> {
+        self.record("mount", name).map(|()| gantry_plugin::HostPath::from_root(self.path(name)))
     }
 
     fn unmount(&self, name: &str, _: &BTreeMap<String, String>, _: &str) -> Result<()> {
-        self.note("unmount", name)
+        self.record("unmount", name)
     }
 
     fn set_aside(&self, name: &str) -> Result<()> {
-        self.note("set aside", name)
+        self.record("set aside", name)
     }
 
     fn put_back(&self, name: &str) -> Result<()> {
-        self.note("put back", name)
+        self.record("put back", name)
     }
 
     fn discard(&self, name: &str) -> Result<()> {
         std::fs::remove_dir_all(self.path(name)).unwrap();
-        self.note("discard", name)
+        self.record("discard", name)
     }
 
     fn filling_mark(&self, _: &str, _: &BTreeMap<String, String>) -> Option<PathBuf> {
@@ -165,7 +165,7 @@ impl VolumeDriver for Shelf {
 #[test]
 fn a_volume_driver_is_chosen_by_its_name() {
     on_node(|node| async move {
-        let shelf = Arc::new(Shelf { folder: node.path().join("shelf"), asked: Mutex::default() });
+        let store_dir = Arc::new(RecordingDriver { dir: node.path().join("shelf"), asked: Mutex::default() });
         let volumes = &node.engine.volumes;
         let request = |driver: &str, options: &[(&str, &str)]| VolumeRequest {
             name: Some("books".to_owned()),
@@ -175,17 +175,18 @@ fn a_volume_driver_is_chosen_by_its_name() {
         };
         let (kind, told) = refused(volumes.create(request("shelf", &[])).await);
         assert_eq!(kind, ErrorKind::NotFound, "{told}");
-        volumes.add_driver("shelf", shelf.clone());
+        volumes.add_driver("shelf", store_dir.clone());
         assert!(refused(volumes.create(request("shelf", &[("wood", "oak")])).await).1.contains("\"wood\""));
         assert_eq!(volumes.create(request("shelf", &[])).await.unwrap().driver, "shelf");
         let mut host = no_network();
         host.binds = vec!["books:/books".to_owned()];
         let (code, _, err) = node.output(sh("echo one >/books/first"), host).await;
         assert_eq!(code, 0, "{err}");
-        assert_eq!(std::fs::read_to_string(shelf.path("books").join("first")).unwrap(), "one\n");
+        assert_eq!(std::fs::read_to_string(store_dir.path("books").join("first")).unwrap(), "one\n");
         volumes.remove("books", false).await.unwrap();
-        let asked = ["create", "mount", "unmount", "set aside", "discard"].map(|act| format!("{act} books"));
-        assert_eq!(*shelf.asked.lock().unwrap(), asked);
+        let asked = ["create", "mount", "unmount", "set aside", "discard"]
+            .map(|operation| format!("{operation} books"));
+        assert_eq!(*store_dir.asked.lock().unwrap(), asked);
         node
     });
 }

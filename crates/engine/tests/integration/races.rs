@@ -70,7 +70,7 @@ fn a_volume_is_not_removed_from_under_a_container_that_is_being_made() {
             let volume = node.engine.volumes.get("shared").expect("the container's volume is there");
             assert!(volume.mountpoint.join("from-image").exists(), "and filled, in round {round}");
             for error in refusals {
-                assert_eq!(error.kind(), ErrorKind::Conflict, "{}", error.whole());
+                assert_eq!(error.kind(), ErrorKind::Conflict, "{}", error.full_message());
                 assert!(error.to_string().contains("volume is in use"), "{error}");
             }
             node.engine.containers.remove(&id, RemoveOptions::default()).await.unwrap();

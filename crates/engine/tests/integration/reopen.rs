@@ -185,7 +185,7 @@ fn starting_stopping_and_removing_at_once_never_leaves_halves() {
                     _ => engine.containers.kill(&id, None).await,
                 };
                 if let Err(error) = done {
-                    assert_ne!(error.kind(), ErrorKind::System, "{}", error.whole());
+                    assert_ne!(error.kind(), ErrorKind::System, "{}", error.full_message());
                 }
             }));
         }
@@ -207,7 +207,7 @@ fn starting_stopping_and_removing_at_once_never_leaves_halves() {
 /// Each folder has the state that a process leaves if it is killed while it creates, fills or removes a
 /// volume.
 #[test]
-fn volumes_and_their_folders_agree_whatever_a_dead_engine_was_doing() {
+fn volumes_and_their_directories_agree_whatever_a_dead_engine_was_doing() {
     on_node(|node| async move {
         let named = |name: &str| VolumeRequest { name: Some(name.to_owned()), ..VolumeRequest::default() };
         for name in ["removing", "filling"] {
@@ -220,8 +220,8 @@ fn volumes_and_their_folders_agree_whatever_a_dead_engine_was_doing() {
         let volume_of = |id: &str| node.engine.containers.get(id).unwrap().mounts[0].name.clone();
         let (kept_volume, orphan) = (volume_of(&kept), volume_of(&orphaned));
         node.engine.containers.remove(&kept, RemoveOptions::default()).await.unwrap();
-        let folder = node.close().await;
-        let data = folder.path().join("data");
+        let dir = node.close().await;
+        let data = dir.path().join("data");
         let write = |path: &str| {
             let path = data.join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -235,7 +235,7 @@ fn volumes_and_their_folders_agree_whatever_a_dead_engine_was_doing() {
         write("volumes/restored/_data/file");
         write("volumes/filling/_data/half");
         std::fs::write(data.join("volumes/filling/filling"), "").unwrap();
-        let node = Node::open(folder).await;
+        let node = Node::open(dir).await;
         let names: Vec<String> = node
             .engine
             .volumes
@@ -261,9 +261,9 @@ fn volumes_and_their_folders_agree_whatever_a_dead_engine_was_doing() {
         assert_eq!(ask("filling", "cat /data/from-image").await.1, "seed\n", "filled again");
         // The record of a container is removed, but not its volume, as if the engine had died between these
         // steps.
-        let folder = node.close().await;
-        forget_container(&folder.path().join("data/engine.redb"), &orphaned);
-        let node = Node::open(folder).await;
+        let dir = node.close().await;
+        forget_container(&dir.path().join("data/engine.redb"), &orphaned);
+        let node = Node::open(dir).await;
         assert!(node.engine.volumes.get(&orphan).is_err(), "it goes with its container");
         node
     });

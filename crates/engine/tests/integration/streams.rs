@@ -57,14 +57,14 @@ fn rotating(max_size: &str, max_file: &str) -> HostConfig {
     HostConfig { log_config: LogConfig { r#type: "json-file".into(), config }, ..no_network() }
 }
 
-async fn open_log(node: &Node, id: &str, follow: bool) -> Flow<LogLine> {
+async fn open_log(node: &Node, id: &str, follow: bool) -> ResultStream<LogLine> {
     let options = LogOptions { stdout: true, follow, ..LogOptions::default() };
     node.engine.processes.logs(id, options).await.unwrap()
 }
 
-async fn numbers(lines: Flow<LogLine>) -> Vec<u32> {
+async fn numbers(lines: ResultStream<LogLine>) -> Vec<u32> {
     let number = |line: gantry_engine::Result<LogLine>| -> u32 {
-        let bytes = line.unwrap_or_else(|error| panic!("{}", error.whole())).bytes;
+        let bytes = line.unwrap_or_else(|error| panic!("{}", error.full_message())).bytes;
         std::str::from_utf8(&bytes).unwrap().trim().parse().unwrap()
     };
     within(lines.map(number).collect()).await
@@ -109,7 +109,7 @@ fn a_container_is_committed_while_it_ends() {
             let id = node.run("", command(&["touch", "/x"]), no_network()).await;
             let request = CommitRequest { pause: true, ..CommitRequest::default() };
             let made = node.engine.containers.commit(&id, request).await;
-            made.unwrap_or_else(|error| panic!("round {round}: {}", error.whole()));
+            made.unwrap_or_else(|error| panic!("round {round}: {}", error.full_message()));
             node.ended(&id).await;
         }
         node

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gantry_database::Database;
 
-use super::loose::{Document, Loose};
+use super::unsynced::{Document, UnsyncedRecords};
 use super::{CatalogError, RECORDS, Result, database, prepare};
 use crate::layer::sync_tree;
 
@@ -13,11 +13,11 @@ use crate::layer::sync_tree;
 #[derive(Debug)]
 pub(super) struct Disk {
     pub database: Database,
-    pub loose: Loose,
+    pub unsynced: UnsyncedRecords,
     /// Where the files are.
-    folder: PathBuf,
+    dir: PathBuf,
     /// Held while loose records become durable, so that nobody relies on them before they are.
-    settling: Mutex<()>,
+    flushing: Mutex<()>,
     writer: Mutex<()>,
 }
 
@@ -27,14 +27,15 @@ impl Disk {
         // The state is in memory, so the database's own cache would hold it twice.
         let db = Database::open(path, 1024 * 1024).map_err(database("open"))?;
         prepare(&db)?;
-        let folder = path.parent().unwrap_or(Path::new(".")).to_owned();
-        let (loose, left) = Loose::open(&path.with_extension("journal")).map_err(CatalogError::Journal)?;
-        let (settling, writer) = Default::default();
-        let disk = Disk { database: db, loose, folder, settling, writer };
+        let dir = path.parent().unwrap_or(Path::new(".")).to_owned();
+        let (unsynced, left) =
+            UnsyncedRecords::open(&path.with_extension("journal")).map_err(CatalogError::Journal)?;
+        let (flushing, writer) = Default::default();
+        let disk = Disk { database: db, unsynced, dir, flushing, writer };
         if !left.is_empty() {
-            sync_tree(&disk.folder)?;
+            sync_tree(&disk.dir)?;
             disk.write(&left)?;
-            disk.loose.settled(0).map_err(CatalogError::Journal)?;
+            disk.unsynced.mark_synced(0).map_err(CatalogError::Journal)?;
         }
         Ok(disk)
     }
@@ -62,34 +63,34 @@ impl Disk {
 
     /// Adds loose records. If the journal can't take them, everything becomes durable now: the database has room on a full
     /// disk. The caller holds the lock.
-    pub fn add_loose(&self, documents: &[Document]) -> Result<()> {
-        let Err(error) = self.loose.add(documents) else { return Ok(()) };
+    pub fn add_unsynced(&self, documents: &[Document]) -> Result<()> {
+        let Err(error) = self.unsynced.add(documents) else { return Ok(()) };
         tracing::debug!(%error, "write the image catalog's journal");
         self.write_all(documents)
     }
 
     /// Makes all loose records durable, and these. The caller holds the lock.
     fn write_all(&self, documents: &[Document]) -> Result<()> {
-        let newest = self.loose.newest();
-        sync_tree(&self.folder)?;
-        self.write(&[&self.loose.until(newest), documents].concat())?;
-        self.loose.settled(newest).map_err(CatalogError::Journal)
+        let newest = self.unsynced.newest();
+        sync_tree(&self.dir)?;
+        self.write(&[&self.unsynced.until(newest), documents].concat())?;
+        self.unsynced.mark_synced(newest).map_err(CatalogError::Journal)
     }
 
     /// Makes everything durable: the files first, then their records.
-    pub fn settle(&self) -> Result<()> {
-        let _settling = self.settling.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.loose.is_empty() {
+    pub fn flush(&self) -> Result<()> {
+        let _settling = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.unsynced.is_empty() {
             return Ok(());
         }
-        let newest = self.loose.newest();
+        let newest = self.unsynced.newest();
         // Meanwhile others may change records, and add what is loose.
-        if self.loose.has_layers() {
-            sync_tree(&self.folder)?;
+        if self.unsynced.has_layers() {
+            sync_tree(&self.dir)?;
         }
         let _writer = self.lock();
-        self.write(&self.loose.until(newest))?;
+        self.write(&self.unsynced.until(newest))?;
         // On a full disk the journal can't be made shorter, only empty.
-        self.loose.settled(newest).or_else(|_| self.write_all(&[]))
+        self.unsynced.mark_synced(newest).or_else(|_| self.write_all(&[]))
     }
 }

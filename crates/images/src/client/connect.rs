@@ -154,12 +154,12 @@ pub(super) struct Connector {
     /// The same, for other servers that are insecure registries too.
     insecure: OnceLock<Arc<ClientConfig>>,
     /// The last message that a server sent to reject a connection which seemed to be established.
-    late: LateRefusal,
+    late: LateTlsError,
 }
 
 /// In TLS 1.3 a client's handshake ends before the server has checked its certificate. A refusal then arrives
 /// on the open connection, and the HTTP client only notices that it was closed.
-type LateRefusal = Arc<Mutex<Option<ConnectError>>>;
+type LateTlsError = Arc<Mutex<Option<ConnectError>>>;
 
 /// Where a connection leads.
 struct Target<'a> {
@@ -171,7 +171,7 @@ struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    fn of(uri: &'a Uri) -> Result<Target<'a>> {
+    fn from_uri(uri: &'a Uri) -> Result<Target<'a>> {
         let authority = uri.authority().ok_or_else(|| ConnectError::Address(uri.path().to_owned()))?;
         let host = authority.host().trim_matches(['[', ']']);
         if host.is_empty() {
@@ -190,19 +190,19 @@ impl Connector {
     }
 
     /// The message with which a server rejected a connection after its handshake. It is returned once.
-    pub fn late_refusal(&self) -> Option<ConnectError> {
+    pub fn late_tls_error(&self) -> Option<ConnectError> {
         self.late.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// The proxy for plain requests to this address, and the credentials that it wants.
     pub fn plain_proxy(&self, uri: &Uri) -> Option<HeaderValue> {
-        let target = Target::of(uri).ok().filter(|target| !target.tls)?;
+        let target = Target::from_uri(uri).ok().filter(|target| !target.tls)?;
         self.registries.proxies.choose(false, target.host, target.port)?.authorization.clone()
     }
 
     /// Opens a connection for requests to this address.
     pub async fn open(&self, uri: &Uri) -> Result<TokioIo<Stream>> {
-        let target = Target::of(uri)?;
+        let target = Target::from_uri(uri)?;
         let proxy = self.registries.proxies.choose(target.tls, target.host, target.port);
         let io = match proxy {
             // The name is not asked for again: it could have another address by then.
@@ -261,7 +261,7 @@ impl Connector {
     }
 
     async fn within<F: Future>(&self, step: &'static str, host: &str, work: F) -> Result<F::Output> {
-        let limit = self.registries.patience.connect;
+        let limit = self.registries.timeouts.connect;
         let silent = |_| ConnectError::Silent { step, host: host.to_owned(), seconds: whole_seconds(limit) };
         tokio::time::timeout(limit, work).await.map_err(silent)
     }
@@ -376,11 +376,11 @@ pub(super) struct Stream {
     /// Whether requests go to a proxy, and so must name their host.
     proxied: bool,
     /// The server, and the place for a message that rejects the connection.
-    refusal: Option<(String, LateRefusal)>,
+    refusal: Option<(String, LateTlsError)>,
 }
 
 impl Stream {
-    fn noted<T>(&self, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn record_tls_error<T>(&self, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let (Poll::Ready(Err(error)), Some((host, late))) = (&done, &self.refusal)
             && let Some(cause) = tls_cause(error)
         {
@@ -405,14 +405,14 @@ impl AsyncRead for Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.io).poll_read(cx, buffer);
-        self.noted(read)
+        self.record_tls_error(read)
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.noted(written)
+        self.record_tls_error(written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

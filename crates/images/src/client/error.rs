@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_model::digest::Digest;
 use http::{Method, StatusCode};
 
-use super::{ConnectError, RETRIES};
+use super::{ConnectError, MAX_RETRIES};
 use crate::error::ErrorKind;
 
 /// The longest pause that a registry may ask for.
@@ -150,7 +150,7 @@ impl ClientError {
             ClientError::Silent { .. } => 1,
             // A user at a prompt does not wait that long.
             _ if self.retry_after().is_some_and(|wait| wait > MAX_WAIT) => 0,
-            _ if self.is_transient() => RETRIES,
+            _ if self.is_transient() => MAX_RETRIES,
             _ => 0,
         }
     }

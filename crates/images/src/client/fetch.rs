@@ -19,7 +19,7 @@ use tokio_util::io::StreamReader;
 
 use super::registries::{Endpoint, Security};
 use super::transport::{Transport, Upload};
-use super::{Answer, ClientError, MAX_HOPS, Registries, Result, header, range_starts_at, shown};
+use super::{ClientError, HttpResponse, MAX_REDIRECTS, Registries, Result, header, range_starts_at, shown};
 
 /// What a server says about the version of a file, in its own words. Empty means that it says nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub async fn fetch_newer(
     }
 }
 
-fn content(answer: Answer) -> impl AsyncRead + Send + Unpin + use<> {
+fn content(answer: HttpResponse) -> impl AsyncRead + Send + Unpin + use<> {
     StreamReader::new(Box::pin(answer.into_body().into_data_stream().map_err(std::io::Error::other)))
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn fetch_from(
     address: &str,
     offset: u64,
     registries: &Arc<Registries>,
-) -> Result<(Answer, u64)> {
+) -> Result<(HttpResponse, u64)> {
     let mut headers = HeaderMap::new();
     if offset > 0 {
         headers.insert(RANGE, header(&format!("bytes={offset}-")));
@@ -116,7 +116,7 @@ fn refused(address: &str, status: StatusCode) -> ClientError {
 }
 
 /// Sends a JSON document to an address over http or https, through the node's proxies and with its authorities.
-pub async fn tell(address: &str, document: Bytes, registries: &Arc<Registries>) -> Result<()> {
+pub async fn post_json(address: &str, document: Bytes, registries: &Arc<Registries>) -> Result<()> {
     let transport = transport(address, registries)?.1;
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
     let answer = transport.send(&Method::POST, address, headers, &Upload::Bytes(document)).await?;
@@ -154,12 +154,12 @@ fn transport(url: &str, registries: &Arc<Registries>) -> Result<(String, Transpo
 }
 
 /// Asks for a file, and follows redirects to the first other answer.
-async fn follow(address: &str, mut headers: HeaderMap, registries: &Arc<Registries>) -> Result<Answer> {
+async fn follow(address: &str, mut headers: HeaderMap, registries: &Arc<Registries>) -> Result<HttpResponse> {
     let (mut url, login) = split_login(address);
     if let Some(login) = login {
         headers.entry(http::header::AUTHORIZATION).or_insert(header(&login)).set_sensitive(true);
     }
-    for _ in 0..MAX_HOPS {
+    for _ in 0..MAX_REDIRECTS {
         let wrong = |what: &str| ClientError::Protocol { url: shown(&url), what: what.to_owned() };
         let (host, transport) = transport(&url, registries)?;
         let answer = transport.send(&Method::GET, &url, headers.clone(), &Upload::Empty).await?;

@@ -14,15 +14,15 @@ use hyper::body::Incoming;
 
 use super::transport::Source;
 use super::{
-    Access, Client, ClientError, Registries, RegistryAuth, Request, Result, Upload, header, pause_after,
+    Access, Client, ClientError, Registries, RegistryAuth, Request, Result, Upload, backoff, header,
 };
 use crate::oci::{self, DOCKER_INDEX, DOCKER_MANIFEST, Index, OCI_INDEX, OCI_MANIFEST};
 
 /// Marks a change that comes from another registry. It is not passed on, so two registries can copy to each other.
-pub const REPLICATED: HeaderName = HeaderName::from_static("gantry-replicated");
+pub const REPLICATED_HEADER: HeaderName = HeaderName::from_static("gantry-replicated");
 
 /// The bytes of a blob.
-pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
+pub type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// A repository at another registry. Cloning is cheap.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ impl Peer {
         let told = answer.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
         match told.and_then(|text| Digest::parse(text).ok()) {
             Some(digest) => Ok(Some(digest)),
-            None => Ok(self.manifest(selector).await?.map(|(_, content)| Digest::of(&content))),
+            None => Ok(self.manifest(selector).await?.map(|(_, content)| Digest::from_content(&content))),
         }
     }
 
@@ -92,7 +92,7 @@ impl Peer {
     }
 
     /// The size of a blob, if the registry tells it, and its bytes, which are not verified. A broken download goes on.
-    pub async fn blob(&self, digest: Digest) -> Result<Option<(Option<u64>, Pieces)>> {
+    pub async fn blob(&self, digest: Digest) -> Result<Option<(Option<u64>, ChunkStream)>> {
         let Some((answer, _)) = unless_missing(self.0.blob(&digest, 0).await)? else { return Ok(None) };
         let size = answer.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let download =
@@ -108,7 +108,7 @@ impl Peer {
         &self,
         digest: &Digest,
         size: u64,
-        open: impl Fn() -> Pieces + Send + Sync + 'static,
+        open: impl Fn() -> ChunkStream + Send + Sync + 'static,
     ) -> Result<()> {
         let Some(location) = self.0.start_upload(digest, None).await? else { return Ok(()) };
         let body = Upload::Stream { source: Source(Box::new(open)), size, sent: Default::default() };
@@ -140,7 +140,7 @@ impl Peer {
         mut headers: HeaderMap,
         body: &Upload,
     ) -> Result<()> {
-        headers.insert(REPLICATED, HeaderValue::from_static("1"));
+        headers.insert(REPLICATED_HEADER, HeaderValue::from_static("1"));
         let request = Request {
             method: method.clone(),
             url: self.0.url(&format!("manifests/{selector}")),
@@ -167,7 +167,7 @@ impl Download {
         let mut attempt = 0;
         loop {
             match self.attempt().await {
-                Err(error) if attempt < error.retries() => pause_after(&error, attempt).await,
+                Err(error) if attempt < error.retries() => backoff(&error, attempt).await,
                 other => return other,
             }
             attempt += 1;
@@ -183,9 +183,9 @@ impl Download {
                 _ => return Err(ClientError::Protocol { url: url(), what: "it ignores Range".to_owned() }),
             },
         };
-        let (method, patience) = (Method::GET, self.client.transport.patience());
-        let piece = match tokio::time::timeout(patience, body.frame()).await {
-            Err(_) => return Err(ClientError::Silent { method, url: url(), seconds: patience.as_secs() }),
+        let (method, timeout) = (Method::GET, self.client.transport.response_timeout());
+        let piece = match tokio::time::timeout(timeout, body.frame()).await {
+            Err(_) => return Err(ClientError::Silent { method, url: url(), seconds: timeout.as_secs() }),
             Ok(Some(Err(error))) => {
                 return Err(ClientError::Broken { method, url: url(), source: error.into() });
             }

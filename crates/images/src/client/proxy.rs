@@ -16,7 +16,7 @@ use super::insecure::{address_of, is_loopback, parse_network, split_port, within
 pub struct Proxies {
     http: Option<Proxy>,
     https: Option<Proxy>,
-    except: Vec<Except>,
+    except: Vec<NoProxyRule>,
 }
 
 /// One proxy.
@@ -48,7 +48,7 @@ pub enum ProxyError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Except {
+enum NoProxyRule {
     Everything,
     Network(IpAddr, u8),
     Address(IpAddr, Option<u16>),
@@ -77,18 +77,18 @@ impl Proxies {
     }
 }
 
-impl Except {
+impl NoProxyRule {
     fn holds(&self, host: &str, port: u16) -> bool {
         let address = address_of(host);
         match self {
-            Except::Everything => true,
-            Except::Network(network, prefix) => {
+            NoProxyRule::Everything => true,
+            NoProxyRule::Network(network, prefix) => {
                 address.is_some_and(|address| within(address, (*network, *prefix)))
             }
-            Except::Address(except, wanted) => {
+            NoProxyRule::Address(except, wanted) => {
                 address == Some(*except) && wanted.is_none_or(|wanted| wanted == port)
             }
-            Except::Domain { name, port: wanted, below_only } => {
+            NoProxyRule::Domain { name, port: wanted, below_only } => {
                 let host = host.to_ascii_lowercase();
                 let below = host.strip_suffix(name.as_str()).is_some_and(|rest| rest.ends_with('.'));
                 (below || (!below_only && host == *name)) && wanted.is_none_or(|wanted| wanted == port)
@@ -97,27 +97,27 @@ impl Except {
     }
 }
 
-fn parse_exception(text: &str) -> Option<Except> {
+fn parse_exception(text: &str) -> Option<NoProxyRule> {
     let text = text.trim().to_ascii_lowercase();
     if text.is_empty() {
         return None;
     }
     if text == "*" {
-        return Some(Except::Everything);
+        return Some(NoProxyRule::Everything);
     }
     if let Some((network, prefix)) = parse_network(&text) {
-        return Some(Except::Network(network, prefix));
+        return Some(NoProxyRule::Network(network, prefix));
     }
     if let Ok(address) = text.trim_matches(['[', ']']).parse() {
-        return Some(Except::Address(address, None));
+        return Some(NoProxyRule::Address(address, None));
     }
     let (host, port) = split_port(&text);
     if let Some(address) = address_of(host) {
-        return Some(Except::Address(address, port));
+        return Some(NoProxyRule::Address(address, port));
     }
     let below = host.strip_prefix("*.").or_else(|| host.strip_prefix('.'));
     let name = below.unwrap_or(host).to_owned();
-    Some(Except::Domain { name, port, below_only: below.is_some() })
+    Some(NoProxyRule::Domain { name, port, below_only: below.is_some() })
 }
 
 fn parse_proxy(text: &str, which: &'static str) -> Result<Option<Proxy>, ProxyError> {

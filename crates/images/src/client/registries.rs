@@ -12,7 +12,7 @@ use super::insecure::is_loopback;
 use super::{InsecureRegistries, Proxies, trust};
 
 /// Where an administrator puts the CA of a private registry, and Docker's place for the same.
-const CERTIFICATES: [&str; 2] = ["/etc/gantry/certs.d", "/etc/docker/certs.d"];
+const CERT_DIRS: [&str; 2] = ["/etc/gantry/certs.d", "/etc/docker/certs.d"];
 /// References call Docker Hub by another name than its API's host.
 const HUB: &str = "registry-1.docker.io";
 
@@ -33,7 +33,7 @@ pub struct Registries {
     /// Who hears of the pulls that it stops.
     pub refusals: Option<tokio::sync::mpsc::Sender<crate::signature::Refusal>>,
     /// How long an answer may take.
-    pub patience: Patience,
+    pub timeouts: Timeouts,
     /// Whether this machine and private networks are out of reach.
     pub is_public_only: bool,
     /// Whether people name registries who may not call what the host can call. A registry gets the answer of the token server
@@ -45,12 +45,12 @@ impl Default for Registries {
     fn default() -> Registries {
         Registries {
             insecure: InsecureRegistries::default(),
-            certificates: CERTIFICATES.map(PathBuf::from).to_vec(),
+            certificates: CERT_DIRS.map(PathBuf::from).to_vec(),
             mirrors: Vec::new(),
             proxies: Proxies::default(),
             signature_policy: None,
             refusals: None,
-            patience: Patience::default(),
+            timeouts: Timeouts::default(),
             is_public_only: false,
             has_tenants: Arc::default(),
         }
@@ -59,7 +59,7 @@ impl Default for Registries {
 
 /// How slow a registry may be before it counts as broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct Timeouts {
     /// For a connection, and again for its TLS handshake.
     pub connect: Duration,
     /// For the head of an answer.
@@ -68,10 +68,10 @@ pub struct Patience {
     pub upload: Duration,
 }
 
-impl Default for Patience {
-    fn default() -> Patience {
+impl Default for Timeouts {
+    fn default() -> Timeouts {
         let seconds = Duration::from_secs;
-        Patience { connect: seconds(15), answer: seconds(60), upload: seconds(300) }
+        Timeouts { connect: seconds(15), answer: seconds(60), upload: seconds(300) }
     }
 }
 
@@ -202,12 +202,12 @@ mod tests {
 
     #[test]
     fn a_ca_for_loopback_asks_for_verification() {
-        let folder = tempfile::tempdir().expect("folder");
-        let registries = Registries { certificates: vec![folder.path().to_owned()], ..Registries::default() };
+        let dir = tempfile::tempdir().expect("folder");
+        let registries = Registries { certificates: vec![dir.path().to_owned()], ..Registries::default() };
         assert_eq!(registries.origin("localhost:5000").security, Security::Unverified);
-        std::fs::create_dir(folder.path().join("localhost:5000")).expect("folder");
+        std::fs::create_dir(dir.path().join("localhost:5000")).expect("folder");
         assert_eq!(registries.origin("localhost:5000").security, Security::Unverified);
-        std::fs::write(folder.path().join("localhost:5000/ca.crt"), "").expect("write");
+        std::fs::write(dir.path().join("localhost:5000/ca.crt"), "").expect("write");
         assert_eq!(registries.origin("localhost:5000").security, Security::Verified);
         assert_eq!(registries.origin("reg.example").security, Security::Verified);
     }

@@ -16,7 +16,7 @@ use super::{ClientError, Registries, RegistryAuth, Result, error_message, read_l
 /// Where to search Docker Hub; its images are at another host.
 const HUB: &str = "index.docker.io";
 /// The largest answer; a hundred entries have some 50 KB.
-const MAX_ANSWER: u64 = 4 * 1024 * 1024;
+const MAX_RESPONSE_SIZE: u64 = 4 * 1024 * 1024;
 
 /// A repository that was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -34,7 +34,7 @@ pub struct SearchResult {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct SearchResponse {
     results: Vec<SearchResult>,
 }
 
@@ -71,8 +71,8 @@ pub async fn search(
         });
     }
     let empty = answer.headers().get(CONTENT_LENGTH).is_some_and(|length| length == "0");
-    let text = read_limited(answer, MAX_ANSWER, &url, &transport).await?;
-    let found: Answer = gantry_model::json::from_slice(&text).map_err(|error| {
+    let text = read_limited(answer, MAX_RESPONSE_SIZE, &url, &transport).await?;
+    let found: SearchResponse = gantry_model::json::from_slice(&text).map_err(|error| {
         let what = if empty { format!("{domain} offers no search") } else { error.to_string() };
         ClientError::Protocol { url: shown(&url), what }
     })?;

@@ -19,11 +19,11 @@ use super::{Access, ClientError, RegistryAuth, Result, error_message, read_limit
 use crate::store::lock;
 
 /// How long a token is valid if its server does not say (the distribution project's token specification).
-const DEFAULT_LIFE: Duration = Duration::from_secs(60);
+const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60);
 /// A token is renewed this long before its end, because a request takes time and clocks differ.
-const EARLY: Duration = Duration::from_secs(5);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(5);
 /// The name under which this client is known to token servers.
-const CLIENT: &str = "gantry";
+const CLIENT_ID: &str = "gantry";
 
 /// Holds the value of `Authorization`, and obtains one when a registry asks.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl std::fmt::Debug for RefreshToken {
 
 /// What came of a challenge.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answered {
+pub(super) enum ChallengeOutcome {
     /// There is something else to send now.
     Anew,
     /// There are no (more) credentials to offer. The text says why, if that is known.
@@ -74,7 +74,7 @@ pub(super) enum Answered {
 }
 
 #[derive(Deserialize)]
-struct TokenAnswer {
+struct TokenResponse {
     #[serde(default)]
     token: Option<String>,
     #[serde(default)]
@@ -148,31 +148,31 @@ impl Authorizer {
         transport: &Transport,
         challenges: &[Challenge],
         sent: Option<&HeaderValue>,
-    ) -> Result<Answered> {
+    ) -> Result<ChallengeOutcome> {
         if !self.auth.registry_token.is_empty() {
-            return Ok(Answered::Nothing(None));
+            return Ok(ChallengeOutcome::Nothing(None));
         }
         match challenges.first() {
-            None => Ok(Answered::Nothing(None)),
+            None => Ok(ChallengeOutcome::Nothing(None)),
             Some(Challenge::Basic) => Ok(self.answer_basic(sent)),
             Some(Challenge::Bearer { realm, service, scope }) => {
                 self.widen(scope.as_deref());
                 self.renew(transport, realm, service.as_deref(), sent).await?;
-                Ok(Answered::Anew)
+                Ok(ChallengeOutcome::Anew)
             }
         }
     }
 
-    fn answer_basic(&self, sent: Option<&HeaderValue>) -> Answered {
+    fn answer_basic(&self, sent: Option<&HeaderValue>) -> ChallengeOutcome {
         let Some(header) = self.auth.basic_header() else {
-            return Answered::Nothing(Some("no basic auth credentials"));
+            return ChallengeOutcome::Nothing(Some("no basic auth credentials"));
         };
         if sent == Some(&header) {
-            return Answered::Nothing(None);
+            return ChallengeOutcome::Nothing(None);
         }
         let mut state = lock(&self.state);
         (state.header, state.source) = (Some(header), None);
-        Answered::Anew
+        ChallengeOutcome::Anew
     }
 
     /// A registry may ask for more rights on the present repository than were requested. Its wishes for other
@@ -215,13 +215,13 @@ impl Authorizer {
         let begun = Instant::now();
         let answer = self.token(transport, realm, service).await?;
         let life = answer.expires_in.as_f64().filter(|life| life.is_finite() && *life > 0.0);
-        let life = life.map_or(DEFAULT_LIFE, |life| Duration::from_secs_f64(life.min(1e6)));
+        let life = life.map_or(DEFAULT_TOKEN_TTL, |life| Duration::from_secs_f64(life.min(1e6)));
         let token = [answer.token, answer.access_token].into_iter().flatten().find(|token| !token.is_empty());
         let protocol = |what: &str| ClientError::Protocol { url: shown(realm), what: what.to_owned() };
         let token = token.ok_or_else(|| protocol("the token server gave no token"))?;
         let header = secret(&format!("Bearer {token}"));
         let header = header.ok_or_else(|| protocol("the token server's token can't be sent"))?;
-        let end = begun + life.saturating_sub(EARLY).max(life / 2);
+        let end = begun + life.saturating_sub(RENEWAL_MARGIN).max(life / 2);
         let mut state = lock(&self.state);
         if let Some(token) = answer.refresh_token.filter(|token| !token.is_empty()) {
             state.refresh_token = Some(RefreshToken(token));
@@ -231,7 +231,12 @@ impl Authorizer {
         Ok(())
     }
 
-    async fn token(&self, transport: &Transport, realm: &str, service: Option<&str>) -> Result<TokenAnswer> {
+    async fn token(
+        &self,
+        transport: &Transport,
+        realm: &str,
+        service: Option<&str>,
+    ) -> Result<TokenResponse> {
         let protocol = |what: &str| ClientError::Protocol { url: shown(realm), what: what.to_owned() };
         if self.security == Security::Verified && !realm.starts_with("https://") {
             return Err(protocol("the token server is not on https, though the registry is"));
@@ -284,14 +289,14 @@ impl Authorizer {
         transport: &Transport,
         realm: &str,
         service: Option<&str>,
-    ) -> Result<super::Answer> {
+    ) -> Result<super::HttpResponse> {
         let mut pairs: Vec<(&str, String)> = Vec::new();
         pairs.extend(service.map(|service| ("service", service.to_owned())));
         pairs.extend(self.scopes().into_iter().map(|scope| ("scope", scope)));
         pairs.extend(self.auth.user().map(|(user, _)| ("account", user)));
         if self.access == Access::Login {
             // After a login, the client keeps something other than the password.
-            pairs.extend([("offline_token", "true".to_owned()), ("client_id", CLIENT.to_owned())]);
+            pairs.extend([("offline_token", "true".to_owned()), ("client_id", CLIENT_ID.to_owned())]);
         }
         let separator = if realm.contains('?') { '&' } else { '?' };
         let url =
@@ -309,11 +314,11 @@ impl Authorizer {
         realm: &str,
         service: Option<&str>,
         token: &str,
-    ) -> Result<super::Answer> {
+    ) -> Result<super::HttpResponse> {
         let pairs = [
             ("grant_type", "refresh_token".to_owned()),
             ("service", service.unwrap_or_default().to_owned()),
-            ("client_id", CLIENT.to_owned()),
+            ("client_id", CLIENT_ID.to_owned()),
             ("scope", self.scopes().join(" ")),
             ("refresh_token", token.to_owned()),
         ];

@@ -21,8 +21,8 @@ use tokio::sync::watch;
 use tokio_util::io::ReaderStream;
 
 use super::connect::{ConnectError, Connector, Stream, cause_of, whole_seconds};
-use super::registries::{Endpoint, Patience, Registries, Security};
-use super::{Answer, ClientError, Result, shown};
+use super::registries::{Endpoint, Registries, Security, Timeouts};
+use super::{ClientError, HttpResponse, Result, shown};
 
 /// A request's body, which can be sent again.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(crate) enum Upload {
 }
 
 /// Gives the bytes of a body, for each attempt anew.
-pub(crate) struct Source(pub Box<dyn Fn() -> super::Pieces + Send + Sync>);
+pub(crate) struct Source(pub Box<dyn Fn() -> super::ChunkStream + Send + Sync>);
 
 impl std::fmt::Debug for Source {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -68,7 +68,7 @@ impl Upload {
     }
 }
 
-fn counted(pieces: super::Pieces, sent: watch::Sender<u64>) -> Body {
+fn counted(pieces: super::ChunkStream, sent: watch::Sender<u64>) -> Body {
     sent.send_replace(0);
     let frames = pieces.map(move |piece| {
         let piece = piece?;
@@ -83,7 +83,7 @@ pub(crate) struct Transport {
     client: Client<tower::util::BoxCloneSyncService<Uri, TokioIo<Stream>, ConnectError>, Body>,
     connector: Arc<Connector>,
     endpoint: Endpoint,
-    patience: Patience,
+    timeouts: Timeouts,
 }
 
 impl std::fmt::Debug for Transport {
@@ -104,12 +104,12 @@ impl Transport {
         let service = tower::util::BoxCloneSyncService::new(service);
         let client =
             Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(30)).build(service);
-        Transport { client, connector, endpoint, patience: registries.patience }
+        Transport { client, connector, endpoint, timeouts: registries.timeouts }
     }
 
     /// How long an answer, or the next piece of it, may take.
-    pub fn patience(&self) -> Duration {
-        self.patience.answer
+    pub fn response_timeout(&self) -> Duration {
+        self.timeouts.answer
     }
 
     /// `http` or `https`; a registry that may do without TLS is tried.
@@ -131,7 +131,7 @@ impl Transport {
         url: &'a str,
         headers: HeaderMap,
         body: &'a Upload,
-    ) -> BoxFuture<'a, Result<Answer>> {
+    ) -> BoxFuture<'a, Result<HttpResponse>> {
         Box::pin(async move {
             let broken = |source: Box<dyn StdError + Send + Sync>| ClientError::Broken {
                 method: method.clone(),
@@ -159,10 +159,10 @@ impl Transport {
             let answer = self.client.request(request);
             let answer = match body {
                 Upload::File { sent, .. } | Upload::Stream { sent, .. } => {
-                    while_moving(self.patience.upload, sent.subscribe(), answer).await
+                    while_moving(self.timeouts.upload, sent.subscribe(), answer).await
                 }
                 _ => {
-                    tokio::time::timeout(self.patience.answer, answer).await.map_err(|_| self.patience.answer)
+                    tokio::time::timeout(self.timeouts.answer, answer).await.map_err(|_| self.timeouts.answer)
                 }
             };
             let silent = |limit| ClientError::Silent {
@@ -171,7 +171,7 @@ impl Transport {
                 seconds: whole_seconds(limit),
             };
             answer.map_err(silent)?.map_err(|error| {
-                match cause_of(&error).or_else(|| self.connector.late_refusal()) {
+                match cause_of(&error).or_else(|| self.connector.late_tls_error()) {
                     Some(source) => ClientError::Connect { host, source },
                     None => broken(error.into()),
                 }

@@ -21,7 +21,7 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 pub enum TrustError {
     /// The folder can't be listed.
     #[error("read folder {}", path.display())]
-    Folder {
+    Dir {
         /// The folder.
         path: PathBuf,
         /// The cause.
@@ -71,18 +71,18 @@ pub enum TrustError {
 type Result<T> = std::result::Result<T, TrustError>;
 
 /// Whether an administrator has added an authority for this registry.
-pub(super) fn has_authority(folders: &[PathBuf], host: &str) -> bool {
-    folders.iter().any(|folder| files(&folder.join(host), "crt").is_ok_and(|found| !found.is_empty()))
+pub(super) fn has_authority(dirs: &[PathBuf], host: &str) -> bool {
+    dirs.iter().any(|dir| files(&dir.join(host), "crt").is_ok_and(|found| !found.is_empty()))
 }
 
 /// Whom to trust, and as who to appear.
 pub struct Trust {
     private: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
-    own: Option<Own>,
+    own: Option<ClientIdentity>,
 }
 
-struct Own {
+struct ClientIdentity {
     path: PathBuf,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -90,16 +90,16 @@ struct Own {
 
 impl Trust {
     /// Reads what there is for a registry.
-    pub fn read(folders: &[PathBuf], host: &str) -> Result<Trust> {
+    pub fn read(dirs: &[PathBuf], host: &str) -> Result<Trust> {
         let mut trust = Trust { private: Vec::new(), roots: native_roots().clone(), own: None };
-        for folder in folders.iter().map(|folder| folder.join(host)) {
-            for path in files(&folder, "crt")? {
+        for dir in dirs.iter().map(|dir| dir.join(host)) {
+            for path in files(&dir, "crt")? {
                 trust.add_authorities(&path)?;
             }
             // TLS can present only one certificate: the first by name.
-            let own = files(&folder, "cert")?.into_iter().next();
+            let own = files(&dir, "cert")?.into_iter().next();
             if let Some(path) = own.filter(|_| trust.own.is_none()) {
-                trust.own = Some(Own::read(path.with_extension("key"), path)?);
+                trust.own = Some(ClientIdentity::read(path.with_extension("key"), path)?);
             }
         }
         Ok(trust)
@@ -108,7 +108,7 @@ impl Trust {
     /// For another kind of server: the authorities of one file in place of the host's, and a certificate with its key.
     pub fn of_files(authorities: Option<&Path>, own: Option<(PathBuf, PathBuf)>) -> Result<Trust> {
         let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
-        let own = own.map(|(certificate, key)| Own::read(key, certificate)).transpose()?;
+        let own = own.map(|(certificate, key)| ClientIdentity::read(key, certificate)).transpose()?;
         let mut trust = Trust { private: Vec::new(), roots, own };
         authorities.map_or(Ok(()), |path| trust.add_authorities(path))?;
         Ok(trust)
@@ -130,12 +130,12 @@ impl Trust {
             Ok(inner) => inner,
             Err(error) => return Err(TrustError::Setup(Arc::new(error))),
         };
-        self.config(Arc::new(Verified { inner, private: self.private.clone() }), appear)
+        self.config(Arc::new(TrustVerifier { inner, private: self.private.clone() }), appear)
     }
 
     /// TLS that takes any certificate.
     pub fn unverified(&self, appear: bool) -> Result<Arc<ClientConfig>> {
-        self.config(Arc::new(Unverified { provider: provider() }), appear)
+        self.config(Arc::new(InsecureVerifier { provider: provider() }), appear)
     }
 
     fn config(&self, verifier: Arc<dyn ServerCertVerifier>, appear: bool) -> Result<Arc<ClientConfig>> {
@@ -154,22 +154,22 @@ impl Trust {
     }
 }
 
-impl Own {
-    fn read(key_path: PathBuf, path: PathBuf) -> Result<Own> {
+impl ClientIdentity {
+    fn read(key_path: PathBuf, path: PathBuf) -> Result<ClientIdentity> {
         if !key_path.exists() {
             return Err(TrustError::NoKey { key: key_path, certificate: path });
         }
         let chain = certificates("a client certificate", &path)?;
         let key = PrivateKeyDer::from_pem_file(&key_path);
         let key = key.map_err(|source| TrustError::Pem { what: "a private key", path: key_path, source })?;
-        Ok(Own { path, chain, key })
+        Ok(ClientIdentity { path, chain, key })
     }
 }
 
 /// The files with this extension, sorted by name. A missing folder has none.
-fn files(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
-    let failed = |source| TrustError::Folder { path: folder.to_owned(), source };
-    let entries = match std::fs::read_dir(folder) {
+fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
+    let failed = |source| TrustError::Dir { path: dir.to_owned(), source };
+    let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(failed(error)),
@@ -215,12 +215,12 @@ fn native_roots() -> &'static RootCertStore {
 /// -x509` makes authorities. webpki refuses them as server certificates, although everybody uses them that
 /// way.
 #[derive(Debug)]
-struct Verified {
+struct TrustVerifier {
     inner: Arc<WebPkiServerVerifier>,
     private: Vec<CertificateDer<'static>>,
 }
 
-impl ServerCertVerifier for Verified {
+impl ServerCertVerifier for TrustVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -276,11 +276,11 @@ fn verify_dates(
 
 /// For registries that the administrator calls insecure.
 #[derive(Debug)]
-struct Unverified {
+struct InsecureVerifier {
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Unverified {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -15,7 +15,7 @@ use crate::oci::{Healthcheck, RunConfig};
 pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<()> {
     let mut editor = Editor { config, command_given: false };
     for change in instructions(changes) {
-        editor.apply(&change).map_err(|why| Error::Change { change, why })?;
+        editor.apply(&change).map_err(|reason| Error::Change { change, reason })?;
     }
     Ok(())
 }
@@ -91,7 +91,7 @@ impl Editor<'_> {
                 }
             }
             "USER" => self.config.user = self.expand(rest)?,
-            "WORKDIR" => self.change_folder(rest)?,
+            "WORKDIR" => self.change_dir(rest)?,
             "STOPSIGNAL" => {
                 let signal = self.expand(rest)?;
                 if gantry_linux::signal::parse(&signal).is_none() {
@@ -157,7 +157,7 @@ impl Editor<'_> {
         Ok(pairs)
     }
 
-    fn change_folder(&mut self, rest: &str) -> Outcome<()> {
+    fn change_dir(&mut self, rest: &str) -> Outcome<()> {
         let path = self.expand(rest)?;
         if path.is_empty() {
             return Err("WORKDIR requires a path".to_owned());

@@ -36,7 +36,7 @@ pub(super) fn expand_and_split(word: &str, environment: Environment<'_>) -> Resu
 }
 
 /// Text that came out of one part of a word.
-struct Piece {
+struct Fragment {
     text: String,
     /// Whether white space in it parts words.
     splits: bool,
@@ -52,7 +52,7 @@ enum Escapes {
 }
 
 /// `${A:-${B:-…}}` nests. No honest Dockerfile nests deeper than this.
-const DEEPEST: u32 = 50;
+const MAX_DEPTH: u32 = 50;
 
 struct Reader<'a> {
     rest: Peekable<Chars<'a>>,
@@ -62,9 +62,9 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Reads up to and including `end`, or to the end of the text if there is none.
-    fn until(&mut self, end: Option<char>, escapes: Escapes) -> Result<Vec<Piece>> {
+    fn until(&mut self, end: Option<char>, escapes: Escapes) -> Result<Vec<Fragment>> {
         let mut pieces = Vec::new();
-        let mut piece = |text: String, splits| pieces.push(Piece { text, splits });
+        let mut piece = |text: String, splits| pieces.push(Fragment { text, splits });
         loop {
             match self.rest.next() {
                 None if end.is_none() => return Ok(pieces),
@@ -123,7 +123,7 @@ impl Reader<'_> {
             return Ok(if name.is_empty() { "$".to_owned() } else { self.value(&name).unwrap_or_default() });
         }
         self.depth += 1;
-        if self.depth > DEEPEST {
+        if self.depth > MAX_DEPTH {
             return Err("substitutions are nested too deep".to_owned());
         }
         let text = self.in_braces();

@@ -3,9 +3,9 @@
 use std::sync::mpsc::sync_channel;
 
 /// So many results of one thread wait to be taken.
-const AHEAD: usize = 2;
+const QUEUE_DEPTH: usize = 2;
 /// More threads would only wait for the one that takes, and hold memory.
-const THREADS: usize = 8;
+const MAX_THREADS: usize = 8;
 
 /// Does `work` for each item, and gives the results to `take` in the order of the items. `take` runs in the calling thread, beside
 /// the work on later items. Its first error ends all work.
@@ -17,10 +17,11 @@ pub(super) fn in_order<I: Sync, T: Send, E>(
     if items.len() < 2 {
         return items.iter().try_for_each(|item| take(item, work(item)));
     }
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(items.len()).min(THREADS);
+    let threads =
+        std::thread::available_parallelism().map_or(1, usize::from).min(items.len()).min(MAX_THREADS);
     std::thread::scope(|scope| {
         let start = |first| {
-            let (done, results) = sync_channel(AHEAD);
+            let (done, results) = sync_channel(QUEUE_DEPTH);
             let work = &work;
             // Sending fails only after `take` has failed.
             scope.spawn(move || {

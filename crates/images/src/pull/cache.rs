@@ -10,8 +10,8 @@ use tokio::io::AsyncReadExt;
 
 use super::download::LayerTask;
 use super::{blocking, choose_at, parse, with_sizes};
-use crate::cache::Folder;
-use crate::catalog::{Change, LATER, LayerRef, StepRecord, chain_of};
+use crate::cache::BlobDir;
+use crate::catalog::{Change, FLUSH_DELAY, LayerRef, StepRecord, chain_of};
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::oci::{CachedStep, Descriptor, ImageConfig, MAX_CONFIG, MAX_MANIFEST, Manifest, StageReads};
@@ -19,49 +19,49 @@ use crate::progress::ProgressSink;
 use crate::store::Store;
 
 /// How much is read from a folder at once.
-const PIECE: usize = 256 * 1024;
+const CHUNK_SIZE: usize = 256 * 1024;
 
 /// A cache outside this node, of which only the list of steps is here.
-pub struct ForeignCache {
+pub struct RemoteCache {
     steps: BTreeMap<Digest, (CachedStep, LayerRef)>,
     reads: StageReads,
-    place: Place,
+    location: CacheLocation,
 }
 
-enum Place {
+enum CacheLocation {
     Registry(Arc<Client>),
-    Folder(Arc<dyn Folder>),
+    Dir(Arc<dyn BlobDir>),
     /// An image of this node, whose layers are unpacked.
     Image,
 }
 
-impl ForeignCache {
-    fn new(manifest: &Manifest, config: &ImageConfig, place: Place) -> ForeignCache {
+impl RemoteCache {
+    fn new(manifest: &Manifest, config: &ImageConfig, place: CacheLocation) -> RemoteCache {
         let layers: Vec<LayerRef> = manifest
             .layers
             .iter()
             .zip(&config.rootfs.diff_ids)
             .map(|(blob, diff_id)| LayerRef { blob: blob.clone(), diff_id: *diff_id })
             .collect();
-        ForeignCache::of_layers(&layers, config, place)
+        RemoteCache::of_layers(&layers, config, place)
     }
 
     /// The cache in an image of this node.
-    pub fn in_image(layers: &[LayerRef], config: &ImageConfig) -> ForeignCache {
-        ForeignCache::of_layers(layers, config, Place::Image)
+    pub fn in_image(layers: &[LayerRef], config: &ImageConfig) -> RemoteCache {
+        RemoteCache::of_layers(layers, config, CacheLocation::Image)
     }
 
-    fn of_layers(layers: &[LayerRef], config: &ImageConfig, place: Place) -> ForeignCache {
+    fn of_layers(layers: &[LayerRef], config: &ImageConfig, location: CacheLocation) -> RemoteCache {
         let steps = config.cache.iter().flatten();
         let steps =
             steps.filter_map(|step| Some((step.key, (step.clone(), layers.get(step.layer)?.clone()))));
-        ForeignCache { steps: steps.collect(), reads: config.reads.clone(), place }
+        RemoteCache { steps: steps.collect(), reads: config.reads.clone(), location }
     }
 
     /// The same cache with the keys that its steps have on this node.
-    pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> ForeignCache {
+    pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> RemoteCache {
         let steps = self.steps.into_iter().map(|(key, step)| (inside(key), step)).collect();
-        ForeignCache { steps, ..self }
+        RemoteCache { steps, ..self }
     }
 
     /// The layer that a step has made, if it has that.
@@ -93,7 +93,7 @@ impl Store {
         platform: &Platform,
         auth: Option<RegistryAuth>,
         registries: &Arc<Registries>,
-    ) -> Result<ForeignCache> {
+    ) -> Result<RemoteCache> {
         let reference = reference.clone().with_default_tag();
         let client = Client::open(&reference, Access::Pull, auth, registries).await?;
         let top = client.manifest(&reference.selector()).await?;
@@ -101,23 +101,22 @@ impl Store {
         super::verify::admit(&client, &reference, (&top, &chosen), registries).await?;
         let (config, _) = self.fetch_config(&client, &reference, &manifest).await?;
         let manifest = with_sizes(&client, manifest).await?;
-        Ok(ForeignCache::new(&manifest, &config, Place::Registry(Arc::new(client))))
+        Ok(RemoteCache::new(&manifest, &config, CacheLocation::Registry(Arc::new(client))))
     }
 
     /// Reads the list of a cache in a folder. `manifest` is the digest of its manifest.
-    pub async fn cache_in_folder(&self, folder: Arc<dyn Folder>, manifest: &Digest) -> Result<ForeignCache> {
+    pub async fn cache_in_dir(&self, dir: Arc<dyn BlobDir>, manifest: &Digest) -> Result<RemoteCache> {
         let name = Reference::parse("cache")?;
-        let manifest: Manifest =
-            parse(&document(&*folder, manifest, MAX_MANIFEST).await?, "manifest", &name)?;
-        let config = document(&*folder, &manifest.config.digest, MAX_CONFIG).await?;
-        Ok(ForeignCache::new(&manifest, &parse(&config, "configuration", &name)?, Place::Folder(folder)))
+        let manifest: Manifest = parse(&document(&*dir, manifest, MAX_MANIFEST).await?, "manifest", &name)?;
+        let config = document(&*dir, &manifest.config.digest, MAX_CONFIG).await?;
+        Ok(RemoteCache::new(&manifest, &parse(&config, "configuration", &name)?, CacheLocation::Dir(dir)))
     }
 
     /// Makes the result of a step one of this node, if the cache has it. `below` are the layers that the step began with, and
     /// `description` is its title.
     pub async fn take_step(
         self: &Arc<Self>,
-        cache: &ForeignCache,
+        cache: &RemoteCache,
         key: &Digest,
         below: &[LayerRef],
         description: &str,
@@ -127,11 +126,11 @@ impl Store {
         let lease = self.narrow_lease();
         let layers: Vec<LayerRef> = below.iter().chain([layer]).cloned().collect();
         crate::store::lock(&self.leases).claim_for_builds(*key, &layers);
-        self.make_room(&lease, &layers).await;
+        self.reserve_space(&lease, &layers).await;
         let chain = chain_of(&layers);
         let Some(last) = chain.last().copied() else { return Ok(None) };
-        match &cache.place {
-            Place::Registry(client) => {
+        match &cache.location {
+            CacheLocation::Registry(client) => {
                 let task = LayerTask {
                     store: Arc::clone(self),
                     client: Arc::clone(client),
@@ -142,10 +141,10 @@ impl Store {
                 };
                 task.run().await?;
             }
-            Place::Folder(folder) => self.take_layer_from(&**folder, layer, last).await?,
-            Place::Image if self.catalog.read().layers.contains_key(&last) => {}
+            CacheLocation::Dir(dir) => self.take_layer_from(&**dir, layer, last).await?,
+            CacheLocation::Image if self.catalog.read().layers.contains_key(&last) => {}
             // The image was removed meanwhile, or has the layer above other ones.
-            Place::Image => return Ok(None),
+            CacheLocation::Image => return Ok(None),
         }
         let (store, key, created) = (Arc::clone(self), *key, step.created);
         let description = description.to_owned();
@@ -155,7 +154,7 @@ impl Store {
             let record = StepRecord::new(layers, description, size);
             let record = StepRecord { created, ..record };
             let change = Change::PutStep(key, record.clone());
-            store.catalog.change_loosely(LATER, |_| Ok::<_, Error>((vec![change], ())))?;
+            store.catalog.change_unsynced(FLUSH_DELAY, |_| Ok::<_, Error>((vec![change], ())))?;
             Ok(Some(record))
         })
         .await
@@ -163,23 +162,23 @@ impl Store {
 
     pub(super) async fn take_layer_from(
         self: &Arc<Self>,
-        folder: &dyn Folder,
+        dir: &dyn BlobDir,
         layer: &LayerRef,
         chain: Digest,
     ) -> Result<()> {
         let LayerRef { blob, diff_id } = layer.clone();
         if !self.content.size(&blob.digest).is_ok_and(|size| size == blob.size) {
-            self.copy_blob(folder, &blob).await?;
+            self.copy_blob(dir, &blob).await?;
         }
         let store = Arc::clone(self);
         blocking("unpacking a layer", move || store.unpack_blob(&chain, &blob.digest, &diff_id)).await
     }
 
-    pub(super) async fn copy_blob(&self, folder: &dyn Folder, blob: &Descriptor) -> Result<()> {
+    pub(super) async fn copy_blob(&self, dir: &dyn BlobDir, blob: &Descriptor) -> Result<()> {
         let failed = || Error::io("read from the client's folder", blob.digest.to_string());
-        let mut content = folder.read(&blob.digest).await.map_err(failed())?.take(blob.size);
+        let mut content = dir.read(&blob.digest).await.map_err(failed())?.take(blob.size);
         let mut ingest = self.content.ingest()?;
-        let mut piece = vec![0; PIECE];
+        let mut piece = vec![0; CHUNK_SIZE];
         loop {
             let count = content.read(&mut piece).await.map_err(failed())?;
             if count == 0 {
@@ -193,11 +192,11 @@ impl Store {
 }
 
 /// Reads a small document from a folder.
-pub(super) async fn document(folder: &dyn Folder, digest: &Digest, most: u64) -> Result<Vec<u8>> {
+pub(super) async fn document(dir: &dyn BlobDir, digest: &Digest, most: u64) -> Result<Vec<u8>> {
     let failed = || Error::io("read from the client's folder", digest.to_string());
     let mut text = Vec::new();
-    folder.read(digest).await.map_err(failed())?.take(most).read_to_end(&mut text).await.map_err(failed())?;
-    if Digest::of(&text) == *digest {
+    dir.read(digest).await.map_err(failed())?.take(most).read_to_end(&mut text).await.map_err(failed())?;
+    if Digest::from_content(&text) == *digest {
         return Ok(text);
     }
     Err(failed()(std::io::Error::other("it has other content than its name says")))

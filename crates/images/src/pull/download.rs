@@ -12,17 +12,17 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::blocking;
 use crate::catalog::LayerRef;
-use crate::client::{Client, ClientError, RETRIES, pause_after};
+use crate::client::{Client, ClientError, MAX_RETRIES, backoff};
 use crate::error::{Error, Result};
 use crate::layer::{Expected, LayerError, store_layer, take_layer};
 use crate::oci::Descriptor;
-use crate::progress::{LayerStatus, Pace, Progress, ProgressSink};
+use crate::progress::{LayerStatus, Progress, ProgressSink, Throttle};
 use crate::store::Store;
 
 /// How long a download may stand still before the next attempt.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pieces of a download between the network and the disk.
-const PIECES: usize = 32;
+const QUEUE_DEPTH: usize = 32;
 
 /// One layer to pull.
 pub(super) struct LayerTask {
@@ -74,7 +74,7 @@ impl LayerTask {
     /// Downloads and unpacks at the same time: the network's pieces go to a blocking thread that hashes,
     /// stores and unpacks.
     async fn download(&self, guard: tokio::sync::OwnedMutexGuard<()>) -> Result<()> {
-        let (pieces, incoming) = mpsc::channel(PIECES);
+        let (pieces, incoming) = mpsc::channel(QUEUE_DEPTH);
         let (offset, offset_known) = oneshot::channel();
         let sink = Sink {
             store: Arc::clone(&self.store),
@@ -94,7 +94,7 @@ impl LayerTask {
             Err(_) => Ok(()),
         };
         if fed.is_ok() {
-            let _ = pieces.send(Piece::End).await;
+            let _ = pieces.send(Chunk::End).await;
         }
         drop(pieces);
         let taken = worker.await.map_err(|_| Error::Interrupted("unpacking a layer"))?;
@@ -122,11 +122,11 @@ impl Source<'_> {
         &self,
         take: impl FnOnce(&mut dyn Read) -> Result<()> + Send + 'static,
     ) -> Result<()> {
-        let (pieces, incoming) = mpsc::channel(PIECES);
-        let mut incoming = Incoming { incoming, piece: Bytes::new(), ended: false };
+        let (pieces, incoming) = mpsc::channel(QUEUE_DEPTH);
+        let mut incoming = ChunkReader { incoming, piece: Bytes::new(), ended: false };
         let feed = async move {
             self.feed(0, &pieces).await?;
-            let _ = pieces.send(Piece::End).await;
+            let _ = pieces.send(Chunk::End).await;
             Ok(())
         };
         let (fed, taken): (Result<()>, _) =
@@ -135,24 +135,24 @@ impl Source<'_> {
     }
 
     /// Feeds the blob from `offset` on, and resumes after a broken connection.
-    async fn feed(&self, mut offset: u64, pieces: &mpsc::Sender<Piece>) -> Result<()> {
-        let mut pace = Pace::new();
+    async fn feed(&self, mut offset: u64, pieces: &mpsc::Sender<Chunk>) -> Result<()> {
+        let mut pace = Throttle::new();
         let mut attempt = 0;
         while offset < self.descriptor.size {
             let before = offset;
             let result = self.feed_once(&mut offset, pieces, &mut pace).await;
             match result {
-                Ok(Fed::All | Fed::ReceiverGone) => break,
+                Ok(FeedOutcome::All | FeedOutcome::ReceiverGone) => break,
                 // In the middle of a pull, a registry that refuses connections is probably restarting.
                 Err(error) if error.is_transient() || error.is_unreachable() => {
                     // A download that makes progress is not broken for good.
                     attempt = if offset > before { 0 } else { attempt + 1 };
-                    if attempt > error.retries().max(u32::from(error.is_unreachable()) * RETRIES) {
+                    if attempt > error.retries().max(u32::from(error.is_unreachable()) * MAX_RETRIES) {
                         return Err(error.into());
                     }
                     tracing::debug!(%error, layer = %self.descriptor.digest, offset, "download is resumed");
                     self.report(LayerStatus::Retrying, 0);
-                    pause_after(&error, attempt).await;
+                    backoff(&error, attempt).await;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -166,9 +166,9 @@ impl Source<'_> {
     async fn feed_once(
         &self,
         offset: &mut u64,
-        pieces: &mpsc::Sender<Piece>,
-        pace: &mut Pace,
-    ) -> std::result::Result<Fed, ClientError> {
+        pieces: &mpsc::Sender<Chunk>,
+        pace: &mut Throttle,
+    ) -> std::result::Result<FeedOutcome, ClientError> {
         let digest = &self.descriptor.digest;
         let (answer, start) = self.client.layer(self.descriptor, *offset).await?;
         let length = answer.headers().get(http::header::CONTENT_LENGTH);
@@ -191,7 +191,7 @@ impl Source<'_> {
         // A registry without Range support sends everything again.
         let mut skip = *offset - start;
         while *offset < self.descriptor.size {
-            let frame = tokio::time::timeout(STALL, body.frame()).await;
+            let frame = tokio::time::timeout(STALL_TIMEOUT, body.frame()).await;
             let frame = frame.map_err(|_| broken(Box::new(io::Error::from(io::ErrorKind::TimedOut))))?;
             let Some(frame) = frame else {
                 return Err(broken(Box::new(io::Error::from(io::ErrorKind::UnexpectedEof))));
@@ -205,30 +205,30 @@ impl Source<'_> {
                 return Err(ClientError::Protocol { url: "registry".to_owned(), what });
             }
             *offset += data.len() as u64;
-            if !data.is_empty() && pieces.send(Piece::Data(data)).await.is_err() {
-                return Ok(Fed::ReceiverGone);
+            if !data.is_empty() && pieces.send(Chunk::Data(data)).await.is_err() {
+                return Ok(FeedOutcome::ReceiverGone);
             }
             if pace.due() {
                 self.report(LayerStatus::Downloading, *offset);
             }
         }
         // If the body continues, the length was a lie.
-        match tokio::time::timeout(STALL, body.frame()).await {
+        match tokio::time::timeout(STALL_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) if frame.data_ref().is_some_and(|data| !data.is_empty()) => {
                 let what = format!("blob {digest} is longer than the manifest says");
                 Err(ClientError::Protocol { url: "registry".to_owned(), what })
             }
-            _ => Ok(Fed::All),
+            _ => Ok(FeedOutcome::All),
         }
     }
 }
 
-enum Fed {
+enum FeedOutcome {
     All,
     ReceiverGone,
 }
 
-enum Piece {
+enum Chunk {
     Data(Bytes),
     End,
 }
@@ -242,7 +242,7 @@ struct Sink {
 }
 
 impl Sink {
-    fn take(self, incoming: mpsc::Receiver<Piece>, offset: oneshot::Sender<u64>) -> Result<()> {
+    fn take(self, incoming: mpsc::Receiver<Chunk>, offset: oneshot::Sender<u64>) -> Result<()> {
         let name = self.descriptor.digest.hex();
         let result = self.take_into(&name, incoming, offset);
         if result.as_ref().is_err_and(is_damage) {
@@ -255,7 +255,7 @@ impl Sink {
     fn take_into(
         &self,
         name: &str,
-        incoming: mpsc::Receiver<Piece>,
+        incoming: mpsc::Receiver<Chunk>,
         offset: oneshot::Sender<u64>,
     ) -> Result<()> {
         let content = &self.store.content;
@@ -267,7 +267,7 @@ impl Sink {
         let ingest = content.resume(name, |_| Ok(()))?;
         let earlier = std::fs::File::open(&path).map_err(Error::io("open", &path))?.take(ingest.length());
         let _ = offset.send(ingest.length());
-        let source = earlier.chain(Incoming { incoming, piece: Bytes::new(), ended: false });
+        let source = earlier.chain(ChunkReader { incoming, piece: Bytes::new(), ended: false });
         let expected = Expected {
             digest: Some(self.descriptor.digest),
             size: Some(self.descriptor.size),
@@ -293,24 +293,24 @@ fn is_damage(error: &Error) -> bool {
     let Error::Layer { source, .. } = error else { return false };
     match source {
         LayerError::Read(cause) => cause.kind() != io::ErrorKind::ConnectionAborted,
-        LayerError::Folder { .. } => false,
+        LayerError::Dir { .. } => false,
         _ => true,
     }
 }
 
 /// Reads the pieces of a download. If they stop without the end mark, the download was given up.
-struct Incoming {
-    incoming: mpsc::Receiver<Piece>,
+struct ChunkReader {
+    incoming: mpsc::Receiver<Chunk>,
     piece: Bytes,
     ended: bool,
 }
 
-impl Read for Incoming {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() && !self.ended {
             match self.incoming.blocking_recv() {
-                Some(Piece::Data(data)) => self.piece = data,
-                Some(Piece::End) => self.ended = true,
+                Some(Chunk::Data(data)) => self.piece = data,
+                Some(Chunk::End) => self.ended = true,
                 None => return Err(io::ErrorKind::ConnectionAborted.into()),
             }
         }

@@ -8,9 +8,9 @@ use gantry_model::reference::Reference;
 
 use super::cache::document;
 use super::{blocking, check_is_image, check_layers, choose, parse};
-use crate::cache::Folder;
-use crate::catalog::{Change, LATER, LayerRef, StepRecord, chain_of};
-use crate::client::Fetched;
+use crate::cache::BlobDir;
+use crate::catalog::{Change, FLUSH_DELAY, LayerRef, StepRecord, chain_of};
+use crate::client::FetchedManifest;
 use crate::error::{Error, Result};
 use crate::oci::{ImageConfig, MAX_CONFIG, MAX_MANIFEST};
 use crate::store::{Store, lock};
@@ -29,20 +29,20 @@ pub struct LayoutImage {
 impl Store {
     /// Reads the image that the manifest or index `top` has for a platform. Its layers are kept in the build cache, under
     /// the key that `key` makes of its manifest's digest.
-    pub async fn image_in_folder(
+    pub async fn image_in_dir(
         self: &Arc<Self>,
-        folder: &dyn Folder,
+        dir: &dyn BlobDir,
         (top, platform): (&Digest, &Platform),
         key: impl FnOnce(Digest) -> Digest,
     ) -> Result<LayoutImage> {
         let name = Reference::parse("oci-layout")?.with_digest(*top);
         let read = |digest: Digest| async move {
-            let content = document(folder, &digest, MAX_MANIFEST).await?;
-            Ok(Fetched { media_type: String::new(), digest, content })
+            let content = document(dir, &digest, MAX_MANIFEST).await?;
+            Ok(FetchedManifest { media_type: String::new(), digest, content })
         };
         let (chosen, manifest) = choose(read, &name, &read(*top).await?, platform).await?;
         check_is_image(&name, &manifest)?;
-        let config = document(folder, &manifest.config.digest, MAX_CONFIG).await?;
+        let config = document(dir, &manifest.config.digest, MAX_CONFIG).await?;
         let config: ImageConfig = parse(&config, "configuration", &name)?;
         check_layers(&name, &manifest, &config)?;
         let pairs = manifest.layers.into_iter().zip(config.rootfs.diff_ids.iter().copied());
@@ -50,35 +50,37 @@ impl Store {
         let key = key(chosen.digest);
         if self.step(&key).is_some() {
             let store = Arc::clone(self);
-            blocking("noting the use of an image", move || store.note_use(&[key])).await?;
+            blocking("noting the use of an image", move || store.record_use(&[key])).await?;
         } else if !layers.is_empty() {
-            self.keep_layers(folder, key, layers.clone(), format!("FROM {}", name.familiar())).await?;
+            self.keep_layers(dir, key, layers.clone(), format!("FROM {}", name.familiar())).await?;
         }
         Ok(LayoutImage { manifest: chosen.digest, config, layers })
     }
 
     async fn keep_layers(
         self: &Arc<Self>,
-        folder: &dyn Folder,
+        dir: &dyn BlobDir,
         key: Digest,
         layers: Vec<LayerRef>,
         description: String,
     ) -> Result<()> {
         let lease = self.narrow_lease();
         lock(&self.leases).claim_for_builds(key, &layers);
-        self.make_room(&lease, &layers).await;
+        self.reserve_space(&lease, &layers).await;
         let chain = chain_of(&layers);
         for (layer, id) in layers.iter().zip(&chain) {
             // A digest is no secret. Who knows only that must not get a layer that somebody else has brought.
-            self.copy_blob(folder, &layer.blob).await?;
-            self.take_layer_from(folder, layer, *id).await?;
+            self.copy_blob(dir, &layer.blob).await?;
+            self.take_layer_from(dir, layer, *id).await?;
         }
         let store = Arc::clone(self);
         blocking("recording the layers of an image", move || {
             store.complete_layers(&chain)?;
             let size = |id| store.catalog.read().layers.get(id).map(|layer| layer.size);
             let record = StepRecord::new(layers, description, chain.iter().filter_map(size).sum());
-            store.catalog.change_loosely(LATER, |_| Ok::<_, Error>((vec![Change::PutStep(key, record)], ())))
+            store
+                .catalog
+                .change_unsynced(FLUSH_DELAY, |_| Ok::<_, Error>((vec![Change::PutStep(key, record)], ())))
         })
         .await
     }

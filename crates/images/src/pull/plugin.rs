@@ -20,12 +20,12 @@ use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 
 use super::download::Source;
-use super::{Store, blocking, next_may_do_better, parse, told};
+use super::{Store, blocking, log_mirror_failure, next_may_do_better, parse};
 use crate::artifact::written;
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::content::ContentStore;
 use crate::error::{Error, Result};
-use crate::layer::Expanded;
+use crate::layer::DecompressedReader;
 use crate::oci::{DOCKER_LAYER_GZIP, DOCKER_MANIFEST, Descriptor, MAX_CONFIG, MAX_LAYERS, Manifest};
 use crate::progress::{LayerStatus, Progress, ProgressSink};
 use crate::push::upload_file;
@@ -36,7 +36,7 @@ const CONFIG_TYPE: &str = "application/vnd.docker.plugin.v1+json";
 
 /// A plug-in at its registry. Its layers are not fetched yet.
 #[derive(Debug)]
-pub struct PluginOffer {
+pub struct RemotePlugin {
     /// The digest that its name leads to.
     pub digest: Digest,
     /// Its configuration.
@@ -52,33 +52,41 @@ pub struct PluginPackage(pub PathBuf);
 
 impl Store {
     /// Asks the mirrors, and then the registry, for a plug-in.
-    pub async fn plugin_offer(
+    pub async fn remote_plugin(
         &self,
         reference: &Reference,
         auth: Option<RegistryAuth>,
         registries: &Arc<Registries>,
-    ) -> Result<PluginOffer> {
+    ) -> Result<RemotePlugin> {
         for mirror in registries.before(reference.domain()) {
             let host = mirror.host.clone();
             let offer = async {
-                self.offer_of(Client::at_mirror(mirror, reference, registries).await?, reference, registries)
-                    .await
+                self.remote_plugin_at(
+                    Client::at_mirror(mirror, reference, registries).await?,
+                    reference,
+                    registries,
+                )
+                .await
             };
             match offer.await {
-                Err(error) if next_may_do_better(&error) => told(&host, reference, &error),
+                Err(error) if next_may_do_better(&error) => log_mirror_failure(&host, reference, &error),
                 other => return other,
             }
         }
-        self.offer_of(Client::open(reference, Access::Pull, auth, registries).await?, reference, registries)
-            .await
+        self.remote_plugin_at(
+            Client::open(reference, Access::Pull, auth, registries).await?,
+            reference,
+            registries,
+        )
+        .await
     }
 
-    async fn offer_of(
+    async fn remote_plugin_at(
         &self,
         client: Client,
         reference: &Reference,
         registries: &Registries,
-    ) -> Result<PluginOffer> {
+    ) -> Result<RemotePlugin> {
         let top = client.manifest(&reference.selector()).await?;
         let (fetched, manifest) = super::choose_at(&client, reference, &top, &Platform::host()).await?;
         super::verify::admit(&client, reference, (&top, &fetched), registries).await?;
@@ -93,11 +101,11 @@ impl Store {
             return Err(wrong(format!("it has more than {MAX_LAYERS} layers")));
         }
         let config = client.small_blob(&manifest.config.digest, MAX_CONFIG).await?;
-        Ok(PluginOffer { digest: top.digest, config, client, manifest, manifest_text: fetched.content })
+        Ok(RemotePlugin { digest: top.digest, config, client, manifest, manifest_text: fetched.content })
     }
 }
 
-impl PluginOffer {
+impl RemotePlugin {
     /// Fills the folder of a package.
     pub async fn download(&self, package: &PluginPackage, progress: &dyn ProgressSink) -> Result<()> {
         let content = package.content()?;
@@ -144,7 +152,7 @@ impl PluginPackage {
             schema_version: 2,
             media_type: Some(DOCKER_MANIFEST.to_owned()),
             artifact_type: None,
-            config: Descriptor::new(CONFIG_TYPE, Digest::of(&config), config.len() as u64),
+            config: Descriptor::new(CONFIG_TYPE, Digest::from_content(&config), config.len() as u64),
             layers: vec![layer],
             subject: None,
             annotations: None,
@@ -155,20 +163,20 @@ impl PluginPackage {
 
     /// Moves the archive's root file system into its place, and returns its configuration.
     fn take_apart(&self, archive: impl Read) -> Result<Vec<u8>> {
-        let folder = self.0.join("given");
-        fs::create_dir_all(&folder).map_err(Error::io("create folder", &folder))?;
-        unpack_into(archive, &folder)?;
+        let dir = self.0.join("given");
+        fs::create_dir_all(&dir).map_err(Error::io("create folder", &dir))?;
+        unpack_into(archive, &dir)?;
         let mut config = Vec::new();
-        let file = open(&folder)?.open_regular(Path::new("config.json"), gantry_linux::root::Links::Follow);
-        let file = file.map_err(|error| Error::archive_because(ACT, "it has no config.json", error))?;
-        file.take(MAX_CONFIG).read_to_end(&mut config).map_err(Error::io("read config.json in", &folder))?;
+        let file = open(&dir)?.open_regular(Path::new("config.json"), gantry_linux::root::Links::Follow);
+        let file = file.map_err(|error| Error::archive_because(OPERATION, "it has no config.json", error))?;
+        file.take(MAX_CONFIG).read_to_end(&mut config).map_err(Error::io("read config.json in", &dir))?;
         // A link in its place would lead to the host.
-        if !folder.join("rootfs").symlink_metadata().is_ok_and(|found| found.is_dir()) {
-            return Err(Error::archive(ACT, "it has no folder rootfs"));
+        if !dir.join("rootfs").symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            return Err(Error::archive(OPERATION, "it has no folder rootfs"));
         }
-        fs::rename(folder.join("rootfs"), self.rootfs())
+        fs::rename(dir.join("rootfs"), self.rootfs())
             .map_err(Error::io("move into place", &self.rootfs()))?;
-        fs::remove_dir_all(&folder).map_err(Error::io("remove", &folder))?;
+        fs::remove_dir_all(&dir).map_err(Error::io("remove", &dir))?;
         Ok(config)
     }
 
@@ -176,7 +184,7 @@ impl PluginPackage {
     fn pack(&self) -> Result<(Descriptor, Digest)> {
         let blob = BufWriter::new(self.content()?.ingest()?);
         let mut packed = flate2::write::GzEncoder::new(blob, flate2::Compression::fast());
-        let (diff_id, ..) = crate::plain::write(&self.rootfs(), &mut packed, |root, out| {
+        let (diff_id, ..) = crate::plain_layers::write(&self.rootfs(), &mut packed, |root, out| {
             crate::pack::pack(root, out, Whiteouts::Literal)
         })?;
         let blob = packed.finish().and_then(|blob| Ok(blob.into_inner()?));
@@ -190,15 +198,15 @@ impl PluginPackage {
         let root = open(&self.rootfs())?;
         let is_first = root.read_dir("").is_ok_and(|names| names.is_empty());
         let whiteouts = if is_first { Vec::new() } else { whiteouts(file()?)? };
-        let stuck = |error| Error::archive_because(ACT, "a whiteout cannot be applied", error);
+        let stuck = |error| Error::archive_because(OPERATION, "a whiteout cannot be applied", error);
         for whiteout in &whiteouts {
-            let (folder, name) =
+            let (dir, name) =
                 (whiteout.parent().unwrap_or(Path::new("")), whiteout.file_name().unwrap_or_default());
             let hidden = match name.as_bytes() {
-                OPAQUE => root.read_dir(folder).unwrap_or_default(),
+                OPAQUE => root.read_dir(dir).unwrap_or_default(),
                 name => vec![OsStr::from_bytes(&name[WHITEOUT.len()..]).to_owned()],
             };
-            let paths = hidden.iter().map(|name| folder.join(name));
+            let paths = hidden.iter().map(|name| dir.join(name));
             paths
                 .filter(|path| root.exists(path))
                 .try_for_each(|path| root.remove_all(path))
@@ -245,31 +253,31 @@ impl PluginPackage {
         }
         let media_type = manifest.media_type.as_deref().unwrap_or(crate::oci::OCI_MANIFEST);
         client.put_manifest(&reference.selector(), media_type, &text).await?;
-        Ok((Digest::of(&text), text.len()))
+        Ok((Digest::from_content(&text), text.len()))
     }
 }
 
-const ACT: &str = "unpack a plugin";
+const OPERATION: &str = "unpack a plugin";
 const WHITEOUT: &[u8] = b".wh.";
 
-fn open(folder: &Path) -> Result<Root> {
-    Root::open(folder).map_err(|error| Error::io("open", folder)(io::Error::other(error)))
+fn open(dir: &Path) -> Result<Root> {
+    Root::open(dir).map_err(|error| Error::io("open", dir)(io::Error::other(error)))
 }
 
 fn entries(archive: impl Read) -> Result<TarReader<impl io::BufRead>> {
-    let plain = Expanded::new(archive, Limits::default());
-    let plain = plain.map_err(|error| Error::archive_because(ACT, "it cannot be read", error))?;
+    let plain = DecompressedReader::new(archive, Limits::default());
+    let plain = plain.map_err(|error| Error::archive_because(OPERATION, "it cannot be read", error))?;
     Ok(TarReader::new(BufReader::with_capacity(128 << 10, plain)))
 }
 
-fn unpack_into(archive: impl Read, folder: &Path) -> Result<()> {
-    let unpacked = unpack(&mut entries(archive)?, open(folder)?, &Limits::default(), Whiteouts::Literal);
-    unpacked.map(drop).map_err(|error| Error::archive_because(ACT, "its archive is refused", error))
+fn unpack_into(archive: impl Read, dir: &Path) -> Result<()> {
+    let unpacked = unpack(&mut entries(archive)?, open(dir)?, &Limits::default(), Whiteouts::Literal);
+    unpacked.map(drop).map_err(|error| Error::archive_because(OPERATION, "its archive is refused", error))
 }
 
 fn whiteouts(layer: File) -> Result<Vec<PathBuf>> {
     let (mut archive, mut found) = (entries(layer)?, Vec::new());
-    let unreadable = |error| Error::archive_because(ACT, "it cannot be read", error);
+    let unreadable = |error| Error::archive_because(OPERATION, "it cannot be read", error);
     while let Some(entry) = archive.next_entry().map_err(unreadable)? {
         let path = Path::new(OsStr::from_bytes(&entry.path));
         found.extend(
@@ -285,18 +293,18 @@ mod tests {
 
     #[test]
     fn a_later_layer_hides_files_of_an_earlier_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let package = PluginPackage(folder.path().to_owned());
+        let dir = tempfile::tempdir().unwrap();
+        let package = PluginPackage(dir.path().to_owned());
         package.content().unwrap();
         for names in [["a/old", "b/gone", "b/stays"], ["a/new", "a/.wh..wh..opq", "b/.wh.gone"]] {
-            let mut layer = tar::Builder::new(File::create(folder.path().join("layer")).unwrap());
+            let mut layer = tar::Builder::new(File::create(dir.path().join("layer")).unwrap());
             for name in names {
                 let mut header = tar::Header::new_gnu();
-                header.set_metadata(&File::create(folder.path().join("empty")).unwrap().metadata().unwrap());
+                header.set_metadata(&File::create(dir.path().join("empty")).unwrap().metadata().unwrap());
                 layer.append_data(&mut header, name, io::empty()).unwrap();
             }
             layer.finish().unwrap();
-            package.apply(&folder.path().join("layer")).unwrap();
+            package.apply(&dir.path().join("layer")).unwrap();
         }
         let root = open(&package.rootfs()).unwrap();
         assert_eq!([root.read_dir("a").unwrap(), root.read_dir("b").unwrap()], [["new"], ["stays"]]);

@@ -5,21 +5,21 @@ use gantry_model::error::chain;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 
-use super::{PullOptions, blocking, next_may_do_better, told};
-use crate::client::{Access, Client, Fetched, Registries};
+use super::{PullOptions, blocking, log_mirror_failure, next_may_do_better};
+use crate::client::{Access, Client, FetchedManifest, Registries};
 use crate::error::Result;
-use crate::signature::{Accepted, Policy, Refusal, SignatureError};
+use crate::signature::{AcceptedSignature, Policy, Refusal, SignatureError};
 use crate::store::Store;
 
 /// An image that meets its rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedImage {
     /// Digest of the manifest or index that the name leads to.
     pub digest: Digest,
     /// The rule's pattern.
     pub rule: String,
     /// The signatures that count.
-    pub signatures: Vec<Accepted>,
+    pub signatures: Vec<AcceptedSignature>,
 }
 
 /// Stops a pull of an image that lacks the signatures that its name needs. `top` is what the name leads to, and `chosen` is the
@@ -27,7 +27,7 @@ pub struct Verified {
 pub(crate) async fn admit(
     client: &Client,
     reference: &Reference,
-    (top, chosen): (&Fetched, &Fetched),
+    (top, chosen): (&FetchedManifest, &FetchedManifest),
     registries: &Registries,
 ) -> Result<()> {
     let Err(error) = check(client, reference, (top, chosen), registries).await else { return Ok(()) };
@@ -43,9 +43,9 @@ pub(crate) async fn admit(
 async fn check(
     client: &Client,
     reference: &Reference,
-    (top, chosen): (&Fetched, &Fetched),
+    (top, chosen): (&FetchedManifest, &FetchedManifest),
     registries: &Registries,
-) -> Result<Option<Verified>> {
+) -> Result<Option<VerifiedImage>> {
     let Some(path) = registries.signature_policy.clone() else { return Ok(None) };
     let read = move || Ok(Policy::read(&path).map_err(SignatureError::from)?);
     let Some(rule) = blocking("reading the signature policy", read).await?.into_rule(reference) else {
@@ -54,12 +54,12 @@ async fn check(
     let mut digests = vec![top.digest, chosen.digest];
     digests.dedup();
     let signatures = rule.check(client, reference, &digests).await?;
-    Ok(Some(Verified { digest: top.digest, rule: rule.images, signatures }))
+    Ok(Some(VerifiedImage { digest: top.digest, rule: rule.images, signatures }))
 }
 
 impl Store {
     /// Checks an image as a pull would, without fetching it. A name that needs no signature is an error.
-    pub async fn verify(&self, reference: &Reference, options: &PullOptions) -> Result<Verified> {
+    pub async fn verify(&self, reference: &Reference, options: &PullOptions) -> Result<VerifiedImage> {
         let (reference, registries) = (reference.clone().with_default_tag(), &options.registries);
         if registries.signature_policy.is_none() {
             return Err(SignatureError::NoPolicy(reference.familiar()).into());
@@ -71,7 +71,7 @@ impl Store {
                 Err(error) => Err(error.into()),
             };
             match result {
-                Err(error) if next_may_do_better(&error) => told(&host, &reference, &error),
+                Err(error) if next_may_do_better(&error) => log_mirror_failure(&host, &reference, &error),
                 other => return other,
             }
         }
@@ -84,7 +84,7 @@ impl Store {
         client: &Client,
         reference: &Reference,
         options: &PullOptions,
-    ) -> Result<Verified> {
+    ) -> Result<VerifiedImage> {
         let top = client.manifest(&reference.selector()).await?;
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
         let (chosen, _) = super::choose_at(client, reference, &top, &platform).await?;

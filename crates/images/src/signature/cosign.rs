@@ -9,13 +9,13 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
 
-use super::{Family, Reading, Signature, is_about, parse};
+use super::{Family, ParsedSignature, Signature, is_about, parse};
 
 pub(super) const SIMPLE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 /// The beginning of the types of all versions.
 pub(super) const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 /// The predicate of a signature. Other bundles are attestations: they say something about an image, which may be bad.
-pub(super) const SIGNS: &str = "https://sigstore.dev/cosign/sign/v1";
+pub(super) const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
 const STATEMENT: &str = "application/vnd.in-toto+json";
 
 fn decode(text: Option<&str>) -> Result<Vec<u8>, String> {
@@ -23,7 +23,11 @@ fn decode(text: Option<&str>) -> Result<Vec<u8>, String> {
         .ok_or_else(|| "a signature of cosign lacks a part".to_owned())
 }
 
-pub(super) fn simple(payload: Vec<u8>, annotations: &BTreeMap<String, String>, digest: &Digest) -> Reading {
+pub(super) fn simple(
+    payload: Vec<u8>,
+    annotations: &BTreeMap<String, String>,
+    digest: &Digest,
+) -> ParsedSignature {
     let said: Value = parse("the payload of a signature", &payload)?;
     if said["critical"]["type"] != "cosign container image signature" {
         return Err("a payload is not that of an image's signature".to_owned());
@@ -38,12 +42,12 @@ pub(super) fn simple(payload: Vec<u8>, annotations: &BTreeMap<String, String>, d
     Ok(Signature { format: "cosign", family: Family::Cosign, message: payload, value, chain })
 }
 
-pub(super) fn bundle(text: &[u8], digest: &Digest) -> Reading {
+pub(super) fn bundle(text: &[u8], digest: &Digest) -> ParsedSignature {
     let bundle: Value = parse("a bundle", text)?;
     let (envelope, material) = (&bundle["dsseEnvelope"], &bundle["verificationMaterial"]);
     let payload = decode(envelope["payload"].as_str())?;
     let said: Value = parse("the statement of a bundle", &payload)?;
-    if said["predicateType"] != SIGNS {
+    if said["predicateType"] != SIGN_PREDICATE {
         return Err("a bundle is an attestation and no signature".to_owned());
     }
     is_about(

@@ -4,17 +4,17 @@ use gantry_model::digest::Digest;
 use gantry_model::error::chain;
 use jiff::Timestamp;
 
-use super::{Reading, cosign, notation, parse};
+use super::{ParsedSignature, cosign, notation, parse};
 use crate::client::{Client, ClientError};
 use crate::oci::{Descriptor, Manifest};
 use crate::referrer;
 
 /// The most manifests and the most signatures that are read for one digest, and the most bytes of a signature.
-const MOST: usize = 100;
-const LARGEST: u64 = 256 << 10;
+const MAX_SIGNATURES: usize = 100;
+const MAX_SIGNATURE_SIZE: u64 = 256 << 10;
 
 /// The types under which signatures are listed. Some clients list a bundle by the type of its empty configuration.
-const LISTED_AS: [&str; 4] = [
+const ARTIFACT_TYPES: [&str; 4] = [
     cosign::BUNDLE,
     notation::ARTIFACT,
     "application/vnd.dev.cosign.artifact.sig.v1+json",
@@ -22,15 +22,15 @@ const LISTED_AS: [&str; 4] = [
 ];
 
 /// The signatures of a digest. What can't be fetched is a reason among the others.
-pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec<Reading> {
+pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec<ParsedSignature> {
     let (mut readings, mut selectors) = (Vec::new(), vec![format!("sha256-{}.sig", digest.hex())]);
-    match referrer::of(client, digest).await {
+    match referrer::for_subject(client, digest).await {
         Ok(listed) => {
             selectors.extend(listed.iter().filter(|it| may_sign(it)).map(|it| it.digest.to_string()))
         }
         Err(error) => readings.push(Err(format!("list the signatures: {}", chain(&error)))),
     }
-    for selector in selectors.iter().take(MOST) {
+    for selector in selectors.iter().take(MAX_SIGNATURES) {
         match collect(client, selector, digest, now, &mut readings).await {
             Ok(()) | Err(ClientError::NotFound { .. }) => {}
             Err(error) => {
@@ -41,8 +41,8 @@ pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec
                 }
             }
         }
-        if readings.len() >= MOST {
-            readings.push(Err(format!("only {MOST} signatures were read")));
+        if readings.len() >= MAX_SIGNATURES {
+            readings.push(Err(format!("only {MAX_SIGNATURES} signatures were read")));
             break;
         }
     }
@@ -55,15 +55,20 @@ async fn collect(
     selector: &str,
     digest: &Digest,
     now: Timestamp,
-    readings: &mut Vec<Reading>,
+    readings: &mut Vec<ParsedSignature>,
 ) -> Result<(), ClientError> {
     match parse::<Manifest>("a signature's manifest", &client.manifest(selector).await?.content) {
-        Err(why) => readings.push(Err(why)),
+        Err(reason) => readings.push(Err(reason)),
         Ok(manifest) => {
             // cosign appends, so the newest signature is the last.
             let layers = manifest.layers.iter().rev().filter(|layer| is_signature(layer));
-            for layer in layers.take(MOST.saturating_sub(readings.len())) {
-                readings.push(read(layer, client.small_blob(&layer.digest, LARGEST).await?, digest, now));
+            for layer in layers.take(MAX_SIGNATURES.saturating_sub(readings.len())) {
+                readings.push(read(
+                    layer,
+                    client.small_blob(&layer.digest, MAX_SIGNATURE_SIZE).await?,
+                    digest,
+                    now,
+                ));
             }
         }
     }
@@ -72,11 +77,11 @@ async fn collect(
 
 fn may_sign(listed: &Descriptor) -> bool {
     let predicate = listed.annotations.as_ref().and_then(|all| all.get("dev.sigstore.bundle.predicateType"));
-    predicate.is_none_or(|predicate| predicate == cosign::SIGNS)
+    predicate.is_none_or(|predicate| predicate == cosign::SIGN_PREDICATE)
         && listed
             .artifact_type
             .as_ref()
-            .is_none_or(|kind| LISTED_AS.iter().any(|known| kind.starts_with(known)))
+            .is_none_or(|kind| ARTIFACT_TYPES.iter().any(|known| kind.starts_with(known)))
 }
 
 fn is_signature(layer: &Descriptor) -> bool {
@@ -84,7 +89,7 @@ fn is_signature(layer: &Descriptor) -> bool {
     [cosign::SIMPLE, notation::JWS, notation::COSE].contains(&kind) || kind.starts_with(cosign::BUNDLE)
 }
 
-fn read(layer: &Descriptor, content: Vec<u8>, digest: &Digest, now: Timestamp) -> Reading {
+fn read(layer: &Descriptor, content: Vec<u8>, digest: &Digest, now: Timestamp) -> ParsedSignature {
     match layer.media_type.as_str() {
         cosign::SIMPLE => cosign::simple(content, &layer.annotations.clone().unwrap_or_default(), digest),
         notation::JWS => notation::jws(&content, digest, now),

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use serde::Deserialize;
 
-use super::{Family, Reading, Signature, is_about, parse};
+use super::{Family, ParsedSignature, Signature, is_about, parse};
 
 pub(super) const ARTIFACT: &str = "application/vnd.cncf.notary.signature";
 pub(super) const JWS: &str = "application/jose+json";
@@ -45,7 +45,7 @@ impl Protected {
     }
 }
 
-pub(super) fn jws(text: &[u8], digest: &Digest, now: Timestamp) -> Reading {
+pub(super) fn jws(text: &[u8], digest: &Digest, now: Timestamp) -> ParsedSignature {
     #[derive(Deserialize)]
     struct Envelope {
         protected: String,
@@ -72,7 +72,7 @@ pub(super) fn jws(text: &[u8], digest: &Digest, now: Timestamp) -> Reading {
     })
 }
 
-pub(super) fn cose(bytes: &[u8], digest: &Digest, now: Timestamp) -> Reading {
+pub(super) fn cose(bytes: &[u8], digest: &Digest, now: Timestamp) -> ParsedSignature {
     let (protected, payload, signature) = cose_parts(bytes).ok_or("a COSE envelope is not valid")?;
     protected.check(&payload, digest, now)?;
     Ok(signature)
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_signature_that_asks_for_a_plugin_does_not_count() {
-        let digest = Digest::of(b"image");
+        let digest = Digest::from_content(b"image");
         let payload = format!(r#"{{"targetArtifact": {{"digest": "{digest}"}}}}"#);
         let check = |critical: &str| {
             let (cty, scheme) = (PAYLOAD.to_owned(), "notary.x509".to_owned());
@@ -129,7 +129,7 @@ mod tests {
     fn envelopes_that_claim_much_or_nest_deeply_are_only_invalid() {
         let endless = [[0xd2, 0x9b].as_slice(), &[0xff; 8]].concat();
         for bytes in [vec![0x81; 100_000], endless, Vec::new()] {
-            assert!(cose(&bytes, &Digest::of(b""), Timestamp::UNIX_EPOCH).is_err());
+            assert!(cose(&bytes, &Digest::from_content(b""), Timestamp::UNIX_EPOCH).is_err());
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use gantry_model::reference::{DEFAULT_DOMAIN, Reference};
 use serde::Deserialize;
 
-use super::signer::{Signer, Written};
+use super::signer::{RawSigner, Signer};
 
 /// Docker Hub's other names.
 const HUB: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
@@ -26,23 +26,23 @@ pub struct Policy(Vec<Rule>);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
-    rules: Vec<WrittenRule>,
+    rules: Vec<RawRule>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WrittenRule {
+struct RawRule {
     images: String,
     #[serde(default)]
-    needs: Needs,
+    needs: Threshold,
     #[serde(default)]
-    signers: Vec<Written>,
+    signers: Vec<RawSigner>,
 }
 
 /// How many of a rule's signers must have signed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Needs {
+enum Threshold {
     /// One. Without signers, every image is refused.
     #[default]
     Any,
@@ -56,7 +56,7 @@ pub(crate) struct Rule {
     /// The pattern as it is written.
     pub images: String,
     names: Names,
-    needs: Needs,
+    needs: Threshold,
     pub(super) signers: Vec<Signer>,
 }
 
@@ -85,10 +85,10 @@ impl Policy {
     pub fn read(path: &Path) -> Result<Policy, PolicyError> {
         let read = || {
             let file: File = serde_json::from_slice(&std::fs::read(path)?)?;
-            let folder = path.parent().unwrap_or(Path::new("/"));
-            let rule = |written: WrittenRule| {
+            let dir = path.parent().unwrap_or(Path::new("/"));
+            let rule = |written: RawRule| {
                 let images = written.images.clone();
-                Rule::new(written, folder).map_err(|why| format!("the rule for {images}: {why}"))
+                Rule::new(written, dir).map_err(|reason| format!("the rule for {images}: {reason}"))
             };
             let rules: Vec<Rule> = file.rules.into_iter().map(rule).collect::<Result<_, _>>()?;
             for (place, rule) in rules.iter().enumerate() {
@@ -109,25 +109,28 @@ impl Policy {
     /// The rule for an image; `None` if it needs no signature.
     pub(crate) fn into_rule(self, reference: &Reference) -> Option<Rule> {
         let name = Names::One(canonical(reference));
-        self.0.into_iter().find(|rule| rule.names.cover(&name)).filter(|rule| rule.needs != Needs::Nothing)
+        self.0
+            .into_iter()
+            .find(|rule| rule.names.cover(&name))
+            .filter(|rule| rule.needs != Threshold::Nothing)
     }
 }
 
 impl Rule {
-    fn new(written: WrittenRule, folder: &Path) -> Result<Rule, String> {
-        let WrittenRule { images, needs, signers } = written;
+    fn new(written: RawRule, dir: &Path) -> Result<Rule, String> {
+        let RawRule { images, needs, signers } = written;
         match (needs, signers.is_empty()) {
-            (Needs::All, true) => return Err("it needs all signers, and names none".to_owned()),
-            (Needs::Nothing, false) => return Err("it needs nothing, and names signers".to_owned()),
+            (Threshold::All, true) => return Err("it needs all signers, and names none".to_owned()),
+            (Threshold::Nothing, false) => return Err("it needs nothing, and names signers".to_owned()),
             _ => {}
         }
         let names = names(&images).ok_or("expected *, REGISTRY/PATH/* or a name without a tag")?;
-        let signers = signers.into_iter().map(|signer| Signer::read(signer, folder));
+        let signers = signers.into_iter().map(|signer| Signer::read(signer, dir));
         Ok(Rule { images, names, needs, signers: signers.collect::<Result<_, _>>()? })
     }
 
     pub(super) fn is_met(&self, signed: usize) -> bool {
-        signed >= if self.needs == Needs::All { self.signers.len() } else { 1 }
+        signed >= if self.needs == Threshold::All { self.signers.len() } else { 1 }
     }
 
     /// What an image lacks, after "the rule".
@@ -136,7 +139,7 @@ impl Rule {
             [] => "accepts no image".to_owned(),
             _ => format!(
                 "needs a signature by {}",
-                missing.join(if self.needs == Needs::All { " and " } else { " or " })
+                missing.join(if self.needs == Threshold::All { " and " } else { " or " })
             ),
         }
     }
@@ -152,8 +155,8 @@ fn names(pattern: &str) -> Option<Names> {
     };
     match pattern.strip_suffix('*') {
         Some("") => Some(Names::Beginning(String::new())),
-        Some(folder) if folder.ends_with('/') => {
-            Some(Names::Beginning(whole(&format!("{folder}{ANY}"))?.strip_suffix(ANY)?.to_owned()))
+        Some(dir) if dir.ends_with('/') => {
+            Some(Names::Beginning(whole(&format!("{dir}{ANY}"))?.strip_suffix(ANY)?.to_owned()))
         }
         Some(_) => None,
         // "registry.example" alone would be an official image of Docker Hub, and the rule would fit nothing.

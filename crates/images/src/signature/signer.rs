@@ -19,7 +19,7 @@ const CODE_SIGNING: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 3];
 /// A signer in a policy file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Written {
+pub(super) struct RawSigner {
     name: Option<String>,
     key: Option<PathBuf>,
     authority: Option<PathBuf>,
@@ -32,18 +32,18 @@ pub(super) struct Written {
 #[derive(Debug)]
 pub(super) struct Signer {
     pub name: String,
-    proof: Proof,
+    trust_root: TrustRoot,
 }
 
 #[derive(Debug)]
-enum Proof {
+enum TrustRoot {
     Key(Key),
-    Certificate { authorities: Vec<CertificateDer<'static>>, holder: Holder },
+    Certificate { authorities: Vec<CertificateDer<'static>>, holder: CertIdentity },
 }
 
 /// What a certificate must say about its holder.
 #[derive(Debug)]
-struct Holder {
+struct CertIdentity {
     /// One of its alternative names: a mail address, a URI or a host.
     identity: Option<String>,
     /// Parts of its subject, such as `O` and `CN`.
@@ -52,33 +52,37 @@ struct Holder {
 
 impl Signer {
     /// Reads its file, whose path may be relative to a folder.
-    pub fn read(written: Written, folder: &Path) -> Result<Signer, String> {
-        let Written { name, key, authority, identity, subject } = written;
-        let failed =
-            |path: &Path, why: &dyn std::fmt::Display| format!("read {}: {why}", folder.join(path).display());
-        let (file, proof) = match (&key, &authority) {
+    pub fn read(written: RawSigner, dir: &Path) -> Result<Signer, String> {
+        let RawSigner { name, key, authority, identity, subject } = written;
+        let failed = |path: &Path, reason: &dyn std::fmt::Display| {
+            format!("read {}: {reason}", dir.join(path).display())
+        };
+        let (file, trust_root) = match (&key, &authority) {
             (Some(path), None) if identity.is_none() && subject.is_empty() => {
                 let der =
-                    SubjectPublicKeyInfoDer::from_pem_file(folder.join(path)).map_err(|why| match why {
-                        pem::Error::NoItemsFound => {
-                            failed(path, &"it has no PUBLIC KEY; a private one does not belong here")
-                        }
-                        why => failed(path, &why),
-                    })?;
-                let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(|why| failed(path, &why))?;
-                (path, Proof::Key(Key::of(&info).map_err(|why| failed(path, &why))?))
+                    SubjectPublicKeyInfoDer::from_pem_file(dir.join(path)).map_err(
+                        |reason| match reason {
+                            pem::Error::NoItemsFound => {
+                                failed(path, &"it has no PUBLIC KEY; a private one does not belong here")
+                            }
+                            reason => failed(path, &reason),
+                        },
+                    )?;
+                let (_, info) =
+                    SubjectPublicKeyInfo::from_der(&der).map_err(|reason| failed(path, &reason))?;
+                (path, TrustRoot::Key(Key::from_spki(&info).map_err(|reason| failed(path, &reason))?))
             }
             (None, Some(path)) => {
-                let all = CertificateDer::pem_file_iter(folder.join(path)).and_then(Iterator::collect);
-                let authorities: Vec<_> = all.map_err(|why| failed(path, &why))?;
+                let all = CertificateDer::pem_file_iter(dir.join(path)).and_then(Iterator::collect);
+                let authorities: Vec<_> = all.map_err(|reason| failed(path, &reason))?;
                 if authorities.is_empty() {
                     return Err(failed(path, &"it has no certificate"));
                 }
                 (
                     path,
-                    Proof::Certificate {
+                    TrustRoot::Certificate {
                         authorities,
-                        holder: Holder { identity: identity.clone(), subject },
+                        holder: CertIdentity { identity: identity.clone(), subject },
                     },
                 )
             }
@@ -89,18 +93,18 @@ impl Signer {
                 );
             }
         };
-        Ok(Signer { name: name.or(identity).unwrap_or_else(|| file.display().to_string()), proof })
+        Ok(Signer { name: name.or(identity).unwrap_or_else(|| file.display().to_string()), trust_root })
     }
 
     /// Returns the bytes of the key that has made a signature, or says why it is not this signer's.
     pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<Vec<u8>, String> {
-        let (authorities, holder) = match &self.proof {
-            Proof::Key(key) => return key.has_made(signature),
-            Proof::Certificate { authorities, holder } => (authorities, holder),
+        let (authorities, holder) = match &self.trust_root {
+            TrustRoot::Key(key) => return key.has_made(signature),
+            TrustRoot::Certificate { authorities, holder } => (authorities, holder),
         };
         let (own, between) = signature.chain.split_first().ok_or("it has no certificate")?;
         let (_, certificate) =
-            X509Certificate::from_der(own).map_err(|why| format!("its certificate: {why}"))?;
+            X509Certificate::from_der(own).map_err(|reason| format!("its certificate: {reason}"))?;
         let validity = certificate.validity();
         if !(validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now.as_second()) {
             return Err(format!(
@@ -111,10 +115,10 @@ impl Signer {
         // A certificate that the administrator names itself needs nobody to vouch for it.
         if !authorities.contains(own) {
             leads_to(authorities, own, between, now)
-                .map_err(|why| format!("its certificate is not trusted: {why}"))?;
+                .map_err(|reason| format!("its certificate is not trusted: {reason}"))?;
         }
         holder.holds(&certificate)?;
-        Key::of(certificate.public_key())?.has_made(signature)
+        Key::from_spki(certificate.public_key())?.has_made(signature)
     }
 }
 
@@ -132,7 +136,7 @@ fn leads_to(
     own.verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &anchors, between, now, usage, None, None).map(drop)
 }
 
-impl Holder {
+impl CertIdentity {
     fn holds(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         let extension = certificate.subject_alternative_name().ok().flatten();
         let names =
@@ -174,7 +178,7 @@ enum Kind {
 }
 
 impl Key {
-    fn of(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
+    fn from_spki(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
         let curve =
             info.algorithm.parameters.as_ref().and_then(|curve| Some(curve.as_oid().ok()?.to_id_string()));
         // RFC 5480, 2.1.1; RFC 3279, 2.3.1; RFC 8410, 3.

@@ -3,18 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Accepted;
+use super::AcceptedSignature;
 
 /// See the module's text. Signers are known by their places in the rule.
 pub(super) struct Tally {
     /// For each signer, the signatures that fit, each after the bytes of its key.
-    pub fitting: Vec<Vec<(Vec<u8>, Accepted)>>,
+    pub fitting: Vec<Vec<(Vec<u8>, AcceptedSignature)>>,
     /// Why a signature does not count for a signer, or for anybody.
     pub reasons: Vec<(Option<usize>, String)>,
 }
 
 /// For each key, the signer for whom it counts, and the signature.
-type Shares<'t> = BTreeMap<&'t [u8], (usize, &'t Accepted)>;
+type KeyAssignments<'t> = BTreeMap<&'t [u8], (usize, &'t AcceptedSignature)>;
 
 impl Tally {
     pub fn new(signers: usize) -> Tally {
@@ -22,8 +22,8 @@ impl Tally {
     }
 
     /// The signature that counts for each signer. As many as possible get one, whatever their order is.
-    pub fn accepted(&self) -> Vec<Option<&Accepted>> {
-        let (mut shares, mut accepted) = (Shares::new(), vec![None; self.fitting.len()]);
+    pub fn accepted(&self) -> Vec<Option<&AcceptedSignature>> {
+        let (mut shares, mut accepted) = (KeyAssignments::new(), vec![None; self.fitting.len()]);
         for signer in 0..self.fitting.len() {
             self.find_key(signer, &mut shares, &mut BTreeSet::new());
         }
@@ -35,7 +35,7 @@ impl Tally {
     fn find_key<'t>(
         &'t self,
         signer: usize,
-        shares: &mut Shares<'t>,
+        shares: &mut KeyAssignments<'t>,
         tried: &mut BTreeSet<&'t [u8]>,
     ) -> bool {
         for (key, signature) in &self.fitting[signer] {
@@ -57,7 +57,10 @@ mod tests {
     /// Each letter is a key. The result has the one that counts for each signer.
     fn shared(signers: &[&str]) -> String {
         let signature = |key: char| {
-            (vec![key as u8], Accepted { signer: key.into(), format: "", digest: Digest::of(b"") })
+            (
+                vec![key as u8],
+                AcceptedSignature { signer: key.into(), format: "", digest: Digest::from_content(b"") },
+            )
         };
         let fitting = signers.iter().map(|keys| keys.chars().map(signature).collect()).collect();
         let tally = Tally { fitting, reasons: Vec::new() };

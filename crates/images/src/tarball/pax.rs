@@ -10,7 +10,7 @@ const SPARSE: &[u8] = b"GNU.sparse.";
 
 /// What side records say about the next entry.
 #[derive(Debug, Default)]
-pub(super) struct Side {
+pub(super) struct ExtendedHeader {
     pub path: Option<Vec<u8>>,
     pub link: Option<Vec<u8>>,
     pub size: Option<u64>,
@@ -21,7 +21,7 @@ pub(super) struct Side {
     pub sparse: Option<PaxSparse>,
 }
 
-impl Side {
+impl ExtendedHeader {
     /// Applies an extended header: records of the form `LENGTH KEY=VALUE\n`, where LENGTH counts the whole record.
     pub fn read_pax(&mut self, mut text: &[u8], entry: u64) -> Result<()> {
         let wrong = |what| TarError::Header { entry, what };
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn records_override_and_take_back() {
-        let mut side = Side::default();
+        let mut side = ExtendedHeader::default();
         side.read_pax(b"12 path=a/b\n17 mtime=-1.2500\n30 SCHILY.xattr.user.x=a\0b=\nc\n", 0)
             .expect("records");
         assert_eq!(side.path.as_deref(), Some(&b"a/b"[..]));
@@ -152,7 +152,11 @@ mod tests {
             b"7 path\n",
             b"13 size=-1234\n",
         ] {
-            assert!(Side::default().read_pax(text, 0).is_err(), "{:?}", String::from_utf8_lossy(text));
+            assert!(
+                ExtendedHeader::default().read_pax(text, 0).is_err(),
+                "{:?}",
+                String::from_utf8_lossy(text)
+            );
         }
     }
 }

@@ -12,33 +12,33 @@ fn tar(name: &str) -> Vec<u8> {
 
 /// All images, as a collector sees them now.
 fn victims(store: &Store) -> Vec<Victim> {
-    store.stock().images.iter().map(|one| Victim { key: one.image.id.digest(), used: one.used }).collect()
+    store.inventory().images.iter().map(|one| Victim { key: one.image.id.digest(), used: one.used }).collect()
 }
 
 #[test]
 fn what_is_used_after_the_decision_stays() {
-    let (_folder, store) = store();
+    let (_dir, store) = store();
     let [noted, built_on, run, unused] = ["noted", "built-on", "run", "unused"]
         .map(|name| image(&store, vec![tar("base"), tar(name)], Some(name)));
     let chosen = victims(&store);
     let _build = store.hold();
-    let folders = store.image(&unused).expect("an image").layer_folders;
-    store.note_image_use(&noted, Timestamp::now());
+    let dirs = store.image(&unused).expect("an image").layer_dirs;
+    store.record_image_use(&noted, Timestamp::now());
     store.layers_of(&built_on).expect("layers");
     store.prepare_rootfs(ContainerId::from_random([1; 32]).as_str(), &run).expect("a root");
     assert_eq!(store.evict(&chosen).expect("evicted"), [unused.digest()]);
-    assert_eq!(folders.iter().map(|folder| folder.exists()).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(dirs.iter().map(|dir| dir.exists()).collect::<Vec<_>>(), [false, true]);
     assert!(!store.content().has(&unused.digest()));
 }
 
 #[test]
 fn a_build_keeps_its_base_until_it_ends() {
-    let (_folder, store) = store();
+    let (_dir, store) = store();
     let base = image(&store, vec![tar("base")], Some("base"));
     let build = store.hold();
-    let folders = store.folders_of(&store.layers_of(&base).expect("layers"));
+    let dirs = store.dirs_of(&store.layers_of(&base).expect("layers"));
     assert!(store.evict(&victims(&store)).expect("nothing").is_empty());
     drop(build);
     assert_eq!(store.evict(&victims(&store)).expect("evicted"), [base.digest()]);
-    assert!(!folders[0].exists());
+    assert!(!dirs[0].exists());
 }

@@ -1,7 +1,7 @@
 //! Integration tests of the image store. They need root.
 
+mod attestations;
 mod eviction;
-mod statements;
 mod steps;
 mod store;
 mod support;

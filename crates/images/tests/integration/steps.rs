@@ -14,18 +14,21 @@ fn step(store: &Arc<Store>, name: &str, below: Option<&Digest>) -> Digest {
     let draft = store.draft().expect("a draft");
     std::fs::write(draft.upper().join(name), name).expect("a file");
     let layers = below.map_or_else(Vec::new, |key| store.step(key).expect("a step").layers);
-    let key = Digest::of(name.as_bytes());
+    let key = Digest::from_content(name.as_bytes());
     store.keep_draft(draft, &layers, key, format!("RUN {name}")).expect("a layer");
     key
 }
 
 #[test]
-fn a_layers_folder_has_nothing_that_its_tar_does_not_say() {
-    let (_folder, store) = store();
+fn a_layers_directory_has_nothing_that_its_tar_does_not_say() {
+    let (_dir, store) = store();
     let keep = |name: &str, fill: &dyn Fn(&Path)| {
         let draft = store.draft().expect("a draft");
         fill(&draft.upper());
-        store.keep_draft(draft, &[], Digest::of(name.as_bytes()), name.to_owned()).expect("a layer").layers
+        store
+            .keep_draft(draft, &[], Digest::from_content(name.as_bytes()), name.to_owned())
+            .expect("a layer")
+            .layers
     };
     let sh = |script: &'static str| {
         move |upper: &Path| {
@@ -36,7 +39,7 @@ fn a_layers_folder_has_nothing_that_its_tar_does_not_say() {
     };
     keep("socket", &|upper| drop(std::os::unix::net::UnixListener::bind(upper.join("s")).expect("a socket")));
     let empty = keep("empty", &|_| ());
-    assert_eq!(std::fs::read_dir(&store.folders_of(&empty)[0]).expect("a folder").count(), 0);
+    assert_eq!(std::fs::read_dir(&store.dirs_of(&empty)[0]).expect("a folder").count(), 0);
 
     let file = keep("file", &sh("touch -d @0 .wh.x; chmod 600 .wh.x"));
     assert_ne!(file[0].diff_id, keep("whiteout", &sh("mknod x c 0 0"))[0].diff_id);
@@ -50,18 +53,18 @@ enum Crash {
 }
 
 /// What another process would find after a crash at one moment.
-fn after(crash: Crash, folder: &Path) -> (tempfile::TempDir, Arc<Store>) {
+fn after(crash: Crash, dir: &Path) -> (tempfile::TempDir, Arc<Store>) {
     let records = || {
-        let database = std::fs::metadata(folder.join("catalog.redb")).expect("the catalog");
+        let database = std::fs::metadata(dir.join("catalog.redb")).expect("the catalog");
         (
             database.modified().expect("its time"),
-            std::fs::read(folder.join("catalog.journal")).expect("the journal"),
+            std::fs::read(dir.join("catalog.journal")).expect("the journal"),
         )
     };
     let copy = loop {
         let (before, copy) = (records(), scratch());
         // What is in the trash may vanish meanwhile.
-        let copied = Command::new("cp").arg("-a").arg(folder.join(".")).arg(copy.path()).output();
+        let copied = Command::new("cp").arg("-a").arg(dir.join(".")).arg(copy.path()).output();
         copied.expect("cp");
         // It is one moment only if nobody has written a record.
         if records() == before {
@@ -79,9 +82,9 @@ fn after(crash: Crash, folder: &Path) -> (tempfile::TempDir, Arc<Store>) {
 
 #[test]
 fn steps_and_images_survive_the_process_at_once() {
-    let (folder, store) = store();
+    let (dir, store) = store();
     let first = step(&store, "first", None);
-    assert!(after(Crash::Process, folder.path()).1.step(&first).is_some());
+    assert!(after(Crash::Process, dir.path()).1.step(&first).is_some());
     let second = step(&store, "second", Some(&first));
     // An image takes its layers with it.
     let layers = store.step(&second).expect("a step").layers;
@@ -94,24 +97,24 @@ fn steps_and_images_survive_the_process_at_once() {
     let id = store
         .put_built(&config, &layers, &[reference("app:1"), reference("app:2")], &Default::default())
         .expect("an image");
-    let (_copy, other) = after(Crash::Process, folder.path());
+    let (_copy, other) = after(Crash::Process, dir.path());
     assert_eq!(other.resolve("app:2").expect("the image"), id);
-    assert!(other.image(&id).expect("the image").layer_folders[0].join("second").exists());
+    assert!(other.image(&id).expect("the image").layer_dirs[0].join("second").exists());
     // What was removed does not come back, whether the disk had it or not.
     store.remove("app:1", false, &|_| Vec::new()).expect("removed");
-    let (_copy, other) = after(Crash::Process, folder.path());
+    let (_copy, other) = after(Crash::Process, dir.path());
     assert!(other.resolve("app:1").is_err() && other.resolve("app:2").is_ok());
     drop(store);
-    assert!(Store::open(folder.path()).expect("store").step(&second).is_some());
+    assert!(Store::open(dir.path()).expect("store").step(&second).is_some());
 }
 
 #[test]
 fn a_crash_of_the_machine_leaves_whole_images_or_none() {
-    let (folder, store) = store();
+    let (dir, store) = store();
     let settled = image(&store, vec![Archive::new().file("f", b"f").done()], Some("settled:1"));
-    store.settle().expect("settled");
+    store.flush().expect("settled");
     let new = image(&store, vec![Archive::new().file("g", b"g").done()], Some("new:1"));
-    let (copy, other) = after(Crash::Machine, folder.path());
+    let (copy, other) = after(Crash::Machine, dir.path());
     assert!(other.image(&settled).is_ok());
     // It may have settled by itself meanwhile. Then the image is there with its layer.
     let is_there = other.image(&new).is_ok();
@@ -122,38 +125,38 @@ fn a_crash_of_the_machine_leaves_whole_images_or_none() {
     );
     // Nobody has to ask for it to become durable.
     let begun = Instant::now();
-    while std::fs::metadata(folder.path().join("catalog.journal")).expect("the journal").len() > 0 {
+    while std::fs::metadata(dir.path().join("catalog.journal")).expect("the journal").len() > 0 {
         assert!(begun.elapsed() < Duration::from_secs(30), "the disk has not got everything");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert!(after(Crash::Machine, folder.path()).1.image(&new).is_ok());
+    assert!(after(Crash::Machine, dir.path()).1.image(&new).is_ok());
     // A container is durable with all that it needs.
     let new = image(&store, vec![Archive::new().file("g", b"h").done()], None);
     store.prepare_rootfs(&"c".repeat(64), &new).expect("a root");
-    let (_copy, other) = after(Crash::Machine, folder.path());
+    let (_copy, other) = after(Crash::Machine, dir.path());
     assert!(other.rootfs(&"c".repeat(64)).expect("its root").lower[0].join("g").exists());
 }
 
 #[test]
 fn after_a_crash_of_the_machine_nothing_is_missing_that_something_newer_replaced() {
-    let (folder, store) = store();
+    let (dir, store) = store();
     image(&store, vec![Archive::new().file("f", b"f").done()], Some("old:0"));
-    store.settle().expect("settled");
+    store.flush().expect("settled");
     for round in 0..10 {
         let (old, new) = (format!("old:{round}"), format!("old:{}", round + 1));
         // The disk is busy with something else.
         image(&store, vec![Archive::new().file("g", &[round]).done()], None);
         store.tag(&old, &reference(&new)).expect("a second name");
         store.remove(&old, false, &|_| Vec::new()).expect("the first one removed");
-        let (_copy, other) = after(Crash::Machine, folder.path());
+        let (_copy, other) = after(Crash::Machine, dir.path());
         assert!(other.resolve(&old).is_ok() || other.resolve(&new).is_ok(), "round {round}");
     }
 }
 
 #[test]
 fn a_forgotten_step_takes_its_layer_with_it_unless_an_image_has_it() {
-    let (folder, store) = store();
-    let layers = || std::fs::read_dir(folder.path().join("layers")).expect("layers").count();
+    let (dir, store) = store();
+    let layers = || std::fs::read_dir(dir.path().join("layers")).expect("layers").count();
     let image = image(&store, vec![Archive::new().file("f", b"f").done()], None);
     let hold = store.hold();
     let (first, second) = (step(&store, "first", None), step(&store, "second", None));
@@ -167,5 +170,5 @@ fn a_forgotten_step_takes_its_layer_with_it_unless_an_image_has_it() {
     // The same work gives the same layer, whatever there was before.
     assert_eq!(step(&store, "first", None), first);
     drop(store.draft().expect("a draft"));
-    assert_eq!(std::fs::read_dir(folder.path().join("tmp")).expect("tmp").count(), 0);
+    assert_eq!(std::fs::read_dir(dir.path().join("tmp")).expect("tmp").count(), 0);
 }

@@ -30,7 +30,7 @@ fn container(byte: u8) -> ContainerId {
 }
 
 fn base() -> Vec<u8> {
-    Archive::new().folder("etc").file("etc/passwd", b"root").file("etc/hosts", b"hosts").folder("var").done()
+    Archive::new().dir("etc").file("etc/passwd", b"root").file("etc/hosts", b"hosts").dir("var").done()
 }
 
 fn names(store: &Store) -> Vec<String> {
@@ -73,7 +73,7 @@ fn images_are_found_by_name_digest_id_and_prefix() {
     let found = store.get("host:5000/other:latest").expect("get");
     assert_eq!(found.repo_tags, ["app:1", "host:5000/other:latest"]);
     assert_eq!((found.config.os.as_str(), found.size), ("linux", 9));
-    let pinned = reference("app").with_digest(Digest::of(b""));
+    let pinned = reference("app").with_digest(Digest::from_content(b""));
     assert_eq!(store.tag("app:1", &pinned).expect_err("digest").kind(), ErrorKind::Invalid);
 }
 
@@ -112,7 +112,7 @@ fn saved_images_load_as_they_were() {
         let manifest = |store: &Store| store.image(&one).expect("image").record.manifest;
         assert_eq!(manifest(&to), manifest(&from), "the manifest's digest is kept");
         assert!(to.image(&two).expect("by id").repo_tags.is_empty());
-        let top = &to.image(&one).expect("image").layer_folders[0];
+        let top = &to.image(&one).expect("image").layer_dirs[0];
         assert_eq!(tree(top), [Path::new("etc"), Path::new("etc/hosts")]);
     }
 }
@@ -141,7 +141,7 @@ fn layers_that_the_reader_has_stay_out_of_the_archive() {
     assert!(refused.to_string().contains("missing"), "{refused}");
     to.load(Cursor::new(&part), None).expect("load");
     assert_eq!(to.resolve("app:2").expect("name"), id);
-    assert_eq!(to.image(&id).expect("image").layer_folders.len(), 2);
+    assert_eq!(to.image(&id).expect("image").layer_dirs.len(), 2);
     let mut again = Vec::new();
     to.save(&["app:2".to_owned()], &mut again).expect("save");
     empty.load(Cursor::new(again), None).expect("it is whole again");
@@ -152,7 +152,7 @@ fn legacy(tar: &[u8], diff_id: &Digest) -> Vec<u8> {
     let config = json!({"architecture": "amd64", "os": "linux", "config": {"Cmd": ["x"]},
         "rootfs": {"type": "layers", "diff_ids": [diff_id, diff_id]}});
     let config = config.to_string().into_bytes();
-    let name = format!("{}.json", Digest::of(&config).hex());
+    let name = format!("{}.json", Digest::from_content(&config).hex());
     let list =
         json!([{"Config": name, "RepoTags": ["old:1", "old:2"], "Layers": ["aa/layer.tar", "bb/layer.tar"]}]);
     Archive::new()
@@ -168,15 +168,15 @@ fn legacy(tar: &[u8], diff_id: &Digest) -> Vec<u8> {
 fn old_archives_load_too() {
     let (_dir, store) = store();
     let tar = base();
-    let loaded = store.load(Cursor::new(legacy(&tar, &Digest::of(&tar))), None).expect("load");
+    let loaded = store.load(Cursor::new(legacy(&tar, &Digest::from_content(&tar))), None).expect("load");
     assert_eq!(loaded[0].names, ["old:1", "old:2"]);
     let image = store.get("old:2").expect("image");
     assert_eq!(image.record.layers.len(), 2);
     let manifest = store.content().read(&image.record.manifest.digest, 10_000).expect("manifest");
     let manifest: Manifest = serde_json::from_slice(&manifest).expect("manifest");
     assert!(manifest.layers[0].media_type.ends_with("tar+gzip"), "plain tars are packed");
-    store.collect().expect("collect");
-    assert!(!store.content().has(&Digest::of(&tar)), "the plain one is not kept");
+    store.gc().expect("collect");
+    assert!(!store.content().has(&Digest::from_content(&tar)), "the plain one is not kept");
 }
 
 #[test]
@@ -217,17 +217,17 @@ fn layout(architectures: &[&str], bend: impl FnOnce(&mut serde_json::Value)) -> 
     for architecture in architectures {
         let tar = Archive::new().file("architecture", architecture.as_bytes()).done();
         let config = json!({"architecture": architecture, "os": "linux", "config": {},
-            "rootfs": {"type": "layers", "diff_ids": [Digest::of(&tar)]}});
+            "rootfs": {"type": "layers", "diff_ids": [Digest::from_content(&tar)]}});
         let config = config.to_string().into_bytes();
         let manifest = json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST,
-            "config": {"mediaType": OCI_CONFIG, "digest": Digest::of(&config), "size": config.len()},
-            "layers": [{"mediaType": OCI_LAYER, "digest": Digest::of(&tar), "size": tar.len()}]});
+            "config": {"mediaType": OCI_CONFIG, "digest": Digest::from_content(&config), "size": config.len()},
+            "layers": [{"mediaType": OCI_LAYER, "digest": Digest::from_content(&tar), "size": tar.len()}]});
         let manifest = manifest.to_string().into_bytes();
         entries
-            .push(json!({"mediaType": OCI_MANIFEST, "digest": Digest::of(&manifest), "size": manifest.len(),
+            .push(json!({"mediaType": OCI_MANIFEST, "digest": Digest::from_content(&manifest), "size": manifest.len(),
             "annotations": {"io.containerd.image.name": format!("docker.io/library/made:{architecture}")}}));
         for blob in [&tar, &config, &manifest] {
-            archive = archive.file(&format!("blobs/sha256/{}", Digest::of(blob).hex()), blob);
+            archive = archive.file(&format!("blobs/sha256/{}", Digest::from_content(blob).hex()), blob);
         }
     }
     let mut index = json!({"schemaVersion": 2, "manifests": entries});
@@ -257,7 +257,7 @@ fn a_layout_gives_the_images_of_the_platform() {
 fn dockers_list_is_loaded_for_the_platform_that_is_wanted() {
     let (_dir, store) = store();
     let tar = base();
-    let archive = legacy(&tar, &Digest::of(&tar));
+    let archive = legacy(&tar, &Digest::from_content(&tar));
     let platform = |text: &str| Platform::parse(text).expect("platform");
     let error =
         store.load(Cursor::new(&archive), Some(&platform("linux/s390x"))).expect_err("none").to_string();
@@ -275,7 +275,8 @@ fn archives_that_lie_about_sizes_and_digests_are_refused() {
     let lying = layout(&[&host], |index| index["manifests"][0]["size"] = json!(1));
     let error = store.load(Cursor::new(lying), None).expect_err("size").to_string();
     assert!(error.contains("instead of 1"), "{error}");
-    let list = json!([{"Config": "c", "RepoTags": [format!("app@{}", Digest::of(b"x"))], "Layers": []}]);
+    let list =
+        json!([{"Config": "c", "RepoTags": [format!("app@{}", Digest::from_content(b"x"))], "Layers": []}]);
     let archive = Archive::new()
         .file("manifest.json", list.to_string().as_bytes())
         .file("c", br#"{"os":"linux","architecture":"amd64"}"#);
@@ -297,13 +298,13 @@ fn a_prune_takes_interrupted_downloads_along() {
 fn bad_archives_are_refused_and_leave_nothing() {
     let (dir, store) = store();
     let tar = base();
-    let lying = legacy(&tar, &Digest::of(b"other"));
+    let lying = legacy(&tar, &Digest::from_content(b"other"));
     let error = store.load(Cursor::new(lying), None).expect_err("diff id");
     assert!(gantry_model::error::chain(&error).contains("diff id"));
     let cases = [
         (Archive::new().file("x", b"y").done(), "neither manifest.json nor index.json"),
         (Archive::new().file("manifest.json", b"{").done(), "manifest.json is not valid"),
-        (legacy(&tar, &Digest::of(&tar))[..2000].to_vec(), "truncated"),
+        (legacy(&tar, &Digest::from_content(&tar))[..2000].to_vec(), "truncated"),
         (
             Archive::new()
                 .file("manifest.json", br#"[{"Config":"../../etc/passwd","RepoTags":null,"Layers":[]}]"#)
@@ -317,7 +318,7 @@ fn bad_archives_are_refused_and_leave_nothing() {
         assert!(text.contains(expected), "{text}");
     }
     assert!(store.list().is_empty());
-    store.collect().expect("collect");
+    store.gc().expect("collect");
     assert!(store.content().list().expect("blobs").is_empty());
     assert_eq!(std::fs::read_dir(dir.path().join("layers")).expect("layers").count(), 0);
     assert_eq!(std::fs::read_dir(dir.path().join("tmp")).expect("tmp").count(), 0);
@@ -354,7 +355,7 @@ fn removal_follows_dockers_rules() {
     let removed = store.remove(&id.short(), false, &nobody).expect("remove");
     assert_eq!(removed.len(), 2, "the image and its own layer, not the shared one: {removed:?}");
     assert_eq!(store.resolve(&id.hex()).expect_err("gone").kind(), ErrorKind::NotFound);
-    assert!(store.image(&shared).expect("shared").layer_folders[0].join("etc/passwd").exists());
+    assert!(store.image(&shared).expect("shared").layer_dirs[0].join("etc/passwd").exists());
     assert_eq!(std::fs::read_dir(dir.path().join("layers")).expect("layers").count(), 1);
 }
 
@@ -436,8 +437,8 @@ fn change(upper: &Path) {
     std::fs::write(upper.join("var/new"), "12345678").expect("write");
     root.hardlink("var/new", "var/second").expect("link");
     root.symlink("/etc/passwd", "new-link").expect("link");
-    for folder in ["etc", "var"] {
-        root.set_times(folder, Links::Keep, (time, time)).expect("times");
+    for dir in ["etc", "var"] {
+        root.set_times(dir, Links::Keep, (time, time)).expect("times");
     }
 }
 
@@ -480,7 +481,7 @@ fn changes_are_listed_and_committed() {
     let committed = store.create(commit).expect("commit");
     let image = store.image(&committed).expect("image");
     assert_eq!(image.record.parent, Some(id));
-    let top = Root::open(&image.layer_folders[0]).expect("root");
+    let top = Root::open(&image.layer_dirs[0]).expect("root");
     let whiteout = top.stat("etc/hosts", Links::Keep).expect("whiteout");
     assert!(gantry_images::unpack::is_overlay_whiteout(&whiteout));
     let opaque = top.get_xattr("var", Links::Keep, "trusted.overlay.opaque".as_ref()).expect("xattr");
@@ -510,14 +511,16 @@ fn import_applies_instructions_and_takes_any_packing() {
 }
 
 #[test]
-fn a_folder_of_the_host_becomes_an_image() {
+fn a_directory_of_the_host_becomes_an_image() {
     let (_dir, store) = store();
-    let folder = scratch();
-    std::fs::create_dir(folder.path().join("bin")).expect("bin");
-    std::fs::copy("/bin/busybox", folder.path().join("bin/busybox")).expect("busybox-static is installed");
-    let source = LayerSource::Folder(folder.path().to_path_buf());
-    let id = store.create(NewImage::of(source, RunConfig::default(), jiff::Timestamp::now())).expect("image");
-    let found = store.image(&id).expect("image").layer_folders[0].join("bin/busybox");
+    let dir = scratch();
+    std::fs::create_dir(dir.path().join("bin")).expect("bin");
+    std::fs::copy("/bin/busybox", dir.path().join("bin/busybox")).expect("busybox-static is installed");
+    let source = LayerSource::Dir(dir.path().to_path_buf());
+    let id = store
+        .create(NewImage::single_layer(source, RunConfig::default(), jiff::Timestamp::now()))
+        .expect("image");
+    let found = store.image(&id).expect("image").layer_dirs[0].join("bin/busybox");
     assert_eq!(std::fs::read(found).expect("read"), std::fs::read("/bin/busybox").expect("read"));
 }
 
@@ -535,7 +538,7 @@ fn what_a_killed_process_left_is_swept_and_lost_layers_come_back() {
     // a container.
     std::fs::create_dir_all(at("tmp/half/diff/etc")).expect("half");
     std::fs::write(at("tmp/blob"), "half").expect("half");
-    let orphan = format!("layers/{}/diff", Digest::of(b"orphan").hex());
+    let orphan = format!("layers/{}/diff", Digest::from_content(b"orphan").hex());
     std::fs::create_dir_all(at(&orphan)).expect("orphan");
     std::fs::create_dir_all(at("trash/old/deep")).expect("trash");
     std::fs::create_dir_all(at(&format!("containers/{}/upper", container(9)))).expect("container");
@@ -566,7 +569,7 @@ fn what_a_killed_process_left_is_swept_and_lost_layers_come_back() {
 #[test]
 fn an_image_without_layers_has_a_root() {
     let (_dir, store) = store();
-    let mut empty = NewImage::of(layer(Vec::new()), RunConfig::default(), jiff::Timestamp::now());
+    let mut empty = NewImage::single_layer(layer(Vec::new()), RunConfig::default(), jiff::Timestamp::now());
     empty.layers.clear();
     let id = store.create(empty).expect("image");
     let rootfs = store.prepare_rootfs(container(4).as_str(), &id).expect("rootfs");

@@ -23,15 +23,15 @@ fn import(store: &Arc<Store>, tarball: Vec<u8>) -> ImageId {
 
 /// Mode and owner of a file in an image's topmost layer.
 fn face(store: &Store, image: &ImageId, path: &str) -> (u32, u32, u32) {
-    let meta = std::fs::symlink_metadata(store.image(image).expect("image").layer_folders[0].join(path));
+    let meta = std::fs::symlink_metadata(store.image(image).expect("image").layer_dirs[0].join(path));
     let meta = meta.expect(path);
     (meta.mode() & 0o7777, meta.uid(), meta.gid())
 }
 
 #[test]
-fn the_root_is_open_to_all_whatever_folder_was_packed() {
+fn the_root_is_open_to_all_whatever_directory_was_packed() {
     let (_dir, store) = store();
-    let private = Archive::new().folder_with("./", |header| {
+    let private = Archive::new().dir_with("./", |header| {
         header.set_mode(0o700);
         header.set_uid(1000);
     });
@@ -44,7 +44,7 @@ fn the_root_is_open_to_all_whatever_folder_was_packed() {
 }
 
 #[test]
-fn a_folder_without_an_entry_is_that_of_the_layers_below() {
+fn a_directory_without_an_entry_is_that_of_the_layers_below() {
     let (_dir, store) = store();
     let sticky = |header: &mut tar::Header| {
         header.set_mode(0o1777);
@@ -53,9 +53,9 @@ fn a_folder_without_an_entry_is_that_of_the_layers_below() {
     let base = || {
         Archive::new()
             .pax(&[("SCHILY.xattr.user.kept", b"1")])
-            .folder_with("tmp", sticky)
-            .folder_with("gone", sticky)
-            .folder_with("own", sticky)
+            .dir_with("tmp", sticky)
+            .dir_with("gone", sticky)
+            .dir_with("own", sticky)
             .file("file", b"x")
             .done()
     };
@@ -64,13 +64,13 @@ fn a_folder_without_an_entry_is_that_of_the_layers_below() {
         .file("gone/x", b"x")
         .file(".wh.gone", b"")
         .file("own/x", b"x")
-        .folder("own")
+        .dir("own")
         .file("fresh/x", b"x")
         .done();
     let id = image(&store, vec![base(), upper, Archive::new().file("tmp/y", b"y").done()], None);
     // The third layer inherits what the second one inherited.
     assert_eq!(face(&store, &id, "tmp"), (0o1777, 5, 0));
-    let layers = store.image(&id).expect("image").layer_folders;
+    let layers = store.image(&id).expect("image").layer_dirs;
     let second = Root::open(&layers[1]).expect("layer");
     let mode = |path: &str| second.stat(path, Links::Keep).expect(path).st_mode & 0o7777;
     assert_eq!(
@@ -84,7 +84,7 @@ fn a_folder_without_an_entry_is_that_of_the_layers_below() {
 
 #[test]
 fn tarballs_come_in_every_packing() {
-    let plain = || Archive::new().folder("etc").file("etc/x", &[b'x'; 3000]).done();
+    let plain = || Archive::new().dir("etc").file("etc/x", &[b'x'; 3000]).done();
     let gzip = {
         let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         out.write_all(&plain()).expect("gzip");
@@ -107,9 +107,9 @@ fn tarballs_come_in_every_packing() {
     let ids = [plain(), gzip, xz, bzip2, zstd].map(|tarball| import(&store, tarball));
     for id in ids {
         let found = store.image(&id).expect("image");
-        assert_eq!(tree(&found.layer_folders[0]), [Path::new("etc"), Path::new("etc/x")]);
+        assert_eq!(tree(&found.layer_dirs[0]), [Path::new("etc"), Path::new("etc/x")]);
         let layer = &found.record.layers[0];
-        assert_eq!(layer.diff_id, Digest::of(&plain()));
+        assert_eq!(layer.diff_id, Digest::from_content(&plain()));
         // Nothing is compressed before somebody wants it.
         let is_packed = ["+gzip", "+zstd"].iter().any(|end| layer.blob.media_type.ends_with(end));
         assert_eq!(is_packed, store.content().has(&layer.blob.digest), "{layer:?}");
@@ -132,7 +132,7 @@ fn tarballs_come_in_every_packing() {
 fn a_plain_tar_comes_back_byte_for_byte() {
     let large = vec![7u8; 3_000_001];
     let mut tarball = Archive::new()
-        .folder_with("./", |header| header.set_mode(0o700))
+        .dir_with("./", |header| header.set_mode(0o700))
         .file("./a/large", &large)
         .file("a/empty", b"")
         .hardlink("a/again", "a/large")
@@ -148,8 +148,8 @@ fn a_plain_tar_comes_back_byte_for_byte() {
     let second = import(&store, tarball.clone());
     for id in [first, second] {
         let image = store.image(&id).expect("image");
-        assert_eq!(image.record.layers[0].diff_id, Digest::of(&tarball));
-        assert!(!store.content().has(&Digest::of(&tarball)), "no second copy");
+        assert_eq!(image.record.layers[0].diff_id, Digest::from_content(&tarball));
+        assert!(!store.content().has(&Digest::from_content(&tarball)), "no second copy");
         let mut saved = Vec::new();
         store.save(&[id.to_string()], &mut saved).expect("save");
         assert!(saved.windows(tarball.len()).any(|part| part == tarball), "the archive has the same tar");
@@ -163,9 +163,9 @@ fn what_other_engines_can_not_read_is_packed_anew() {
     let sparse: [(&str, &[u8]); 3] =
         [("GNU.sparse.map", b"0,2,5000,3"), ("GNU.sparse.size", b"9000"), ("GNU.sparse.name", b"holes")];
     let tarball = Archive::new()
-        .folder("a")
+        .dir("a")
         .file("a/x", b"old")
-        .folder("./a")
+        .dir("./a")
         .file("a/x", b"new")
         .pax(&sparse)
         .file("p", b"abcde")
@@ -176,25 +176,25 @@ fn what_other_engines_can_not_read_is_packed_anew() {
     let (_dir, store) = store();
     let id = import(&store, tarball.clone());
     let layer = store.image(&id).expect("image").record.layers[0].clone();
-    assert_ne!(layer.diff_id, Digest::of(&tarball));
-    let root = Root::open(&store.image(&id).expect("image").layer_folders[0]).expect("layer");
+    assert_ne!(layer.diff_id, Digest::from_content(&tarball));
+    let root = Root::open(&store.image(&id).expect("image").layer_dirs[0]).expect("layer");
     let mut packed = Vec::new();
     gantry_images::pack::pack(&root, &mut packed, Whiteouts::Overlay).expect("packed");
-    assert_eq!(layer.diff_id, Digest::of(&packed));
+    assert_eq!(layer.diff_id, Digest::from_content(&packed));
     let (mut reader, mut paths) = (TarReader::new(Cursor::new(packed)), Vec::new());
     while let Some(entry) = reader.next_entry().expect("entry") {
         assert!(entry.sparse.is_none());
         paths.push(String::from_utf8(entry.path).expect("name"));
     }
     assert_eq!(paths, ["a/", "a/x", "earlier", "early", "holes", "late"]);
-    let folder = &store.image(&id).expect("image").layer_folders[0];
-    assert_eq!(std::fs::read(folder.join("a/x")).expect("x"), b"new");
-    assert_eq!(std::fs::read(folder.join("earlier")).expect("link"), b"target");
-    assert_eq!(std::fs::metadata(folder.join("holes")).expect("holes").len(), 9000);
+    let dir = &store.image(&id).expect("image").layer_dirs[0];
+    assert_eq!(std::fs::read(dir.join("a/x")).expect("x"), b"new");
+    assert_eq!(std::fs::read(dir.join("earlier")).expect("link"), b"target");
+    assert_eq!(std::fs::metadata(dir.join("holes")).expect("holes").len(), 9000);
     // An ordinary tarball stays as it is, because others know its digest.
-    let plain = Archive::new().folder("a").file("a/x", b"x").done();
+    let plain = Archive::new().dir("a").file("a/x", b"x").done();
     let id = import(&store, plain.clone());
-    assert_eq!(store.image(&id).expect("image").record.layers[0].diff_id, Digest::of(&plain));
+    assert_eq!(store.image(&id).expect("image").record.layers[0].diff_id, Digest::from_content(&plain));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn odd_documents_of_a_layout_are_understood() {
     let tar = Archive::new().file("x", b"x").done();
     let mut archive = Archive::new();
     let mut add = |blob: &[u8]| {
-        let digest = Digest::of(blob);
+        let digest = Digest::from_content(blob);
         archive = std::mem::replace(&mut archive, Archive::new())
             .file(&format!("blobs/sha256/{}", digest.hex()), blob);
         digest
@@ -227,7 +227,7 @@ fn odd_documents_of_a_layout_are_understood() {
     let nothing = add(b"");
     let config = json!({"architecture": "amd64", "os": "linux", "history": [null], "created": null,
         "config": {"ExposedPorts": {"80/tcp": null}, "Labels": {"a": null}, "env": ["A=b"], "Cmd": "run"},
-        "rootfs": {"diff_ids": [Digest::of(&tar), Digest::of(&tar), Digest::of(b"")]}});
+        "rootfs": {"diff_ids": [Digest::from_content(&tar), Digest::from_content(&tar), Digest::from_content(b"")]}});
     let config = add(config.to_string().as_bytes());
     let manifest = json!({"schemaVersion": 2, "annotations": null, "subject": null,
         "config": {"mediaType": OCI_CONFIG, "digest": config},
@@ -268,9 +268,9 @@ fn the_layers_of_a_mounted_image_stay_as_long_as_the_container() {
     store.hold_image(container.as_str(), &other).expect("hold");
     store.remove("other:1", false, &|_| Vec::new()).expect_err("in use");
     store.remove("other:1", true, &|_| Vec::new()).expect("by force");
-    let folders = store.held_image(container.as_str(), &other).expect("folders");
-    assert!(tree(&folders[0]).is_empty() && folders[1].join("other").exists());
+    let dirs = store.held_image(container.as_str(), &other).expect("folders");
+    assert!(tree(&dirs[0]).is_empty() && dirs[1].join("other").exists());
     store.remove_rootfs(container.as_str()).expect("remove");
-    assert!(!folders[1].exists());
+    assert!(!dirs[1].exists());
     assert!(store.get(&reference("other:1").familiar()).is_err());
 }

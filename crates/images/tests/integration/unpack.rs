@@ -63,24 +63,24 @@ fn links_do_not_lead_out() {
         hostile(Archive::new().hardlink("link", target)).expect_err(target);
     }
     // A hard link whose folder is a link out.
-    let folder = Archive::new().symlink("up", "..").hardlink("link", "up/secret");
-    hostile(folder).expect_err("not inside");
+    let dir = Archive::new().symlink("up", "..").hardlink("link", "up/secret");
+    hostile(dir).expect_err("not inside");
     // The path goes through a folder that has become a link meanwhile: the cached folder is no longer used.
     let swapped =
-        Archive::new().folder("d").file("d/a", b"x").symlink("d", "..").file("d/secret", b"overwritten");
+        Archive::new().dir("d").file("d/a", b"x").symlink("d", "..").file("d/secret", b"overwritten");
     assert!(hostile(swapped).is_ok());
 }
 
 #[test]
 fn a_hard_link_to_nothing_names_both_ends() {
     let dir = scratch();
-    let archive = Archive::new().folder("etc").hardlink("etc/link", "usr/target").done();
+    let archive = Archive::new().dir("etc").hardlink("etc/link", "usr/target").done();
     let error = take(&archive, dir.path()).expect_err("no target");
     let text = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
     let text: String = text.map(|error| format!("{error}: ")).collect();
     assert!(text.contains("etc/link") && text.contains("usr/target"), "{text}");
-    let in_folder = Archive::new().folder("usr").hardlink("link", "usr/target").done();
-    let error = take(&in_folder, scratch().path()).expect_err("no target");
+    let in_dir = Archive::new().dir("usr").hardlink("link", "usr/target").done();
+    let error = take(&in_dir, scratch().path()).expect_err("no target");
     let text = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
     let text: String = text.map(|error| format!("{error}: ")).collect();
     assert!(text.contains("hard link link to usr/target"), "{text}");
@@ -91,7 +91,7 @@ fn whiteouts_become_overlayfs_marks() {
     let dir = scratch();
     let archive = Archive::new()
         .file("etc/.wh.gone", b"")
-        .folder("opaque")
+        .dir("opaque")
         .file("opaque/.wh..wh..opq", b"")
         .file("opaque/kept", b"x")
         .file(".wh.later", b"")
@@ -121,7 +121,7 @@ fn attributes_are_set_in_an_order_that_keeps_them() {
     // VFS_CAP_REVISION_2 with CAP_NET_RAW, as setcap writes it.
     let capability = [1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let archive = Archive::new()
-        .folder_with("dir", |header| {
+        .dir_with("dir", |header| {
             header.set_mode(0o1777);
             header.set_uid(5);
         })
@@ -158,16 +158,16 @@ fn repeated_entries_replace_each_other() {
     let dir = scratch();
     let archive = Archive::new()
         .file("a", b"old")
-        .folder("a")
+        .dir("a")
         .file("a/inside", b"x")
-        .folder("b")
+        .dir("b")
         .file("b/inside", b"x")
         .file("b", b"a file now")
         .symlink("c", "a")
         .symlink("c", "b")
-        .folder("d")
+        .dir("d")
         .file("d/kept", b"x")
-        .folder("d");
+        .dir("d");
     take(&archive.done(), dir.path()).expect("unpack");
     assert!(dir.path().join("a/inside").exists() && dir.path().join("d/kept").exists());
     assert_eq!(std::fs::read(dir.path().join("b")).expect("b"), b"a file now");
@@ -192,7 +192,7 @@ fn copying_into_a_container_does_not_swap_kinds() {
     };
     let error = copy(Archive::new().file("folder", b"x")).expect_err("directory in the way").to_string();
     assert_eq!(error, "cannot overwrite directory \"folder\" with non-directory \"folder\"");
-    copy(Archive::new().folder("file")).expect_err("no directory in the way");
+    copy(Archive::new().dir("file")).expect_err("no directory in the way");
     copy(Archive::new().file("file", b"new").file(".wh.literal", b"y")).expect("copy");
     assert_eq!(std::fs::read(dir.path().join("file")).expect("file"), b"new");
     assert_eq!(std::fs::metadata(dir.path().join(".wh.literal")).expect("literal").uid(), 7);
@@ -296,7 +296,7 @@ fn damaged_archives_never_panic_nor_reach_outside() {
     let records: [(&str, &[u8]); 3] =
         [("GNU.sparse.map", b"0,2,10,3"), ("GNU.sparse.size", b"20"), ("GNU.sparse.name", b"../secret")];
     let archive = Archive::new()
-        .folder("a")
+        .dir("a")
         .file("a/file", &[b'x'; 700])
         .symlink("a/up", "../..")
         .hardlink("a/hard", "a/file")

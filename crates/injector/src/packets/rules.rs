@@ -23,10 +23,10 @@ pub struct Rules {
 impl Rules {
     /// Leads the packets of each hook to its queue.
     pub fn begin(policy: &Policy, queues: Vec<(Hook, u16)>, peers: Option<&[Subnet]>) -> Result<Self> {
-        let act = "add rules for a queue (the kernel needs nft_queue or xt_NFQUEUE)";
+        let operation = "add rules for a queue (the kernel needs nft_queue or xt_NFQUEUE)";
         let is_dns = matches!(policy.effect, Effect::Dns { .. });
         let mut this = Self {
-            socket: Socket::netfilter().map_err(failed(act))?,
+            socket: Socket::netfilter().map_err(failed(operation))?,
             // No other table in this namespace has that queue.
             table: format!("gantry-fault-{}", queues.first().map_or(0, |(_, number)| *number)),
             queues,
@@ -45,7 +45,7 @@ impl Rules {
         };
         this.create(&chosen, Expr::Queue)
             .or_else(|_| this.create(&chosen, Expr::QueueOfIptables))
-            .map_err(failed(act))?;
+            .map_err(failed(operation))?;
         Ok(this)
     }
 
@@ -86,7 +86,7 @@ impl Rules {
     }
 
     /// Replaces the peers in one step.
-    pub fn aim(&mut self, peers: Option<&[Subnet]>) -> Result<()> {
+    pub fn set_peers(&mut self, peers: Option<&[Subnet]>) -> Result<()> {
         if peers == self.peers.as_deref() {
             return Ok(());
         }
@@ -98,7 +98,7 @@ impl Rules {
 
     /// Chooses no more packets. The chains stay, because the kernel empties the queues when a chain goes.
     pub fn clear(&mut self) -> Result<()> {
-        self.aim(Some(&[]))
+        self.set_peers(Some(&[]))
     }
 }
 

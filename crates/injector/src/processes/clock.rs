@@ -3,9 +3,9 @@
 //!
 //! The routine knows the end of the round. So the clock is right again then, even if nobody is left to take the jumps out.
 
-use super::{Touch, state, threads};
+use super::{TraceEffect, state, threads};
 use crate::{Error, Result, failed};
-use gantry_linux::trace::{Registers, Stop, Until};
+use gantry_linux::trace::{Registers, ResumeUntil, Stop};
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
@@ -48,11 +48,11 @@ const CODE: [u8; 95] = [
 const FUNCTIONS: [(&str, usize); 3] =
     [("__vdso_clock_gettime", 39), ("__vdso_gettimeofday", 65), ("__vdso_time", 85)];
 /// The routine takes so many bytes at the end of the vDSO. Only debuggers read what is there.
-const ROOM: usize = 128;
+const RESERVED_BYTES: usize = 128;
 /// The length of `jmp rel32`.
-const JUMP: usize = 5;
+const JUMP_LEN: usize = 5;
 /// How long a thread may take to stop.
-const PATIENCE: Duration = Duration::from_millis(200);
+const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The change of the vDSO.
 pub struct Clock {
@@ -69,11 +69,11 @@ pub struct Clock {
 impl Clock {
     /// An offset in seconds that holds for some time.
     pub fn new(offset: i64, lasts: Duration) -> Result<Self> {
-        if !Registers::ARE_KNOWN {
+        if !Registers::SUPPORTED {
             return Err(Error::Unsuitable("a wrong clock needs x86-64"));
         }
         let own = || {
-            let place = place(std::process::id().cast_signed()).ok_or(io::ErrorKind::NotFound)?;
+            let place = vdso_range(std::process::id().cast_signed()).ok_or(io::ErrorKind::NotFound)?;
             let mut image = vec![0; (place.end - place.start) as usize];
             File::open("/proc/self/mem")?.read_exact_at(&mut image, place.start).map(|()| image)
         };
@@ -86,12 +86,13 @@ impl Clock {
     /// Changes a process in which no thread runs.
     fn write(&self, pid: i32, start: u64) -> io::Result<()> {
         let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"))?;
-        let routine = self.image.len() - ROOM;
-        let (mut header, mut present) = ([0; 64], [0; JUMP]);
+        let routine = self.image.len() - RESERVED_BYTES;
+        let (mut header, mut present) = ([0; 64], [0; JUMP_LEN]);
         memory.read_exact_at(&mut header, start)?;
         memory.read_exact_at(&mut present, start + self.entries[0] as u64)?;
         // A program of 32 bits has another vDSO.
-        if header != self.image[..64] || self.offset == 0 && present == self.image[self.entries[0]..][..JUMP]
+        if header != self.image[..64]
+            || self.offset == 0 && present == self.image[self.entries[0]..][..JUMP_LEN]
         {
             return Ok(());
         }
@@ -101,9 +102,9 @@ impl Clock {
             start + routine as u64,
         )?;
         for (entry, (_, target)) in self.entries.iter().zip(FUNCTIONS) {
-            let jump = [&[0xe9][..], &((routine + target - entry - JUMP) as u32).to_le_bytes()].concat();
+            let jump = [&[0xe9][..], &((routine + target - entry - JUMP_LEN) as u32).to_le_bytes()].concat();
             memory.write_all_at(
-                if self.offset == 0 { &self.image[*entry..][..JUMP] } else { &jump },
+                if self.offset == 0 { &self.image[*entry..][..JUMP_LEN] } else { &jump },
                 start + *entry as u64,
             )?;
         }
@@ -112,19 +113,19 @@ impl Clock {
 
     /// Whether a thread that was interrupted is out of the way of the jumps.
     fn is_clear(&self, thread: i32, start: u64) -> bool {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
-            if let Ok(registers) = Registers::of(thread) {
+            if let Ok(registers) = Registers::read(thread) {
                 let is_within = |address: u64| {
                     let at = address.wrapping_sub(start) as usize;
-                    self.entries.iter().any(|entry| (entry + 1..entry + JUMP).contains(&at))
+                    self.entries.iter().any(|entry| (entry + 1..entry + JUMP_LEN).contains(&at))
                 };
                 // A signal handler returns to an address on the stack. None can lie within a jump that is there already.
                 let saved = if self.offset == 0 { Vec::new() } else { stack(thread, registers.stack()) };
                 return !saved.into_iter().chain([registers.instruction()]).any(is_within);
             }
             // One that sleeps in the kernel or is frozen stops before it returns.
-            if state(thread) != Some('R') && Registers::of(thread).is_err() {
+            if state(thread) != Some('R') && Registers::read(thread).is_err() {
                 return true;
             }
             if Instant::now() > deadline {
@@ -135,12 +136,12 @@ impl Clock {
     }
 }
 
-impl Touch for Clock {
-    const MEANS: &'static str = "the vDSO of each process";
+impl TraceEffect for Clock {
+    const MECHANISM: &'static str = "the vDSO of each process";
 
     fn adopt(&mut self, pid: i32) -> Result<bool> {
         // A first thread that has ended has no memory any more.
-        let found = threads(pid).into_iter().find_map(|thread| Some((thread, place(thread)?.start)));
+        let found = threads(pid).into_iter().find_map(|thread| Some((thread, vdso_range(thread)?.start)));
         let Some((living, start)) = found else { return Ok(true) };
         if !threads(pid).into_iter().all(|thread| self.is_clear(thread, start)) {
             return Ok(false);
@@ -148,17 +149,17 @@ impl Touch for Clock {
         match self.write(living, start) {
             Ok(()) => Ok(true),
             // It was in the middle of an exec, or of its end.
-            Err(_) if place(living).is_none_or(|now| now.start != start) => Ok(false),
+            Err(_) if vdso_range(living).is_none_or(|now| now.start != start) => Ok(false),
             Err(error) => Err(failed(format!("change the vDSO of process {pid}"))(error)),
         }
     }
 
-    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until> {
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil> {
         if stop == Stop::Exec {
             // What has worked for the first process fails here only if this one was killed.
             let _ = self.adopt(thread);
         }
-        Some(Until::Event)
+        Some(ResumeUntil::Event)
     }
 
     fn wind_down(&mut self) -> bool {
@@ -176,7 +177,7 @@ fn stack(thread: i32, top: u64) -> Vec<u64> {
 }
 
 /// The addresses of a process's vDSO.
-fn place(pid: i32) -> Option<Range<u64>> {
+fn vdso_range(pid: i32) -> Option<Range<u64>> {
     let maps = fs::read(format!("/proc/{pid}/maps")).ok()?;
     let maps = String::from_utf8_lossy(&maps);
     // The name of a file begins with a slash, whatever it ends with.
@@ -194,7 +195,7 @@ fn entries(image: &[u8]) -> Option<Vec<usize>> {
         )
     };
     // The first segment is the one that is loaded.
-    if number(number(32, 8)? + 32, 8)? + ROOM > image.len() {
+    if number(number(32, 8)? + 32, 8)? + RESERVED_BYTES > image.len() {
         return None;
     }
     let (sections, size) = (number(40, 8)?, number(58, 2)?);
@@ -206,7 +207,7 @@ fn entries(image: &[u8]) -> Option<Vec<usize>> {
     let entry = |(wanted, _): (&str, usize)| {
         let name = |at: &usize| image.get(names + number(*at, 4)?..)?.split(|byte| *byte == 0).next();
         let symbol = (first..first + length).step_by(24).find(|at| name(at) == Some(wanted.as_bytes()))?;
-        number(symbol + 8, 8).filter(|_| number(symbol + 16, 8) >= Some(JUMP))
+        number(symbol + 8, 8).filter(|_| number(symbol + 16, 8) >= Some(JUMP_LEN))
     };
     FUNCTIONS.into_iter().map(entry).collect()
 }

@@ -1,10 +1,10 @@
 //! A disk that is full for one container only. Its real disk is that of its neighbours and of the daemon, too, so it is not filled. Instead
 //! each system call that would let a file grow fails with ENOSPC, and statfs(2) shows no free block.
 
-use super::Touch;
+use super::TraceEffect;
 use crate::{Error, Result, failed};
 use gantry_linux::root::Root;
-use gantry_linux::trace::{Registers, Stop, Until};
+use gantry_linux::trace::{Registers, ResumeUntil, Stop};
 use rustix::fd::{AsFd, AsRawFd};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
@@ -38,13 +38,13 @@ pub struct FullDisk {
 }
 
 /// An open file (proc_pid_fdinfo(5)).
-struct Opened {
+struct FdInfo {
     position: u64,
     flags: u32,
     mount: u64,
 }
 
-impl Opened {
+impl FdInfo {
     fn read(thread: i32, fd: i32) -> Option<Self> {
         let text = fs::read_to_string(format!("/proc/{thread}/fdinfo/{fd}")).ok()?;
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
@@ -59,15 +59,15 @@ impl Opened {
 impl FullDisk {
     /// For the mount that holds a folder of a process.
     pub fn new(pid: i32, path: &str) -> Result<Self> {
-        if !Registers::ARE_KNOWN {
+        if !Registers::SUPPORTED {
             return Err(Error::Unsuitable("a full disk needs x86-64"));
         }
-        let act = || format!("find the folder {path} in the container");
-        let folder = Root::open(format!("/proc/{pid}/root"))
+        let operation = || format!("find the folder {path} in the container");
+        let dir = Root::open(format!("/proc/{pid}/root"))
             .and_then(|root| root.subroot(path))
-            .map_err(failed(act()))?;
-        let system = rustix::fs::fstatfs(&folder).map_err(failed(act()))?;
-        let opened = Opened::read(std::process::id().cast_signed(), folder.as_fd().as_raw_fd());
+            .map_err(failed(operation()))?;
+        let system = rustix::fs::fstatfs(&dir).map_err(failed(operation()))?;
+        let opened = FdInfo::read(std::process::id().cast_signed(), dir.as_fd().as_raw_fd());
         let mount = opened.ok_or(Error::Unsuitable("/proc does not tell the mounts of open files"))?.mount;
         Ok(Self {
             mount: Some(mount),
@@ -92,14 +92,14 @@ impl FullDisk {
             _ => return None,
         };
         let fd = registers.arguments()[index] as i32;
-        let opened = Opened::read(thread, fd).filter(|opened| Some(opened.mount) == self.mount)?;
+        let opened = FdInfo::read(thread, fd).filter(|opened| Some(opened.mount) == self.mount)?;
         let file = fs::metadata(format!("/proc/{thread}/fd/{fd}")).ok().filter(fs::Metadata::is_file)?;
         let end = offset.unwrap_or(opened.position).saturating_add(length);
         (length > 0 && (opened.flags & OFlags::APPEND.bits() != 0 || end > file.len())).then_some(index)
     }
 
     /// Changes the answer of statfs(2) at this address. It begins with type, size of a block, blocks, free ones and available ones.
-    fn hide_room(&self, thread: i32, address: u64) -> Option<()> {
+    fn hide_free_space(&self, thread: i32, address: u64) -> Option<()> {
         let memory = File::options().read(true).write(true).open(format!("/proc/{thread}/mem")).ok()?;
         let mut words = [[0; 8]; 3];
         memory.read_exact_at(words.as_flattened_mut(), address).ok()?;
@@ -109,14 +109,14 @@ impl FullDisk {
 
     /// `None` where nothing is to do, or the thread was killed meanwhile.
     fn at_call(&mut self, thread: i32) -> Option<()> {
-        let mut registers = Registers::of(thread).ok()?;
+        let mut registers = Registers::read(thread).ok()?;
         let error = |errno: Errno| -i64::from(errno.raw_os_error());
         if let Some((index, fd)) = self.refused.remove(&thread) {
             registers.set_argument(index, fd);
             registers.set_result(error(Errno::NOSPC));
             registers.store(thread).ok()?;
         } else if registers.result() == 0 && matches!(registers.call(), Some(call::STATFS | call::FSTATFS)) {
-            self.hide_room(thread, registers.arguments()[1]);
+            self.hide_free_space(thread, registers.arguments()[1]);
         } else if registers.result() == error(Errno::NOSYS) {
             let index = self.growing(thread, &registers)?;
             let fd = registers.arguments()[index];
@@ -129,16 +129,16 @@ impl FullDisk {
     }
 }
 
-impl Touch for FullDisk {
-    const MEANS: &'static str = "ptrace";
+impl TraceEffect for FullDisk {
+    const MECHANISM: &'static str = "ptrace";
 
-    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until> {
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil> {
         match stop {
             Stop::Call => drop(self.at_call(thread)),
             Stop::Gone | Stop::Exec => drop(self.refused.remove(&thread)),
             _ => {}
         }
-        Some(Until::Call)
+        Some(ResumeUntil::Call)
     }
 
     fn wind_down(&mut self) -> bool {

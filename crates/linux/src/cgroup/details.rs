@@ -88,8 +88,8 @@ const CPUSET_SETTINGS: [&str; 9] = [
 
 pub(super) fn read(group: &Cgroup) -> Details {
     let pressure = |name: &str| {
-        let folder = group.unified()?;
-        pressure(&pseudo_file::read_to_string(folder.path.join(name)).ok()?)
+        let dir = group.unified()?;
+        pressure(&pseudo_file::read_to_string(dir.path.join(name)).ok()?)
     };
     Details {
         cpuset: cpuset(group),
@@ -108,9 +108,9 @@ fn v1_file(group: &Cgroup, controller: &str, name: &str) -> Option<String> {
 }
 
 fn cpuset(group: &Cgroup) -> CpusetDetails {
-    let place = group.folder_of("cpuset");
+    let place = group.dir_of("cpuset");
     let read = |name: &str| {
-        place.and_then(|(folder, _)| pseudo_file::read_to_string(folder.join(name)).ok()).unwrap_or_default()
+        place.and_then(|(dir, _)| pseudo_file::read_to_string(dir.join(name)).ok()).unwrap_or_default()
     };
     // On v2, a group without its own values uses those of its parent.
     let (cpus, nodes) = match place {

@@ -219,7 +219,7 @@ fn detach(group: &OwnedFd, id: u32) -> io::Result<()> {
 /// Applies the rules to the group, in place of the old ones.
 pub(super) fn attach(path: &Path, rules: &[DeviceRule]) -> Result<(), CgroupError> {
     let fail = |source| CgroupError::DeviceFilter { path: path.to_owned(), source };
-    let group = super::open_folder(path).map_err(fail)?;
+    let group = super::open_dir(path).map_err(fail)?;
     let old = attached(&group).map_err(fail)?;
     let program = load(PROG_TYPE_CGROUP_DEVICE, &assemble(rules)).map_err(fail)?;
     let mut attributes = Attributes([0; 16]);

@@ -15,10 +15,10 @@ pub enum CgroupError {
         source: io::Error,
     },
     /// A folder cannot be created or removed.
-    #[error("{act} cgroup {path}")]
-    Folder {
+    #[error("{operation} cgroup {path}")]
+    Dir {
         /// `create` or `remove`.
-        act: &'static str,
+        operation: &'static str,
         /// The folder.
         path: PathBuf,
         /// The cause.
@@ -110,7 +110,7 @@ impl CgroupError {
     /// Whether a file or folder of the group is not there.
     pub(super) fn is_missing(&self) -> bool {
         match self {
-            Self::Folder { source, .. } | Self::Write { source, .. } | Self::Read { source, .. } => {
+            Self::Dir { source, .. } | Self::Write { source, .. } | Self::Read { source, .. } => {
                 is_gone(source)
             }
             _ => false,

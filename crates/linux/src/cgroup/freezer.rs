@@ -6,14 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Cgroup, CgroupError, PATIENCE, read, write};
+use super::{Cgroup, CgroupError, OPERATION_TIMEOUT, read, write};
 
 impl Cgroup {
     /// Stops every process until [`Cgroup::thaw`].
     pub fn freeze(&self) -> Result<(), CgroupError> {
-        if let Some(folder) = self.v1("freezer") {
-            let state = folder.path.join("freezer.state");
-            return await_state(&folder.path, "frozen", || {
+        if let Some(dir) = self.v1("freezer") {
+            let state = dir.path.join("freezer.state");
+            return await_state(&dir.path, "frozen", || {
                 // Writing this again also catches processes that were forked meanwhile.
                 write(&state, "FROZEN")?;
                 Ok(read(&state)?.trim() == "FROZEN")
@@ -24,9 +24,9 @@ impl Cgroup {
 
     /// Lets the processes run again.
     pub fn thaw(&self) -> Result<(), CgroupError> {
-        if let Some(folder) = self.v1("freezer") {
-            let state = folder.path.join("freezer.state");
-            return await_state(&folder.path, "thawed", || {
+        if let Some(dir) = self.v1("freezer") {
+            let state = dir.path.join("freezer.state");
+            return await_state(&dir.path, "thawed", || {
                 write(&state, "THAWED")?;
                 Ok(read(&state)?.trim() == "THAWED")
             });
@@ -35,35 +35,34 @@ impl Cgroup {
     }
 
     fn freeze_unified(&self, order: &str, wanted: &'static str, line: &str) -> Result<(), CgroupError> {
-        let Some(folder) = self.unified() else {
+        let Some(dir) = self.unified() else {
             return Err(CgroupError::NoController { setting: "pause".into(), controller: "freezer".into() });
         };
-        write(&folder.path.join("cgroup.freeze"), order)?;
-        let events = folder.path.join("cgroup.events");
-        await_state(&folder.path, wanted, || Ok(read(&events)?.lines().any(|l| l == line)))
+        write(&dir.path.join("cgroup.freeze"), order)?;
+        let events = dir.path.join("cgroup.events");
+        await_state(&dir.path, wanted, || Ok(read(&events)?.lines().any(|l| l == line)))
     }
 
     /// Whether it is frozen.
     pub fn is_frozen(&self) -> bool {
-        if let Some(folder) = self.v1("freezer") {
-            return read(&folder.path.join("freezer.state")).is_ok_and(|state| state.trim() != "THAWED");
+        if let Some(dir) = self.v1("freezer") {
+            return read(&dir.path.join("freezer.state")).is_ok_and(|state| state.trim() != "THAWED");
         }
-        self.unified().is_some_and(|folder| {
-            read(&folder.path.join("cgroup.freeze")).is_ok_and(|state| state.trim() == "1")
-        })
+        self.unified()
+            .is_some_and(|dir| read(&dir.path.join("cgroup.freeze")).is_ok_and(|state| state.trim() == "1"))
     }
 
     /// Kills all processes in the group, and waits until it is empty.
     pub fn kill_all(&self) -> Result<(), CgroupError> {
-        if let Some(folder) = self.unified()
-            && folder.path.join("cgroup.kill").exists()
+        if let Some(dir) = self.unified()
+            && dir.path.join("cgroup.kill").exists()
         {
             // This does not reach processes that are only in a v1 folder (of a runtime that does not use v2).
             // The loop below does.
-            write(&folder.path.join("cgroup.kill"), "1").or_else(ignore_missing)?;
+            write(&dir.path.join("cgroup.kill"), "1").or_else(ignore_missing)?;
         }
         let own = std::process::id().cast_signed();
-        let path = self.folders.first().map(|folder| folder.path.clone()).unwrap_or_default();
+        let path = self.dirs.first().map(|dir| dir.path.clone()).unwrap_or_default();
         await_state(&path, "empty", || {
             let pids: Vec<i32> = self.processes().into_iter().filter(|pid| *pid != own).collect();
             for pid in &pids {
@@ -93,11 +92,15 @@ fn await_state(
     wanted: &'static str,
     mut reached: impl FnMut() -> Result<bool, CgroupError>,
 ) -> Result<(), CgroupError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + OPERATION_TIMEOUT;
     let mut pause = Duration::from_micros(100);
     while !reached()? {
         if Instant::now() > deadline {
-            return Err(CgroupError::Timeout { path: path.to_owned(), wanted, seconds: PATIENCE.as_secs() });
+            return Err(CgroupError::Timeout {
+                path: path.to_owned(),
+                wanted,
+                seconds: OPERATION_TIMEOUT.as_secs(),
+            });
         }
         std::thread::sleep(pause);
         pause = (pause * 2).min(Duration::from_millis(10));

@@ -161,7 +161,7 @@ mod tests {
             ]
         );
         let group = Cgroup::at(&hierarchies, "/docker/abc").unwrap();
-        assert_eq!(group.folders()[0].path, Path::new("/sys/fs/cgroup/cpu,cpuacct/docker/abc"));
+        assert_eq!(group.dirs()[0].path, Path::new("/sys/fs/cgroup/cpu,cpuacct/docker/abc"));
         assert!(matches!(Cgroup::at(&hierarchies, "/a/../b"), Err(CgroupError::Path(_))));
     }
 }

@@ -118,27 +118,27 @@ pub struct Setting {
     /// The file and its value, followed by alternatives for kernels that have another file instead.
     pub choices: Vec<(String, String)>,
     /// What happens if the kernel has none of these files.
-    pub absence: Absence,
+    pub absence: IfMissing,
 }
 
 /// What happens if the kernel does not have a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Absence {
+pub enum IfMissing {
     /// It is an error.
     Error,
     /// The setting is skipped, and the caller is told.
-    Told,
+    Report,
     /// The setting is skipped silently, because the file only refines another one.
     Fine,
 }
 
 #[derive(Default)]
-struct List(Vec<Setting>);
+struct SettingList(Vec<Setting>);
 
-impl List {
+impl SettingList {
     fn add(
         &mut self,
-        absence: Absence,
+        absence: IfMissing,
         controller: &str,
         file: impl Into<String>,
         value: Option<impl ToString>,
@@ -153,11 +153,11 @@ impl List {
     }
 
     fn put(&mut self, controller: &str, file: impl Into<String>, value: Option<impl ToString>) {
-        self.add(Absence::Error, controller, file, value);
+        self.add(IfMissing::Error, controller, file, value);
     }
 
     fn put_optional(&mut self, controller: &str, file: impl Into<String>, value: Option<impl ToString>) {
-        self.add(Absence::Told, controller, file, value);
+        self.add(IfMissing::Report, controller, file, value);
     }
 
     /// Adds a setting for the first of two files that the kernel has.
@@ -166,7 +166,7 @@ impl List {
             self.0.push(Setting {
                 controller: controller.to_owned(),
                 choices: choices.into_iter().map(|(file, value)| (file.to_owned(), value)).collect(),
-                absence: Absence::Told,
+                absence: IfMissing::Report,
             });
         }
     }
@@ -184,7 +184,7 @@ impl List {
 
 /// Present values that new values depend on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct InForce {
+pub struct CurrentLimits {
     /// memory.max of v2.
     pub memory_max: Option<i64>,
     /// First word of cpu.max of v2.
@@ -242,7 +242,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            pairs(&limits().v2(&InForce::default())),
+            pairs(&limits().v2(&CurrentLimits::default())),
             [
                 ("memory.max", "100"),
                 ("memory.swap.max", "50"),
@@ -262,7 +262,7 @@ mod tests {
             [("memory.memsw.limit_in_bytes", "-1"), ("memory.limit_in_bytes", "-1")]
         );
         assert_eq!(
-            pairs(&limits.v2(&InForce::default())),
+            pairs(&limits.v2(&CurrentLimits::default())),
             [("memory.max", "max"), ("memory.swap.max", "max")]
         );
     }
@@ -272,7 +272,7 @@ mod tests {
         let mut limits = Limits::default();
         limits.memory.swap = Some(300);
         limits.cpu.period = Some(50_000);
-        let in_force = InForce { memory_max: Some(200), cpu_max: Some("7000".into()) };
+        let in_force = CurrentLimits { memory_max: Some(200), cpu_max: Some("7000".into()) };
         assert_eq!(pairs(&limits.v2(&in_force)), [("memory.swap.max", "100"), ("cpu.max", "7000 50000")]);
         let quota = CpuLimits { quota: Some(9000), ..CpuLimits::default() };
         let limits = Limits { cpu: quota, ..Limits::default() };
@@ -284,7 +284,7 @@ mod tests {
         let cpu = CpuLimits { shares: Some(512), idle: Some(1), ..CpuLimits::default() };
         let limits = Limits { cpu, ..Limits::default() };
         assert_eq!(pairs(&limits.v1()), [("cpu.idle", "1")]);
-        assert_eq!(pairs(&limits.v2(&InForce::default())), [("cpu.idle", "1")]);
+        assert_eq!(pairs(&limits.v2(&CurrentLimits::default())), [("cpu.idle", "1")]);
     }
 
     #[test]
@@ -292,6 +292,9 @@ mod tests {
         let block = BlockLimits { weight: Some(500), ..BlockLimits::default() };
         let limits = Limits { block, pids: Some(0), ..Limits::default() };
         assert_eq!(pairs(&limits.v1()), [("blkio.bfq.weight", "500"), ("blkio.weight", "500")]);
-        assert_eq!(pairs(&limits.v2(&InForce::default())), [("io.bfq.weight", "500"), ("io.weight", "4950")]);
+        assert_eq!(
+            pairs(&limits.v2(&CurrentLimits::default())),
+            [("io.bfq.weight", "500"), ("io.weight", "4950")]
+        );
     }
 }

@@ -119,19 +119,19 @@ pub(super) fn refused_forks(group: &Cgroup) -> u64 {
 /// of memory.events.
 pub(super) fn oom_watch(group: &Cgroup) -> Result<OwnedFd, CgroupError> {
     let missing = CgroupError::NoController { setting: "memory kills".into(), controller: "memory".into() };
-    let (folder, version) = group.folder_of("memory").ok_or(missing)?;
+    let (dir, version) = group.dir_of("memory").ok_or(missing)?;
     let fail = |path: &Path, source: io::Error| CgroupError::Read { path: path.to_owned(), source };
     if version == Version::V1 {
-        let control = folder.join("memory.oom_control");
+        let control = dir.join("memory.oom_control");
         let file = std::fs::File::open(&control).map_err(|source| fail(&control, source))?;
         let flags = rustix::event::EventfdFlags::CLOEXEC;
         let event = rustix::event::eventfd(0, flags).map_err(|error| fail(&control, error.into()))?;
         let text = format!("{} {}", event.as_raw_fd(), file.as_raw_fd());
-        super::write(&folder.join("cgroup.event_control"), &text)?;
+        super::write(&dir.join("cgroup.event_control"), &text)?;
         return Ok(event);
     }
     use rustix::fs::inotify;
-    let events = folder.join("memory.events");
+    let events = dir.join("memory.events");
     let watch = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)
         .map_err(|error| fail(&events, error.into()))?;
     inotify::add_watch(&watch, &events, inotify::WatchFlags::MODIFY)
@@ -140,7 +140,7 @@ pub(super) fn oom_watch(group: &Cgroup) -> Result<OwnedFd, CgroupError> {
 }
 
 pub(super) fn read_stats(group: &Cgroup) -> Stats {
-    let v2 = group.folders().iter().all(|folder| folder.version == Version::V2);
+    let v2 = group.dirs().iter().all(|dir| dir.version == Version::V2);
     Stats {
         cpu: if v2 { cpu_v2(group) } else { cpu_v1(group) },
         memory: if v2 { memory_v2(group) } else { memory_v1(group) },
@@ -232,9 +232,9 @@ fn memory_v2(group: &Cgroup) -> MemoryStats {
 
 /// The names of the files contain the page sizes that the kernel supports.
 fn huge_pages(group: &Cgroup) -> Vec<HugePageStats> {
-    let Some((folder, version)) = group.folder_of("hugetlb") else { return Vec::new() };
+    let Some((dir, version)) = group.dir_of("hugetlb") else { return Vec::new() };
     let suffix = if version == Version::V1 { ".usage_in_bytes" } else { ".current" };
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let size = |name: String| {
         let size = name.strip_prefix("hugetlb.")?.strip_suffix(suffix)?;
         (!size.contains('.')).then(|| size.to_owned())
@@ -243,7 +243,7 @@ fn huge_pages(group: &Cgroup) -> Vec<HugePageStats> {
         entries.filter_map(|entry| size(entry.file_name().into_string().ok()?)).collect();
     sizes.sort();
     let read = |size: &str, file: &str| {
-        number(pseudo_file::read_to_string(folder.join(format!("hugetlb.{size}.{file}"))).ok()).unwrap_or(0)
+        number(pseudo_file::read_to_string(dir.join(format!("hugetlb.{size}.{file}"))).ok()).unwrap_or(0)
     };
     let stats = |size: String| match version {
         Version::V1 => HugePageStats {
@@ -253,7 +253,7 @@ fn huge_pages(group: &Cgroup) -> Vec<HugePageStats> {
             size,
         },
         Version::V2 => {
-            let events = pseudo_file::read_to_string(folder.join(format!("hugetlb.{size}.events")));
+            let events = pseudo_file::read_to_string(dir.join(format!("hugetlb.{size}.events")));
             let failures = flat(&events.unwrap_or_default()).get("max").copied().unwrap_or(0);
             HugePageStats { usage: read(&size, "current"), max_usage: 0, failures, size }
         }

@@ -30,7 +30,7 @@ pub enum Value {
 }
 
 /// The deepest nesting that is read. The specification allows 32 levels of each kind.
-const DEEPEST: u32 = 32;
+const MAX_DEPTH: u32 = 32;
 
 impl Value {
     /// A string.
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
 
     fn one(&mut self, signature: &str) -> Option<Value> {
         self.depth += 1;
-        if self.depth > DEEPEST {
+        if self.depth > MAX_DEPTH {
             return None;
         }
         let value = match signature.as_bytes().first()? {

@@ -8,18 +8,18 @@ use std::{
 
 use rustix::fs::{Mode, OFlags};
 
-use super::{Attributes, Depth, Detached, MountError, Parameter, Propagation, set_attributes};
+use super::{Attributes, Depth, DetachedMount, MountError, Parameter, Propagation, set_attributes};
 use crate::{
     namespace::{self, Namespaces},
-    userns::{self, Shift},
+    userns::{self, IdMap},
 };
 
 /// Longest value for fsconfig(2), which copies at most 256 bytes including the terminating zero.
-const LONGEST: usize = 255;
+const MAX_VALUE_LEN: usize = 255;
 
 /// The attribute by which overlayfs knows an opaque folder. Only root of the host may use the trusted ones.
 pub fn opaque_mark() -> &'static str {
-    if userns::is_hosts() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
+    if userns::is_initial() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
 }
 
 /// What is special about an overlay.
@@ -30,17 +30,17 @@ pub struct OverlayOptions<'a> {
     /// The label of all its files under SELinux.
     pub label: Option<&'a str>,
     /// It shows the owners of its layers as a user namespace with these maps has them. On the disk they stay as they are.
-    pub shift: Option<&'a Shift>,
+    pub shift: Option<&'a IdMap>,
 }
 
-impl Detached {
+impl DetachedMount {
     /// Mounts an overlay of the folders `lower` (the topmost first) under `upper`.
     pub fn overlay(
         lower: &[PathBuf],
         upper: Option<(&Path, &Path)>,
         volatile: bool,
         user_xattr: bool,
-    ) -> Result<Detached, MountError> {
+    ) -> Result<DetachedMount, MountError> {
         joined(lower, upper, &flags(volatile, user_xattr))
     }
 
@@ -49,7 +49,7 @@ impl Detached {
         lower: &[PathBuf],
         upper: Option<(&Path, &Path)>,
         options: OverlayOptions<'_>,
-    ) -> Result<Detached, MountError> {
+    ) -> Result<DetachedMount, MountError> {
         let mut flags = flags(options.volatile, false);
         flags.extend(options.label.map(|label| Parameter::Value("context", label)));
         match options.shift {
@@ -67,7 +67,7 @@ impl Detached {
         upper: Option<(&Path, &Path)>,
         volatile: bool,
         user_xattr: bool,
-    ) -> Result<Detached, MountError> {
+    ) -> Result<DetachedMount, MountError> {
         by_descriptors(lower, upper, &flags(volatile, user_xattr))
     }
 }
@@ -76,7 +76,7 @@ fn joined(
     lower: &[PathBuf],
     upper: Option<(&Path, &Path)>,
     flags: &[Parameter<'_>],
-) -> Result<Detached, MountError> {
+) -> Result<DetachedMount, MountError> {
     match one_by_one(lower, upper, flags) {
         // Linux before 6.7 does not know lowerdir+. It reports that at this option or, before 6.5, only
         // at the end.
@@ -93,7 +93,7 @@ fn by_descriptors(
     lower: &[PathBuf],
     upper: Option<(&Path, &Path)>,
     flags: &[Parameter<'_>],
-) -> Result<Detached, MountError> {
+) -> Result<DetachedMount, MountError> {
     let mut lower = lower.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
     let upper = upper.map(|(upper, work)| Ok::<_, MountError>((open(upper)?, open(work)?))).transpose()?;
     let cannot = |source| MountError::Bind { path: "/proc/self/fd".into(), source };
@@ -112,23 +112,23 @@ fn shifted(
     lower: &[PathBuf],
     upper: Option<(&Path, &Path)>,
     flags: &[Parameter<'_>],
-    shift: &Shift,
-) -> Result<Detached, MountError> {
-    let failed = |source| MountError::Root { act: "shift the owners of the layers", source };
+    shift: &IdMap,
+) -> Result<DetachedMount, MountError> {
+    let failed = |source| MountError::Root { operation: "shift the owners of the layers", source };
     let maps = shift.namespace().map_err(failed)?;
     let private = Attributes::propagation(Propagation::Private);
     let mapped = |path: &Path| {
-        let tree = Detached::bind(path, Depth::This)?;
+        let tree = DetachedMount::bind(path, Depth::This)?;
         tree.set(Depth::This, private)?;
         tree.map_ids(Depth::This, maps.as_fd()).map(|()| tree)
     };
-    let folders = lower.iter().map(PathBuf::as_path).chain(upper.and_then(|(upper, _)| upper.parent()));
-    let trees = folders.map(mapped).collect::<Result<Vec<_>, _>>()?;
+    let dirs = lower.iter().map(PathBuf::as_path).chain(upper.and_then(|(upper, _)| upper.parent()));
+    let trees = dirs.map(mapped).collect::<Result<Vec<_>, _>>()?;
     let join = || {
         namespace::unshare(Namespaces::MOUNT).map_err(failed)?;
         set_attributes(open(Path::new("/"))?.as_fd(), Depth::Recursive, private).map_err(failed)?;
         // Any folder would do. They hide each other there, and are named by their descriptors.
-        let attach = |tree: Detached| tree.attach(open(Path::new("/sys"))?.as_fd());
+        let attach = |tree: DetachedMount| tree.attach(open(Path::new("/sys"))?.as_fd());
         let attached = trees.into_iter().map(attach).collect::<Result<Vec<_>, _>>()?;
         let paths: Vec<PathBuf> =
             attached.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd()).into()).collect();
@@ -142,7 +142,7 @@ fn shifted(
 }
 
 fn flags(volatile: bool, user_xattr: bool) -> Vec<Parameter<'static>> {
-    let chosen = [(volatile, "volatile"), (user_xattr || !userns::is_hosts(), "userxattr")];
+    let chosen = [(volatile, "volatile"), (user_xattr || !userns::is_initial(), "userxattr")];
     chosen.iter().filter(|(wanted, _)| *wanted).map(|(_, name)| Parameter::Flag(name)).collect()
 }
 
@@ -150,7 +150,7 @@ fn one_by_one(
     lower: &[PathBuf],
     upper: Option<(&Path, &Path)>,
     flags: &[Parameter<'_>],
-) -> Result<Detached, MountError> {
+) -> Result<DetachedMount, MountError> {
     let lower: Vec<_> = lower.iter().map(|path| path.to_string_lossy()).collect();
     let upper = upper.map(|(upper, work)| (upper.to_string_lossy(), work.to_string_lossy()));
     let mut parameters: Vec<Parameter<'_>> =
@@ -160,7 +160,7 @@ fn one_by_one(
         parameters.push(Parameter::Value("workdir", work));
     }
     parameters.extend_from_slice(flags);
-    Detached::new("overlay", Some("overlay"), &parameters, 0)
+    DetachedMount::new("overlay", Some("overlay"), &parameters, 0)
 }
 
 fn open(path: &Path) -> Result<OwnedFd, MountError> {
@@ -181,7 +181,7 @@ fn mount_named(
     lower: &str,
     upper: Option<&(OwnedFd, OwnedFd)>,
     flags: &[Parameter<'_>],
-) -> Result<Detached, MountError> {
+) -> Result<DetachedMount, MountError> {
     let upper = upper.map(|(upper, work)| (upper.as_raw_fd().to_string(), work.as_raw_fd().to_string()));
     let mut parameters = vec![Parameter::Value("lowerdir", lower)];
     if let Some((upper, work)) = &upper {
@@ -189,14 +189,14 @@ fn mount_named(
         parameters.push(Parameter::Value("workdir", work));
     }
     parameters.extend_from_slice(flags);
-    Detached::new("overlay", Some("overlay"), &parameters, 0)
+    DetachedMount::new("overlay", Some("overlay"), &parameters, 0)
 }
 
 /// Combines as many folders as fit into one option in a read-only overlay, in order. Returns no overlay if
 /// all of them fit.
 fn grouped(lower: &mut Vec<OwnedFd>) -> Result<Vec<OwnedFd>, MountError> {
     let mut groups = Vec::new();
-    while list(lower).len() > LONGEST || (!groups.is_empty() && !lower.is_empty()) {
+    while list(lower).len() > MAX_VALUE_LEN || (!groups.is_empty() && !lower.is_empty()) {
         let mut rest = lower.split_off(fitting(lower));
         std::mem::swap(lower, &mut rest);
         // An overlay without an upper folder needs at least two lower ones.
@@ -209,9 +209,9 @@ fn grouped(lower: &mut Vec<OwnedFd>) -> Result<Vec<OwnedFd>, MountError> {
 }
 
 fn fitting(lower: &[OwnedFd]) -> usize {
-    (1..=lower.len()).take_while(|count| list(&lower[..*count]).len() <= LONGEST).last().unwrap_or(1)
+    (1..=lower.len()).take_while(|count| list(&lower[..*count]).len() <= MAX_VALUE_LEN).last().unwrap_or(1)
 }
 
-fn list(folders: &[OwnedFd]) -> String {
-    folders.iter().map(|fd| fd.as_raw_fd().to_string()).collect::<Vec<_>>().join(":")
+fn list(dirs: &[OwnedFd]) -> String {
+    dirs.iter().map(|fd| fd.as_raw_fd().to_string()).collect::<Vec<_>>().join(":")
 }

@@ -22,7 +22,7 @@ pub struct MountPoint {
 
 impl MountPoint {
     /// Finds the mount of a path. Links are followed.
-    pub fn of(path: &Path) -> io::Result<MountPoint> {
+    pub fn for_path(path: &Path) -> io::Result<MountPoint> {
         let found = statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::MNT_ID)?;
         let table = pseudo_file::read_to_string("/proc/self/mountinfo")?;
         let missing = || io::Error::new(io::ErrorKind::NotFound, "its mount is not in /proc/self/mountinfo");
@@ -63,6 +63,6 @@ mod tests {
 
     #[test]
     fn a_path_lies_on_one_mount() {
-        assert_eq!(MountPoint::of(Path::new("/proc/self/stat")).unwrap().path, Path::new("/proc"));
+        assert_eq!(MountPoint::for_path(Path::new("/proc/self/stat")).unwrap().path, Path::new("/proc"));
     }
 }

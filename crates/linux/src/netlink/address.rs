@@ -72,15 +72,15 @@ impl Address {
 /// An address that must be restored after a link moves to another namespace, because the kernel removes all
 /// addresses then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptAddress {
+pub struct SavedAddress {
     family: u8,
     prefix: u8,
     attributes: Vec<(u16, Vec<u8>)>,
 }
 
-impl KeptAddress {
+impl SavedAddress {
     /// Only permanent addresses count, and only those that are valid beyond their link (RFC 3549, 2.3.3.2).
-    fn parse(payload: &[u8], link: u32) -> Option<KeptAddress> {
+    fn parse(payload: &[u8], link: u32) -> Option<SavedAddress> {
         let header = payload.get(..8)?;
         let all = || attributes(&payload[8..]);
         // The header contains only the lower eight flags.
@@ -96,7 +96,7 @@ impl KeptAddress {
             .collect();
         let own = flags & (u32::from(IFA_F_NODAD) | IFA_F_NOPREFIXROUTE);
         kept.push((IFA_FLAGS, own.to_ne_bytes().to_vec()));
-        Some(KeptAddress { family: header[0], prefix: header[1], attributes: kept })
+        Some(SavedAddress { family: header[0], prefix: header[1], attributes: kept })
     }
 
     /// Encodes a request to add it to this link.
@@ -116,13 +116,13 @@ impl KeptAddress {
 
 impl Socket {
     /// The permanent addresses of a link with global scope.
-    pub fn kept_addresses(&mut self, link: u32) -> Result<Vec<KeptAddress>, Error> {
+    pub fn save_addresses(&mut self, link: u32) -> Result<Vec<SavedAddress>, Error> {
         let mut message = Message::new(RTM_GETADDR, 0, "list addresses");
         message.put(&[0; 8]);
         let mut kept = Vec::new();
         self.dump(message, |kind, payload| {
             if kind == RTM_NEWADDR {
-                kept.extend(KeptAddress::parse(payload, link));
+                kept.extend(SavedAddress::parse(payload, link));
             }
         })?;
         Ok(kept)

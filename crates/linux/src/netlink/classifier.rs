@@ -43,7 +43,7 @@ pub struct Classifier {
 
 /// The place of a classifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct AttachPoint {
     /// The link.
     pub link: u32,
     /// Its discipline, or a side of its clsact.
@@ -52,9 +52,9 @@ pub struct Place {
     pub priority: u16,
 }
 
-impl Place {
-    fn message(self, kind: u16, flags: u16, handle: u32, act: &str) -> Message {
-        let mut m = Message::new(kind, flags, format!("{act} a classifier of link {}", self.link));
+impl AttachPoint {
+    fn message(self, kind: u16, flags: u16, handle: u32, operation: &str) -> Message {
+        let mut m = Message::new(kind, flags, format!("{operation} a classifier of link {}", self.link));
         m.put(&header(
             self.link,
             Handle(handle),
@@ -91,7 +91,7 @@ impl Classifier {
     }
 
     /// Encodes a request to put it there, in place of an earlier one. The classifier must live until the request is sent.
-    pub fn add(&self, place: Place) -> Message {
+    pub fn add(&self, place: AttachPoint) -> Message {
         let mut m = place.message(RTM_NEWTFILTER, CREATE, 1, "add");
         m.attr_str(1, "bpf").nest(2, |m| {
             // TCA_BPF_FD and TCA_BPF_NAME.

@@ -7,24 +7,24 @@ const NLA_F_NESTED: u16 = 0x8000;
 /// A request that is being written.
 #[derive(Debug, Clone)]
 pub struct Message {
-    pub(super) act: String,
+    pub(super) operation: String,
     pub(super) bytes: Vec<u8>,
 }
 
 impl Message {
     /// Starts a message. `act` describes the action in errors.
-    pub fn new(kind: u16, flags: u16, act: impl Into<String>) -> Self {
+    pub fn new(kind: u16, flags: u16, operation: impl Into<String>) -> Self {
         let mut bytes = Vec::with_capacity(256);
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(&kind.to_ne_bytes());
         bytes.extend_from_slice(&(flags | REQUEST).to_ne_bytes());
         bytes.extend_from_slice(&[0; 8]);
-        Self { act: act.into(), bytes }
+        Self { operation: operation.into(), bytes }
     }
 
     /// The action that the message requests.
-    pub fn act(&self) -> &str {
-        &self.act
+    pub fn operation(&self) -> &str {
+        &self.operation
     }
 
     /// Appends the fixed header of the message's family.

@@ -35,7 +35,7 @@ impl Neighbour {
     }
 
     /// Encodes "add or replace", but not for ever: the kernel uses the entry at once, and checks it later.
-    pub fn introduce(&self) -> Message {
+    pub fn add_stale(&self) -> Message {
         self.in_state(NUD_STALE)
     }
 
@@ -62,7 +62,7 @@ impl Neighbour {
 
 /// A static forwarding entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Forward {
+pub struct FdbEntry {
     /// Index of the VXLAN device or bridge port.
     pub link: u32,
     /// MAC address.
@@ -72,7 +72,7 @@ pub struct Forward {
     pub tunnel: Option<IpAddr>,
 }
 
-impl Forward {
+impl FdbEntry {
     /// Encodes "add or replace".
     pub fn add(&self) -> Message {
         let mut m = Message::new(
@@ -134,7 +134,7 @@ impl Socket {
     }
 
     /// The static forwarding entries of a VXLAN device, both its own and the bridge's.
-    pub fn forwards(&mut self, link: u32) -> Result<Vec<Forward>, Error> {
+    pub fn fdb_entries(&mut self, link: u32) -> Result<Vec<FdbEntry>, Error> {
         let mut message = Message::new(RTM_GETNEIGH, 0, "list forwarding entries");
         message.put(&header(AF_BRIDGE, 0, 0));
         let mut all = Vec::new();
@@ -150,7 +150,7 @@ impl Socket {
             if let Some(mac) = mac
                 && (own && ip.is_some() || !own && state & NUD_NOARP != 0)
             {
-                all.push(Forward { link, mac, tunnel: ip });
+                all.push(FdbEntry { link, mac, tunnel: ip });
             }
         })?;
         Ok(all)

@@ -19,7 +19,7 @@ pub struct Handle(pub(super) u32);
 impl Handle {
     /// The parent of a link's first discipline.
     pub const ROOT: Self = Self(u32::MAX);
-    /// The parent of classifiers for arriving packets, once the link has [`Discipline::Clsact`].
+    /// The parent of classifiers for arriving packets, once the link has [`Qdisc::Clsact`].
     pub const INGRESS: Self = Self(0xffff_fff2);
     /// The same for packets that leave.
     pub const EGRESS: Self = Self(0xffff_fff3);
@@ -36,7 +36,7 @@ impl Handle {
 
 /// A discipline. Rates are bits in a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Discipline {
+pub enum Qdisc {
     /// Delays all packets. They keep their order.
     Netem {
         /// The delay.
@@ -44,7 +44,7 @@ pub enum Discipline {
         /// Each packet's delay differs by up to this, in both directions.
         jitter: Duration,
         /// So many packets may wait.
-        room: u32,
+        limit: u32,
     },
     /// A token bucket.
     Tbf {
@@ -53,7 +53,7 @@ pub enum Discipline {
         /// So many bytes pass at once after a rest.
         burst: u32,
         /// So many bytes may wait.
-        room: u32,
+        limit: u32,
     },
     /// Classes that share a rate.
     Htb {
@@ -66,7 +66,7 @@ pub enum Discipline {
     Clsact,
 }
 
-impl Discipline {
+impl Qdisc {
     /// Encodes a request to add it. The kernel answers EEXIST if somebody has put one there, and ENOENT if it lacks this kind.
     pub fn add(self, link: u32, parent: Handle, handle: Handle) -> Message {
         let kind = match self {
@@ -93,15 +93,15 @@ impl Discipline {
     fn options(self, m: &mut Message) {
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX).to_ne_bytes();
         match self {
-            Self::Netem { delay, jitter, room } => {
+            Self::Netem { delay, jitter, limit } => {
                 // `struct tc_netem_qopt` stands before TCA_NETEM_LATENCY64 and TCA_NETEM_JITTER64.
-                m.put(&words(&[0, room, 0, 0, 0, 0])).attr(10, &nanos(delay)).attr(11, &nanos(jitter));
+                m.put(&words(&[0, limit, 0, 0, 0, 0])).attr(10, &nanos(delay)).attr(11, &nanos(jitter));
                 // With a rate, a packet never overtakes another (tc-netem(8)). No link reaches this one.
                 m.attr(6, &words(&[u32::MAX, 0, 0, 0])).attr(8, &(1_u64 << 40).to_ne_bytes());
             }
-            Self::Tbf { rate, burst, room } => {
+            Self::Tbf { rate, burst, limit } => {
                 // `struct tc_tbf_qopt` without a peak rate, TCA_TBF_RATE64 and TCA_TBF_BURST.
-                m.attr(1, &[rate_spec(rate), words(&[0, 0, 0, room, 0, 0])].concat());
+                m.attr(1, &[rate_spec(rate), words(&[0, 0, 0, limit, 0, 0])].concat());
                 m.attr(4, &(rate / 8).to_ne_bytes()).attr_u32(6, burst);
             }
             // `struct tc_htb_glob`, version 3.

@@ -24,7 +24,7 @@ const SCOPE_LINK: u8 = 253;
 const SCOPE_HOST: u8 = 254;
 
 /// The metric that the kernel uses for an IPv6 route without one (`IP6_RT_PRIO_USER`).
-const USUAL_METRIC_6: u32 = 1024;
+const DEFAULT_METRIC_V6: u32 = 1024;
 
 /// The main table.
 pub const MAIN: u32 = 254;
@@ -274,7 +274,7 @@ fn parse_route(payload: &[u8]) -> Option<Route> {
             _ => {}
         }
     }
-    if route.destination.is_ipv6() && route.metric == USUAL_METRIC_6 {
+    if route.destination.is_ipv6() && route.metric == DEFAULT_METRIC_V6 {
         route.metric = 0;
     }
     Some(route)

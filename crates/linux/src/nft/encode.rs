@@ -118,7 +118,7 @@ impl Expr {
             }),
             Self::Masquerade => expression(m, "masq", |_| {}),
             Self::Reject(what) => expression(m, "reject", |m| {
-                let (kind, code) = refusal(family, *what);
+                let (kind, code) = reject_code(family, *what);
                 m.attr_be32(1, kind).attr_u8(2, code);
             }),
             Self::RejectTcp => expression(m, "reject", |m| {
@@ -154,7 +154,7 @@ fn nat(m: &mut Message, kind: u32, family: Family, address: u32, port: Option<u3
 
 /// Type and code of a refusal. If the family is known, the codes are ICMP's own. Otherwise the kernel
 /// translates them for the packet's family (`NFT_REJECT_ICMPX_*`).
-fn refusal(family: Family, what: Unreachable) -> (u32, u8) {
+fn reject_code(family: Family, what: Unreachable) -> (u32, u8) {
     match (family, what) {
         (Family::Inet, Unreachable::Port) => (2, 1),
         (Family::Inet, Unreachable::Host) => (2, 2),

@@ -319,28 +319,28 @@ impl Rule {
     #[must_use]
     pub fn daddr(self, ip: impl Into<IpAddr>) -> Self {
         let ip = ip.into();
-        self.load_daddr(Family::of(ip), R0).compare(true, ip_bytes(ip))
+        self.load_daddr(Family::for_ip(ip), R0).compare(true, ip_bytes(ip))
     }
 
     /// The packet goes to this network.
     #[must_use]
     pub fn daddr_in(self, ip: impl Into<IpAddr>, prefix: u8) -> Self {
         let ip = ip.into();
-        self.load_daddr(Family::of(ip), R0).network(ip, prefix)
+        self.load_daddr(Family::for_ip(ip), R0).network(ip, prefix)
     }
 
     /// The packet comes from this network.
     #[must_use]
     pub fn saddr_in(self, ip: impl Into<IpAddr>, prefix: u8) -> Self {
         let ip = ip.into();
-        self.load_saddr(Family::of(ip), R0).network(ip, prefix)
+        self.load_saddr(Family::for_ip(ip), R0).network(ip, prefix)
     }
 
     /// The packet comes from this address.
     #[must_use]
     pub fn saddr(self, ip: impl Into<IpAddr>) -> Self {
         let ip = ip.into();
-        self.load_saddr(Family::of(ip), R0).compare(true, ip_bytes(ip))
+        self.load_saddr(Family::for_ip(ip), R0).compare(true, ip_bytes(ip))
     }
 
     fn network(self, ip: IpAddr, prefix: u8) -> Self {
@@ -459,7 +459,7 @@ impl Rule {
     /// Each connection gets a random one.
     #[must_use]
     pub fn dnat_random(self, targets: &[IpAddr]) -> Self {
-        let family = targets.first().map_or(Family::Ip, |ip| Family::of(*ip));
+        let family = targets.first().map_or(Family::Ip, |ip| Family::for_ip(*ip));
         match targets {
             [one] => self.with(Expr::Immediate { to: R0, value: ip_bytes(*one) }),
             many => self.random(many.iter().map(|ip| ip_bytes(*ip)).collect(), vec![family.address()]),
@@ -471,7 +471,7 @@ impl Rule {
     #[must_use]
     pub fn dnat_to(self, ip: impl Into<IpAddr>, port: u16) -> Self {
         let ip = ip.into();
-        let family = Family::of(ip);
+        let family = Family::for_ip(ip);
         let next = R0 + family.registers();
         // This uses two expressions, because `nft` expects that form when it lists the rule.
         self.with(Expr::Immediate { to: R0, value: ip_bytes(ip) })
@@ -483,7 +483,7 @@ impl Rule {
     #[must_use]
     pub fn snat_to(self, ip: IpAddr) -> Self {
         self.with(Expr::Immediate { to: R0, value: ip_bytes(ip) })
-            .with(Expr::Snat { family: Family::of(ip), address: R0 })
+            .with(Expr::Snat { family: Family::for_ip(ip), address: R0 })
     }
 
     fn random(self, values: Vec<Vec<u8>>, value: Vec<Type>) -> Self {

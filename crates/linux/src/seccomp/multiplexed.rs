@@ -55,7 +55,7 @@ pub(super) fn are_sorted() -> bool {
 }
 
 /// The second way to make a call: the number of the multiplexer, and the rule's conditions for it.
-pub(super) fn second_way(
+pub(super) fn via_multiplexer(
     architecture: Architecture,
     name: &str,
     conditions: &[Condition],

@@ -208,7 +208,7 @@ fn leaf(decision: &Decision, width: Width) -> Fragment {
 
 /// The target of a condition's jump.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Goal {
+enum JumpTarget {
     /// The next instruction.
     Next,
     /// The condition is true.
@@ -223,7 +223,7 @@ fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<In
         Width::Low => low_condition,
         Width::Both => condition,
     };
-    let pieces: Vec<Vec<(Instruction, Goal, Goal)>> = conditions.iter().map(piece).collect();
+    let pieces: Vec<Vec<(Instruction, JumpTarget, JumpTarget)>> = conditions.iter().map(piece).collect();
     let total = pieces.iter().map(Vec::len).sum::<usize>() + 1;
     let mut code = Vec::with_capacity(total);
     for piece in pieces {
@@ -231,10 +231,10 @@ fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<In
         for (mut instruction, yes, no) in piece {
             let here = code.len() + 1;
             // There are at most 6 conditions with 5 instructions each, so every distance fits into a byte.
-            let distance = |goal: Goal| match goal {
-                Goal::Next => 0,
-                Goal::Holds => (end - here) as u8,
-                Goal::Fails => (total - here) as u8,
+            let distance = |goal: JumpTarget| match goal {
+                JumpTarget::Next => 0,
+                JumpTarget::Holds => (end - here) as u8,
+                JumpTarget::Fails => (total - here) as u8,
             };
             instruction.yes = distance(yes);
             instruction.no = distance(no);
@@ -246,8 +246,8 @@ fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<In
 }
 
 /// A 64 bit comparison of two words, the high one first.
-fn condition(condition: &Condition) -> Vec<(Instruction, Goal, Goal)> {
-    use Goal::{Fails, Holds, Next};
+fn condition(condition: &Condition) -> Vec<(Instruction, JumpTarget, JumpTarget)> {
+    use JumpTarget::{Fails, Holds, Next};
     let offset = OFFSET_ARGUMENTS + 8 * u32::from(condition.argument);
     // Bits outside the mask are ignored in both the argument and the value.
     let value = match condition.comparison {
@@ -258,7 +258,7 @@ fn condition(condition: &Condition) -> Vec<(Instruction, Goal, Goal)> {
     // All architectures in the table are little-endian, so the low word comes first.
     let load_high = (plain(op::LOAD, offset + 4), Next, Next);
     let load_low = (plain(op::LOAD, offset), Next, Next);
-    let test = |code: u16, k: u32, yes: Goal, no: Goal| (plain(code, k), yes, no);
+    let test = |code: u16, k: u32, yes: JumpTarget, no: JumpTarget| (plain(code, k), yes, no);
     let and = |k: u32| (plain(op::AND, k), Next, Next);
     match condition.comparison {
         Comparison::Equal => vec![
@@ -309,8 +309,8 @@ fn condition(condition: &Condition) -> Vec<(Instruction, Goal, Goal)> {
 }
 
 /// A comparison of the low word only.
-fn low_condition(condition: &Condition) -> Vec<(Instruction, Goal, Goal)> {
-    use Goal::{Fails, Next};
+fn low_condition(condition: &Condition) -> Vec<(Instruction, JumpTarget, JumpTarget)> {
+    use JumpTarget::{Fails, Next};
     let load = (plain(op::LOAD, OFFSET_ARGUMENTS + 8 * u32::from(condition.argument)), Next, Next);
     let value = low(condition.value);
     let (code, yes, no) = match condition.comparison {

@@ -5,7 +5,7 @@ use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{
     Change, Kind, Mac, NewLink, OuterFragments, Peer, Port, change, configure_port,
 };
-use gantry_linux::netlink::neighbour::{Forward, Neighbour};
+use gantry_linux::netlink::neighbour::{FdbEntry, Neighbour};
 use gantry_linux::netlink::route::{Route, Rule as RouteRule, Version};
 use gantry_linux::netlink::{Message, Socket};
 use gantry_linux::netns::{self, NetNs};
@@ -87,18 +87,18 @@ fn vxlan_entries_and_rules_are_made_and_read_back() {
     assert_eq!((vxlan.kind.as_str(), vxlan.vni), ("vxlan", Some(4097)));
     let mac = Mac([2, 0x42, 10, 0, 1, 5]);
     let neighbour = Neighbour { link: vxlan.index, ip: IpAddr::from([10, 0, 1, 5]), mac };
-    let tunnel = Forward { link: vxlan.index, mac, tunnel: Some(IpAddr::from([192, 0, 2, 2])) };
-    let port = Forward { tunnel: None, ..tunnel };
+    let tunnel = FdbEntry { link: vxlan.index, mac, tunnel: Some(IpAddr::from([192, 0, 2, 2])) };
+    let port = FdbEntry { tunnel: None, ..tunnel };
     for _ in 0..2 {
         assert!(socket.batch(vec![neighbour.add(), tunnel.add(), port.add()]).expect("batch").is_empty());
     }
     assert_eq!(socket.neighbours(vxlan.index).expect("list"), [neighbour]);
-    let mut forwards = socket.forwards(vxlan.index).expect("list");
+    let mut forwards = socket.fdb_entries(vxlan.index).expect("list");
     forwards.sort();
     assert_eq!(forwards, [port, tunnel]);
     let refused = socket.batch(vec![neighbour.delete(), tunnel.delete(), port.delete()]).expect("batch");
     assert!(refused.is_empty(), "{refused:?}");
-    assert!(socket.forwards(vxlan.index).expect("list").is_empty());
+    assert!(socket.fdb_entries(vxlan.index).expect("list").is_empty());
     assert!(socket.neighbours(vxlan.index).expect("list").is_empty());
 
     let rule = RouteRule { family: Version::V4, priority: 100, mark: 0x6700_0001, table: 1001 };

@@ -20,7 +20,7 @@ pub(crate) fn origin(driver: &str, options: &str) -> Origin {
 }
 
 fn messages(driver: &str, options: &str, text: &[u8]) -> Vec<Vec<u8>> {
-    let (mut plan, mut batch) = (Plan::of(&origin(driver, options)).unwrap(), Batch::default());
+    let (mut plan, mut batch) = (LogSettings::parse(&origin(driver, options)).unwrap(), Batch::default());
     let time = "2026-03-04T05:06:07.123456789Z".parse().unwrap();
     plan.driver.format.encode(&Line { stream: Stream::Stderr, time, text, piece: None }, &mut batch);
     batch.messages().map(<[u8]>::to_vec).collect()

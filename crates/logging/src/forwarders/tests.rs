@@ -8,25 +8,25 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 
-struct Bench {
-    folder: tempfile::TempDir,
+struct Fixture {
+    dir: tempfile::TempDir,
     forwarders: Forwarders,
     reports: mpsc::UnboundedReceiver<Report>,
 }
 
-impl Bench {
-    fn new(patience: Duration) -> Bench {
-        let (folder, (sender, reports)) = (tempfile::tempdir().unwrap(), mpsc::unbounded_channel());
+impl Fixture {
+    fn new(retention: Duration) -> Fixture {
+        let (dir, (sender, reports)) = (tempfile::tempdir().unwrap(), mpsc::unbounded_channel());
         let listener: Listener = Arc::new(move |_, report| drop(sender.send(report)));
         let forwarders = Forwarders {
-            patience,
-            ..Forwarders::new(folder.path().join("queues"), Plugins::default(), listener)
+            retention,
+            ..Forwarders::new(dir.path().join("queues"), Plugins::default(), listener)
         };
-        Bench { folder, forwarders, reports }
+        Fixture { dir, forwarders, reports }
     }
 
     fn listen(&self) -> UnixListener {
-        UnixListener::bind(self.folder.path().join("socket")).unwrap()
+        UnixListener::bind(self.dir.path().join("socket")).unwrap()
     }
 
     /// Runs a container that writes these lines.
@@ -35,7 +35,7 @@ impl Bench {
     }
 
     async fn run_as(&self, id: &str, driver: &str, options: &str, lines: &[&str]) {
-        let options = format!("{driver}-address=unix://{}/socket {options}", self.folder.path().display());
+        let options = format!("{driver}-address=unix://{}/socket {options}", self.dir.path().display());
         let origin = Origin { id: id.to_owned(), ..origin(driver, &options) };
         let mut queue = Queue::open(self.forwarders.begin(origin.clone()).await.unwrap());
         lines.iter().for_each(|line| queue.push(Kind::Stdout, jiff::Timestamp::now(), line.as_bytes()));
@@ -50,20 +50,22 @@ impl Bench {
     async fn await_no_queue(&self) {
         self.forwarders.tasks.close();
         tokio::time::timeout(Duration::from_secs(20), self.forwarders.tasks.wait()).await.unwrap();
-        assert_eq!(fs::read_dir(&self.forwarders.folder).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(&self.forwarders.dir).unwrap().count(), 0);
     }
 }
 
 #[tokio::test]
 async fn lines_that_a_receiver_has_not_read_at_its_end_are_sent_again_before_those_of_the_next_run() {
-    let mut bench = Bench::new(PATIENCE);
+    let mut bench = Fixture::new(QUEUE_RETENTION);
     let listener = bench.listen();
     bench.run("syslog", "", &["one\n"]).await;
     let (deaf, _) = listener.accept().await.unwrap();
     deaf.readable().await.unwrap();
     bench.run("syslog", "", &["two\n"]).await;
     drop(deaf);
-    assert!(matches!(bench.report().await, Report::Failed(why) if why.starts_with("send to log receiver /")));
+    assert!(
+        matches!(bench.report().await, Report::Failed(reason) if reason.starts_with("send to log receiver /"))
+    );
     let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
     for wanted in [": one", ": two"] {
         assert!(lines.next_line().await.unwrap().unwrap().ends_with(wanted));
@@ -74,28 +76,30 @@ async fn lines_that_a_receiver_has_not_read_at_its_end_are_sent_again_before_tho
 
 #[tokio::test]
 async fn a_receiver_that_confirms_something_else_has_failed() {
-    let mut bench = Bench::new(PATIENCE);
+    let mut bench = Fixture::new(QUEUE_RETENTION);
     let listener = bench.listen();
     bench.run("fluentd", "fluentd-request-ack=true", &["one\n"]).await;
     let (mut liar, _) = listener.accept().await.unwrap();
     liar.read_u8().await.unwrap();
     liar.write_all(&[b'x'; 1000]).await.unwrap();
-    assert!(matches!(bench.report().await, Report::Failed(why) if why.contains("confirmed something else")));
+    assert!(
+        matches!(bench.report().await, Report::Failed(reason) if reason.contains("confirmed something else"))
+    );
 }
 
 #[tokio::test]
 async fn the_lines_of_an_ended_container_are_given_up_at_last_and_counted() {
-    let mut bench = Bench::new(Duration::from_millis(300));
+    let mut bench = Fixture::new(Duration::from_millis(300));
     bench.run("syslog", "", &["one\n", "two\n", "three\n"]).await;
-    assert!(matches!(bench.report().await, Report::Failed(why) if why.contains("No such file")));
+    assert!(matches!(bench.report().await, Report::Failed(reason) if reason.contains("No such file")));
     assert_eq!(bench.report().await, Report::Dropped(3));
     bench.await_no_queue().await;
 }
 
 #[tokio::test]
 async fn the_oldest_queue_of_an_ended_container_makes_room_for_newer_ones() {
-    let mut bench = Bench::new(PATIENCE);
-    bench.forwarders.room = 1;
+    let mut bench = Fixture::new(QUEUE_RETENTION);
+    bench.forwarders.capacity = 1;
     bench.run_as("old", "syslog", "", &["one\n", "two\n"]).await;
     assert!(matches!(bench.report().await, Report::Failed(_)));
     bench.run_as("new", "syslog", "", &["three\n"]).await;
@@ -109,10 +113,10 @@ async fn the_oldest_queue_of_an_ended_container_makes_room_for_newer_ones() {
 }
 
 #[tokio::test]
-async fn a_later_daemon_does_not_begin_the_patience_again() {
-    let bench = Bench::new(PATIENCE);
+async fn a_later_daemon_does_not_begin_the_timeout_again() {
+    let bench = Fixture::new(QUEUE_RETENTION);
     bench.run("syslog", "", &["one\n"]).await;
-    let note = fs::File::open(bench.forwarders.folder.join("first").join(ENDED)).unwrap();
-    note.set_modified(std::time::SystemTime::now() - PATIENCE).unwrap();
-    assert!(bench.forwarders.note_end("first").deadline <= Instant::now() + LAST_TRY);
+    let note = fs::File::open(bench.forwarders.dir.join("first").join(ENDED_MARKER)).unwrap();
+    note.set_modified(std::time::SystemTime::now() - QUEUE_RETENTION).unwrap();
+    assert!(bench.forwarders.record_end("first").deadline <= Instant::now() + MIN_RETENTION_AFTER_RESTART);
 }

@@ -7,8 +7,8 @@ use std::io::Write;
 
 const LIMIT: u64 = 64 << 10;
 
-fn writer(folder: &Path, when_full: WhenFull) -> Queue {
-    Queue::open(QueueConfig { folder: folder.to_owned(), limit: LIMIT, when_full })
+fn writer(dir: &Path, when_full: WhenFull) -> Queue {
+    Queue::open(QueueConfig { dir: dir.to_owned(), limit: LIMIT, when_full })
 }
 
 /// Each line takes 100 bytes in the queue.
@@ -35,8 +35,8 @@ fn lines(numbers: std::ops::Range<u64>) -> Vec<(Kind, u64)> {
 
 #[test]
 fn a_full_queue_keeps_what_fits_and_tells_the_rest_when_there_is_room() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut queue, mut reader) = (writer(folder.path(), WhenFull::Drop), Reader::open(folder.path()));
+    let dir = tempfile::tempdir().unwrap();
+    let (mut queue, mut reader) = (writer(dir.path(), WhenFull::Drop), Reader::open(dir.path()));
     write(&mut queue, 0..5000);
     assert!(!queue.holds_output() && queue.watch().is_some());
     let kept = drain(&mut reader);
@@ -45,55 +45,53 @@ fn a_full_queue_keeps_what_fits_and_tells_the_rest_when_there_is_room() {
     assert_eq!(queue.watch(), None);
     write(&mut queue, 7..8);
     assert_eq!(drain(&mut reader), [(Kind::Dropped, 5000 - count), (Kind::Stdout, 7)]);
-    assert_eq!(segments(folder.path()).unwrap().len(), 1);
+    assert_eq!(segments(dir.path()).unwrap().len(), 1);
 }
 
 #[test]
 fn a_program_that_waits_loses_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut queue = writer(folder.path(), WhenFull::Wait);
+    let dir = tempfile::tempdir().unwrap();
+    let mut queue = writer(dir.path(), WhenFull::Wait);
     write(&mut queue, 0..2000);
     assert!(queue.watch().is_some() && queue.holds_output());
-    assert_eq!(drain(&mut Reader::open(folder.path())), lines(0..2000));
+    assert_eq!(drain(&mut Reader::open(dir.path())), lines(0..2000));
     assert!(queue.watch().is_none() && !queue.holds_output());
 }
 
 #[test]
 fn the_next_reader_goes_on_at_the_cursor_and_past_what_a_crash_has_damaged() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
-    let newest =
-        || File::options().append(true).open(segment(folder, *segments(folder).unwrap().last().unwrap()));
-    write(&mut writer(folder, WhenFull::Drop), 0..3);
-    let mut first = Reader::open(folder);
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let newest = || File::options().append(true).open(segment(dir, *segments(dir).unwrap().last().unwrap()));
+    write(&mut writer(dir, WhenFull::Drop), 0..3);
+    let mut first = Reader::open(dir);
     assert!(first.read(|_, _| false).unwrap());
     first.commit().unwrap();
     assert!(first.read(|_, _| false).unwrap());
     newest().unwrap().write_all(&[1, 2, 3]).unwrap();
-    write(&mut writer(folder, WhenFull::Drop), 3..5);
+    write(&mut writer(dir, WhenFull::Drop), 3..5);
     newest().unwrap().write_all(&[0; 500]).unwrap();
-    write(&mut writer(folder, WhenFull::Drop), 5..6);
-    let mut second = Reader::open(folder);
+    write(&mut writer(dir, WhenFull::Drop), 5..6);
+    let mut second = Reader::open(dir);
     assert_eq!(drain(&mut second), lines(1..6));
     // The cursor has reached the disk, and its segment has not.
     second.commit().unwrap();
-    fs::remove_file(segment(folder, second.place.0)).unwrap();
-    let mut third = Reader::open(folder);
-    write(&mut writer(folder, WhenFull::Drop), 6..7);
+    fs::remove_file(segment(dir, second.position.0)).unwrap();
+    let mut third = Reader::open(dir);
+    write(&mut writer(dir, WhenFull::Drop), 6..7);
     assert_eq!(drain(&mut third), lines(6..7));
 }
 
 #[test]
 fn the_queue_of_this_release_is_read() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release");
-    let origin: crate::Origin =
-        serde_json::from_slice(&fs::read(folder.join("origin.json")).unwrap()).unwrap();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release");
+    let origin: crate::Origin = serde_json::from_slice(&fs::read(dir.join("origin.json")).unwrap()).unwrap();
     assert_eq!(origin.driver, "fluentd");
     let mut text = Vec::new();
     let take = |_, line: &[u8]| {
         text.extend_from_slice(line);
         true
     };
-    Reader::open(&folder).read(take).unwrap();
+    Reader::open(&dir).read(take).unwrap();
     assert_eq!(text, b"hello\n");
 }

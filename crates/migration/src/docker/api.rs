@@ -1,6 +1,6 @@
 //! The API of a running Docker. Paths have no version, so Docker answers in its newest form.
 
-use super::folder::Folder;
+use super::data_root::DataRoot;
 use super::swarm::{self, SwarmInfo};
 use super::{Container, Inventory, Volume};
 use crate::error::{Error, Result, failed};
@@ -21,7 +21,7 @@ use tokio::io::AsyncRead;
 use tokio::net::UnixStream;
 
 /// How long Docker may take to describe or start something.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The client of one Docker.
 #[derive(Debug, Clone)]
@@ -65,9 +65,9 @@ impl Api {
             return Ok(None);
         }
         let info: Info = self.get("/info").await?;
-        let folder = Folder::at(&info.docker_root_dir);
-        if info.id == own || !folder.is_dockers() {
-            let (socket, root) = (self.socket.display(), folder.root.display());
+        let dir = DataRoot::at(&info.docker_root_dir);
+        if info.id == own || !dir.is_dockers() {
+            let (socket, root) = (self.socket.display(), dir.root.display());
             return Err(Error::Refused(match info.id == own {
                 true => format!("Gantry itself answers at {socket}: name Docker's socket with --from"),
                 false => {
@@ -78,7 +78,7 @@ impl Api {
         let shifts = |option: &String| option.contains("name=userns") || option.contains("name=rootless");
         let mut docker = Inventory {
             version: Some(info.server_version),
-            folder,
+            dir,
             driver: info.driver,
             networks: self.get("/networks").await?,
             volumes: self.get::<Volumes>("/volumes").await?.volumes,
@@ -98,7 +98,7 @@ impl Api {
             let Some(found) = self.find::<Value>(&format!("/containers/{id}/json")).await? else { continue };
             match Container::deserialize(&found) {
                 Ok(mut container) => {
-                    docker.folder.add_untold(&mut container);
+                    docker.dir.add_stored_fields(&mut container);
                     docker.containers.push(container);
                 }
                 Err(error) => {
@@ -117,32 +117,33 @@ impl Api {
 
     /// Reads a document; `None` if Docker does not have it.
     pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
-        let body = self.call(Method::GET, path, PATIENCE).await?;
+        let body = self.call(Method::GET, path, REQUEST_TIMEOUT).await?;
         let read = body.map(|body| serde_json::from_slice(&body)).transpose();
         read.map_err(failed(format!("read Docker's answer to {path}")))
     }
 
     /// Tells Docker to `start`, `stop` or `pause` a container. One that is so already, or is gone, is no error.
-    pub async fn tell(&self, container: &str, act: &str, patience: Duration) -> Result<()> {
-        self.call(Method::POST, &format!("/containers/{container}/{act}"), patience).await.map(drop)
+    pub async fn container_action(&self, container: &str, operation: &str, timeout: Duration) -> Result<()> {
+        self.call(Method::POST, &format!("/containers/{container}/{operation}"), timeout).await.map(drop)
     }
 
     /// The archive of an image, as `docker save` writes it.
     pub async fn save(&self, image: &str) -> Result<impl AsyncRead + Send + Unpin + 'static + use<>> {
-        let act = format!("get image {image} from Docker");
-        let answer = self.send(Method::GET, &format!("/images/{image}/get")).await.map_err(failed(&act))?;
-        let body = answer.ok_or_else(|| failed(&act)("not found"))?.into_body();
+        let operation = format!("get image {image} from Docker");
+        let answer =
+            self.send(Method::GET, &format!("/images/{image}/get")).await.map_err(failed(&operation))?;
+        let body = answer.ok_or_else(|| failed(&operation)("not found"))?.into_body();
         Ok(tokio_util::io::StreamReader::new(body.into_data_stream().map_err(io::Error::other)))
     }
 
-    async fn call(&self, method: Method, path: &str, patience: Duration) -> Result<Option<Bytes>> {
-        let act = format!("ask Docker at {} to {method} {path}", self.socket.display());
+    async fn call(&self, method: Method, path: &str, timeout: Duration) -> Result<Option<Bytes>> {
+        let operation = format!("ask Docker at {} to {method} {path}", self.socket.display());
         let whole = async {
             let Some(answer) = self.send(method, path).await? else { return Ok(None) };
             answer.into_body().collect().await.map(|body| Some(body.to_bytes())).map_err(io::Error::other)
         };
-        let late = |_| io::Error::other(format!("no answer within {} s", patience.as_secs()));
-        tokio::time::timeout(patience, whole).await.map_err(late).flatten().map_err(failed(act))
+        let late = |_| io::Error::other(format!("no answer within {} s", timeout.as_secs()));
+        tokio::time::timeout(timeout, whole).await.map_err(late).flatten().map_err(failed(operation))
     }
 
     /// The answer if it is a success; `None` for "not found".

@@ -9,15 +9,15 @@ use std::path::Path;
 
 const MAGIC: u32 = 0xED0C_DAED;
 /// Bytes of a page's header, of an element's, and of a bucket's.
-const HEADER: usize = 16;
+const HEADER_LEN: usize = 16;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 /// Bytes of a meta page that its checksum covers.
-const META: usize = 56;
+const META_LEN: usize = 56;
 /// No honest file nests trees and buckets deeper.
-const DEEPEST: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// So many times a file is read that changes meanwhile.
-const TRIES: usize = 20;
+const MAX_READ_ATTEMPTS: usize = 20;
 
 /// A bucket with all that it holds.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Bucket {
 /// Reads the whole file. Its owner may be writing: pages of a transaction are used again only after a later one.
 pub fn read(path: &Path) -> Result<Bucket> {
     let mut bytes = crate::files::read(path)?;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_READ_ATTEMPTS {
         let again = crate::files::read(path)?;
         if newest(&again) == newest(&bytes) {
             return parse(&bytes).ok_or_else(|| on("read", path)("it is no whole database of bbolt"));
@@ -77,8 +77,9 @@ fn checksum(bytes: &[u8]) -> u64 {
 }
 
 fn meta(page: &[u8]) -> Option<Meta> {
-    let meta = page.get(HEADER..)?;
-    let is_whole = field(meta, 0)? == MAGIC.to_ne_bytes() && long(meta, META)? == checksum(meta.get(..META)?);
+    let meta = page.get(HEADER_LEN..)?;
+    let is_whole =
+        field(meta, 0)? == MAGIC.to_ne_bytes() && long(meta, META_LEN)? == checksum(meta.get(..META_LEN)?);
     is_whole.then_some(Meta {
         transaction: long(meta, 48)?,
         page_size: short(meta, 8)?,
@@ -94,7 +95,7 @@ fn newest(file: &[u8]) -> Option<Meta> {
 
 fn parse(file: &[u8]) -> Option<Bucket> {
     let Meta { page_size, root, .. } = newest(file)?;
-    let mut pages = Pages { file, page_size, elements: file.len() / HEADER };
+    let mut pages = Pages { file, page_size, elements: file.len() / HEADER_LEN };
     let mut bucket = Bucket::default();
     pages.collect(pages.page(root)?, &mut bucket, 0)?;
     Some(bucket)
@@ -115,12 +116,12 @@ impl<'f> Pages<'f> {
 
     fn collect(&mut self, page: &'f [u8], into: &mut Bucket, depth: usize) -> Option<()> {
         let (kind, count) = (u16::from_ne_bytes(field(page, 8)?), u16::from_ne_bytes(field(page, 10)?));
-        self.elements = self.elements.checked_sub(count.into()).filter(|_| depth < DEEPEST)?;
+        self.elements = self.elements.checked_sub(count.into()).filter(|_| depth < MAX_DEPTH)?;
         if !matches!(kind, BRANCH | LEAF) {
             return None;
         }
         for index in 1..=usize::from(count) {
-            let element = page.get(index * HEADER..)?;
+            let element = page.get(index * HEADER_LEN..)?;
             if kind == BRANCH {
                 self.collect(self.page(long(element, 8)?)?, into, depth + 1)?;
                 continue;
@@ -132,7 +133,7 @@ impl<'f> Pages<'f> {
                 continue;
             }
             let root = match long(value, 0)? {
-                0 => value.get(HEADER..)?,
+                0 => value.get(HEADER_LEN..)?,
                 number => self.page(number)?,
             };
             self.collect(root, into.buckets.entry(key).or_default(), depth + 1)?;
@@ -169,7 +170,7 @@ mod tests {
         let file = sample();
         let transaction = |torn: usize| {
             let mut file = file.clone();
-            file[torn * 4096 + HEADER + 20] ^= 1;
+            file[torn * 4096 + HEADER_LEN + 20] ^= 1;
             newest(&file).unwrap().transaction
         };
         assert_eq!(transaction(0).abs_diff(transaction(1)), 1);

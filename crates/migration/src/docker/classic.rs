@@ -3,7 +3,7 @@
 //! It keeps no tar of a layer, but the unpacked files, and all other bytes of the tar in the format of tar-split. Together they
 //! give the same tar again, and so the same digest.
 
-use super::folder::Folder;
+use super::data_root::DataRoot;
 use super::store::{Content, Image, Layer, configuration};
 use crate::error::{Result, on};
 use crate::files;
@@ -33,9 +33,9 @@ struct Repositories {
 }
 
 impl Classic {
-    pub fn open(folder: &Folder, driver: &str) -> Option<Self> {
-        let records = folder.root.join("image").join(driver);
-        let overlay = (driver == "overlay2").then(|| folder.root.join(driver));
+    pub fn open(dir: &DataRoot, driver: &str) -> Option<Self> {
+        let records = dir.root.join("image").join(driver);
+        let overlay = (driver == "overlay2").then(|| dir.root.join(driver));
         records.join("imagedb").exists().then_some(Self { records, overlay })
     }
 
@@ -101,29 +101,29 @@ struct Entry {
     payload: Option<String>,
 }
 
-enum Piece {
+enum TarSegment {
     Bytes(Vec<u8>),
     File(PathBuf, u64),
 }
 
-fn pieces(headers: &Path) -> io::Result<impl Iterator<Item = io::Result<Piece>> + use<>> {
+fn pieces(headers: &Path) -> io::Result<impl Iterator<Item = io::Result<TarSegment>> + use<>> {
     let text = BufReader::new(flate2::read::GzDecoder::new(std::fs::File::open(headers)?));
     let decode = |text: String| STANDARD.decode(text).map_err(io::Error::other);
     Ok(serde_json::Deserializer::from_reader(text).into_iter().map(move |entry| {
         let entry: Entry = entry?;
         Ok(match (entry.r#type, entry.name_raw) {
-            (1, Some(raw)) => Piece::File(OsString::from_vec(decode(raw)?).into(), entry.size),
-            (1, None) => Piece::File(entry.name.into(), entry.size),
-            _ => Piece::Bytes(decode(entry.payload.unwrap_or_default())?),
+            (1, Some(raw)) => TarSegment::File(OsString::from_vec(decode(raw)?).into(), entry.size),
+            (1, None) => TarSegment::File(entry.name.into(), entry.size),
+            _ => TarSegment::Bytes(decode(entry.payload.unwrap_or_default())?),
         })
     }))
 }
 
 /// The tar of a layer, and its length.
 pub fn assemble(headers: &Path, files: &Path) -> Result<(u64, Box<dyn Read>)> {
-    let length = |piece: Piece| match piece {
-        Piece::Bytes(bytes) => bytes.len() as u64,
-        Piece::File(_, size) => size,
+    let length = |piece: TarSegment| match piece {
+        TarSegment::Bytes(bytes) => bytes.len() as u64,
+        TarSegment::File(_, size) => size,
     };
     let total = pieces(headers).and_then(|all| all.map(|piece| piece.map(length)).sum());
     let tar = Tar {
@@ -141,7 +141,7 @@ struct Tar<P> {
     piece: Box<dyn Read>,
 }
 
-impl<P: Iterator<Item = io::Result<Piece>>> Read for Tar<P> {
+impl<P: Iterator<Item = io::Result<TarSegment>>> Read for Tar<P> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let count = self.piece.read(buffer)?;
@@ -150,9 +150,9 @@ impl<P: Iterator<Item = io::Result<Piece>>> Read for Tar<P> {
             }
             self.piece = match self.pieces.next().transpose()? {
                 None => return Ok(0),
-                Some(Piece::Bytes(bytes)) => Box::new(io::Cursor::new(bytes)),
-                Some(Piece::File(_, 0)) => continue,
-                Some(Piece::File(path, size)) => {
+                Some(TarSegment::Bytes(bytes)) => Box::new(io::Cursor::new(bytes)),
+                Some(TarSegment::File(_, 0)) => continue,
+                Some(TarSegment::File(path, size)) => {
                     let file = self.root.open_regular(&path, Links::Keep).map_err(io::Error::other)?;
                     if file.metadata()?.len() != size {
                         return Err(io::Error::other(format!(

@@ -1,7 +1,7 @@
 //! Docker's containerd store: blobs as registries have them, and records in the namespace `moby`.
 
 use super::bolt::{self, Bucket};
-use super::folder::Folder;
+use super::data_root::DataRoot;
 use super::store::{Content, Image, Layer, configuration};
 use crate::error::{Error, Result, on};
 use crate::files;
@@ -17,9 +17,9 @@ pub const OVERLAY: &str = "overlayfs";
 const RECORDS: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const SNAPSHOTS: &str = "io.containerd.snapshotter.v1.overlayfs";
 /// A blob that came from a registry has a label that begins like this.
-const SOURCE: &str = "containerd.io/distribution.source.";
+const SOURCE_LABEL_PREFIX: &str = "containerd.io/distribution.source.";
 /// So many indexes may lie above a manifest.
-const DEEPEST: usize = 4;
+const MAX_INDEX_DEPTH: usize = 4;
 
 pub struct Containerd {
     root: PathBuf,
@@ -28,7 +28,7 @@ pub struct Containerd {
 }
 
 /// The folder of the system's containerd.
-fn of_system() -> PathBuf {
+fn system_root() -> PathBuf {
     let settings = std::fs::read_to_string("/etc/containerd/config.toml").unwrap_or_default();
     // The key stands before the first table.
     let mut top = settings.lines().map(str::trim).take_while(|line| !line.starts_with('['));
@@ -40,9 +40,9 @@ fn of_system() -> PathBuf {
 
 impl Containerd {
     /// Docker has its own containerd, or uses the system's.
-    pub fn open(folder: &Folder, snapshotter: &str, given: Option<PathBuf>) -> Result<Self> {
+    pub fn open(dir: &DataRoot, snapshotter: &str, given: Option<PathBuf>) -> Result<Self> {
         let places =
-            given.map_or_else(|| vec![folder.root.join("containerd/daemon"), of_system()], |root| vec![root]);
+            given.map_or_else(|| vec![dir.root.join("containerd/daemon"), system_root()], |root| vec![root]);
         let mut found = Vec::new();
         for root in places.iter().filter(|root| root.join(RECORDS).exists()) {
             found.push((root.clone(), bolt::read(&root.join(RECORDS))?));
@@ -89,8 +89,8 @@ impl Containerd {
                 Some((_, best)) => best.names = names,
                 None => {
                     let lacks = || "containerd lacks some of its layers: pull it again".to_owned();
-                    let why = read.map_or_else(|error| gantry_model::error::chain(&error), |()| lacks());
-                    unreadable.extend(names.first().map(|name| (name.familiar(), why)));
+                    let reason = read.map_or_else(|error| gantry_model::error::chain(&error), |()| lacks());
+                    unreadable.extend(names.first().map(|name| (name.familiar(), reason)));
                 }
             }
             images.extend(platforms.into_iter().map(|(_, image)| image));
@@ -100,7 +100,7 @@ impl Containerd {
 
     fn was_pulled(&self, digest: &Digest) -> bool {
         let labels = self.records.at(&["v1", "moby", "content", "blob", &digest.to_string(), "labels"]);
-        labels.is_some_and(|labels| labels.values.keys().any(|key| key.starts_with(SOURCE)))
+        labels.is_some_and(|labels| labels.values.keys().any(|key| key.starts_with(SOURCE_LABEL_PREFIX)))
     }
 
     /// Adds the whole images below a manifest or index, each with how well it suits this host.
@@ -115,8 +115,10 @@ impl Containerd {
         let text = files::read(&path)?;
         if oci::is_index(&at.media_type) {
             let index: Index = oci::read(&text).map_err(on("read", &path))?;
-            let mut here =
-                index.manifests.iter().filter(|entry| depth < DEEPEST && self.blob(&entry.digest).exists());
+            let mut here = index
+                .manifests
+                .iter()
+                .filter(|entry| depth < MAX_INDEX_DEPTH && self.blob(&entry.digest).exists());
             return here.try_for_each(|entry| self.add_platforms(entry, top, depth + 1, found));
         }
         let manifest: Manifest = oci::read(&text).map_err(on("read", &path))?;

@@ -5,7 +5,7 @@
 //! Where systemd runs Docker, its units also get a condition, so that they rest and do not fail.
 
 use super::api::Api;
-use super::folder::Folder;
+use super::data_root::DataRoot;
 use crate::error::{Error, Result, failed, on};
 use crate::files;
 use gantry_linux::process;
@@ -21,15 +21,15 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Docker's folder for plug-ins that are being installed.
-const LATCH: &str = "plugins/tmp";
-const LATCH_TEXT: &str = "Gantry runs this Docker's containers, and this file keeps Docker from starting.\n\
+const START_BLOCKER: &str = "plugins/tmp";
+const START_BLOCKER_TEXT: &str = "Gantry runs this Docker's containers, and this file keeps Docker from starting.\n\
     `gantry migrate --back` gives them back.\n";
 const UNIT: &str = "docker.service";
 /// How long the daemon may take to end or to answer.
-const PATIENCE: Duration = Duration::from_secs(180);
-const LOOK: Duration = Duration::from_millis(50);
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// So many times the daemon is started if it ends at once.
-const STARTS: usize = 3;
+const MAX_START_ATTEMPTS: usize = 3;
 
 /// The daemon of one Docker.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -55,20 +55,18 @@ struct Process {
     program: PathBuf,
     arguments: Vec<OsString>,
     environment: Vec<OsString>,
-    folder: PathBuf,
+    #[serde(rename = "folder")]
+    dir: PathBuf,
     log: Option<PathBuf>,
 }
 
 impl Daemon {
     /// Finds the daemon of a folder. A stopped one has units only if the folder is the system's. Blocks.
-    pub fn find(folder: &Folder, socket: Option<PathBuf>, runs: bool, is_usual: bool) -> Result<Self> {
+    pub fn find(dir: &DataRoot, socket: Option<PathBuf>, runs: bool, is_usual: bool) -> Result<Self> {
         let unseen = || {
-            Error::Refused(format!(
-                "Docker answers, but no process here has {} open",
-                folder.lock().display()
-            ))
+            Error::Refused(format!("Docker answers, but no process here has {} open", dir.lock().display()))
         };
-        let process = runs.then(|| Process::holding(&folder.lock()).ok_or_else(unseen)).transpose()?;
+        let process = runs.then(|| Process::holding(&dir.lock()).ok_or_else(unseen)).transpose()?;
         let service = match &process {
             _ if !Path::new("/run/systemd/system").exists() => None,
             Some(process) => process.unit(),
@@ -100,7 +98,7 @@ impl Daemon {
     }
 
     /// Keeps the daemon from starting. One that runs goes on. Blocks.
-    pub fn latch(&self, folder: &Folder) -> Result<()> {
+    pub fn block_start(&self, dir: &DataRoot) -> Result<()> {
         for path in self.units.iter().map(|unit| drop_in(unit)) {
             let text = format!(
                 "# Gantry has taken over from Docker. Without this file, Docker starts again.\n[Unit]\nConditionPathExists=!{}\n",
@@ -112,59 +110,61 @@ impl Daemon {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))
                 .map_err(on("open to all", &path))?;
         }
-        self.tell_systemd(&["daemon-reload"], &[])?;
-        let latch = folder.root.join(LATCH);
+        self.run_systemctl(&["daemon-reload"], &[])?;
+        let latch = dir.root.join(START_BLOCKER);
         files::remove(&latch)?;
         std::fs::create_dir_all(latch.parent().unwrap_or(&latch))
             .map_err(on("make the folder of", &latch))?;
-        files::replace(&latch, LATCH_TEXT.as_bytes())
+        files::replace(&latch, START_BLOCKER_TEXT.as_bytes())
     }
 
     /// Lets the daemon start again. systemd starts the units that were active. Blocks.
-    pub fn release(&self, folder: &Folder) -> Result<()> {
-        unlatch(folder)?;
+    pub fn release(&self, dir: &DataRoot) -> Result<()> {
+        unblock_start(dir)?;
         for path in self.units.iter().map(|unit| drop_in(unit)) {
             files::remove(&path)?;
             // The folder stays if it has other files.
             let _kept = std::fs::remove_dir(path.parent().unwrap_or(&path));
         }
-        self.tell_systemd(&["daemon-reload"], &[])?;
-        if self.active.is_empty() { Ok(()) } else { self.tell_systemd(&["start"], &self.active) }
+        self.run_systemctl(&["daemon-reload"], &[])?;
+        if self.active.is_empty() { Ok(()) } else { self.run_systemctl(&["start"], &self.active) }
     }
 
     /// Stops the daemon, and waits until it has ended. Blocks.
-    pub fn stop(&self, folder: &Folder) -> Result<()> {
-        self.tell_systemd(&["stop"], &self.units)?;
+    pub fn stop(&self, dir: &DataRoot) -> Result<()> {
+        self.run_systemctl(&["stop"], &self.units)?;
         if let Some(running) = &self.process
             && let Ok(handle) = process::pidfd(running.pid)
             && running.is_alive()
         {
-            let act = format!("stop Docker's process {}", running.pid);
-            process::signal(handle.as_fd(), gantry_linux::signal::TERM).map_err(failed(act))?;
+            let operation = format!("stop Docker's process {}", running.pid);
+            process::signal(handle.as_fd(), gantry_linux::signal::TERM).map_err(failed(operation))?;
         }
         let begun = Instant::now();
-        while self.is_busy(folder) {
-            if begun.elapsed() > PATIENCE {
-                return Err(failed("stop Docker")(format!("it still runs after {} s", PATIENCE.as_secs())));
+        while self.is_busy(dir) {
+            if begun.elapsed() > DAEMON_TIMEOUT {
+                return Err(failed("stop Docker")(format!(
+                    "it still runs after {} s",
+                    DAEMON_TIMEOUT.as_secs()
+                )));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         // Somebody may have started one in the last moment.
-        folder.survivor()?.map_or(Ok(()), |name| {
+        dir.running_container()?.map_or(Ok(()), |name| {
             Err(failed("stop Docker")(format!("its container {name} runs on without it")))
         })
     }
 
     /// Starts the daemon as it was started before, unless systemd does that, and waits until it answers.
-    pub async fn start(&self, folder: &Folder, api: &Api) -> Result<()> {
+    pub async fn start(&self, dir: &DataRoot, api: &Api) -> Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
 
         let (begun, mut starts) = (Instant::now(), Vec::<std::thread::JoinHandle<_>>::new());
         while !api.answers().await {
-            let is_gone = self.units.is_empty()
-                && !self.is_busy(folder)
-                && starts.iter().all(|start| start.is_finished());
-            if begun.elapsed() > PATIENCE || is_gone && starts.len() == STARTS {
+            let is_gone =
+                self.units.is_empty() && !self.is_busy(dir) && starts.iter().all(|start| start.is_finished());
+            if begun.elapsed() > DAEMON_TIMEOUT || is_gone && starts.len() == MAX_START_ATTEMPTS {
                 let log = process
                     .log
                     .as_ref()
@@ -175,16 +175,16 @@ impl Daemon {
                 let mut child = process.start().map_err(on("start", &process.program))?;
                 starts.push(std::thread::spawn(move || child.wait()));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn is_busy(&self, folder: &Folder) -> bool {
-        folder.is_in_use() || self.process.as_ref().is_some_and(Process::is_alive)
+    fn is_busy(&self, dir: &DataRoot) -> bool {
+        dir.is_in_use() || self.process.as_ref().is_some_and(Process::is_alive)
     }
 
-    fn tell_systemd(&self, words: &[&str], units: &[String]) -> Result<()> {
+    fn run_systemctl(&self, words: &[&str], units: &[String]) -> Result<()> {
         if self.units.is_empty() {
             return Ok(());
         }
@@ -193,13 +193,13 @@ impl Daemon {
     }
 }
 
-pub fn is_latched(folder: &Folder) -> bool {
-    folder.root.join(LATCH).is_file()
+pub fn is_start_blocked(dir: &DataRoot) -> bool {
+    dir.root.join(START_BLOCKER).is_file()
 }
 
 /// Removes the latch. Docker makes its folder anew.
-pub fn unlatch(folder: &Folder) -> Result<()> {
-    if is_latched(folder) { files::remove(&folder.root.join(LATCH)) } else { Ok(()) }
+pub fn unblock_start(dir: &DataRoot) -> Result<()> {
+    if is_start_blocked(dir) { files::remove(&dir.root.join(START_BLOCKER)) } else { Ok(()) }
 }
 
 fn drop_in(unit: &str) -> PathBuf {
@@ -207,11 +207,11 @@ fn drop_in(unit: &str) -> PathBuf {
 }
 
 fn systemctl(words: &[&str]) -> Result<String> {
-    let act = format!("run systemctl {}", words.join(" "));
-    let output =
-        process::output_within(Command::new("systemctl").args(words), PATIENCE).map_err(failed(&act))?;
+    let operation = format!("run systemctl {}", words.join(" "));
+    let output = process::output_within(Command::new("systemctl").args(words), DAEMON_TIMEOUT)
+        .map_err(failed(&operation))?;
     if !output.status.success() {
-        return Err(failed(act)(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+        return Err(failed(operation)(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -231,17 +231,17 @@ impl Process {
         let is_it =
             |fd: &PathBuf| fd.read_link().is_ok_and(|path| path == file) && identity(fd) == Some(wanted);
         let all = files::list(Path::new("/proc")).ok()?.into_iter();
-        let mut all = all.filter_map(|folder| Some((files::name(&folder).parse::<i32>().ok()?, folder)));
-        let (pid, folder) = all.find(|(pid, folder)| {
+        let mut all = all.filter_map(|dir| Some((files::name(&dir).parse::<i32>().ok()?, dir)));
+        let (pid, dir) = all.find(|(pid, dir)| {
             pid.unsigned_abs() != std::process::id()
-                && files::list(&folder.join("fd")).is_ok_and(|open| open.iter().any(is_it))
+                && files::list(&dir.join("fd")).is_ok_and(|open| open.iter().any(is_it))
         })?;
         let words = |name: &str| {
-            let text = std::fs::read(folder.join(name)).unwrap_or_default();
+            let text = std::fs::read(dir.join(name)).unwrap_or_default();
             let words = text.strip_suffix(b"\0").unwrap_or(&text).split(|byte| *byte == 0);
             words.map(|word| OsString::from_vec(word.to_vec())).collect::<Vec<_>>()
         };
-        let program = folder.join("exe").read_link().ok()?;
+        let program = dir.join("exe").read_link().ok()?;
         // The package was upgraded while the process ran.
         let replaced = program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map(PathBuf::from);
         Some(Self {
@@ -250,8 +250,8 @@ impl Process {
             program: replaced.unwrap_or(program),
             arguments: words("cmdline").into_iter().skip(1).collect(),
             environment: words("environ"),
-            folder: folder.join("cwd").read_link().ok()?,
-            log: folder.join("fd/2").read_link().ok().filter(|log| log.is_file()),
+            dir: dir.join("cwd").read_link().ok()?,
+            log: dir.join("fd/2").read_link().ok().filter(|log| log.is_file()),
         })
     }
 
@@ -281,7 +281,7 @@ impl Process {
         };
         let variables = self.environment.iter().filter_map(|pair| pair.to_str()?.split_once('='));
         let mut command = Command::new(&self.program);
-        command.args(&self.arguments).env_clear().envs(variables).current_dir(&self.folder).process_group(0);
+        command.args(&self.arguments).env_clear().envs(variables).current_dir(&self.dir).process_group(0);
         process::with_fresh_signals(&mut command).stdin(Stdio::null()).stdout(log()?).stderr(log()?).spawn()
     }
 }

@@ -11,11 +11,11 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 /// So much of a log's end is taken over. Gantry keeps as much by default.
-pub const KEPT: u64 = 100 << 20;
+pub const MAX_IMPORT_BYTES: u64 = 100 << 20;
 /// A compressed file counts as so many times its size.
-const RATIO: u64 = 10;
+const COMPRESSION_RATIO: u64 = 10;
 /// Docker cuts messages at 16 KiB.
-const LONGEST: usize = 1 << 20;
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 /// One file of a log.
 struct Part {
@@ -46,18 +46,17 @@ struct Partial {
 }
 
 /// The files that are taken, the oldest first.
-fn parts(folder: &Path) -> Vec<Part> {
-    let json = format!("{}-json.log", files::name(folder));
+fn parts(dir: &Path) -> Vec<Part> {
+    let json = format!("{}-json.log", files::name(dir));
     let names = [json.as_str(), "local-logs/container.log", "container-cached.log"];
-    let Some(name) = names.into_iter().find(|name| folder.join(name).exists()) else { return Vec::new() };
-    let (mut parts, mut left) = (Vec::new(), KEPT);
+    let Some(name) = names.into_iter().find(|name| dir.join(name).exists()) else { return Vec::new() };
+    let (mut parts, mut left) = (Vec::new(), MAX_IMPORT_BYTES);
     for age in 0.. {
         let plain = if age == 0 { name.to_owned() } else { format!("{name}.{age}") };
-        let mut forms =
-            [(folder.join(&plain), false), (folder.join(format!("{plain}.gz")), true)].into_iter();
+        let mut forms = [(dir.join(&plain), false), (dir.join(format!("{plain}.gz")), true)].into_iter();
         let found = forms.find_map(|(path, is_packed)| Some((path.metadata().ok()?.len(), path, is_packed)));
         let Some((length, path, is_packed)) = found.filter(|_| left > 0) else { break };
-        let (size, is_json) = (if is_packed { length * RATIO } else { length }, name == json);
+        let (size, is_json) = (if is_packed { length * COMPRESSION_RATIO } else { length }, name == json);
         // Only lines of JSON can be read from the middle of a file.
         let size = if is_json && !is_packed { size.min(left) } else { size };
         left = left.saturating_sub(size);
@@ -68,13 +67,13 @@ fn parts(folder: &Path) -> Vec<Part> {
 }
 
 /// About how many bytes [`copy`] writes.
-pub fn size(folder: &Path) -> u64 {
-    parts(folder).iter().map(|part| part.size).sum()
+pub fn size(dir: &Path) -> u64 {
+    parts(dir).iter().map(|part| part.size).sum()
 }
 
 /// Writes the end of the log in a container's folder. Blocks.
-pub fn copy(folder: &Path, to: &mut dyn Write) -> Result<()> {
-    parts(folder).iter().try_for_each(|part| part.copy(to).map_err(on("copy", &part.path)))
+pub fn copy(dir: &Path, to: &mut dyn Write) -> Result<()> {
+    parts(dir).iter().try_for_each(|part| part.copy(to).map_err(on("copy", &part.path)))
 }
 
 impl Part {
@@ -109,7 +108,8 @@ fn convert(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
     let mut next = || {
         let mut length = [0; 4];
         from.read_exact(&mut length).ok()?;
-        let length = usize::try_from(u32::from_be_bytes(length)).ok().filter(|length| *length <= LONGEST)?;
+        let length =
+            usize::try_from(u32::from_be_bytes(length)).ok().filter(|length| *length <= MAX_MESSAGE_BYTES)?;
         let mut message = vec![0; length + 4];
         from.read_exact(&mut message).ok()?;
         Entry::decode(&message[..length]).ok()
@@ -131,13 +131,13 @@ mod tests {
 
     fn copied(files: &[(&str, &[u8])]) -> String {
         let place = tempfile::tempdir().unwrap();
-        let folder = place.path().join("id");
-        std::fs::create_dir_all(folder.join("local-logs")).unwrap();
+        let dir = place.path().join("id");
+        std::fs::create_dir_all(dir.join("local-logs")).unwrap();
         for (name, content) in files {
-            std::fs::write(folder.join(name), content).unwrap();
+            std::fs::write(dir.join(name), content).unwrap();
         }
         let mut log = Vec::new();
-        copy(&folder, &mut log).unwrap();
+        copy(&dir, &mut log).unwrap();
         String::from_utf8(log).unwrap()
     }
 

@@ -2,7 +2,7 @@
 
 use super::classic::{self, Classic};
 use super::containerd::Containerd;
-use super::folder::Folder;
+use super::data_root::DataRoot;
 use crate::error::{Result, on};
 use gantry_images::oci::{Descriptor, ImageConfig, chain_ids};
 use gantry_model::digest::{Digest, ImageId};
@@ -80,10 +80,10 @@ pub enum Store {
 
 impl Store {
     /// Opens the store of this driver. containerd's folder is looked for if it is not given.
-    pub fn open(folder: &Folder, driver: &str, containerd: Option<PathBuf>) -> Result<Self> {
-        match Classic::open(folder, driver) {
+    pub fn open(dir: &DataRoot, driver: &str, containerd: Option<PathBuf>) -> Result<Self> {
+        match Classic::open(dir, driver) {
             Some(classic) => Ok(Self::Classic(classic)),
-            None => Containerd::open(folder, driver, containerd).map(Self::Containerd),
+            None => Containerd::open(dir, driver, containerd).map(Self::Containerd),
         }
     }
 

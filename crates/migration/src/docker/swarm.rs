@@ -94,7 +94,7 @@ pub async fn read(api: &Api, info: SwarmInfo, docker: &mut Inventory) -> Result<
             Swarm::Manager(Box::new(Cluster {
                 node: info.node_id,
                 settings,
-                addresses: crate::files::json(&docker.folder.root.join("swarm/docker-state.json"))?,
+                addresses: crate::files::json(&docker.dir.root.join("swarm/docker-state.json"))?,
                 nodes: api.get("/nodes").await?,
                 services: services(api, docker).await?,
                 tasks,

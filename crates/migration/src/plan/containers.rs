@@ -16,22 +16,22 @@ use std::path::Path;
 use std::time::Duration;
 
 /// docker compose makes a container anew if this is not the id of its image.
-const IMAGE: &str = "com.docker.compose.image";
+const COMPOSE_IMAGE_LABEL: &str = "com.docker.compose.image";
 
 /// Seconds from the first stop signal until Gantry can start a container: programs end, then Docker does.
-const STOPPING: f64 = 2.0;
+const STOP_ESTIMATE_SECS: f64 = 2.0;
 /// Seconds that a task has to end, unless it says otherwise.
-const GRACE: i64 = 10;
+const DEFAULT_STOP_GRACE_SECS: i64 = 10;
 /// Seconds to make and start one container.
-const STARTING: f64 = 0.1;
+const START_ESTIMATE_SECS: f64 = 0.1;
 /// Bytes that are copied in a second.
-const RATE: f64 = 100e6;
+const COPY_BYTES_PER_SEC: f64 = 100e6;
 /// Docker's defaults for health checks.
-const INTERVAL: Duration = Duration::from_secs(30);
-const RETRIES: u32 = 3;
+const DEFAULT_HEALTH_INTERVAL: Duration = Duration::from_secs(30);
+const DEFAULT_HEALTH_RETRIES: u32 = 3;
 
 /// One container on its way.
-pub struct Move {
+pub struct ContainerImport {
     pub request: ImportRequest,
     pub image: ImageId,
     /// Its state under Docker, which it gets again.
@@ -44,7 +44,7 @@ pub struct Move {
     pub size: u64,
 }
 
-impl Move {
+impl ContainerImport {
     pub fn starts(&self) -> bool {
         matches!(
             self.status,
@@ -57,7 +57,7 @@ impl<'p> Planner<'p> {
     pub(super) fn containers(&mut self) {
         let (mut clock, mut healthy_at) = (self.stopping(), BTreeMap::new());
         for container in in_order(&self.docker.containers) {
-            if container.is_passing() {
+            if container.is_auto_removed() {
                 self.passing(container);
                 continue;
             }
@@ -70,12 +70,12 @@ impl<'p> Planner<'p> {
                 .plan
                 .notes
                 .extend(notes.iter().map(|note| format!("Container {}: {note}.", container.name())));
-            clock += STARTING + moved.size as f64 / RATE;
+            clock += START_ESTIMATE_SECS + moved.size as f64 / COPY_BYTES_PER_SEC;
             clock = moved.awaits.iter().filter_map(|id| healthy_at.get(id)).copied().fold(clock, f64::max);
             healthy_at
                 .insert(moved.request.id.clone(), clock + first_check(&moved.request.spec).as_secs_f64());
             if container.state.pid > 0 {
-                self.away(clock);
+                self.set_downtime(clock);
             }
             self.work.containers.push(moved);
         }
@@ -120,17 +120,24 @@ impl<'p> Planner<'p> {
     pub(super) fn stopping(&self) -> f64 {
         let deaf =
             self.docker.containers.iter().filter(|container| container.is_task && container.state.is_deaf);
-        STOPPING + deaf.map(|task| task.config.stop_timeout.unwrap_or(GRACE)).max().unwrap_or(0).max(0) as f64
+        STOP_ESTIMATE_SECS
+            + deaf
+                .map(|task| task.config.stop_timeout.unwrap_or(DEFAULT_STOP_GRACE_SECS))
+                .max()
+                .unwrap_or(0)
+                .max(0) as f64
     }
 
     /// A container as Gantry makes it, or why it can't.
-    fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<Move, String> {
+    fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<ContainerImport, String> {
         self.check_container(container)?;
         let image = self.image_of(container)?;
         let (config, host) = (container.config.clone(), container.host_config.clone());
         let mut spec = config::spec(config, host, ReadOnlyDepth::All).map_err(|error| chain(&error))?;
         check_limits(&spec)?;
-        if let Some(label) = spec.program.labels.get_mut(IMAGE).filter(|label| **label == container.image) {
+        if let Some(label) =
+            spec.program.labels.get_mut(COMPOSE_IMAGE_LABEL).filter(|label| **label == container.image)
+        {
             *label = image.to_string();
         }
         self.refer_to_others(container, &mut spec)?;
@@ -154,12 +161,12 @@ impl<'p> Planner<'p> {
         {
             return Err(format!("its volume {name} is not taken over"));
         }
-        self.place(container, &mut request)?;
-        Containers::check_import(&request, &self.here.config).map_err(|error| error.whole())?;
+        self.assign_networks(container, &mut request)?;
+        Containers::check_import(&request, &self.here.config).map_err(|error| error.full_message())?;
         let was_healthy = container.state.health.as_ref().is_some_and(|health| health.status == "healthy");
         let awaited =
             dependencies(container, &self.docker.containers).filter(|(_, must_be_healthy)| *must_be_healthy);
-        Ok(Move {
+        Ok(ContainerImport {
             image,
             status: container.state.status,
             recovery: recovery(&request.spec).filter(|_| was_healthy || self.docker.version.is_none()),
@@ -185,7 +192,7 @@ impl<'p> Planner<'p> {
                 "its files refer to those of its image (overlayfs's redirect_dir or metacopy): commit it, or make it anew",
             ),
         ];
-        hindrances.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, why)| Err((*why).to_owned()))
+        hindrances.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, reason)| Err((*reason).to_owned()))
     }
 
     fn image_of(&self, container: &Container) -> Result<ImageId, String> {
@@ -248,7 +255,7 @@ impl<'p> Planner<'p> {
         if container.files.is_log_cut {
             notes.push(format!(
                 "only the last {} MiB of its log are taken over",
-                crate::docker::logs::KEPT >> 20
+                crate::docker::logs::MAX_IMPORT_BYTES >> 20
             ));
         }
         if container.files.upper.is_none() {
@@ -260,7 +267,7 @@ impl<'p> Planner<'p> {
         let mut binds = container.mounts.iter().filter(|mount| mount.r#type == "bind");
         if let Some(bind) = binds.find(|bind| {
             Path::new(&bind.source)
-                .strip_prefix(&self.docker.folder.root)
+                .strip_prefix(&self.docker.dir.root)
                 .is_ok_and(|rest| !rest.starts_with("volumes"))
         }) {
             notes.push(format!(
@@ -271,7 +278,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Gives the container its networks, with the addresses that it asked for and those that it has.
-    fn place(&self, container: &Container, request: &mut ImportRequest) -> Result<(), String> {
+    fn assign_networks(&self, container: &Container, request: &mut ImportRequest) -> Result<(), String> {
         let name_of = |reference: &str| {
             let is_it = |network: &&gantry_model::network::Network| network.spec.name == reference;
             let all = || self.docker.networks.iter();
@@ -324,7 +331,7 @@ fn check_limits(spec: &Spec) -> Result<(), String> {
     gantry_engine::apparmor::profile(&spec.security).map(drop).map_err(|error| chain(&error))
 }
 
-fn action(container: &Container, moved: &Move) -> String {
+fn action(container: &Container, moved: &ContainerImport) -> String {
     let action = match moved.status {
         ContainerStatus::Paused => "started and paused",
         _ if moved.starts() => "started",
@@ -359,16 +366,20 @@ fn given(duration: Option<Duration>, default: Duration) -> Duration {
 
 /// When a container is checked for the first time.
 fn first_check(spec: &Spec) -> Duration {
-    spec.program.health.as_ref().map_or(Duration::ZERO, |check| given(check.interval, INTERVAL))
+    spec.program
+        .health
+        .as_ref()
+        .map_or(Duration::ZERO, |check| given(check.interval, DEFAULT_HEALTH_INTERVAL))
 }
 
 /// After this time a container that is not healthy never will be.
 fn recovery(spec: &Spec) -> Option<Duration> {
     let check = spec.program.health.as_ref()?;
-    let round = given(check.interval, INTERVAL) + given(check.timeout, INTERVAL);
+    let round =
+        given(check.interval, DEFAULT_HEALTH_INTERVAL) + given(check.timeout, DEFAULT_HEALTH_INTERVAL);
     Some(
         check.start_period.unwrap_or_default()
-            + round.saturating_mul(check.retries.filter(|n| *n > 0).unwrap_or(RETRIES)),
+            + round.saturating_mul(check.retries.filter(|n| *n > 0).unwrap_or(DEFAULT_HEALTH_RETRIES)),
     )
 }
 

@@ -12,7 +12,7 @@ use gantry_network::options::{HOST_IP, ICC};
 const PREDEFINED: [&str; 4] = ["bridge", "host", "none", "docker_gwbridge"];
 
 /// Options of the default network that keep others out: each with its usual value, and the daemon's setting for it.
-const GUARDS: [(&str, &str, &str); 2] = [(HOST_IP, "0.0.0.0", "ip"), (ICC, "true", "icc")];
+const ISOLATION_OPTIONS: [(&str, &str, &str); 2] = [(HOST_IP, "0.0.0.0", "ip"), (ICC, "true", "icc")];
 
 fn subnets(spec: &NetworkSpec) -> impl Iterator<Item = Subnet> {
     spec.subnets().map(|(subnet, _)| subnet)
@@ -78,7 +78,7 @@ impl Planner<'_> {
                 "Docker has a default network, and Gantry has bridge=none: remove that setting".to_owned(),
             );
         }
-        for (option, usual, setting) in GUARDS {
+        for (option, usual, setting) in ISOLATION_OPTIONS {
             let value =
                 |spec: &NetworkSpec| spec.options.get(option).cloned().unwrap_or_else(|| usual.to_owned());
             if value(&theirs) != usual && value(&ours) != value(&theirs) {
@@ -102,8 +102,8 @@ impl Planner<'_> {
             None => self.here.uses_bridge.then(|| "containers of Gantry run in its own".to_owned()),
         };
         match hindrance {
-            Some(why) => self.note(format!(
-                "Containers in the default network get other addresses than {subnet}, because {why}."
+            Some(reason) => self.note(format!(
+                "Containers in the default network get other addresses than {subnet}, because {reason}."
             )),
             None if self.list(Kind::Network, NetworkMode::BRIDGE, None, Ok(action(&theirs))) => {
                 self.work.bridge = Some(theirs.ipam.config)
@@ -122,6 +122,6 @@ impl Planner<'_> {
         {
             return Err(format!("Gantry's network {other} has the same addresses"));
         }
-        gantry_network::definition::check_foreign(spec).map_err(|error| chain(&error))
+        gantry_network::definition::check_imported(spec).map_err(|error| chain(&error))
     }
 }

@@ -14,13 +14,13 @@ use gantry_network::drivers;
 use gantry_planner::state::State;
 
 /// Seconds from Docker's end until a task runs: the cluster is founded, and the task is placed.
-const FOUNDING: f64 = 3.0;
+const CLUSTER_INIT_ESTIMATE_SECS: f64 = 3.0;
 /// Docker's own number for an overlay network. Gantry chooses its own.
 const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// What is made in the cluster. Services name their networks, secrets and configs, and have no ids of them yet.
 #[derive(Default)]
-pub struct SwarmWork {
+pub struct SwarmPlan {
     /// The cluster to found, if Gantry is in none.
     pub init: Option<InitRequest>,
     /// The labels and the availability of this node.
@@ -44,9 +44,9 @@ impl Planner<'_> {
                 self.work.leaves_some = true;
                 return self.note("The swarm's services stay with Docker. Their tasks on this machine end.");
             }
-            (Swarm::Closed(why), _) => {
+            (Swarm::Closed(reason), _) => {
                 return self.obstacle(format!(
-                    "the swarm can't be read, because {why} (--no-services leaves it with Docker)"
+                    "the swarm can't be read, because {reason} (--no-services leaves it with Docker)"
                 ));
             }
             (Swarm::Manager(cluster), None) if cluster.nodes.len() > 1 => {
@@ -71,10 +71,10 @@ impl Planner<'_> {
             self.note("The swarm is locked with a key, and Gantry's cluster is not. `gantry swarm update --autolock` makes a new key.");
         }
         let own = cluster.nodes.iter().find(|node| node.id.as_str() == cluster.node);
-        let mut work = SwarmWork {
+        let mut work = SwarmPlan {
             init,
             node: own.map(|node| node.spec.clone()).unwrap_or_default(),
-            ..SwarmWork::default()
+            ..SwarmPlan::default()
         };
         self.cluster_networks(state, &mut work);
         self.data(cluster, state, &mut work);
@@ -84,7 +84,7 @@ impl Planner<'_> {
         self.work.swarm = Some(work);
     }
 
-    fn cluster_networks(&mut self, state: &State, work: &mut SwarmWork) {
+    fn cluster_networks(&mut self, state: &State, work: &mut SwarmPlan) {
         for network in self.docker.networks.iter().filter(|network| network.spec.scope == "swarm") {
             let mut spec = asked(network);
             spec.options.remove(VXLAN_IDS);
@@ -111,7 +111,7 @@ impl Planner<'_> {
         }
     }
 
-    fn data(&mut self, cluster: &Cluster, state: &State, work: &mut SwarmWork) {
+    fn data(&mut self, cluster: &Cluster, state: &State, work: &mut SwarmPlan) {
         for spec in cluster.configs.iter().map(|config| &config.spec) {
             let is_free = state.configs().iter().all(|own| own.spec.name != spec.name);
             let verdict = if is_free {
@@ -141,7 +141,7 @@ impl Planner<'_> {
         }
     }
 
-    fn service(&mut self, service: &Service, cluster: &Cluster, state: &State, work: &mut SwarmWork) {
+    fn service(&mut self, service: &Service, cluster: &Cluster, state: &State, work: &mut SwarmPlan) {
         let mut spec = service.spec.clone();
         let verdict = self
             .check_service(&spec, state, work)
@@ -156,7 +156,7 @@ impl Planner<'_> {
         let is_all_here = nodes.iter().all(|node| node.id.as_str() == cluster.node);
         let container = spec.task_template.container_spec.as_ref();
         if !nodes.is_empty() {
-            self.away(self.stopping() + FOUNDING);
+            self.set_downtime(self.stopping() + CLUSTER_INIT_ESTIMATE_SECS);
         }
         let has_data =
             container.is_some_and(|container| container.mounts.iter().any(|mount| mount.r#type != "tmpfs"));
@@ -194,7 +194,7 @@ impl Planner<'_> {
         work.services.push((spec, if is_all_here { nodes.len() as u64 } else { 0 }));
     }
 
-    fn check_service(&self, spec: &ServiceSpec, state: &State, work: &SwarmWork) -> Result<(), String> {
+    fn check_service(&self, spec: &ServiceSpec, state: &State, work: &SwarmPlan) -> Result<(), String> {
         let lacks = |kind: &str, name: &str| Err(format!("its {kind} {name} is not taken over"));
         let has = |all: &[DataSpec], name: &str| all.iter().any(|spec| spec.name == name);
         if state.service_named(&spec.name).is_some() {

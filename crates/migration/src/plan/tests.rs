@@ -7,8 +7,8 @@ use crate::docker::swarm::{Cluster, Swarm};
 use gantry_model::container::NetworkMode;
 use serde_json::{Value, json};
 
-fn here() -> Here {
-    Here {
+fn here() -> NodeState {
+    NodeState {
         config: EngineConfig::new("/data", "/run", "/runtime"),
         containers: BTreeSet::new(),
         volumes: BTreeSet::new(),
@@ -16,7 +16,7 @@ fn here() -> Here {
         uses_bridge: false,
         images: BTreeSet::new(),
         layers: BTreeSet::new(),
-        room: 1 << 40,
+        free_bytes: 1 << 40,
         device: 0,
         cluster: Membership::Outside,
         has_authorization: false,
@@ -28,14 +28,16 @@ fn read<T: serde::de::DeserializeOwned>(value: Value) -> T {
 }
 
 fn network(name: &str, subnet: &str) -> Network {
-    read(json!({"Id": Digest::of(name.as_bytes()).hex(), "Name": name, "Driver": "bridge", "Scope": "local",
-        "IPAM": {"Driver": "default", "Config": [{"Subnet": subnet}]}}))
+    read(
+        json!({"Id": Digest::from_content(name.as_bytes()).hex(), "Name": name, "Driver": "bridge", "Scope": "local",
+        "IPAM": {"Driver": "default", "Config": [{"Subnet": subnet}]}}),
+    )
 }
 
 fn image(name: &str, layers: &[(&str, u64)]) -> Image {
-    let id = ImageId::new(Digest::of(name.as_bytes()));
+    let id = ImageId::new(Digest::from_content(name.as_bytes()));
     let layer = |(name, size): &(&str, u64)| Layer {
-        chain: Digest::of(name.as_bytes()),
+        chain: Digest::from_content(name.as_bytes()),
         size: *size,
         content: Content::Hidden,
     };
@@ -51,7 +53,7 @@ fn image(name: &str, layers: &[(&str, u64)]) -> Image {
 
 /// A running container that started in this minute. `more` replaces parts of it.
 fn container(name: &str, minute: u8, more: Value) -> Container {
-    let mut all = json!({"Id": Digest::of(name.as_bytes()).hex(), "Name": format!("/{name}"), "Image": "web:1",
+    let mut all = json!({"Id": Digest::from_content(name.as_bytes()).hex(), "Name": format!("/{name}"), "Image": "web:1",
         "State": {"Status": "running", "Pid": 9, "StartedAt": format!("2026-01-01T00:{minute:02}:00Z")},
         "Config": {"Cmd": ["serve"]}, "HostConfig": {"LogConfig": {"Type": "json-file"}},
         "NetworkSettings": {"Networks": {"bridge": {}}}});
@@ -73,7 +75,7 @@ fn docker(containers: Vec<Container>) -> Inventory {
     }
 }
 
-fn plan(docker: &Inventory) -> Work {
+fn plan(docker: &Inventory) -> ExecutionPlan {
     make(docker, &here(), &Request::default())
 }
 
@@ -116,7 +118,7 @@ fn the_default_network_makes_room_unless_it_is_in_use() {
     let docker = docker(Vec::new());
     let work = plan(&docker);
     assert_eq!((work.bridge.unwrap()[0].subnet.as_str(), work.networks.len()), ("172.17.0.0/16", 1));
-    let work = make(&docker, &Here { uses_bridge: true, ..here() }, &Request::default());
+    let work = make(&docker, &NodeState { uses_bridge: true, ..here() }, &Request::default());
     assert!(
         work.plan.obstacles[0].starts_with("network net: Gantry's network bridge has the same addresses")
     );
@@ -136,7 +138,7 @@ fn ports_that_docker_keeps_private_do_not_become_public() {
 fn a_socket_that_a_plug_in_guards_stays_guarded() {
     let docker = Inventory { has_authorization: true, ..docker(Vec::new()) };
     assert!(plan(&docker).plan.obstacles[0].contains("authorization-plugins"));
-    let guarded = Here { has_authorization: true, ..here() };
+    let guarded = NodeState { has_authorization: true, ..here() };
     assert!(make(&docker, &guarded, &Request::default()).plan.obstacles.is_empty());
 }
 
@@ -162,7 +164,7 @@ fn a_log_that_is_cut_is_told() {
 
 #[test]
 fn what_is_skipped_keeps_its_data() {
-    let name = Digest::of(b"anonymous").hex();
+    let name = Digest::from_content(b"anonymous").hex();
     let skipping = |auto_remove: bool| {
         let mut user = container("db", 0, json!({"HostConfig": {"AutoRemove": auto_remove}}));
         user.mounts = read(json!([{"Type": "volume", "Name": name, "Destination": "/data"}]));
@@ -186,7 +188,7 @@ fn shared_layers_count_once_and_must_fit() {
     let work = plan(&docker);
     let sizes = work.plan.items.iter().filter(|item| item.kind == Kind::Image).map(|item| item.size);
     assert_eq!((sizes.flatten().collect::<Vec<_>>(), work.plan.needed), (vec![110, 1], 211));
-    let work = make(&docker, &Here { room: SPARE + 210, ..here() }, &Request::default());
+    let work = make(&docker, &NodeState { free_bytes: MIN_FREE_BYTES + 210, ..here() }, &Request::default());
     assert!(work.plan.obstacles[0].starts_with("the copies need"));
 }
 

@@ -1,7 +1,7 @@
 //! The specification of a container.
 
 use super::{
-    Berth, ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, UserNamespace,
+    ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, SharedSandbox, UserNamespace,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ pub struct Spec {
     /// The image's name in the request.
     pub image: String,
     /// The process settings that an image can also have.
-    pub program: Program,
+    pub program: ProcessConfig,
     /// Host name inside; empty means the short id.
     pub hostname: String,
     /// NIS domain name.
@@ -87,14 +87,14 @@ pub struct Spec {
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub leased: bool,
     /// The network namespace and the listening sockets that it shares with the containers before and after it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub berth: Option<Berth>,
+    #[serde(rename = "berth", skip_serializing_if = "Option::is_none")]
+    pub shared_sandbox: Option<SharedSandbox>,
     /// Its user namespace.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub users: UserNamespace,
     /// The quality class of its service.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub class: Option<Box<crate::class::Class>>,
+    pub class: Option<Box<crate::qos_class::QosClass>>,
     /// The most bytes that it may write above its image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,
@@ -102,14 +102,14 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reserved_devices: Vec<String>,
     /// The client's original texts.
-    pub written: Written,
+    pub written: RawDockerConfig,
 }
 
 /// The settings of a container's process. An image has the same settings for its containers. Empty and `None`
 /// values are taken from the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Program {
+pub struct ProcessConfig {
     /// `user[:group]`, by name or number. The names are resolved in the container's own files.
     pub user: String,
     /// Environment: `KEY=value`. `KEY` alone removes the image's variable.
@@ -138,7 +138,7 @@ pub struct Program {
     pub on_build: Option<Vec<String>>,
 }
 
-impl Program {
+impl ProcessConfig {
     /// The command line: entrypoint, then arguments.
     pub fn command_line(&self) -> Vec<String> {
         self.entrypoint.iter().chain(&self.cmd).flatten().cloned().collect()
@@ -157,7 +157,7 @@ pub enum StopTimeout {
 
 impl StopTimeout {
     /// Docker's number: seconds, and a negative one for no limit.
-    pub fn of_seconds(seconds: i64) -> StopTimeout {
+    pub fn from_seconds(seconds: i64) -> StopTimeout {
         u64::try_from(seconds)
             .map_or(StopTimeout::Never, |seconds| StopTimeout::After(Duration::from_secs(seconds)))
     }
@@ -453,7 +453,7 @@ pub struct Log {
 /// The original texts of a client of Docker's API. An engine stores them only for inspections.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Written {
+pub struct RawDockerConfig {
     /// Whether the client attaches to stdin, stdout and stderr.
     pub attach: (bool, bool, bool),
     /// Whether it disabled networking in the old way.

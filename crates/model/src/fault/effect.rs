@@ -1,18 +1,18 @@
 //! What a fault does.
 
 use super::settings::{InvalidFault, Reader, percent, share};
-use crate::words::words;
+use crate::string_enum::string_enum;
 use crate::{duration, rate, size};
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
 /// The longest delay. Each packet that waits takes memory of the kernel.
-const LONGEST_DELAY: Duration = Duration::from_secs(60);
+const MAX_DELAY: Duration = Duration::from_secs(60);
 /// Signals that a fault may send. STOP is none of them, because its effect would have no end.
 const SIGNALS: [&str; 9] = ["KILL", "TERM", "INT", "HUP", "QUIT", "ABRT", "SEGV", "USR1", "USR2"];
 
-words! {
+string_enum! {
     /// Which packets of a container or node.
     Direction, "direction":
     /// Those that arrive.
@@ -247,7 +247,7 @@ fn sized(bytes: u64) -> String {
 
 fn delay(from: &mut Reader, key: &str) -> Result<Option<Duration>, InvalidFault> {
     match from.time(key)? {
-        Some(time) if time.is_zero() || time > LONGEST_DELAY => {
+        Some(time) if time.is_zero() || time > MAX_DELAY => {
             Err(InvalidFault::new(key, "it must be more than zero, and a minute at most"))
         }
         other => Ok(other),
@@ -287,10 +287,10 @@ fn pressure(text: &str) -> Result<Pressure, String> {
 
 fn offset(text: &str) -> Result<i64, String> {
     /// Fifty years. A time before 1970 is an error to many programs.
-    const MOST: u64 = 50 * 365 * 24 * 3600;
+    const MAX_OFFSET_SECS: u64 = 50 * 365 * 24 * 3600;
     let (sign, time) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let time = duration::parse(time).map_err(|error| error.to_string())?;
-    match time.subsec_nanos() == 0 && (1..=MOST).contains(&time.as_secs()) {
+    match time.subsec_nanos() == 0 && (1..=MAX_OFFSET_SECS).contains(&time.as_secs()) {
         true => Ok(sign * time.as_secs().cast_signed()),
         false => Err(format!("{text} must be whole seconds, from one second to fifty years")),
     }

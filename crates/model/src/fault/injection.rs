@@ -1,7 +1,7 @@
 //! What the leader and a node tell each other while faults run.
 
 use super::Settings;
-use super::record::Tally;
+use super::record::RequestCounts;
 use crate::id::{ConfigId, ServiceId, TaskId};
 use crate::subnet::Subnet;
 use jiff::Timestamp;
@@ -52,7 +52,7 @@ impl Injection {
 /// What the leader wants of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Orders {
+pub struct InjectionRequest {
     /// The cluster's time.
     pub now: Timestamp,
     /// The names of all faults that are not over, by id. The node's stop button needs them.
@@ -64,9 +64,9 @@ pub struct Orders {
 /// What a node tells the leader.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Survey {
+pub struct NodeInventory {
     /// Its containers that run, are paused, or wait for their restart. Also those outside services that have ended during a fault.
-    pub containers: Vec<Seen>,
+    pub containers: Vec<ObservedContainer>,
     /// Injections that last.
     pub injections: Vec<Injection>,
     /// Injections that have ended or failed before the end of their round.
@@ -74,13 +74,13 @@ pub struct Survey {
     /// Faults that were stopped at this node.
     pub stopped: Vec<ConfigId>,
     /// What its router has passed on since it began, by service.
-    pub requests: BTreeMap<ServiceId, Tally>,
+    pub requests: BTreeMap<ServiceId, RequestCounts>,
 }
 
 /// A container in a survey.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Seen {
+pub struct ObservedContainer {
     /// Id.
     #[serde(rename = "ID")]
     pub id: String,
@@ -97,13 +97,13 @@ pub struct Seen {
     /// The id of the container or sandbox whose network namespace it has, if that is not its own.
     pub network_of: Option<String>,
     /// Its addresses.
-    pub addresses: Vec<SeenAddress>,
+    pub addresses: Vec<ObservedAddress>,
 }
 
 /// An address of a container. It means that container only within its network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct SeenAddress {
+pub struct ObservedAddress {
     /// The network's id.
     pub network: String,
     /// The address.

@@ -5,12 +5,12 @@ use super::{Effect, Selector};
 use std::time::Duration;
 
 /// The shortest round. The nodes have to be asked first.
-const SHORTEST: Duration = Duration::from_secs(1);
+const MIN_ROUND_DURATION: Duration = Duration::from_secs(1);
 /// The round of a signal whose length is not given.
-const ONE_KILL: Duration = Duration::from_secs(3);
+const DEFAULT_SIGNAL_ROUND: Duration = Duration::from_secs(3);
 /// So many probes and ports a fault may have.
-const PROBES: usize = 16;
-const PORTS: usize = 64;
+const MAX_PROBES: usize = 16;
+const MAX_PORTS: usize = 64;
 
 /// What a fault does, to whom, when, and within which budget.
 #[derive(Debug, Clone, PartialEq)]
@@ -50,7 +50,7 @@ pub struct Schedule {
 
 /// Where a fault is in its schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum SchedulePhase {
     /// Before the first round.
     Before,
     /// In the round with this number, counted from 1.
@@ -103,7 +103,7 @@ pub struct Expectations {
 
 impl Policy {
     /// Reads and checks settings.
-    pub fn of(settings: &Settings) -> Result<Self, InvalidFault> {
+    pub fn from_settings(settings: &Settings) -> Result<Self, InvalidFault> {
         let from = &mut Reader::new(settings)?;
         let effect = Effect::read(from)?;
         let nobody = || InvalidFault::new("target", "there is none: say whom it hits, such as service=web");
@@ -139,7 +139,7 @@ impl Policy {
 
     fn check(&self) -> Result<(), InvalidFault> {
         let (on_nodes, effect) = (self.target.means_nodes(), &self.effect);
-        let refuse = |key, why: &str| Err(InvalidFault::new(key, why));
+        let refuse = |key, reason: &str| Err(InvalidFault::new(key, reason));
         if !self.target.addresses.is_empty() {
             return refuse("target", "only a peer can be an address");
         }
@@ -158,11 +158,11 @@ impl Policy {
         if self.budget.most(1) == 0 {
             return refuse("max", "nobody could be hit");
         }
-        if self.ports.len() > PORTS {
-            return refuse("port", &format!("a fault has {PORTS} at most"));
+        if self.ports.len() > MAX_PORTS {
+            return refuse("port", &format!("a fault has {MAX_PORTS} at most"));
         }
-        if self.probes.len() > PROBES {
-            return refuse("probe", &format!("a fault has {PROBES} at most"));
+        if self.probes.len() > MAX_PROBES {
+            return refuse("probe", &format!("a fault has {MAX_PROBES} at most"));
         }
         if self.expectations.max_answer_time.is_some() && self.probes.is_empty() {
             return refuse("max-answer-time", "it needs a probe");
@@ -174,12 +174,14 @@ impl Policy {
 impl Schedule {
     fn read(from: &mut Reader, effect: &Effect) -> Result<Self, InvalidFault> {
         let (length, every, duration) = (from.time("for")?, from.time("every")?, from.time("duration")?);
-        let refuse = |key, why| Err(InvalidFault::new(key, why));
+        let refuse = |key, reason| Err(InvalidFault::new(key, reason));
         let (length, duration) = match (length, every, duration) {
             (_, Some(_), None) => {
                 return refuse("duration", "a fault needs an end: say for how long it is repeated");
             }
-            (None, None, None) if matches!(effect, Effect::Kill(_)) => (ONE_KILL, ONE_KILL),
+            (None, None, None) if matches!(effect, Effect::Kill(_)) => {
+                (DEFAULT_SIGNAL_ROUND, DEFAULT_SIGNAL_ROUND)
+            }
             (None, None, None) => {
                 return refuse("for", "a fault needs an end: say how long it lasts, such as 30s");
             }
@@ -188,7 +190,7 @@ impl Schedule {
             (Some(length), _, Some(duration)) => (length, duration),
             (Some(one), None, None) | (None, None, Some(one)) => (one, one),
         };
-        if length < SHORTEST {
+        if length < MIN_ROUND_DURATION {
             return refuse("for", "a round lasts a second at least");
         }
         if every.is_some_and(|every| every < length) {
@@ -212,18 +214,20 @@ impl Schedule {
     }
 
     /// Where a fault of this age is, and for how long it stays there.
-    pub fn at(&self, age: Duration) -> (Moment, Duration) {
-        let Some(gone) = age.checked_sub(self.after) else { return (Moment::Before, self.after - age) };
+    pub fn at(&self, age: Duration) -> (SchedulePhase, Duration) {
+        let Some(gone) = age.checked_sub(self.after) else {
+            return (SchedulePhase::Before, self.after - age);
+        };
         let Some(left) = self.duration.checked_sub(gone).filter(|left| !left.is_zero()) else {
             let left = self.whole().saturating_sub(age);
-            return (if left.is_zero() { Moment::Over } else { Moment::Recovery }, left);
+            return (if left.is_zero() { SchedulePhase::Over } else { SchedulePhase::Recovery }, left);
         };
         // Seven days have fewer seconds than fit.
         let before = (gone.as_nanos() / self.every.as_nanos()) as u32;
         let into = gone - self.every * before;
         match into < self.length {
-            true => (Moment::Round(u64::from(before) + 1), left.min(self.length - into)),
-            false => (Moment::Between, left.min(self.every - into)),
+            true => (SchedulePhase::Round(u64::from(before) + 1), left.min(self.length - into)),
+            false => (SchedulePhase::Between, left.min(self.every - into)),
         }
     }
 }
@@ -241,7 +245,7 @@ impl Limit {
     }
 
     /// The number for a group of this size. A part is rounded up, as in a disruption budget of Kubernetes.
-    fn of(self, size: u64) -> u64 {
+    fn for_group_size(self, size: u64) -> u64 {
         match self {
             Self::Count(count) => count,
             // 0.07 × 100 is a little more than 7.
@@ -253,12 +257,12 @@ impl Limit {
 impl Budget {
     /// How many of a group may be hit or missing.
     pub fn most(&self, size: u64) -> u64 {
-        self.max.of(size)
+        self.max.for_group_size(size)
     }
 
     /// How many of a group must stay whole.
     pub fn least(&self, size: u64) -> u64 {
-        self.min_healthy.of(size)
+        self.min_healthy.for_group_size(size)
     }
 }
 

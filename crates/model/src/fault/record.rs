@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Counted requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Tally {
+pub struct RequestCounts {
     /// All of them.
     pub count: u64,
     /// Those without an answer, or with a status from 500 on. For probes, from 400 on.
@@ -19,7 +19,7 @@ pub struct Tally {
     pub slowest: f64,
 }
 
-impl Tally {
+impl RequestCounts {
     /// Adds other requests.
     pub fn add(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
@@ -50,7 +50,7 @@ impl Tally {
 /// Something that a fault has done or seen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "What", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
-pub enum Happening {
+pub enum FaultEvent {
     /// An injection has begun.
     Began {
         /// Its round.
@@ -110,7 +110,7 @@ pub enum Happening {
         /// Whether that was during a round.
         in_round: bool,
         /// What became of them.
-        tally: Tally,
+        tally: RequestCounts,
     },
 }
 
@@ -124,7 +124,7 @@ pub struct Entry {
     pub node: String,
     /// What.
     #[serde(flatten)]
-    pub what: Happening,
+    pub what: FaultEvent,
 }
 
 /// The requests of one subject.
@@ -134,9 +134,9 @@ pub struct RequestRow {
     /// A probe, or a service behind the front door.
     pub subject: String,
     /// During the rounds.
-    pub in_rounds: Tally,
+    pub in_rounds: RequestCounts,
     /// Before, between and after them.
-    pub otherwise: Tally,
+    pub otherwise: RequestCounts,
 }
 
 /// The health of one service.

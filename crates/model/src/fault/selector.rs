@@ -31,7 +31,7 @@ impl Selector {
     pub(super) fn read(from: &mut Reader, key: &str) -> Result<Option<Self>, InvalidFault> {
         let mut selector = Self::default();
         for term in from.list(key, |text| Ok::<_, InvalidFault>(text.to_owned()))? {
-            selector.add(&term).map_err(|why| InvalidFault::new(key, why))?;
+            selector.add(&term).map_err(|reason| InvalidFault::new(key, reason))?;
         }
         Ok(Some(selector).filter(|selector| *selector != Self::default()))
     }
@@ -48,7 +48,7 @@ impl Selector {
             Some(("node", name)) => self.nodes.push(name.to_owned()),
             Some(("node.label", text)) => self.node_labels.push(label(text)),
             Some(("address", text)) => self.addresses.push(match text.parse::<IpAddr>() {
-                Ok(one) => Subnet::new(one, IpFamily::of(one).width()),
+                Ok(one) => Subnet::new(one, IpFamily::from_address(one).width()),
                 Err(_) => Subnet::parse(text).map_err(|error| error.to_string())?,
             }),
             _ => {

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 /// The longest time in a setting.
-const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A setting that faults have.
 #[derive(Debug, Clone, Copy)]
@@ -27,64 +27,64 @@ const fn key(group: &'static str, name: &'static str, form: &'static str, help: 
     Key { name, form, group, help }
 }
 
-const WHOM: &str = "Whom it hits";
-const WHAT: &str = "What it does (one of them)";
-const HOW: &str = "Details";
-const WHEN: &str = "When";
-const WATCH: &str = "What is watched";
+const GROUP_TARGETS: &str = "Whom it hits";
+const GROUP_EFFECTS: &str = "What it does (one of them)";
+const GROUP_DETAILS: &str = "Details";
+const GROUP_SCHEDULE: &str = "When";
+const GROUP_MONITORING: &str = "What is watched";
 
 /// All settings.
 #[rustfmt::skip]
 pub const KEYS: [Key; 33] = [
-    key(WHOM, "target", "TERM", "service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]; may be repeated"),
-    key(WHOM, "max", "COUNT", "So many tasks of a service, or nodes, may be hit or missing at a time: a number, a percentage or all [default: 1]"),
-    key(WHOM, "min-healthy", "COUNT", "So many tasks of each service stay healthy and untouched: a number or a percentage [default: 0]"),
-    key(WHAT, "latency", "TIME", "Delay the packets that arrive"),
-    key(WHAT, "loss", "PERCENT", "Drop a part of the packets"),
-    key(WHAT, "duplicate", "PERCENT", "Let a part of the packets arrive twice"),
-    key(WHAT, "reorder", "PERCENT", "Let a part of the packets arrive 10 ms after those behind them"),
-    key(WHAT, "bandwidth", "RATE", "Limit the network, such as 1mbit"),
-    key(WHAT, "cut", "", "Drop all packets"),
-    key(WHAT, "dns", "ANSWER", "Replace the answers of DNS: nxdomain, servfail, timeout or an address"),
-    key(WHAT, "dns-delay", "TIME", "Delay the answers of DNS"),
-    key(WHAT, "disk-full", "PATH", "Let no file grow on the mount that holds this path"),
-    key(WHAT, "disk-rate", "SIZE", "Limit the bytes that are read from disks, and written to them, in a second"),
-    key(WHAT, "disk-iops", "COUNT", "Limit the reads from disks, and the writes, in a second"),
-    key(WHAT, "cpu", "COUNT", "Keep so many threads busy"),
-    key(WHAT, "memory", "SIZE", "Take so much memory, or fill a container's limit up to a percentage"),
-    key(WHAT, "clock", "OFFSET", "Let the wall clock be off, such as +2h or -30s"),
-    key(WHAT, "pause", "", "Hold all processes"),
-    key(WHAT, "kill", "SIGNAL", "Send a signal to the first process, once in each round: KILL, TERM, …"),
-    key(WHAT, "node-down", "", "Cut a node off from all others, and kill its tasks"),
-    key(HOW, "jitter", "TIME", "The latency of each packet differs by up to this"),
-    key(HOW, "peer", "TERM", "Only packets from or to these: terms as for a target, or address=IP[/PREFIX]; may be repeated"),
-    key(HOW, "port", "PORT", "Only TCP and UDP packets from or to this port; may be repeated"),
-    key(HOW, "direction", "WAY", "For loss, bandwidth and a cut: in, out or both [default: in for loss, else both]"),
-    key(HOW, "dns-name", "NAME", "Only answers for this name, or for *.DOMAIN; may be repeated"),
-    key(WHEN, "for", "TIME", "The length of a round"),
-    key(WHEN, "every", "TIME", "Begin a round this often [default: there is one]"),
-    key(WHEN, "duration", "TIME", "End after this time [default: after one round]"),
-    key(WHEN, "after", "TIME", "Only watch for this time before the first round"),
-    key(WATCH, "probe", "URL [HOST]", "Ask this http:// address ten times a second, with this Host header; may be repeated"),
-    key(WATCH, "max-failed", "PERCENT", "Expect that no more requests fail during the rounds"),
-    key(WATCH, "max-answer-time", "TIME", "Expect that no probe takes longer"),
-    key(WATCH, "recovery", "TIME", "Watch so long after the end, and expect that all tasks run by then"),
+    key(GROUP_TARGETS, "target", "TERM", "service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]; may be repeated"),
+    key(GROUP_TARGETS, "max", "COUNT", "So many tasks of a service, or nodes, may be hit or missing at a time: a number, a percentage or all [default: 1]"),
+    key(GROUP_TARGETS, "min-healthy", "COUNT", "So many tasks of each service stay healthy and untouched: a number or a percentage [default: 0]"),
+    key(GROUP_EFFECTS, "latency", "TIME", "Delay the packets that arrive"),
+    key(GROUP_EFFECTS, "loss", "PERCENT", "Drop a part of the packets"),
+    key(GROUP_EFFECTS, "duplicate", "PERCENT", "Let a part of the packets arrive twice"),
+    key(GROUP_EFFECTS, "reorder", "PERCENT", "Let a part of the packets arrive 10 ms after those behind them"),
+    key(GROUP_EFFECTS, "bandwidth", "RATE", "Limit the network, such as 1mbit"),
+    key(GROUP_EFFECTS, "cut", "", "Drop all packets"),
+    key(GROUP_EFFECTS, "dns", "ANSWER", "Replace the answers of DNS: nxdomain, servfail, timeout or an address"),
+    key(GROUP_EFFECTS, "dns-delay", "TIME", "Delay the answers of DNS"),
+    key(GROUP_EFFECTS, "disk-full", "PATH", "Let no file grow on the mount that holds this path"),
+    key(GROUP_EFFECTS, "disk-rate", "SIZE", "Limit the bytes that are read from disks, and written to them, in a second"),
+    key(GROUP_EFFECTS, "disk-iops", "COUNT", "Limit the reads from disks, and the writes, in a second"),
+    key(GROUP_EFFECTS, "cpu", "COUNT", "Keep so many threads busy"),
+    key(GROUP_EFFECTS, "memory", "SIZE", "Take so much memory, or fill a container's limit up to a percentage"),
+    key(GROUP_EFFECTS, "clock", "OFFSET", "Let the wall clock be off, such as +2h or -30s"),
+    key(GROUP_EFFECTS, "pause", "", "Hold all processes"),
+    key(GROUP_EFFECTS, "kill", "SIGNAL", "Send a signal to the first process, once in each round: KILL, TERM, …"),
+    key(GROUP_EFFECTS, "node-down", "", "Cut a node off from all others, and kill its tasks"),
+    key(GROUP_DETAILS, "jitter", "TIME", "The latency of each packet differs by up to this"),
+    key(GROUP_DETAILS, "peer", "TERM", "Only packets from or to these: terms as for a target, or address=IP[/PREFIX]; may be repeated"),
+    key(GROUP_DETAILS, "port", "PORT", "Only TCP and UDP packets from or to this port; may be repeated"),
+    key(GROUP_DETAILS, "direction", "WAY", "For loss, bandwidth and a cut: in, out or both [default: in for loss, else both]"),
+    key(GROUP_DETAILS, "dns-name", "NAME", "Only answers for this name, or for *.DOMAIN; may be repeated"),
+    key(GROUP_SCHEDULE, "for", "TIME", "The length of a round"),
+    key(GROUP_SCHEDULE, "every", "TIME", "Begin a round this often [default: there is one]"),
+    key(GROUP_SCHEDULE, "duration", "TIME", "End after this time [default: after one round]"),
+    key(GROUP_SCHEDULE, "after", "TIME", "Only watch for this time before the first round"),
+    key(GROUP_MONITORING, "probe", "URL [HOST]", "Ask this http:// address ten times a second, with this Host header; may be repeated"),
+    key(GROUP_MONITORING, "max-failed", "PERCENT", "Expect that no more requests fail during the rounds"),
+    key(GROUP_MONITORING, "max-answer-time", "TIME", "Expect that no probe takes longer"),
+    key(GROUP_MONITORING, "recovery", "TIME", "Watch so long after the end, and expect that all tasks run by then"),
 ];
 
 /// Why settings are no fault.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{key}: {why}")]
+#[error("{key}: {reason}")]
 pub struct InvalidFault {
     /// The setting.
     pub key: String,
     /// What is wrong with it.
-    pub why: String,
+    pub reason: String,
 }
 
 impl InvalidFault {
     /// The refusal of one setting.
-    pub fn new(key: &str, why: impl Display) -> Self {
-        Self { key: key.to_owned(), why: why.to_string() }
+    pub fn new(key: &str, reason: impl Display) -> Self {
+        Self { key: key.to_owned(), reason: reason.to_string() }
     }
 }
 
@@ -132,7 +132,7 @@ impl Reader {
         parse: impl Fn(&str) -> Result<T, E>,
     ) -> Result<Vec<T>, InvalidFault> {
         let texts = self.0.remove(key).unwrap_or_default();
-        texts.iter().map(|text| parse(text.trim()).map_err(|why| InvalidFault::new(key, why))).collect()
+        texts.iter().map(|text| parse(text.trim()).map_err(|reason| InvalidFault::new(key, reason))).collect()
     }
 
     pub fn one<T, E: Display>(
@@ -154,7 +154,7 @@ impl Reader {
 
     pub fn time(&mut self, key: &str) -> Result<Option<Duration>, InvalidFault> {
         self.one(key, |text| match duration::parse(text) {
-            Ok(time) if time > LONGEST => Err(format!("{text} is more than seven days")),
+            Ok(time) if time > MAX_DURATION => Err(format!("{text} is more than seven days")),
             other => other.map_err(|error| error.to_string()),
         })
     }

@@ -10,7 +10,7 @@ fn policy(text: &str) -> Result<Policy, String> {
         let (key, value) = setting.split_once(' ').unwrap_or((setting, "true"));
         settings.0.entry(key.to_owned()).or_default().push(value.to_owned());
     }
-    Policy::of(&settings).map_err(|error| error.to_string())
+    Policy::from_settings(&settings).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -60,12 +60,12 @@ fn rounds_follow_each_other_until_the_end() {
         .unwrap()
         .schedule;
     for (age, moment, left) in [
-        (0, Moment::Before, 5),
-        (5, Moment::Round(1), 10),
-        (15, Moment::Between, 50),
-        (66, Moment::Round(2), 4),
-        (70, Moment::Recovery, 20),
-        (90, Moment::Over, 0),
+        (0, SchedulePhase::Before, 5),
+        (5, SchedulePhase::Round(1), 10),
+        (15, SchedulePhase::Between, 50),
+        (66, SchedulePhase::Round(2), 4),
+        (70, SchedulePhase::Recovery, 20),
+        (90, SchedulePhase::Over, 0),
     ] {
         assert_eq!(schedule.at(Duration::from_secs(age)), (moment, Duration::from_secs(left)), "{age}");
     }

@@ -9,7 +9,7 @@
 use super::Condition;
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::service::Version;
-use crate::words::words;
+use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -43,7 +43,7 @@ impl fmt::Display for RunId {
     }
 }
 
-words! {
+string_enum! {
     /// How far a run is.
     #[derive(Default)]
     RunState, "run state":
@@ -80,7 +80,7 @@ impl RunState {
     }
 }
 
-words! {
+string_enum! {
     /// Why there is a run.
     #[derive(Default)]
     Cause, "cause":
@@ -127,14 +127,14 @@ pub struct Run {
     pub reason: String,
     /// The runs of other jobs that it follows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub needs: Vec<Need>,
+    pub needs: Vec<UpstreamRun>,
     /// Its shards. They are dealt when its turn comes.
     pub shards: Vec<Shard>,
     /// How many tasks were made for it. So each new task changes the run's version, and a plan that is repeated is refused.
     pub tasks: u64,
     /// Whether the job's web hook has yet to be told.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub untold: bool,
+    #[serde(rename = "Untold", skip_serializing_if = "std::ops::Not::not")]
+    pub unnotified: bool,
 }
 
 impl Run {
@@ -147,7 +147,7 @@ impl Run {
 /// The end of another job's run, for which a run has waited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Need {
+pub struct UpstreamRun {
     /// The name of the other job.
     pub job: String,
     /// The number of its run.
@@ -158,7 +158,7 @@ pub struct Need {
     pub state: RunState,
 }
 
-impl Need {
+impl UpstreamRun {
     /// Whether the other run has ended as asked.
     pub fn meets(&self, condition: Condition) -> bool {
         match condition {
@@ -200,7 +200,7 @@ impl Shard {
     }
 }
 
-words! {
+string_enum! {
     /// How far an attempt is.
     #[derive(Default)]
     AttemptState, "attempt state":

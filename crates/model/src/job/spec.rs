@@ -2,9 +2,9 @@
 
 use super::{PREFIX, Shard};
 use crate::duration;
-use crate::front::all_labels;
+use crate::http_ingress::all_labels;
 use crate::service::{ServiceMode, ServiceSpec};
-use crate::words::words;
+use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -13,18 +13,18 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// A run is one object of the store, and is written whenever a shard ends.
-pub const MOST_SHARDS: usize = 1000;
+pub const MAX_SHARDS: usize = 1000;
 /// The longest value of a label, in bytes.
-const LONGEST: usize = 64 << 10;
+const MAX_LABEL_LEN: usize = 64 << 10;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The longest duration of a setting. So sums of times stay inside the calendar.
-const YEARS: Duration = DAY.saturating_mul(3650);
+const MAX_DURATION: Duration = DAY.saturating_mul(3650);
 /// The deadline of a job that drops missed runs. An election takes less.
-const PUNCTUAL: Duration = Duration::from_secs(10);
-const NAMES: &str = "schedule, zone, after, overlap, missed, deadline, retries, backoff, timeout, priority, shards, \
+const DROP_MISSED_DEADLINE: Duration = Duration::from_secs(10);
+const SETTING_NAMES: &str = "schedule, zone, after, overlap, missed, deadline, retries, backoff, timeout, priority, shards, \
                      parallel, failover, resident, keep, keep-for, webhook";
 
-words! {
+string_enum! {
     /// What happens to a run while an earlier one is open.
     Overlap, "overlap":
     /// It runs beside it.
@@ -37,7 +37,7 @@ words! {
     Replace = "replace",
 }
 
-words! {
+string_enum! {
     /// Which runs are made up for if their time has passed without a leader.
     Missed, "choice":
     /// Each one within the deadline.
@@ -48,7 +48,7 @@ words! {
     Drop = "drop",
 }
 
-words! {
+string_enum! {
     /// After which ends of another job's run a job runs.
     Condition, "condition":
     /// It has succeeded.
@@ -72,7 +72,7 @@ pub struct Dependency {
 /// How a warm container is told to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub enum Resident {
+pub enum ResidentTrigger {
     /// By a line on its standard input.
     Stdin,
     /// By a POST.
@@ -122,7 +122,7 @@ pub struct JobSpec {
     /// Whether a shard starts again only when its last attempt has certainly ended.
     pub singleton: bool,
     /// How its warm containers are told to run; `None` if each attempt has a container of its own.
-    pub resident: Option<Resident>,
+    pub resident: Option<ResidentTrigger>,
     /// How many runs the history keeps.
     pub keep: usize,
     /// For how long it keeps them.
@@ -135,7 +135,7 @@ pub struct JobSpec {
 impl JobSpec {
     /// Reads the labels; `None` if the service is no job. `Err` names the label and what is wrong with it. The times and
     /// the zone are the planner's to read.
-    pub fn of(service: &ServiceSpec) -> Result<Option<Self>, String> {
+    pub fn from_service(service: &ServiceSpec) -> Result<Option<Self>, String> {
         if !super::is_job(service) {
             return Ok(None);
         }
@@ -162,11 +162,11 @@ impl JobSpec {
         };
         for (key, value) in all_labels(service) {
             if let Some(name) = key.strip_prefix(PREFIX) {
-                spec.set(name, value.trim()).map_err(|why| format!("label {key}: {why}"))?;
+                spec.set(name, value.trim()).map_err(|reason| format!("label {key}: {reason}"))?;
             }
         }
         if spec.deadline.is_zero() {
-            spec.deadline = if spec.missed == Missed::Drop { PUNCTUAL } else { DAY };
+            spec.deadline = if spec.missed == Missed::Drop { DROP_MISSED_DEADLINE } else { DAY };
         }
         spec.follow(service.mode)?;
         if service.is_stopped() {
@@ -180,7 +180,7 @@ impl JobSpec {
         if !all_labels(service).any(|(key, _)| key.strip_prefix(PREFIX) == Some("after")) {
             return Vec::new();
         }
-        Self::of(service).ok().flatten().map(|job| job.after).unwrap_or_default()
+        Self::from_service(service).ok().flatten().map(|job| job.after).unwrap_or_default()
     }
 
     /// Whether the service is stopped ([`ServiceSpec::is_stopped`]), so that nothing runs.
@@ -189,8 +189,8 @@ impl JobSpec {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if value.len() > LONGEST || value.contains('\0') {
-            return Err(format!("expected at most {LONGEST} bytes, none of them zero"));
+        if value.len() > MAX_LABEL_LEN || value.contains('\0') {
+            return Err(format!("expected at most {MAX_LABEL_LEN} bytes, none of them zero"));
         }
         match name {
             "schedule" => value.clone_into(&mut self.schedule),
@@ -204,13 +204,13 @@ impl JobSpec {
             "timeout" => self.timeout = span(value, Duration::ZERO)?,
             "priority" => self.priority = number(value, -1000..=1000)?,
             "shards" => self.shards = shards(value)?,
-            "parallel" => self.parallel = number(value, 0..=MOST_SHARDS)?,
+            "parallel" => self.parallel = number(value, 0..=MAX_SHARDS)?,
             "failover" => self.failover = flag(value)?,
             "resident" => self.resident = Some(resident(value)?),
             "keep" => self.keep = number(value, 1..=1000)?,
             "keep-for" => self.keep_for = span(value, Duration::from_secs(1))?,
             "webhook" => self.webhook = address(value)?,
-            _ => return Err(format!("there is no such setting, only {NAMES}")),
+            _ => return Err(format!("there is no such setting, only {SETTING_NAMES}")),
         }
         Ok(())
     }
@@ -221,7 +221,7 @@ impl JobSpec {
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
                 if self.parallel == 0 && self.shards.is_empty() {
-                    self.parallel = usize::try_from(max_concurrent).unwrap_or(MOST_SHARDS);
+                    self.parallel = usize::try_from(max_concurrent).unwrap_or(MAX_SHARDS);
                 }
                 total_completions
             }
@@ -233,7 +233,8 @@ impl JobSpec {
         if replicas == 0 {
             self.shards.clear();
         } else if self.shards.is_empty() {
-            self.shards = shards(&replicas.to_string()).map_err(|why| format!("replicas of a job: {why}"))?;
+            self.shards =
+                shards(&replicas.to_string()).map_err(|reason| format!("replicas of a job: {reason}"))?;
         }
         Ok(())
     }
@@ -255,7 +256,8 @@ fn number<T: FromStr + PartialOrd + Display>(text: &str, range: RangeInclusive<T
 /// One of Go's durations, or a number of days.
 fn span(text: &str, least: Duration) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| DAY.checked_mul(days.parse().ok()?));
-    let read = days.or_else(|| duration::parse(text).ok()).filter(|span| (least..=YEARS).contains(span));
+    let read =
+        days.or_else(|| duration::parse(text).ok()).filter(|span| (least..=MAX_DURATION).contains(span));
     let least = duration::format(least);
     read.ok_or_else(|| {
         format!("{text:?} is no duration with a unit, such as 90s, 1h30m or 7d, from {least} to ten years")
@@ -279,7 +281,7 @@ fn named(text: &str, mark: char) -> Result<Vec<(&str, Option<&str>)>, String> {
         }
         all.push((name, more));
     }
-    if all.len() > MOST_SHARDS { Err(format!("expected at most {MOST_SHARDS} names")) } else { Ok(all) }
+    if all.len() > MAX_SHARDS { Err(format!("expected at most {MAX_SHARDS} names")) } else { Ok(all) }
 }
 
 /// `import,check:always`.
@@ -298,7 +300,7 @@ fn shards(text: &str) -> Result<Vec<Shard>, String> {
         ..Shard::default()
     };
     if text.parse::<f64>().is_ok() {
-        return Ok((0..number(text, 1..=MOST_SHARDS)?).map(|n| shard(&n.to_string(), None)).collect());
+        return Ok((0..number(text, 1..=MAX_SHARDS)?).map(|n| shard(&n.to_string(), None)).collect());
     }
     Ok(named(text, '=')?.into_iter().map(|(name, parameter)| shard(name, parameter)).collect())
 }
@@ -313,9 +315,9 @@ pub(crate) fn http_call(text: &str) -> Option<(u16, String)> {
 }
 
 /// `stdin`, or `http:8080/run`.
-fn resident(text: &str) -> Result<Resident, String> {
-    let http = || http_call(text).map(|(port, path)| Resident::Http { port, path });
-    let read = if text == "stdin" { Some(Resident::Stdin) } else { http() };
+fn resident(text: &str) -> Result<ResidentTrigger, String> {
+    let http = || http_call(text).map(|(port, path)| ResidentTrigger::Http { port, path });
+    let read = if text == "stdin" { Some(ResidentTrigger::Stdin) } else { http() };
     read.ok_or_else(|| format!("{text:?} is neither stdin nor a port with a path, such as http:8080/run"))
 }
 

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 /// The keys of a type and of everything in it, in the form `Outer.Inner`. The keys of maps are `*`. The
-/// argument reads the type. A type that uses [`beside!`](crate::beside) has one such function for each part.
+/// argument reads the type. A type that uses [`flatten_fields!`](crate::flatten_fields) has one such function for each part.
 pub fn fields<T>(read: impl Fn(Fields) -> Result<T, Error>) -> Vec<String> {
     let source = Fields { path: String::new(), found: Rc::default(), refused: Rc::default() };
     // A key that takes no empty value ends the reading. Then it begins again without that key.
@@ -78,11 +78,11 @@ impl<'de> Deserializer<'de> for Fields {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Times(1, self))
+        visitor.visit_seq(RepeatedFields(1, self))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Times(length, self))
+        visitor.visit_seq(RepeatedFields(length, self))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -117,9 +117,9 @@ impl<'de> Deserializer<'de> for Fields {
     }
 }
 
-struct Times(usize, Fields);
+struct RepeatedFields(usize, Fields);
 
-impl<'de> SeqAccess<'de> for Times {
+impl<'de> SeqAccess<'de> for RepeatedFields {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {

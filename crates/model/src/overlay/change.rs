@@ -4,7 +4,7 @@ use super::{
     IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Transport,
 };
 use crate::id::NetworkId;
-use crate::list::{ListChange, Listed};
+use crate::list::{Keyed, ListChange};
 use crate::shared::Shared;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -117,7 +117,7 @@ fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
         == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal)
 }
 
-impl Listed for OverlayNetwork {
+impl Keyed for OverlayNetwork {
     type Key = NetworkId;
 
     fn key(&self) -> NetworkId {
@@ -125,7 +125,7 @@ impl Listed for OverlayNetwork {
     }
 }
 
-impl Listed for OverlayEndpoint {
+impl Keyed for OverlayEndpoint {
     type Key = Option<IpAddr>;
 
     fn key(&self) -> Option<IpAddr> {
@@ -133,7 +133,7 @@ impl Listed for OverlayEndpoint {
     }
 }
 
-impl Listed for ServiceVip {
+impl Keyed for ServiceVip {
     type Key = String;
 
     fn key(&self) -> String {
@@ -141,7 +141,7 @@ impl Listed for ServiceVip {
     }
 }
 
-impl Listed for IngressPort {
+impl Keyed for IngressPort {
     type Key = (u16, Transport);
 
     fn key(&self) -> (u16, Transport) {

@@ -100,7 +100,11 @@ pub struct ContainerSpec {
     #[serde(rename = "GantryPullAuth", skip_serializing_if = "Option::is_none")]
     pub pull_auth: Option<PullAuth>,
     /// When nodes pull the image (only in Gantry).
-    #[serde(rename = "GantryPullPolicy", with = "crate::blank", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        rename = "GantryPullPolicy",
+        with = "crate::empty_as_none",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub pull_policy: Option<PullPolicy>,
     /// The id of the image. A name may lead to another image later, and an image that was built here is in no registry
     /// (only in Gantry).

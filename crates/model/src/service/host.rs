@@ -2,7 +2,7 @@
 
 use crate::container::Resources;
 use crate::nullable;
-use crate::words::words;
+use crate::string_enum::string_enum;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -67,15 +67,15 @@ pub struct HostOptions {
     pub resources: Resources,
 }
 
-crate::beside!(HostOptions: resources);
+crate::flatten_fields!(HostOptions: resources);
 
 /// What a word begins with that means a container of another service.
-const SERVICE: &str = "service:";
+const SERVICE_PREFIX: &str = "service:";
 
 impl HostOptions {
     /// The names of services of which a container must run on the same node.
     pub fn companions(&self) -> impl Iterator<Item = &str> {
-        self.shared_with(SERVICE)
+        self.shared_with(SERVICE_PREFIX)
     }
 
     /// The names or ids of containers that must be on the same node.
@@ -92,7 +92,7 @@ impl HostOptions {
 
     /// The same options with containers in place of services. `container` knows the one of a service.
     pub fn with_containers<E>(&self, container: impl Fn(&str) -> Result<String, E>) -> Result<Self, E> {
-        let replaced = |text: &String| match text.strip_prefix(SERVICE) {
+        let replaced = |text: &String| match text.strip_prefix(SERVICE_PREFIX) {
             Some(rest) => {
                 let (name, access) = rest
                     .split_once(':')
@@ -144,7 +144,7 @@ pub struct Hook {
     pub env: Vec<String>,
 }
 
-words! {
+string_enum! {
     /// When a node pulls the image of a task.
     #[derive(Default)]
     PullPolicy, "pull policy":

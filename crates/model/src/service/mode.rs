@@ -64,12 +64,12 @@ impl fmt::Display for ServiceMode {
 /// More than one mode was given.
 #[derive(Debug, thiserror::Error)]
 #[error("must specify only one service mode")]
-struct SeveralModes;
+struct MultipleModesError;
 
 /// Docker's form: an object with a field for each mode, of which exactly one is set.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Shape {
+struct RawServiceMode {
     #[serde(skip_serializing_if = "Option::is_none")]
     replicated: Option<Replicated>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,10 +93,10 @@ struct ReplicatedJob {
     total_completions: Option<u64>,
 }
 
-impl TryFrom<Shape> for ServiceMode {
-    type Error = SeveralModes;
+impl TryFrom<RawServiceMode> for ServiceMode {
+    type Error = MultipleModesError;
 
-    fn try_from(shape: Shape) -> Result<Self, SeveralModes> {
+    fn try_from(shape: RawServiceMode) -> Result<Self, MultipleModesError> {
         Ok(match (shape.replicated, shape.global, shape.replicated_job, shape.global_job) {
             (None, None, None, None) => Self::default(),
             (Some(mode), None, None, None) => Self::Replicated { replicas: mode.replicas.unwrap_or(1) },
@@ -107,12 +107,12 @@ impl TryFrom<Shape> for ServiceMode {
                 Self::ReplicatedJob { max_concurrent, total_completions }
             }
             (None, None, None, Some(_)) => Self::GlobalJob,
-            _ => return Err(SeveralModes),
+            _ => return Err(MultipleModesError),
         })
     }
 }
 
-impl From<ServiceMode> for Shape {
+impl From<ServiceMode> for RawServiceMode {
     fn from(mode: ServiceMode) -> Self {
         match mode {
             ServiceMode::Replicated { replicas } => {
@@ -131,7 +131,7 @@ impl From<ServiceMode> for Shape {
 
 impl Serialize for ServiceMode {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Shape::from(*self).serialize(to)
+        RawServiceMode::from(*self).serialize(to)
     }
 }
 
@@ -140,7 +140,7 @@ impl<'de> Deserialize<'de> for ServiceMode {
         // The value is read generically first. A test that only looks for the keys sets all of them at once,
         // and would otherwise get an error.
         let object = Value::deserialize(from)?;
-        let shape = Shape::deserialize(&object).map_err(serde::de::Error::custom)?;
+        let shape = RawServiceMode::deserialize(&object).map_err(serde::de::Error::custom)?;
         shape.try_into().map_err(serde::de::Error::custom)
     }
 }

@@ -1,12 +1,12 @@
 //! Published ports of a service, and what its name resolves to.
 
 use crate::overlay::Transport;
-use crate::words::{UnknownWord, words};
-use crate::{blank, nullable};
+use crate::string_enum::{UnknownVariant, string_enum};
+use crate::{empty_as_none, nullable};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
 
-words! {
+string_enum! {
     /// What the name of a service resolves to.
     #[derive(Default)]
     EndpointMode, "endpoint mode":
@@ -17,7 +17,7 @@ words! {
     RoundRobin = "dnsrr",
 }
 
-words! {
+string_enum! {
     /// On which nodes a published port answers.
     #[derive(Default)]
     PublishMode, "publish mode":
@@ -33,7 +33,7 @@ words! {
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSpec {
     /// What its name resolves to; `None` means a virtual address.
-    #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub mode: Option<EndpointMode>,
     /// Ports.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
@@ -59,7 +59,7 @@ pub struct PortConfig {
     #[serde(deserialize_with = "publish_mode")]
     pub publish_mode: PublishMode,
     /// The only address of a node at which the port answers; `None` means all (only in Gantry).
-    #[serde(rename = "GantryHostIP", with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "GantryHostIP", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub host_ip: Option<IpAddr>,
     /// In a request, `published_port` is the first of a range that ends here, and the first free one is chosen (only in
     /// Gantry). Managers never keep it.
@@ -72,9 +72,9 @@ fn protocol<'de, D: Deserializer<'de>>(from: D) -> Result<Transport, D::Error> {
     let text: String = nullable(from)?;
     let words = &["tcp", "udp", "sctp"];
     Transport::parse(&text)
-        .ok_or_else(|| serde::de::Error::custom(UnknownWord { kind: "protocol", text, words }))
+        .ok_or_else(|| serde::de::Error::custom(UnknownVariant { kind: "protocol", text, words }))
 }
 
 fn publish_mode<'de, D: Deserializer<'de>>(from: D) -> Result<PublishMode, D::Error> {
-    blank::deserialize(from).map(Option::unwrap_or_default)
+    empty_as_none::deserialize(from).map(Option::unwrap_or_default)
 }

@@ -2,13 +2,13 @@
 //! this.
 
 use crate::duration::nanos;
+use crate::string_enum::string_enum;
 use crate::time::Time;
-use crate::words::words;
-use crate::{blank, nullable};
+use crate::{empty_as_none, nullable};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-words! {
+string_enum! {
     /// What happens if too many new tasks fail.
     #[derive(Default)]
     FailureAction, "failure action":
@@ -21,7 +21,7 @@ words! {
     Rollback = "rollback",
 }
 
-words! {
+string_enum! {
     /// The order when one task replaces another.
     #[derive(Default)]
     UpdateOrder, "update order":
@@ -32,7 +32,7 @@ words! {
     StartFirst = "start-first",
 }
 
-words! {
+string_enum! {
     /// The progress of an update.
     #[derive(Default)]
     UpdateState, "update state":
@@ -84,7 +84,7 @@ pub struct UpdateConfig {
     #[serde(deserialize_with = "nullable")]
     pub delay: i64,
     /// What happens if too many tasks fail; `None` means pause.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub failure_action: Option<FailureAction>,
     /// How long a new task is monitored, in nanoseconds; 0 means 5 s.
     #[serde(deserialize_with = "nullable")]
@@ -93,13 +93,13 @@ pub struct UpdateConfig {
     #[serde(deserialize_with = "nullable")]
     pub max_failure_ratio: f64,
     /// The order; `None` means stop-first.
-    #[serde(with = "blank")]
+    #[serde(with = "empty_as_none")]
     pub order: Option<UpdateOrder>,
 }
 
 impl UpdateConfig {
     /// Default time for which a new task is monitored.
-    const MONITOR: Duration = Duration::from_secs(5);
+    const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 
     /// The explicit form of the defaults, for a service without settings: one task at a time.
     pub fn standard() -> Self {
@@ -107,7 +107,7 @@ impl UpdateConfig {
             parallelism: 1,
             delay: 0,
             failure_action: Some(FailureAction::default()),
-            monitor: i64::try_from(Self::MONITOR.as_nanos()).unwrap_or(i64::MAX),
+            monitor: i64::try_from(Self::DEFAULT_MONITOR.as_nanos()).unwrap_or(i64::MAX),
             max_failure_ratio: 0.0,
             order: Some(UpdateOrder::default()),
         }
@@ -115,7 +115,7 @@ impl UpdateConfig {
 
     /// How long a new task is monitored.
     pub fn monitor(&self) -> Duration {
-        if self.monitor > 0 { nanos(self.monitor) } else { Self::MONITOR }
+        if self.monitor > 0 { nanos(self.monitor) } else { Self::DEFAULT_MONITOR }
     }
 
     /// Delay between batches.
@@ -141,10 +141,10 @@ pub struct UpdateStatus {
     /// The state.
     pub state: UpdateState,
     /// Start time.
-    #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
     /// When all tasks had been replaced.
-    #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
+    #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
     /// A sentence about the state.
     pub message: String,

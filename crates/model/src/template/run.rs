@@ -1,14 +1,14 @@
 //! Fills in a template's nodes with a value.
 
-use super::{Error, Functions, HEADS, Node, Operand, Pipeline};
+use super::{Error, Functions, HEADERS_KEY, Node, Operand, Pipeline};
 use serde_json::{Value, json};
 use std::cell::Cell;
 
 /// Bytes of all values that one run makes, together. A daemon runs templates of clients, and a short one can double a text
 /// or nest loops without an end.
-const BUDGET: usize = 32 << 20;
+const MAX_TOTAL_BYTES: usize = 32 << 20;
 /// What a value or a step costs beside its text.
-const LEAST: usize = 32;
+const BASE_COST: usize = 32;
 
 fn fail(text: impl Into<String>) -> Error {
     Error::Run(text.into())
@@ -19,20 +19,25 @@ struct Run<'a> {
     functions: Functions<'a>,
     variables: Vec<(String, Value)>,
     out: String,
-    /// The rest of [`BUDGET`].
+    /// The rest of [`MAX_TOTAL_BYTES`].
     left: Cell<usize>,
 }
 
 pub(super) fn run(nodes: &[Node], data: &Value, functions: Functions<'_>) -> Result<String, Error> {
-    let mut run =
-        Run { root: data, functions, variables: Vec::new(), out: String::new(), left: Cell::new(BUDGET) };
+    let mut run = Run {
+        root: data,
+        functions,
+        variables: Vec::new(),
+        out: String::new(),
+        left: Cell::new(MAX_TOTAL_BYTES),
+    };
     run.nodes(nodes, data)?;
     Ok(run.out)
 }
 
 /// About the bytes that a value takes.
 fn weight(value: &Value) -> usize {
-    LEAST
+    BASE_COST
         + match value {
             Value::String(text) => text.len(),
             Value::Array(items) => items.iter().map(weight).sum(),
@@ -44,7 +49,8 @@ fn weight(value: &Value) -> usize {
 impl Run<'_> {
     fn spend(&self, bytes: usize) -> Result<(), Error> {
         let left = self.left.get().checked_sub(bytes);
-        self.left.set(left.ok_or_else(|| fail(format!("it handles more than {} MiB", BUDGET >> 20)))?);
+        self.left
+            .set(left.ok_or_else(|| fail(format!("it handles more than {} MiB", MAX_TOTAL_BYTES >> 20)))?);
         Ok(())
     }
 
@@ -57,7 +63,7 @@ impl Run<'_> {
         for node in nodes {
             match node {
                 Node::Text(text) => {
-                    self.spend(LEAST + text.len())?;
+                    self.spend(BASE_COST + text.len())?;
                     self.out.push_str(text);
                 }
                 Node::Emit(pipeline) => {
@@ -152,7 +158,7 @@ impl Run<'_> {
             && let [Value::String(wanted)] = operands.as_slice()
         {
             // The column's title is the name of the label.
-            if dot.get(HEADS).is_some() {
+            if dot.get(HEADERS_KEY).is_some() {
                 return Ok(Value::String(wanted.clone()));
             }
             let labels = dot.get("Labels").and_then(Value::as_str).unwrap_or_default();
@@ -173,12 +179,12 @@ impl Run<'_> {
                 self.spend(items.len().saturating_mul(print(separator).len()))?
             }
             ("split", [text, separator]) => {
-                self.spend(print(text).matches(&print(separator)).count() * LEAST)?
+                self.spend(print(text).matches(&print(separator)).count() * BASE_COST)?
             }
             _ => {}
         }
         match (self.functions)(name, &operands) {
-            Some(outcome) => outcome.map_err(|why| fail(format!("error calling {name}: {why}"))),
+            Some(outcome) => outcome.map_err(|reason| fail(format!("error calling {name}: {reason}"))),
             None => call(name, operands),
         }
     }

@@ -72,7 +72,8 @@ impl Bridge {
 fn sources(spec: &NetworkSpec) -> Result<Vec<IpAddr>> {
     let read = |(option, family)| {
         let text = spec.options.get(option).filter(|text| !text.is_empty())?;
-        let fits = |ip: &IpAddr| IpFamily::of(*ip) == family && !ip.is_unspecified() && !ip.is_multicast();
+        let fits =
+            |ip: &IpAddr| IpFamily::from_address(*ip) == family && !ip.is_unspecified() && !ip.is_multicast();
         let refusal = || {
             NetworkError::Invalid(format!(
                 "invalid value of {option}: {text:?} is no {family} address of a host"

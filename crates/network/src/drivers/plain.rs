@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 /// Networks of which there is one for the whole node.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Plain {
+pub(super) enum SpecialNetwork {
     /// Containers use the node's own namespace.
     Host,
     /// Containers have no connection.
     Null,
 }
 
-impl NetworkDriver for Plain {
+impl NetworkDriver for SpecialNetwork {
     fn options(&self) -> &'static [&'static str] {
         &[]
     }
@@ -28,7 +28,7 @@ impl NetworkDriver for Plain {
     }
 }
 
-impl LocalNetwork for Plain {
+impl LocalNetwork for SpecialNetwork {
     fn wiring(&self, _publishes: bool) -> Result<Wiring> {
         match self {
             Self::Null => Ok(Wiring::Nothing),

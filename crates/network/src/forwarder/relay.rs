@@ -18,11 +18,11 @@ use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// The most senders of datagrams at one port. A new one takes the place of the one that has been silent longest.
-const SENDERS: usize = 1024;
+const MAX_UDP_SENDERS: usize = 1024;
 /// A sender is forgotten when the container has not answered for so long.
-const SILENCE: Duration = Duration::from_secs(90);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The longest datagram.
-const LONGEST: usize = 65_535;
+const MAX_DATAGRAM_LEN: usize = 65_535;
 
 struct Relay {
     runtime: Handle,
@@ -86,7 +86,7 @@ impl Relay {
         let _inside = self.runtime.enter();
         rustix::io::ioctl_fionbio(&socket, true)?;
         if forward.protocol == Transport::Udp {
-            datagram::note_destinations(socket.as_fd())?;
+            datagram::enable_pktinfo(socket.as_fd())?;
             return Ok(tokio::spawn(datagrams(UdpSocket::from_std(socket.into())?, forward.to)));
         }
         // The kernel shortens this to its limit.
@@ -118,7 +118,7 @@ async fn copy(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
 }
 
 /// Who has sent a datagram, and to which address of the host. It takes answers only from there.
-type Way = (SocketAddr, Option<IpAddr>);
+type FlowKey = (SocketAddr, Option<IpAddr>);
 
 /// A sender's socket inside, by which the answers find their way back.
 struct Sender {
@@ -134,8 +134,8 @@ impl Drop for Sender {
 }
 
 async fn datagrams(port: UdpSocket, to: SocketAddr) {
-    let (port, mut buffer) = (Arc::new(port), vec![0; LONGEST]);
-    let mut senders: HashMap<Way, Sender> = HashMap::new();
+    let (port, mut buffer) = (Arc::new(port), vec![0; MAX_DATAGRAM_LEN]);
+    let mut senders: HashMap<FlowKey, Sender> = HashMap::new();
     loop {
         let Ok(asked) = port.async_io(Interest::READABLE, || datagram::destination(port.as_fd())).await
         else {
@@ -144,7 +144,7 @@ async fn datagrams(port: UdpSocket, to: SocketAddr) {
         let Ok((length, from)) = port.try_recv_from(&mut buffer) else { continue };
         let way = (from, asked);
         if senders.get(&way).is_none_or(|sender| sender.answering.is_finished()) {
-            make_room(&mut senders);
+            evict_senders(&mut senders);
             let Ok(inside) = connected(to).await.map(Arc::new) else { continue };
             let answering =
                 tokio::spawn(answers(Arc::clone(&inside), Arc::downgrade(&port), way)).abort_handle();
@@ -159,9 +159,9 @@ async fn datagrams(port: UdpSocket, to: SocketAddr) {
 }
 
 /// Clients of DNS take a new port for each question, so old senders must not keep new ones out.
-fn make_room(senders: &mut HashMap<Way, Sender>) {
+fn evict_senders(senders: &mut HashMap<FlowKey, Sender>) {
     senders.retain(|_, sender| !sender.answering.is_finished());
-    if senders.len() >= SENDERS
+    if senders.len() >= MAX_UDP_SENDERS
         && let Some(way) = senders.iter().min_by_key(|(_, sender)| sender.heard).map(|(way, _)| *way)
     {
         senders.remove(&way);
@@ -175,10 +175,10 @@ async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// It does not keep the port open.
-async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, (sender, asked): Way) {
+async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, (sender, asked): FlowKey) {
     // The buffer is on the stack, and only while there is an answer.
     let pass = || {
-        let mut buffer = [0; LONGEST];
+        let mut buffer = [0; MAX_DATAGRAM_LEN];
         let (length, _) = rustix::net::recv(&*inside, &mut buffer, rustix::net::RecvFlags::DONTWAIT)?;
         let port = port.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         // Datagrams may be lost. No answer can come from an address for broadcasts, so then the kernel chooses one.
@@ -186,5 +186,7 @@ async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, (sender, asked):
         let _ = send(asked).or_else(|_| send(None));
         Ok(())
     };
-    while let Ok(Ok(())) = tokio::time::timeout(SILENCE, inside.async_io(Interest::READABLE, pass)).await {}
+    while let Ok(Ok(())) =
+        tokio::time::timeout(UDP_IDLE_TIMEOUT, inside.async_io(Interest::READABLE, pass)).await
+    {}
 }

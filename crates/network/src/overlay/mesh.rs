@@ -13,7 +13,7 @@
 //! is being stopped, the node passes late connections on to another node, as if they had entered there. The
 //! replies come back the same way.
 
-use super::plan::{Desired, Mesh, mesh_pools};
+use super::plan::{DesiredLinks, Mesh, mesh_pools};
 use super::{MESH_LINK, host_address};
 use crate::error::Result;
 use crate::firewall::{MESH_MARK, MeshPortRules, MeshRules, UDP};
@@ -29,9 +29,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The routing table of entry node *i* has this number plus *i*.
-const TABLES: u32 = 0x6779_0000;
+const ROUTE_TABLE_BASE: u32 = 0x6779_0000;
 /// Priority of our routing rules: before the main table (32 766).
-const PRIORITY: u32 = 26_000;
+const RULE_PRIORITY: u32 = 26_000;
 
 fn is_mark(mark: u32) -> bool {
     mark & 0xffff_0000 == MESH_MARK
@@ -58,7 +58,7 @@ pub fn rules(state: &OverlayState, closed: &BTreeSet<IpAddr>) -> Option<MeshRule
         others: pools
             .iter()
             .flat_map(|pool| of_node(*pool))
-            .filter(|(address, prefix)| IpFamily::of(*address) == prefix.family())
+            .filter(|(address, prefix)| IpFamily::from_address(*address) == prefix.family())
             .collect(),
         entries: pools.iter().flat_map(|pool| entries(*pool)).collect(),
         ports: ingress.ports.iter().map(|port| port_rules(port, own, &ingress.nodes, closed)).collect(),
@@ -90,8 +90,9 @@ fn port_rules(
         Some((node.entered_at(own, pool), port.published))
     };
     let targets = |tasks: &[IngressTask], family: IpFamily| -> Vec<(IpAddr, u16)> {
-        let of_family =
-            |task: &IngressTask| task.addresses.iter().copied().find(|ip| IpFamily::of(*ip) == family);
+        let of_family = |task: &IngressTask| {
+            task.addresses.iter().copied().find(|ip| IpFamily::from_address(*ip) == family)
+        };
         let mut all: Vec<_> = tasks.iter().filter_map(|task| target(task, of_family(task)?)).collect();
         all.sort_unstable();
         all
@@ -127,7 +128,7 @@ fn port_rules(
 }
 
 /// Makes addresses, routes and rules of the mesh match the desired state.
-pub fn apply(host: &Host, desired: &Desired) -> Result<()> {
+pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
     if desired.mesh.as_ref().is_some_and(|mesh| mesh.pools.contains(&MESH_POOL_6)) {
         host.forward_ipv6()?;
     }
@@ -149,7 +150,12 @@ pub fn apply(host: &Host, desired: &Desired) -> Result<()> {
                     IpFamily::V6 => Version::V6,
                 };
                 let mark = MESH_MARK | u32::from(node.index);
-                Rule { family, priority: PRIORITY, mark, table: TABLES + u32::from(node.index) }
+                Rule {
+                    family,
+                    priority: RULE_PRIORITY,
+                    mark,
+                    table: ROUTE_TABLE_BASE + u32::from(node.index),
+                }
             };
             let rules =
                 mesh.pools.iter().flat_map(|pool| mesh.others.iter().map(move |node| rule(pool, node)));
@@ -202,7 +208,7 @@ fn routes(mesh: &Mesh, pool: Subnet, link: u32) -> BTreeSet<Route> {
         let via = Route { gateway, onlink: true, ..to };
         routes.insert(Route { table: MAIN, ..via });
         let back = Route {
-            table: TABLES + u32::from(node.index),
+            table: ROUTE_TABLE_BASE + u32::from(node.index),
             destination: pool.family().unspecified(),
             prefix: 0,
             ..via

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
 /// Prefix of a service's name if its tasks are meant.
-const TASKS: &str = "tasks.";
+const TASKS_PREFIX: &str = "tasks.";
 
 /// All names of a network.
 pub fn zone(network: &OverlayNetwork) -> Zone {
@@ -61,7 +61,7 @@ fn differing<'l, T>(old: &'l [Shared<T>], new: &'l [Shared<T>]) -> impl Iterator
 
 /// `trim_start_matches` would prepare a search each time.
 fn without_tasks(mut name: &str) -> &str {
-    while let Some(rest) = name.strip_prefix(TASKS) {
+    while let Some(rest) = name.strip_prefix(TASKS_PREFIX) {
         name = rest;
     }
     name
@@ -116,7 +116,9 @@ fn add_service(
 ) {
     let answer = if service.vips.is_empty() { &service.backends } else { &service.vips };
     for name in names_of(service).filter(|name| is_named(name)) {
-        for (called, answer) in [(name.to_owned(), answer), (format!("{TASKS}{name}"), &service.backends)] {
+        for (called, answer) in
+            [(name.to_owned(), answer), (format!("{TASKS_PREFIX}{name}"), &service.backends)]
+        {
             // If a service and a container have the same name, the service wins.
             let addresses = zone.names.entry(called.to_ascii_lowercase()).or_default();
             if *name == service.name {

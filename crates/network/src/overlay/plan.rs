@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 /// The desired links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Desired {
+pub struct DesiredLinks {
     /// Bridges.
     pub bridges: Vec<BridgeLink>,
     /// VXLAN devices, including the mesh's.
@@ -75,8 +75,8 @@ pub struct Mesh {
 
 /// Derives the desired links. A node with a loopback address is a cluster of its own. It has no tunnels, and so no
 /// open port for them. `local` are the ids of the networks with a container on this node.
-pub fn desired(state: &OverlayState, local: &BTreeSet<String>, tunnel_mtu: u32) -> Desired {
-    let mut desired = Desired::default();
+pub fn desired(state: &OverlayState, local: &BTreeSet<String>, tunnel_mtu: u32) -> DesiredLinks {
+    let mut desired = DesiredLinks::default();
     let is_alone = state.node_address.is_loopback();
     for network in state.networks.iter().filter(|network| local.contains(network.id.as_str())) {
         let mtu = network.mtu.unwrap_or(tunnel_mtu);
@@ -161,7 +161,7 @@ pub fn mesh_pools(ingress: &IngressState) -> Vec<Subnet> {
 }
 
 /// Whether both need the same links with the same settings, so that only the members behind them may differ.
-pub fn differ_in_peers_only(old: &Desired, new: &Desired) -> bool {
+pub fn differ_in_peers_only(old: &DesiredLinks, new: &DesiredLinks) -> bool {
     let same = |(a, b): (&TunnelLink, &TunnelLink)| {
         // All fields are listed here, so that a new one cannot be forgotten.
         let TunnelLink { name, vni, local, bridge, mac, mtu, peers: _ } = a;
@@ -175,7 +175,7 @@ pub fn differ_in_peers_only(old: &Desired, new: &Desired) -> bool {
 
 /// The existing links that are ours.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedLinks {
     /// Bridges, with their MTU.
     pub bridges: BTreeMap<String, u32>,
     /// VXLAN devices.
@@ -198,12 +198,12 @@ pub struct ObservedTunnel {
 }
 
 /// Selects the links of cluster networks by kind and name.
-pub fn observed(links: &[Link]) -> Observed {
+pub fn observed(links: &[Link]) -> ObservedLinks {
     let numbered = |name: &str, prefix: &str| {
         name.strip_prefix(prefix)
             .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_digit()))
     };
-    let mut observed = Observed::default();
+    let mut observed = ObservedLinks::default();
     for link in links {
         if link.kind == "bridge" && numbered(&link.name, "gov") {
             observed.bridges.insert(link.name.clone(), link.mtu);
@@ -234,7 +234,7 @@ pub enum Step {
 }
 
 /// The steps from the existing links to the desired ones. Removals come first, in a single request.
-pub fn plan(desired: &Desired, observed: &Observed) -> Vec<Step> {
+pub fn plan(desired: &DesiredLinks, observed: &ObservedLinks) -> Vec<Step> {
     let fits = |tunnel: &TunnelLink, there: &ObservedTunnel| {
         there.vni == tunnel.vni
             && there.local == Some(tunnel.local)
@@ -318,7 +318,7 @@ mod tests {
         ["net1".to_owned()].into()
     }
 
-    fn seen(desired: &Desired) -> Observed {
+    fn seen(desired: &DesiredLinks) -> ObservedLinks {
         let tunnel = |t: &TunnelLink| ObservedTunnel {
             vni: t.vni,
             local: Some(t.local),
@@ -326,7 +326,7 @@ mod tests {
             mac: t.mac.unwrap_or_default(),
             whole: true,
         };
-        Observed {
+        ObservedLinks {
             bridges: desired.bridges.iter().map(|b| (b.name.clone(), b.mtu)).collect(),
             tunnels: desired.tunnels.iter().map(|t| (t.name.clone(), tunnel(t))).collect(),
         }
@@ -421,6 +421,6 @@ mod tests {
             link("gvx5", "bridge"),
             link("docker0", "bridge"),
         ];
-        assert_eq!(observed(&links), Observed::default());
+        assert_eq!(observed(&links), ObservedLinks::default());
     }
 }

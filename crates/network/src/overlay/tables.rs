@@ -7,7 +7,7 @@
 //! uses the deleted data.
 
 use super::Overlay;
-use super::vip::{self, Before, Updates, VipRules};
+use super::vip::{self, ExistingTable, Updates, VipRules};
 use crate::error::{NetworkError, Result, kernel};
 use crate::firewall::FAMILIES;
 use crate::networks::Networks;
@@ -29,7 +29,7 @@ pub(super) struct SandboxTable {
 impl Overlay {
     /// Registers a new sandbox, whose namespace has no table yet.
     pub(crate) fn begin_sandbox(&self, id: &str, mut socket: Socket) {
-        socket.rest();
+        socket.release_buffer();
         self.lock().tables.insert(id.to_owned(), SandboxTable { says: VipRules::default(), socket });
     }
 
@@ -68,7 +68,7 @@ impl Overlay {
             let changed = update.map(|update| update.transactions[number].clone().commit(socket));
             if !matches!(changed, Some(Ok(()))) {
                 // Someone else may have deleted the table.
-                let anew = vip::table(&self.table, family, wanted, Before::Something);
+                let anew = vip::table(&self.table, family, wanted, ExistingTable::Something);
                 anew.commit(socket).map_err(kernel("of a sandbox"))?;
             }
         }
@@ -143,7 +143,7 @@ impl Networks {
             }
         };
         self.overlay.write_table(&mut socket, old.as_ref(), &wanted, updates)?;
-        socket.rest();
+        socket.release_buffer();
         let table = (!wanted.is_empty()).then_some(SandboxTable { says: wanted, socket });
         self.overlay.lock().tables.extend(table.map(|table| (id.to_owned(), table)));
         Ok(())

@@ -1,10 +1,10 @@
 //! Virtual addresses of services. They are translated in the *client's* namespace, so the backend sees the
-//! client's own address, and its reply needs no second hop. Two sets hold all services ([`crate::spread`]).
+//! client's own address, and its reply needs no second hop. Two sets hold all services ([`crate::load_balance`]).
 //! So a change to one service writes only its own elements, however many services there are. Each family has
 //! its own table here, because `nft` 1.0 fails to print such a map in a table for both. Pure.
 
 use crate::firewall::{FAMILIES, TCP, UDP};
-use crate::spread::{self, Counts};
+use crate::load_balance::{self, Counts};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::ip_bytes;
 use gantry_linux::nft::expr::{R0, Unreachable};
@@ -16,11 +16,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Maps virtual address and slot to a backend.
-const BACKENDS: &str = "backends";
+const BACKENDS_MAP: &str = "backends";
 /// Virtual addresses without any backend.
-const IDLE: &str = "idle";
+const IDLE_SET: &str = "idle";
 /// The chain with one rule for each number of backends.
-const BALANCE: &str = "output";
+const BALANCE_CHAIN: &str = "output";
 
 /// The services of one network, which all its sandboxes share: the backends of each virtual address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -74,16 +74,16 @@ impl Backends {
         if serving.is_empty() {
             // A connection to a service that can be woken goes to its address as it is: the node's bridge has it.
             let refused = (!self.0.wakes).then_some(Element { key: vip, value: None });
-            return (IDLE, refused.into_iter().collect());
+            return (IDLE_SET, refused.into_iter().collect());
         }
         let targets: Vec<Vec<u8>> = serving.into_iter().map(ip_bytes).collect();
-        (BACKENDS, spread::elements(&vip, &targets))
+        (BACKENDS_MAP, load_balance::elements(&vip, &targets))
     }
 }
 
 impl Services {
     /// The services of a network.
-    pub fn of(network: &OverlayNetwork) -> Self {
+    pub fn from_network(network: &OverlayNetwork) -> Self {
         let by_address = network
             .services
             .iter()
@@ -94,7 +94,7 @@ impl Services {
     fn new(by_address: BTreeMap<IpAddr, Backends>) -> Self {
         let counts = [false, true].map(|six| {
             let of_family = by_address.iter().filter(|(vip, _)| vip.is_ipv6() == six);
-            spread::counts(of_family.map(|(vip, backends)| backends.serving(*vip).len()))
+            load_balance::counts(of_family.map(|(vip, backends)| backends.serving(*vip).len()))
         });
         let families = [false, true].map(|six| by_address.keys().any(|vip| vip.is_ipv6() == six));
         Self { by_address, counts, families }
@@ -129,7 +129,7 @@ impl VipRules {
 
     fn services(&self, family: Family) -> impl Iterator<Item = (&IpAddr, &Backends)> {
         let all = self.0.values().flat_map(|services| &services.by_address);
-        all.filter(move |(vip, _)| Family::of(**vip) == family)
+        all.filter(move |(vip, _)| Family::for_ip(**vip) == family)
     }
 
     fn counts(&self, family: Family) -> Counts {
@@ -230,7 +230,7 @@ impl Update {
 
 /// What exists before a table is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Before {
+pub enum ExistingTable {
     /// No table.
     Nothing,
     /// Perhaps a table with other content.
@@ -238,9 +238,9 @@ pub enum Before {
 }
 
 /// A transaction that creates the table of a sandbox for one family.
-pub fn table(name: &str, family: Family, rules: &VipRules, before: Before) -> Transaction {
+pub fn table(name: &str, family: Family, rules: &VipRules, before: ExistingTable) -> Transaction {
     let mut t = Transaction::new(family, name);
-    if before == Before::Something {
+    if before == ExistingTable::Something {
         t.table().delete_table();
     }
     if !rules.has(family) {
@@ -248,13 +248,13 @@ pub fn table(name: &str, family: Family, rules: &VipRules, before: Before) -> Tr
     }
     t.table();
     let set = |key, value| Set { key, value, verdicts: false, elements: vec![] };
-    t.set(BACKENDS, &set(vec![family.address(), Type::Mark], vec![family.address()]));
-    t.set(IDLE, &set(vec![family.address()], vec![]));
-    t.base_chain(BALANCE, ChainKind::Nat, Hook::Output, -100);
+    t.set(BACKENDS_MAP, &set(vec![family.address(), Type::Mark], vec![family.address()]));
+    t.set(IDLE_SET, &set(vec![family.address()], vec![]));
+    t.base_chain(BALANCE_CHAIN, ChainKind::Nat, Hook::Output, -100);
     t.base_chain("refuse", ChainKind::Filter, Hook::Output, 0);
     // This refuses at once instead of staying silent. A TCP reset also ends a connection whose backend is
     // gone; it would take an ICMP message for a temporary problem.
-    let lookup = Expr::Lookup { set: SetRef::Named(IDLE.into()), key: R0, to: None, invert: false };
+    let lookup = Expr::Lookup { set: SetRef::Named(IDLE_SET.into()), key: R0, to: None, invert: false };
     let idle = Rule::new().load_daddr(family, R0).with(lookup);
     t.rule("refuse", &idle.clone().protocol(TCP).with(Expr::RejectTcp));
     t.rule("refuse", &idle.with(Expr::Reject(Unreachable::Host)));
@@ -279,13 +279,13 @@ fn change(
     differences: &[Difference],
 ) -> Transaction {
     if !old.has(family) {
-        return table(name, family, new, Before::Nothing);
+        return table(name, family, new, ExistingTable::Nothing);
     }
     if !new.has(family) {
-        return table(name, family, new, Before::Something);
+        return table(name, family, new, ExistingTable::Something);
     }
     let mut t = Transaction::new(family, name);
-    let ours = |(vip, _): &&(IpAddr, Backends)| Family::of(*vip) == family;
+    let ours = |(vip, _): &&(IpAddr, Backends)| Family::for_ip(*vip) == family;
     for (vip, backends) in differences.iter().flat_map(|difference| &difference.gone).filter(ours) {
         let (set, elements) = backends.elements(*vip);
         t.delete_elements(set, &elements);
@@ -296,7 +296,7 @@ fn change(
     }
     let counts = new.counts(family);
     if counts != old.counts(family) {
-        t.flush_chain(BALANCE);
+        t.flush_chain(BALANCE_CHAIN);
         balance(&mut t, family, &counts);
     }
     t
@@ -305,10 +305,10 @@ fn change(
 fn balance(t: &mut Transaction, family: Family, counts: &Counts) {
     for count in counts {
         let lookup =
-            Expr::Lookup { set: SetRef::Named(BACKENDS.into()), key: R0, to: Some(R0), invert: false };
-        let slot = spread::draw(*count, R0 + family.registers());
+            Expr::Lookup { set: SetRef::Named(BACKENDS_MAP.into()), key: R0, to: Some(R0), invert: false };
+        let slot = load_balance::draw(*count, R0 + family.registers());
         let rule = Rule::new().load_daddr(family, R0).with(slot).with(lookup);
-        t.rule(BALANCE, &rule.with(Expr::Dnat { family, address: R0, port: None }));
+        t.rule(BALANCE_CHAIN, &rule.with(Expr::Dnat { family, address: R0, port: None }));
     }
 }
 

@@ -4,17 +4,17 @@
 use super::{endpoint_holder, network_holder};
 use crate::definition::{self, Layout};
 use crate::drivers::{self, Wiring};
-use crate::endpoint::{Planned, interface};
+use crate::endpoint::{PlannedEndpoint, interface};
 use crate::error::{NetworkError, Result, kernel};
 use crate::host::Host;
-use crate::networks::{Local, Networks};
+use crate::networks::{LocalNetworkState, Networks};
 use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec};
 use crate::store::{EndpointRecord, SandboxRecord};
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::link::{Change, Mac, change};
 use gantry_linux::netns::NetNs;
 use gantry_model::overlay::{IpFamily, Subnet};
-use gantry_plugin::{Kind, Nothing, Plugin, wait};
+use gantry_plugin::{EmptyResponse, Kind, Plugin, wait};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ const JOIN: &str = "NetworkDriver.Join";
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Created {
+struct CreateEndpointResponse {
     interface: Interface,
 }
 
@@ -42,7 +42,7 @@ struct Interface {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Joined {
+struct JoinResponse {
     interface_name: InterfaceName,
     gateway: String,
     #[serde(rename = "GatewayIPv6")]
@@ -72,7 +72,12 @@ impl Networks {
         call: (&str, Value),
         undo: (&str, &Value),
     ) -> gantry_plugin::Result<A> {
-        wait(self.debts().borrow(holder, (plugin, Kind::Network), call, (undo.0, undo.1.clone())))
+        wait(self.pending_cleanups().call_with_cleanup(
+            holder,
+            (plugin, Kind::Network),
+            call,
+            (undo.0, undo.1.clone()),
+        ))
     }
 
     /// The plug-in behind a driver's name, unless the driver is built in.
@@ -82,12 +87,12 @@ impl Networks {
         }
         let plugin = self.plugin(Kind::Network, driver)?;
         // Docker begins with this call, and some plug-ins set themselves up in it.
-        wait(plugin.call::<Nothing>("NetworkDriver.GetCapabilities", &()))?;
+        wait(plugin.call::<EmptyResponse>("NetworkDriver.GetCapabilities", &()))?;
         Ok(Some(plugin))
     }
 
     /// Lets a plug-in create a network. After an error the network has to be settled.
-    pub(crate) fn create_at(&self, plugin: &Plugin, local: &Local) -> Result<()> {
+    pub(crate) fn create_at(&self, plugin: &Plugin, local: &LocalNetworkState) -> Result<()> {
         let (id, spec) = (&local.network.id, &local.network.spec);
         let data = |family| -> Vec<Value> {
             let configs = &spec.ipam.config;
@@ -119,12 +124,16 @@ impl Networks {
             json!({ "NetworkID": id, "Options": options, "IPv4Data": four, "IPv6Data": data(IpFamily::V6) });
         let (holder, undo) =
             (network_holder(id), ("NetworkDriver.DeleteNetwork", &json!({ "NetworkID": id })));
-        self.borrow::<Nothing>(plugin, &holder, ("NetworkDriver.CreateNetwork", request), undo)?;
-        Ok(self.debts().secure(&holder)?)
+        self.borrow::<EmptyResponse>(plugin, &holder, ("NetworkDriver.CreateNetwork", request), undo)?;
+        Ok(self.pending_cleanups().flush(&holder)?)
     }
 
     /// Lets plug-ins make their endpoints of a sandbox, and writes what they have decided into the plans and the record.
-    pub(crate) fn join_plugins(&self, record: &mut SandboxRecord, planned: &mut [Planned]) -> Result<()> {
+    pub(crate) fn join_plugins(
+        &self,
+        record: &mut SandboxRecord,
+        planned: &mut [PlannedEndpoint],
+    ) -> Result<()> {
         for plan in planned {
             let Wiring::Plugin { driver } = &plan.wiring else { continue };
             let plugin = self.plugin(Kind::Network, driver)?;
@@ -143,7 +152,7 @@ impl Networks {
         Ok(())
     }
 
-    fn join(&self, plugin: &Plugin, record: &SandboxRecord, plan: &mut Planned) -> Result<()> {
+    fn join(&self, plugin: &Plugin, record: &SandboxRecord, plan: &mut PlannedEndpoint) -> Result<()> {
         let (wanted, endpoint) = (plan.wanted.clone(), &mut plan.record.endpoint);
         let holder = endpoint_holder(&record.spec.id, &endpoint.network_id);
         let ids = json!({ "NetworkID": endpoint.network_id, "EndpointID": endpoint.id });
@@ -156,17 +165,17 @@ impl Networks {
         let address = |family| endpoint.address(family).map(|it| it.ip.to_string()).unwrap_or_default();
         let own = json!({ "Address": address(IpFamily::V4), "AddressIPv6": address(IpFamily::V6), "MacAddress": endpoint.mac });
         let create = (CREATE_ENDPOINT, with(&[("Interface", own), options.clone()]));
-        let created: Created =
+        let created: CreateEndpointResponse =
             self.borrow(plugin, &holder, create, ("NetworkDriver.DeleteEndpoint", &ids))?;
-        created.interface.complete(endpoint).map_err(|why| plugin.invalid(CREATE_ENDPOINT, why))?;
+        created.interface.complete(endpoint).map_err(|reason| plugin.invalid(CREATE_ENDPOINT, reason))?;
 
         let join = (JOIN, with(&[("SandboxKey", json!(self.store.netns(&record.spec.id))), options.clone()]));
-        let joined: Joined = self.borrow(plugin, &holder, join, ("NetworkDriver.Leave", &ids))?;
+        let joined: JoinResponse = self.borrow(plugin, &holder, join, ("NetworkDriver.Leave", &ids))?;
         self.follow(joined, record, plan).map_err(|error| plugin.invalid(JOIN, crate::chain(&error)))?;
 
         if plan.record.endpoint.addresses.iter().any(|address| address.gateway.is_some()) {
             let program = ("NetworkDriver.ProgramExternalConnectivity", with(&[options]));
-            match self.borrow::<Nothing>(
+            match self.borrow::<EmptyResponse>(
                 plugin,
                 &holder,
                 program,
@@ -180,7 +189,7 @@ impl Networks {
     }
 
     /// Writes the answer to a join into a plan.
-    fn follow(&self, joined: Joined, record: &SandboxRecord, plan: &mut Planned) -> Result<()> {
+    fn follow(&self, joined: JoinResponse, record: &SandboxRecord, plan: &mut PlannedEndpoint) -> Result<()> {
         let address =
             |text: &str| Some(text).filter(|it| !it.is_empty()).map(definition::address).transpose();
         let InterfaceName { src_name, dst_prefix } = &joined.interface_name;
@@ -203,7 +212,8 @@ impl Networks {
         }
         let gateways = [address(&joined.gateway)?, address(&joined.gateway_ipv6)?];
         for own in &mut endpoint.addresses {
-            own.gateway = gateways.into_iter().flatten().find(|ip| IpFamily::of(*ip) == own.ip.family());
+            own.gateway =
+                gateways.into_iter().flatten().find(|ip| IpFamily::from_address(*ip) == own.ip.family());
         }
         for route in &joined.static_routes {
             let to = Subnet::parse(&route.destination)
@@ -267,7 +277,7 @@ pub(crate) fn move_in(host: &Host, netns: &NetNs, record: &EndpointRecord) -> Re
 }
 
 /// Moves the links of plug-ins back to the node, under their first names. A real device must not go with the sandbox.
-pub(crate) fn lend_back(host: &Host, netns: &NetNs, endpoints: &[EndpointRecord]) -> Result<()> {
+pub(crate) fn return_links(host: &Host, netns: &NetNs, endpoints: &[EndpointRecord]) -> Result<()> {
     for EndpointRecord { endpoint, lent, .. } in endpoints.iter().filter(|it| !it.lent.is_empty()) {
         let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
         let Some(link) = socket.link(&endpoint.interface).map_err(kernel(lent))? else { continue };

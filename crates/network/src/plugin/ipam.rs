@@ -23,7 +23,7 @@ const MAC_ADDRESS: &str = "com.docker.network.endpoint.macaddress";
 
 /// What a network has got from its plug-in.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Leased {
+struct LeasedPools {
     pools: Vec<Pool>,
     needs_mac: bool,
     /// Whether the plug-in forgets everything when it ends, and has to be told again.
@@ -40,7 +40,7 @@ struct Pool {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Answer {
+struct IpamResponse {
     #[serde(rename = "RequiresMACAddress")]
     requires_mac_address: bool,
     requires_request_replay: bool,
@@ -52,7 +52,7 @@ struct Answer {
     data: BTreeMap<String, String>,
 }
 
-fn ask(plugin: &Plugin, method: &str, request: &Value) -> gantry_plugin::Result<Answer> {
+fn ask(plugin: &Plugin, method: &str, request: &Value) -> gantry_plugin::Result<IpamResponse> {
     wait(plugin.call(method, request))
 }
 
@@ -62,7 +62,7 @@ impl Networks {
         let Some(name) = ipam_of(spec).filter(|_| !spec.config_only) else { return Ok(()) };
         let (plugin, holder) = (self.plugin(Kind::Ipam, name)?, network_holder(network));
         let capabilities = match ask(&plugin, "IpamDriver.GetCapabilities", &Value::Null) {
-            Err(error) if error.is_refusal() => Answer::default(),
+            Err(error) if error.is_refusal() => IpamResponse::default(),
             other => other?,
         };
         let space =
@@ -80,8 +80,8 @@ impl Networks {
         spec.ipam.config = configs;
         let (needs_mac, needs_replay) =
             (capabilities.requires_mac_address, capabilities.requires_request_replay);
-        self.debts().remember(&holder, &Leased { pools, needs_mac, needs_replay })?;
-        Ok(self.debts().secure(&holder)?)
+        self.pending_cleanups().remember(&holder, &LeasedPools { pools, needs_mac, needs_replay })?;
+        Ok(self.pending_cleanups().flush(&holder)?)
     }
 
     /// Gets a pool, its gateway and its auxiliary addresses, and writes them into the configuration.
@@ -94,7 +94,7 @@ impl Networks {
         config: &mut IpamConfig,
     ) -> Result<Pool> {
         let answer = ask(plugin, REQUEST_POOL, &request)?;
-        self.debts().owe(
+        self.pending_cleanups().register(
             holder,
             plugin,
             Kind::Ipam,
@@ -148,7 +148,8 @@ impl Networks {
             REQUEST_ADDRESS,
             &json!({ "PoolID": pool.id, "Address": asked, "Options": options }),
         )?;
-        let invalid = |why: &str| plugin.invalid(REQUEST_ADDRESS, format!("{:?} {why}", answer.address));
+        let invalid =
+            |reason: &str| plugin.invalid(REQUEST_ADDRESS, format!("{:?} {reason}", answer.address));
         let given = definition::address(&answer.address).map_err(|_| invalid("is no address"))?;
         if self
             .lock()
@@ -161,7 +162,7 @@ impl Networks {
             return Err(invalid("is in use already"));
         }
         let release = json!({ "PoolID": pool.id, "Address": given });
-        self.debts().owe(holder, plugin, Kind::Ipam, "IpamDriver.ReleaseAddress", release)?;
+        self.pending_cleanups().register(holder, plugin, Kind::Ipam, "IpamDriver.ReleaseAddress", release)?;
         match pool.subnet.contains(given) && wanted.is_none_or(|wanted| wanted == given) {
             true => Ok(given),
             false => Err(invalid(&format!("is not the address that was asked for in {}", pool.subnet))),
@@ -183,7 +184,8 @@ impl Networks {
                 format!("the pools of network {} are not on record", network.spec.name),
             )
         };
-        let leased: Leased = self.debts().recall(&network_holder(&network.id)).ok_or_else(lost)?;
+        let leased: LeasedPools =
+            self.pending_cleanups().recall(&network_holder(&network.id)).ok_or_else(lost)?;
         if leased.needs_mac && attachment.mac.is_none() {
             let digits = random_id()?;
             let pairs: Vec<&str> = (0..5).map(|at| &digits[2 * at..2 * at + 2]).collect();

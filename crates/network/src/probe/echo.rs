@@ -17,11 +17,11 @@ const TYPES: (u8, u8) = (8, 0);
 /// The same for ICMPv6.
 const TYPES_6: (u8, u8) = (128, 129);
 /// The content of our requests. Other programs on this node send echo requests too.
-const MARK: &[u8; 8] = b"GtyEcho1";
+const ECHO_PAYLOAD: &[u8; 8] = b"GtyEcho1";
 
 /// The socket for echoes of one node.
 #[derive(Debug)]
-pub struct Echoes {
+pub struct EchoSocket {
     socket: OwnedFd,
     family: IpFamily,
     /// Identifies our answers. A raw socket also receives the answers to other programs.
@@ -29,7 +29,7 @@ pub struct Echoes {
     sequence: u16,
 }
 
-impl Echoes {
+impl EchoSocket {
     /// Opens the socket in the calling thread's network namespace.
     pub fn open(family: IpFamily) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -64,7 +64,7 @@ impl Echoes {
     }
 }
 
-impl AsFd for Echoes {
+impl AsFd for EchoSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
@@ -80,7 +80,7 @@ fn request(family: IpFamily, id: u16, sequence: u16) -> Vec<u8> {
     let mut packet = vec![types(family).0, 0, 0, 0];
     packet.extend(id.to_be_bytes());
     packet.extend(sequence.to_be_bytes());
-    packet.extend(MARK);
+    packet.extend(ECHO_PAYLOAD);
     let sum = checksum(&packet);
     packet[2..4].copy_from_slice(&sum.to_be_bytes());
     packet
@@ -106,7 +106,7 @@ fn is_answer(family: IpFamily, packet: &[u8], id: u16) -> bool {
     packet.get(header..).is_some_and(|icmp| {
         icmp.first() == Some(&types(family).1)
             && icmp.get(4..6) == Some(&id.to_be_bytes()[..])
-            && icmp.get(8..16) == Some(&MARK[..])
+            && icmp.get(8..16) == Some(&ECHO_PAYLOAD[..])
     })
 }
 

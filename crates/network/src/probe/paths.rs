@@ -10,16 +10,16 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Size of the small probe. It passes wherever IP works.
-pub const SMALL: u32 = 256;
+pub const SMALL_PROBE_SIZE: u32 = 256;
 /// A packet that was heard longer ago than this no longer counts.
 const WINDOW: Duration = Duration::from_millis(3500);
 /// A node that gave no sign at all for this long, although it is probed every second, is silent.
-const SILENCE: Duration = Duration::from_millis(2500);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// A new peer is not judged before this time has passed.
-const GRACE: Duration = Duration::from_secs(4);
+const GRACE_PERIOD: Duration = Duration::from_secs(4);
 
 /// Sizes between small and full, to find the largest one that passes.
-pub fn ladder(full: u32) -> impl Iterator<Item = u32> {
+pub fn probe_sizes(full: u32) -> impl Iterator<Item = u32> {
     [
         512, 576, 900, 1000, 1100, 1150, 1200, 1230, 1250, 1280, 1300, 1330, 1350, 1380, 1400, 1420, 1440,
         1450, 4000, 8000,
@@ -163,7 +163,7 @@ impl Paths {
             let then = |ago: u64| now.checked_sub(Duration::from_millis(ago)).unwrap_or(now);
             let heard = heard.iter().take(64).map(|(size, ago)| (*size, then(*ago))).collect();
             // Times beyond the grace period make no difference.
-            let listening = then(listening.min(millis(GRACE)));
+            let listening = then(listening.min(millis(GRACE_PERIOD)));
             peer.control = Some(Control { at: now, full, listening, heard });
         }
     }
@@ -183,7 +183,7 @@ impl Paths {
     /// The nodes that gave no sign at all for a while. A node that never answered an echo request is not
     /// included, because its kernel may be configured not to answer.
     pub fn silent_nodes(&self, now: Instant) -> Vec<NodeId> {
-        let long_ago = |when: Instant| now.saturating_duration_since(when) >= SILENCE;
+        let long_ago = |when: Instant| now.saturating_duration_since(when) >= SILENCE_TIMEOUT;
         if !self.listening.is_none_or(long_ago) {
             return Vec::new();
         }
@@ -218,7 +218,7 @@ impl Paths {
     /// peer's daemon dies, tunnel packets and control packets both end, one a little before the other. An end
     /// that has just started to listen cannot prove that packets were lost.
     fn state(&self, peer: &Peer, direction: Direction, now: Instant) -> PathState {
-        let young = |since: Instant| now.saturating_duration_since(since) < GRACE;
+        let young = |since: Instant| now.saturating_duration_since(since) < GRACE_PERIOD;
         let begun = young(peer.since) || self.listening.is_some_and(young);
         let fresh = |control: &&Control| now.saturating_duration_since(control.at) < WINDOW;
         let Some(control) = peer.control.as_ref().filter(fresh) else {
@@ -378,27 +378,27 @@ mod tests {
     fn a_whole_path_is_ok_in_both_directions() {
         let mut test = Test::new();
         assert_eq!(test.states(0), [PathState::Pending; 2]);
-        test.hear(5, &[SMALL, 1450]);
-        test.control(5, &[SMALL, 1450]);
+        test.hear(5, &[SMALL_PROBE_SIZE, 1450]);
+        test.control(5, &[SMALL_PROBE_SIZE, 1450]);
         assert_eq!(test.states(6), [PathState::Ok; 2]);
     }
 
     #[test]
     fn each_direction_is_judged_by_itself() {
         let mut test = Test::new();
-        test.hear(5, &[SMALL, 1450]);
+        test.hear(5, &[SMALL_PROBE_SIZE, 1450]);
         test.control(5, &[]);
         assert_eq!(test.states(6), [PathState::Blocked, PathState::Ok]);
-        test.control(7, &[SMALL, 1450]);
-        test.control(9, &[SMALL, 1450]);
+        test.control(7, &[SMALL_PROBE_SIZE, 1450]);
+        test.control(9, &[SMALL_PROBE_SIZE, 1450]);
         assert_eq!(test.states(9), [PathState::Ok, PathState::Blocked]);
     }
 
     #[test]
     fn a_narrow_path_tells_how_narrow() {
         let mut test = Test::new();
-        test.hear(5, &[SMALL, 1450]);
-        test.control(5, &[SMALL, 1000, 1200]);
+        test.hear(5, &[SMALL_PROBE_SIZE, 1450]);
+        test.control(5, &[SMALL_PROBE_SIZE, 1000, 1200]);
         assert_eq!(test.states(6), [PathState::MtuTooSmall { largest: 1200 }, PathState::Ok]);
         assert!(test.paths.is_narrow(&node(2).id, test.at(6)));
         let reports = test.paths.reports(test.at(6), Timestamp::UNIX_EPOCH, 4789, 7946);
@@ -412,8 +412,8 @@ mod tests {
     #[test]
     fn a_silent_node_is_unreachable_not_blocked() {
         let mut test = Test::new();
-        test.hear(1, &[SMALL, 1450]);
-        test.control(1, &[SMALL, 1450]);
+        test.hear(1, &[SMALL_PROBE_SIZE, 1450]);
+        test.control(1, &[SMALL_PROBE_SIZE, 1450]);
         assert_eq!(test.states(2), [PathState::Ok; 2]);
         assert_eq!(test.states(9), [PathState::Unreachable; 2]);
     }
@@ -421,9 +421,9 @@ mod tests {
     #[test]
     fn a_daemon_that_dies_or_begins_is_not_called_a_blocked_port() {
         let mut test = Test::new();
-        test.hear(10, &[SMALL, 1450]);
+        test.hear(10, &[SMALL_PROBE_SIZE, 1450]);
         // It last heard us 900 ms before its last control packet.
-        test.says(10, 60_000, &[(SMALL, 900), (1450, 900)]);
+        test.says(10, 60_000, &[(SMALL_PROBE_SIZE, 900), (1450, 900)]);
         let just_before = test.at(13) + Duration::from_millis(499);
         let reports = test.paths.reports(just_before, Timestamp::UNIX_EPOCH, 4789, 7946);
         assert_eq!([reports[0].state, reports[1].state], [PathState::Ok; 2]);
@@ -445,8 +445,8 @@ mod tests {
     fn a_node_is_silent_when_even_its_kernel_is() {
         let mut test = Test::new();
         let two = || vec![node(2).id];
-        test.hear(1, &[SMALL, 1450]);
-        test.control(1, &[SMALL, 1450]);
+        test.hear(1, &[SMALL_PROBE_SIZE, 1450]);
+        test.control(1, &[SMALL_PROBE_SIZE, 1450]);
         assert_eq!(test.paths.silent_nodes(test.at(9)), [], "its kernel never gave an echo");
         test.paths.heard_echo(node(2).address, test.at(10));
         assert_eq!(test.paths.silent_nodes(test.at(12)), []);

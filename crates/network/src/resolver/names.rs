@@ -1,6 +1,6 @@
 //! The addresses of each name, as seen from one sandbox. Pure.
 
-use super::protocol::{Presence, SandboxNames, Zone, ZoneChange};
+use super::protocol::{EndpointNames, SandboxNames, Zone, ZoneChange};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
@@ -128,7 +128,7 @@ impl Names {
 
     /// The sandbox's own addresses, if it is the only task of a service with this alias. Programs listen at their own
     /// names, and nobody can listen at a virtual address.
-    fn own(&self, place: &Presence, name: &str) -> Option<Vec<IpAddr>> {
+    fn own(&self, place: &EndpointNames, name: &str) -> Option<Vec<IpAddr>> {
         let is_called = place.names.iter().any(|own| own.eq_ignore_ascii_case(name));
         let tasks = self.cluster.get(&place.network)?.names.get(&format!("tasks.{name}"))?;
         (is_called && tasks.len() <= place.addresses.len()).then(|| place.addresses.clone())
@@ -169,7 +169,7 @@ mod tests {
     fn sandbox(id: &str, network: &str, last: u8, names: &[&str]) -> SandboxNames {
         SandboxNames {
             id: id.into(),
-            networks: vec![Presence {
+            networks: vec![EndpointNames {
                 network: network.into(),
                 network_name: format!("{network}-name"),
                 addresses: vec![four(last), six(last)],

@@ -50,14 +50,14 @@ pub struct SandboxNames {
     /// The container's id.
     pub id: String,
     /// Its networks, in the order of lookups.
-    pub networks: Vec<Presence>,
+    pub networks: Vec<EndpointNames>,
     /// Servers to forward to.
     pub servers: Vec<IpAddr>,
 }
 
 /// A sandbox's endpoint in a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Presence {
+pub struct EndpointNames {
     /// Network id.
     pub network: String,
     /// Network name.

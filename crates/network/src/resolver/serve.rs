@@ -22,10 +22,10 @@ const TTL: u32 = 1;
 /// How long to wait for one server before the next one is asked.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An idle TCP connection is closed after this time.
-const IDLE: Duration = Duration::from_secs(10);
+const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many queries of one sandbox are answered at the same time. Others wait (for UDP, the socket's buffer
 /// drops them).
-const AT_ONCE: usize = 256;
+const QUERY_CONCURRENCY: usize = 256;
 
 /// The resolver's state.
 #[derive(Debug)]
@@ -83,8 +83,11 @@ impl Server {
         if let Some(old) = lock(&self.serving).insert(id.clone(), token.clone()) {
             old.cancel();
         }
-        let asked =
-            Asked { id: id.into(), names: self.names.clone(), slots: Arc::new(Semaphore::new(AT_ONCE)) };
+        let asked = QueryContext {
+            id: id.into(),
+            names: self.names.clone(),
+            slots: Arc::new(Semaphore::new(QUERY_CONCURRENCY)),
+        };
         self.handle.spawn(serve_udp(udp, asked.clone(), token.clone()));
         self.handle.spawn(serve_tcp(tcp, asked, token));
         Ok(())
@@ -93,13 +96,13 @@ impl Server {
 
 /// The data for the tasks that serve one sandbox.
 #[derive(Clone)]
-struct Asked {
+struct QueryContext {
     id: Arc<str>,
     names: Arc<Mutex<Names>>,
     slots: Arc<Semaphore>,
 }
 
-async fn serve_udp(socket: Arc<UdpSocket>, asked: Asked, token: CancellationToken) {
+async fn serve_udp(socket: Arc<UdpSocket>, asked: QueryContext, token: CancellationToken) {
     let mut buffer = vec![0; 65_535];
     loop {
         let received = tokio::select! {
@@ -115,7 +118,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, asked: Asked, token: CancellationToke
             let _slot = slot;
             tokio::select! {
                 () = token.cancelled() => {}
-                answer = asked.answer(&question, Carrier::Udp) => if let Some(answer) = answer {
+                answer = asked.answer(&question, QueryTransport::Udp) => if let Some(answer) = answer {
                     // If the client is gone, it needs no answer.
                     let _ = socket.send_to(&answer, from).await;
                 }
@@ -124,7 +127,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, asked: Asked, token: CancellationToke
     }
 }
 
-async fn serve_tcp(listener: TcpListener, asked: Asked, token: CancellationToken) {
+async fn serve_tcp(listener: TcpListener, asked: QueryContext, token: CancellationToken) {
     loop {
         let accepted = tokio::select! {
             () = token.cancelled() => return,
@@ -148,11 +151,11 @@ async fn serve_tcp(listener: TcpListener, asked: Asked, token: CancellationToken
     }
 }
 
-async fn talk_tcp(mut stream: TcpStream, asked: &Asked) -> io::Result<()> {
+async fn talk_tcp(mut stream: TcpStream, asked: &QueryContext) -> io::Result<()> {
     loop {
-        let question = tokio::time::timeout(IDLE, read_tcp(&mut stream)).await??;
-        let Some(answer) = asked.answer(&question, Carrier::Tcp).await else { return Ok(()) };
-        tokio::time::timeout(IDLE, write_tcp(&mut stream, &answer)).await??;
+        let question = tokio::time::timeout(TCP_IDLE_TIMEOUT, read_tcp(&mut stream)).await??;
+        let Some(answer) = asked.answer(&question, QueryTransport::Tcp).await else { return Ok(()) };
+        tokio::time::timeout(TCP_IDLE_TIMEOUT, write_tcp(&mut stream, &answer)).await??;
     }
 }
 
@@ -171,14 +174,14 @@ async fn write_tcp(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Carrier {
+enum QueryTransport {
     Udp,
     Tcp,
 }
 
-impl Asked {
+impl QueryContext {
     /// Answers a query; `None` if it deserves no answer.
-    async fn answer(&self, bytes: &[u8], carrier: Carrier) -> Option<Vec<u8>> {
+    async fn answer(&self, bytes: &[u8], carrier: QueryTransport) -> Option<Vec<u8>> {
         let Ok(question) = Message::from_vec(bytes) else {
             let id = u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]);
             return Message::error_msg(id, OpCode::Query, ResponseCode::FormErr).to_vec().ok();
@@ -273,11 +276,11 @@ fn reply(question: &Message, code: ResponseCode, answers: Vec<Record>) -> Messag
 }
 
 /// Encodes an answer. Over UDP it contains only as many records as fit, and is marked as truncated.
-fn encode(message: &Message, carrier: Carrier) -> Option<Vec<u8>> {
+fn encode(message: &Message, carrier: QueryTransport) -> Option<Vec<u8>> {
     let limit = match (carrier, &message.edns) {
-        (Carrier::Tcp, _) => usize::from(u16::MAX),
-        (Carrier::Udp, Some(edns)) => usize::from(edns.max_payload()).clamp(512, 4096),
-        (Carrier::Udp, None) => 512,
+        (QueryTransport::Tcp, _) => usize::from(u16::MAX),
+        (QueryTransport::Udp, Some(edns)) => usize::from(edns.max_payload()).clamp(512, 4096),
+        (QueryTransport::Udp, None) => 512,
     };
     let bytes = message.to_vec().ok()?;
     if bytes.len() <= limit {
@@ -294,7 +297,7 @@ fn encode(message: &Message, carrier: Carrier) -> Option<Vec<u8>> {
 
 /// Asks the servers one after the other. The query is sent on unchanged except for its id, which strangers
 /// must not be able to guess.
-async fn forward(question: &[u8], servers: &[IpAddr], carrier: Carrier) -> Option<Vec<u8>> {
+async fn forward(question: &[u8], servers: &[IpAddr], carrier: QueryTransport) -> Option<Vec<u8>> {
     for server in servers {
         let mut sent = question.to_vec();
         let mut number = [0; 2];
@@ -303,8 +306,8 @@ async fn forward(question: &[u8], servers: &[IpAddr], carrier: Carrier) -> Optio
         let address = SocketAddr::new(*server, 53);
         let asked = async {
             match carrier {
-                Carrier::Udp => ask_udp(&sent, address).await,
-                Carrier::Tcp => ask_tcp(&sent, address).await,
+                QueryTransport::Udp => ask_udp(&sent, address).await,
+                QueryTransport::Tcp => ask_tcp(&sent, address).await,
             }
         };
         match tokio::time::timeout(SERVER_TIMEOUT, asked).await {
@@ -391,11 +394,11 @@ mod tests {
             let name = question.queries[0].name().clone();
             let records = (0..100).map(|n| Record::from_rdata(name.clone(), TTL, data(n))).collect();
             let reply = reply(&question, ResponseCode::NoError, records);
-            let udp = encode(&reply, Carrier::Udp).expect("encode");
+            let udp = encode(&reply, QueryTransport::Udp).expect("encode");
             assert!(udp.len() <= 512, "{}", udp.len());
             let read = Message::from_vec(&udp).expect("read");
             assert!(read.metadata.truncation && read.answers.len() > least, "{}", read.answers.len());
-            let tcp = Message::from_vec(&encode(&reply, Carrier::Tcp).expect("encode")).expect("read");
+            let tcp = Message::from_vec(&encode(&reply, QueryTransport::Tcp).expect("encode")).expect("read");
             assert!(!tcp.metadata.truncation && tcp.answers.len() == 100);
         }
     }

@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A log that is shorter than this never causes a new whole file.
-const SHORT: u64 = 64 << 10;
+const MIN_COMPACTION_BYTES: u64 = 64 << 10;
 
 #[derive(Serialize, Deserialize)]
-struct Whole<S> {
+struct Snapshot<S> {
     state: S,
     /// The first line of the log that belongs to it. Releases without a log leave it out.
     #[serde(default)]
@@ -35,11 +35,11 @@ pub(crate) struct SavedOverlay {
     whole: PathBuf,
     log: PathBuf,
     /// What they say, if that is known.
-    written: Mutex<Option<Written>>,
+    written: Mutex<Option<PersistedState>>,
 }
 
 #[derive(Debug)]
-struct Written {
+struct PersistedState {
     state: OverlayState,
     /// `None` if another process has written the log, whose last line may be torn.
     log: Option<Log>,
@@ -49,25 +49,21 @@ struct Written {
 struct Log {
     file: File,
     /// How many more bytes it may get.
-    room: u64,
+    remaining: u64,
 }
 
 impl SavedOverlay {
-    pub fn new(folder: &Path) -> Self {
-        Self {
-            whole: folder.join("overlay.json"),
-            log: folder.join("overlay.log"),
-            written: Mutex::default(),
-        }
+    pub fn new(dir: &Path) -> Self {
+        Self { whole: dir.join("overlay.json"), log: dir.join("overlay.log"), written: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Written>> {
+    fn lock(&self) -> MutexGuard<'_, Option<PersistedState>> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The last state that was kept.
     pub fn load(&self) -> Result<Option<OverlayState>> {
-        let Some(Whole { state, log }) = read(&self.whole)? else { return Ok(None) };
+        let Some(Snapshot { state, log }) = read(&self.whole)? else { return Ok(None) };
         let bytes = match fs::read(&self.log) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other.map_err(file("read", &self.log))?,
@@ -77,7 +73,7 @@ impl SavedOverlay {
             let changes = lines.map_while(|line| serde_json::from_slice::<OverlayChange>(line).ok());
             changes.for_each(|change| change.apply(&mut state));
         }
-        *self.lock() = state.clone().map(|state| Written { state, log: None });
+        *self.lock() = state.clone().map(|state| PersistedState { state, log: None });
         Ok(state)
     }
 
@@ -90,16 +86,17 @@ impl SavedOverlay {
         // After a failure the content of the files is unknown, so the whole state is written.
         let appended = written.take().and_then(|old| old.log?.append(old.state, state));
         let log = appended.map_or_else(|| self.begin(state), Ok)?;
-        *written = Some(Written { state: state.clone(), log: Some(log) });
+        *written = Some(PersistedState { state: state.clone(), log: Some(log) });
         Ok(())
     }
 
     fn begin(&self, state: &OverlayState) -> Result<Log> {
         let name = random_id()?;
-        write(&self.whole, Whole { state, log: name.clone() }, Durability::Disk)?;
-        let room = fs::metadata(&self.whole).map_err(file("look at", &self.whole))?.len().max(SHORT);
+        write(&self.whole, Snapshot { state, log: name.clone() }, Durability::Disk)?;
+        let remaining =
+            fs::metadata(&self.whole).map_err(file("look at", &self.whole))?.len().max(MIN_COMPACTION_BYTES);
         let log = File::create(&self.log).and_then(|mut log| writeln!(log, "{name}").map(|()| log));
-        Ok(Log { file: log.map_err(file("write", &self.log))?, room })
+        Ok(Log { file: log.map_err(file("write", &self.log))?, remaining })
     }
 
     /// Deletes the files.
@@ -119,7 +116,7 @@ impl Log {
         }
         let mut line = serde_json::to_vec(&change).ok()?;
         line.push(b'\n');
-        self.room = self.room.checked_sub(line.len() as u64)?;
+        self.remaining = self.remaining.checked_sub(line.len() as u64)?;
         // A change fits only sorted lists, and nothing else in this crate needs that order.
         let mut result = Some(old);
         change.apply(&mut result);
@@ -155,74 +152,74 @@ mod tests {
     }
 
     fn files() -> (tempfile::TempDir, SavedOverlay) {
-        let folder = tempfile::tempdir().unwrap();
-        let saved = SavedOverlay::new(folder.path());
-        (folder, saved)
+        let dir = tempfile::tempdir().unwrap();
+        let saved = SavedOverlay::new(dir.path());
+        (dir, saved)
     }
 
-    fn loaded(folder: &tempfile::TempDir) -> OverlayState {
-        SavedOverlay::new(folder.path()).load().unwrap().unwrap()
+    fn loaded(dir: &tempfile::TempDir) -> OverlayState {
+        SavedOverlay::new(dir.path()).load().unwrap().unwrap()
     }
 
     #[test]
     fn one_member_more_among_a_thousand_is_one_short_line() {
-        let (folder, saved) = files();
+        let (dir, saved) = files();
         saved.keep(&state(1..1000)).unwrap();
         let whole = fs::read(&saved.whole).unwrap();
         saved.keep(&state(1..1001)).unwrap();
         assert_eq!(fs::read(&saved.whole).unwrap(), whole);
         assert!(fs::read(&saved.log).unwrap().len() < 400);
-        assert_eq!(loaded(&folder), state(1..1001));
+        assert_eq!(loaded(&dir), state(1..1001));
     }
 
     #[test]
     fn a_torn_line_does_not_count_and_hides_no_later_one() {
-        let (folder, saved) = files();
+        let (dir, saved) = files();
         (2..5).for_each(|end| saved.keep(&state(1..end)).unwrap());
         let log = fs::read(&saved.log).unwrap();
         fs::write(&saved.log, &log[..log.len() - 5]).unwrap();
-        let next = SavedOverlay::new(folder.path());
+        let next = SavedOverlay::new(dir.path());
         assert_eq!(next.load().unwrap(), Some(state(1..3)));
         next.keep(&state(1..9)).unwrap();
-        assert_eq!(loaded(&folder), state(1..9));
+        assert_eq!(loaded(&dir), state(1..9));
     }
 
     #[test]
     fn the_log_of_an_earlier_whole_state_does_not_count() {
-        let (folder, saved) = files();
+        let (dir, saved) = files();
         (2..4).for_each(|end| saved.keep(&state(1..end)).unwrap());
         let log = fs::read(&saved.log).unwrap();
-        SavedOverlay::new(folder.path()).keep(&state(7..8)).unwrap();
+        SavedOverlay::new(dir.path()).keep(&state(7..8)).unwrap();
         fs::write(&saved.log, log).unwrap();
-        assert_eq!(loaded(&folder), state(7..8), "the writer died between the two files");
+        assert_eq!(loaded(&dir), state(7..8), "the writer died between the two files");
         write(&saved.whole, serde_json::json!({"state": state(8..9)}), Durability::Process).unwrap();
-        assert_eq!(loaded(&folder), state(8..9), "an older release wrote it");
+        assert_eq!(loaded(&dir), state(8..9), "an older release wrote it");
     }
 
     #[test]
     fn the_whole_state_has_all_networks() {
-        let (_folder, saved) = files();
+        let (_dir, saved) = files();
         saved.keep(&OverlayState { networks: vec![], ..state(1..2) }).unwrap();
         saved.keep(&state(1..2)).unwrap();
-        assert_eq!(read::<Whole<OverlayState>>(&saved.whole).unwrap().unwrap().state, state(1..2));
+        assert_eq!(read::<Snapshot<OverlayState>>(&saved.whole).unwrap().unwrap().state, state(1..2));
     }
 
     #[test]
     fn the_log_does_not_grow_for_ever() {
-        let (folder, saved) = files();
+        let (dir, saved) = files();
         for first in (0..5000).step_by(100) {
             saved.keep(&state(first..first + 100)).unwrap();
-            assert!(fs::metadata(&saved.log).unwrap().len() < SHORT + 100);
-            assert_eq!(loaded(&folder), state(first..first + 100));
+            assert!(fs::metadata(&saved.log).unwrap().len() < MIN_COMPACTION_BYTES + 100);
+            assert_eq!(loaded(&dir), state(first..first + 100));
         }
     }
 
     #[test]
     fn lists_in_any_order_are_read_as_they_were() {
-        let (folder, saved) = files();
+        let (dir, saved) = files();
         for members in [[1, 2, 3], [3, 1, 2], [2, 9, 1]] {
             saved.keep(&state(members.into_iter())).unwrap();
-            assert_eq!(loaded(&folder), state(members.into_iter()));
+            assert_eq!(loaded(&dir), state(members.into_iter()));
         }
     }
 }

@@ -12,12 +12,12 @@ use gantry_network::{Attachment, NetworkConfig, Networks, PortSpec};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const FOLDER: &str = "GTY_CRASH_FOLDER";
+const DIR: &str = "GTY_CRASH_FOLDER";
 
 /// The code of the child process. Without the variable, this test does nothing.
 #[test]
 fn child() {
-    let Some(dir) = std::env::var_os(FOLDER) else { return };
+    let Some(dir) = std::env::var_os(DIR) else { return };
     let dir = std::path::PathBuf::from(dir);
     let networks = Networks::open(config(&dir)).expect("open");
     for round in 0.. {
@@ -57,7 +57,7 @@ fn a_kill_at_any_moment_leaves_nothing_unknown() {
         let mut command = Command::new(&exe);
         command
             .args(["--exact", "crash::child"])
-            .env(FOLDER, node.dir.path())
+            .env(DIR, node.dir.path())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let mut child = inside(&node.netns, || command.spawn()).expect("start the child");

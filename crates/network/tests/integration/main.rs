@@ -4,7 +4,7 @@ mod bridge;
 mod crash;
 mod doctor;
 mod ipv6;
-mod lives;
+mod lifecycle;
 mod overlay;
 mod probe;
 mod races;

@@ -17,13 +17,13 @@ const FIRST_VNI: u32 = 4097;
 /// The field of a VXLAN header has 24 bits (RFC 7348).
 const LAST_VNI: u32 = (1 << 24) - 1;
 /// The pool of subnets if the cluster was created without one; the same as Docker's.
-const POOL: &str = "10.0.0.0/8";
+const DEFAULT_POOL: &str = "10.0.0.0/8";
 /// Prefix lengths of the networks that machines are assumed to be in, for IPv4 and IPv6.
-const NEIGHBOURHOOD: [u8; 2] = [16, 64];
+const HOST_NETWORK_PREFIX_LENS: [u8; 2] = [16, 64];
 /// Length of a subnet's prefix if the cluster's specification names none.
-const PREFIX: u8 = 24;
+const DEFAULT_PREFIX_LEN: u8 = 24;
 /// The same for IPv6 (RFC 4291, 2.5.4).
-const PREFIX_6: u8 = 64;
+const DEFAULT_PREFIX_LEN_V6: u8 = 64;
 /// Docker's option that requests an identifier, and in which clients find it.
 const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
@@ -97,8 +97,10 @@ fn free_subnet(state: &State, used: &[Subnet], family: IpFamily) -> Option<Subne
         let all = pools.iter().flat_map(|pool| subnets(*pool, prefix));
         all.filter(|subnet| !used.iter().any(|other| other.overlaps(*subnet)))
     };
-    let (near, own) =
-        (around_nodes(state, |family| NEIGHBOURHOOD[family as usize]), around_nodes(state, IpFamily::width));
+    let (near, own) = (
+        around_nodes(state, |family| HOST_NETWORK_PREFIX_LENS[family as usize]),
+        around_nodes(state, IpFamily::width),
+    );
     free()
         .find(|subnet| !near.iter().any(|other| other.overlaps(*subnet)))
         .or_else(|| free().find(|subnet| !own.iter().any(|other| other.overlaps(*subnet))))
@@ -113,12 +115,12 @@ fn pools(state: &State, family: IpFamily) -> (Vec<Subnet>, u8) {
     match family {
         IpFamily::V4 => {
             let size = cluster.and_then(|cluster| u8::try_from(cluster.subnet_size).ok());
-            let default = || Subnet::parse(POOL).into_iter().collect();
-            (some_or(asked, default), size.filter(|size| *size != 0).unwrap_or(PREFIX))
+            let default = || Subnet::parse(DEFAULT_POOL).into_iter().collect();
+            (some_or(asked, default), size.filter(|size| *size != 0).unwrap_or(DEFAULT_PREFIX_LEN))
         }
         IpFamily::V6 => {
             let own = || cluster.map(|cluster| unique_local(cluster.id.as_str())).into_iter().collect();
-            (some_or(asked, own), PREFIX_6)
+            (some_or(asked, own), DEFAULT_PREFIX_LEN_V6)
         }
     }
 }
@@ -129,7 +131,9 @@ fn some_or(asked: Vec<Subnet>, default: impl FnOnce() -> Vec<Subnet>) -> Vec<Sub
 
 /// The networks around the nodes' addresses, with this prefix length for each family.
 fn around_nodes(state: &State, prefix: impl Fn(IpFamily) -> u8) -> BTreeSet<Subnet> {
-    node_addresses(state).map(|(_, ip)| Subnet::new(ip, prefix(IpFamily::of(ip))).network()).collect()
+    node_addresses(state)
+        .map(|(_, ip)| Subnet::new(ip, prefix(IpFamily::from_address(ip))).network())
+        .collect()
 }
 
 /// The addresses at which nodes reach one another.

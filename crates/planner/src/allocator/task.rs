@@ -12,29 +12,29 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The networks that the tasks of one template join. They are looked up once for all of these tasks.
-pub struct Joining(Vec<Place>);
+pub struct TaskNetworks(Vec<TaskNetwork>);
 
-enum Place {
+enum TaskNetwork {
     /// A network that each node has by itself. The node assigns the address.
     OfNode { id: String, aliases: Vec<String> },
     /// A network of the cluster.
     OfCluster { network: Arc<ClusterNetwork>, pools: Vec<Pool>, asked: Vec<String>, aliases: Vec<String> },
 }
 
-impl Joining {
+impl TaskNetworks {
     /// The networks that this task and all others with its template join. `Err` says what they have to wait
     /// for.
-    pub fn of(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, String> {
+    pub fn resolve(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, String> {
         let mut places = joined_by(service, task)
             .iter()
-            .map(|config| Place::of(state, task, config))
-            .collect::<Result<Vec<Place>, String>>()?;
+            .map(|config| TaskNetwork::resolve(state, task, config))
+            .collect::<Result<Vec<TaskNetwork>, String>>()?;
         if service.is_some_and(|service| needs_ingress_address(state, service))
             && let Some(network) = state.ingress_network()
         {
             let target = network.network.id.clone();
             let config = NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() };
-            places.push(Place::of(state, task, &config)?);
+            places.push(TaskNetwork::resolve(state, task, &config)?);
         }
         Ok(Self(places))
     }
@@ -45,8 +45,8 @@ impl Joining {
     }
 }
 
-impl Place {
-    fn of(state: &State, task: &Task, config: &NetworkAttachmentConfig) -> Result<Self, String> {
+impl TaskNetwork {
+    fn resolve(state: &State, task: &Task, config: &NetworkAttachmentConfig) -> Result<Self, String> {
         if is_of_node(&config.target) {
             return Ok(Self::OfNode { id: config.target.clone(), aliases: config.aliases.clone() });
         }

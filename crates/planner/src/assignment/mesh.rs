@@ -2,7 +2,7 @@
 //! tasks.
 
 use super::network::{data_address, finishes, lingers, receives};
-use crate::scale::sleeps;
+use crate::autoscaler::sleeps;
 use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 /// VXLAN identifier of the routing mesh. The identifiers of networks start above it.
 pub const MESH_VNI: u32 = 4096;
 /// The mesh's address plan has room for this many nodes (see [`MeshNode`]).
-const MESH_NODES: u16 = 254;
+const MAX_MESH_NODES: u16 = 254;
 
 /// Whether the mesh may have changed: because of a node, a network, a service with a port of the mesh, or its
 /// tasks.
@@ -38,7 +38,7 @@ pub fn ingress(state: &State) -> Option<IngressState> {
     let mut nodes: Vec<MeshNode> = state
         .nodes()
         .iter()
-        .filter(|node| (1..=MESH_NODES).contains(&node.index))
+        .filter(|node| (1..=MAX_MESH_NODES).contains(&node.index))
         .filter_map(|node| {
             let (id, hostname) = (node.id.clone(), node.description.hostname.clone());
             Some(MeshNode { id, hostname, index: node.index, address: data_address(node)? })
@@ -46,7 +46,7 @@ pub fn ingress(state: &State) -> Option<IngressState> {
         .collect();
     nodes.sort_unstable_by_key(|node| node.index);
     let mut ports: Vec<IngressPort> =
-        state.standing_services().flat_map(|service| ingress_ports(state, service)).collect();
+        state.persistent_services().flat_map(|service| ingress_ports(state, service)).collect();
     ports.sort_unstable_by_key(|port| (port.published, port.protocol));
     Some(IngressState { vni: MESH_VNI, nodes, ports })
 }

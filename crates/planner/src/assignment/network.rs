@@ -2,10 +2,10 @@
 //! differences between two states, so one more service costs little even if there are many.
 
 use crate::allocator::{network_of, targets};
+use crate::autoscaler::sleeps;
 use crate::index::is_placed;
-use crate::moving::{arrives, holder};
+use crate::live_migration::{arrives, holder};
 use crate::object::ClusterNetwork;
-use crate::scale::sleeps;
 use crate::state::State;
 use crate::subnet::address_of;
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
@@ -43,7 +43,7 @@ pub fn serves(state: &State, task: &Task) -> bool {
 /// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there. One
 /// that has moved has them already.
 pub fn receives(state: &State, task: &Task) -> bool {
-    let takes_over = (task.inherited_berth.is_some() || task.moved_from.is_some() && !arrives(task))
+    let takes_over = (task.inherited_sandbox.is_some() || task.moved_from.is_some() && !arrives(task))
         && matches!(task.status.state, TaskState::Ready | TaskState::Starting)
         && task.desired_state <= TaskState::Complete
         && answers(state, &task.node_id);
@@ -51,11 +51,13 @@ pub fn receives(state: &State, task: &Task) -> bool {
 }
 
 /// The tasks that have not ended in the berth of a task, the newest first. They have the same addresses.
-fn in_berth_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
-    let Some(berth) = task.berth() else { return Vec::new() };
+fn in_shared_sandbox_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
+    let Some(shared_sandbox) = task.shared_sandbox() else { return Vec::new() };
     let here = state.tasks_of_node(&task.node_id).map(AsRef::as_ref);
     let mut all: Vec<&Task> = here
-        .filter(|other: &&Task| other.berth() == Some(berth) && !other.status.state.is_terminal())
+        .filter(|other: &&Task| {
+            other.shared_sandbox() == Some(shared_sandbox) && !other.status.state.is_terminal()
+        })
         .collect();
     all.sort_unstable_by_key(|other| Reverse(other.created_at));
     all
@@ -95,7 +97,7 @@ fn addresses_in(task: &Task, network: &str) -> Vec<IpAddr> {
 
 /// The addresses of a task in a network, and the address of its node's tunnel endpoint. None before the task
 /// has a node, while another task still has them before a move, and after it has ended.
-fn place_of(state: &State, task: &Task, network: &str) -> Option<(Vec<IpAddr>, IpAddr)> {
+fn location_of(state: &State, task: &Task, network: &str) -> Option<(Vec<IpAddr>, IpAddr)> {
     if !is_placed(task) || task.status.state.is_terminal() || holder(state, task).is_some() {
         return None;
     }
@@ -110,7 +112,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
         return None;
     }
     let (id, spec) = (&network.network.id, &network.network.spec);
-    let services = state.standing_services().filter_map(|service| service_vip(state, service, network));
+    let services = state.persistent_services().filter_map(|service| service_vip(state, service, network));
     let mut services: Vec<Shared<ServiceVip>> = services.map(Shared::from).collect();
     services.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let taken = names_of_services(&services);
@@ -187,7 +189,8 @@ impl<'s> Changes<'s> {
         };
         let others = self.state.members_of(id).filter(|task| renamed && touched(task)).map(AsRef::as_ref);
         // An address stays with the other tasks of a berth when one of them ends.
-        let beside = self.tasks.iter().flatten().flatten().flat_map(|task| in_berth_of(self.state, task));
+        let beside =
+            self.tasks.iter().flatten().flatten().flat_map(|task| in_shared_sandbox_of(self.state, task));
         let others: Vec<&Task> = others.chain(beside).chain(self.moves()).collect();
         let mut next = OverlayNetwork::clone(seen);
         let mut changed = replace(&mut next.services, services, |service| service.name.clone());
@@ -227,7 +230,7 @@ impl<'s> Changes<'s> {
     ) -> BTreeMap<Vec<IpAddr>, Option<OverlayEndpoint>> {
         let before = self.tasks.iter().filter_map(|[before, _]| *before);
         let mut endpoints: BTreeMap<Vec<IpAddr>, Option<OverlayEndpoint>> =
-            before.filter_map(|task| Some((place_of(self.state, task, network)?.0, None))).collect();
+            before.filter_map(|task| Some((location_of(self.state, task, network)?.0, None))).collect();
         let now = self.tasks.iter().filter_map(|[_, after]| *after).chain(others.iter().copied());
         let now = now.filter_map(|task| endpoint(self.state, task, network, taken));
         endpoints.extend(now.map(|endpoint| (endpoint.addresses.clone(), Some(endpoint))));
@@ -270,10 +273,10 @@ fn names_of_services(services: &[Shared<ServiceVip>]) -> HashSet<&str> {
 
 /// A member of a network. `taken` are the names that belong to services.
 fn endpoint(state: &State, task: &Task, network: &str, taken: &HashSet<&str>) -> Option<OverlayEndpoint> {
-    let (addresses, node_address) = place_of(state, task, network)?;
+    let (addresses, node_address) = location_of(state, task, network)?;
     let names_of = |task: &Task| endpoint_names(state, task, network, taken);
-    let mut names: Vec<String> = match task.berth() {
-        Some(_) => in_berth_of(state, task).into_iter().flat_map(names_of).collect(),
+    let mut names: Vec<String> = match task.shared_sandbox() {
+        Some(_) => in_shared_sandbox_of(state, task).into_iter().flat_map(names_of).collect(),
         None => return Some(OverlayEndpoint { addresses, node_address, names: names_of(task) }),
     };
     let mut seen = HashSet::new();
@@ -330,7 +333,7 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
     let (mut backends, mut starting, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
     let mut lingering = Vec::new();
     for task in state.tasks_of_service(&service.id) {
-        let Some((addresses, _)) = place_of(state, task, id) else { continue };
+        let Some((addresses, _)) = location_of(state, task, id) else { continue };
         if receives(state, task) {
             backends.extend(addresses);
         } else if starts(state, task) {

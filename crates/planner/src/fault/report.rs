@@ -1,23 +1,23 @@
 //! From a fault's record to its report.
 
-use super::Stored;
+use super::StoredFault;
 use gantry_model::duration;
-use gantry_model::fault::{Entry, FaultState, Happening, HealthRow, Report, RequestRow};
+use gantry_model::fault::{Entry, FaultEvent, FaultState, HealthRow, Report, RequestRow};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Adds up the entries of all nodes, and checks the expectations.
-pub fn report(stored: &Stored, mut entries: Vec<Entry>, now: Timestamp) -> Report {
+pub fn report(stored: &StoredFault, mut entries: Vec<Entry>, now: Timestamp) -> Report {
     entries.sort_by_key(|entry| entry.time);
-    let fault = stored.shown(now);
+    let fault = stored.view(now);
     let mut report = Report {
         requests: requests(&entries),
         health: health(&entries, fault.ends_at.min(now)),
         fault,
         ..Report::default()
     };
-    entries.retain(|entry| !matches!(entry.what, Happening::Requests { .. }));
+    entries.retain(|entry| !matches!(entry.what, FaultEvent::Requests { .. }));
     report.entries = entries;
     report.unmet = unmet(stored, &report);
     report
@@ -26,7 +26,7 @@ pub fn report(stored: &Stored, mut entries: Vec<Entry>, now: Timestamp) -> Repor
 fn requests(entries: &[Entry]) -> Vec<RequestRow> {
     let mut rows = BTreeMap::<&String, RequestRow>::new();
     for entry in entries {
-        let Happening::Requests { subject, in_round, tally } = &entry.what else { continue };
+        let FaultEvent::Requests { subject, in_round, tally } = &entry.what else { continue };
         let row = rows
             .entry(subject)
             .or_insert_with(|| RequestRow { subject: subject.clone(), ..RequestRow::default() });
@@ -43,7 +43,7 @@ fn health(entries: &[Entry], end: Timestamp) -> Vec<HealthRow> {
         }
     };
     for entry in entries {
-        let Happening::Health { subject, healthy, desired } = &entry.what else { continue };
+        let FaultEvent::Health { subject, healthy, desired } = &entry.what else { continue };
         let first = HealthRow { subject: subject.clone(), lowest: *healthy, ..HealthRow::default() };
         let (row, since) = rows.entry(subject).or_insert((first, entry.time));
         pass(row, *since, entry.time);
@@ -54,12 +54,12 @@ fn health(entries: &[Entry], end: Timestamp) -> Vec<HealthRow> {
     rows.into_values().map(|(row, _)| row).collect()
 }
 
-fn unmet(stored: &Stored, report: &Report) -> Vec<String> {
+fn unmet(stored: &StoredFault, report: &Report) -> Vec<String> {
     let (policy, state) = (&stored.policy, report.fault.state);
     let given = |key: &str| stored.spec.settings.0.get(key).map(|values| values.concat()).unwrap_or_default();
     let mut unmet = Vec::new();
     // A game day in which nothing happened proves nothing.
-    if state.is_over() && !report.entries.iter().any(|entry| matches!(entry.what, Happening::Began { .. })) {
+    if state.is_over() && !report.entries.iter().any(|entry| matches!(entry.what, FaultEvent::Began { .. })) {
         unmet.push("the fault has hit nobody".to_owned());
     }
     if let Some(most) = policy.expectations.max_failed {

@@ -1,6 +1,6 @@
 //! Services by a name. A change costs the same among ten names as among a hundred thousand.
 
-use crate::table::{Filling, Keyed, Table};
+use crate::table::{Keyed, Table, TableBuilder};
 use gantry_model::id::ServiceId;
 use std::sync::Arc;
 
@@ -23,9 +23,9 @@ impl Keyed for Entry {
 
 /// The entries of new [`Names`].
 #[derive(Default)]
-pub(super) struct NewNames(Filling<Entry>);
+pub(super) struct NamesBuilder(TableBuilder<Entry>);
 
-impl NewNames {
+impl NamesBuilder {
     pub fn push(&mut self, name: &str, service: &ServiceId) {
         self.0.push(Arc::new(Entry { name: name.to_ascii_lowercase(), services: vec![service.clone()] }));
     }

@@ -6,7 +6,7 @@ use crate::draft::Draft;
 use crate::find;
 use crate::ids::Ids;
 use crate::state::State;
-use crate::validate::Invalid;
+use crate::validate::ValidationError;
 use gantry_model::id::NodeId;
 use gantry_model::job::{Cause, JobAction, JobRecord, Run, RunId, RunState, Shard};
 use gantry_model::service::Service;
@@ -14,12 +14,12 @@ use jiff::Timestamp;
 use std::sync::Arc;
 
 /// The changes for a request, and the runs that it makes or stops. The next plan does the rest.
-pub fn act(
+pub fn apply(
     state: &State,
     name: &str,
     action: JobAction,
     now: Timestamp,
-) -> Result<(Vec<Change>, Vec<RunId>), Invalid> {
+) -> Result<(Vec<Change>, Vec<RunId>), ValidationError> {
     let (service, spec) = find::job(state, name)?;
     let job = Job { service: &service, spec };
     // No task is made here.
@@ -60,8 +60,12 @@ pub fn act(
 }
 
 /// Starts the run of a new job at once. With a node, its shards can run nowhere else.
-pub(crate) fn run_once(draft: &mut Draft<'_>, service: &Service, node: NodeId) -> Result<(), Invalid> {
-    let Some(job) = Job::of(service) else { return Ok(()) };
+pub(crate) fn run_once(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    node: NodeId,
+) -> Result<(), ValidationError> {
+    let Some(job) = Job::from_service(service) else { return Ok(()) };
     let shards =
         job.spec.shards.iter().map(|shard| Shard { node_id: node.clone(), ..shard.clone() }).collect();
     request(draft, &job, |run| Run { shards, ..run })?;
@@ -88,15 +92,21 @@ fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
     }
 }
 
-fn request(draft: &mut Draft<'_>, job: &Job<'_>, shape: impl FnOnce(Run) -> Run) -> Result<RunId, Invalid> {
-    if let Some(why) = job.obstacle(&draft.state) {
+fn request(
+    draft: &mut Draft<'_>,
+    job: &Job<'_>,
+    shape: impl FnOnce(Run) -> Run,
+) -> Result<RunId, ValidationError> {
+    if let Some(reason) = job.obstacle(&draft.state) {
         let name = &job.service.spec.name;
         let hint = match (job.spec.is_stopped(), job.service.spec.mode.is_by_node()) {
             (true, true) => "compose start".to_owned(),
             (true, false) => format!("service scale {name}=1"),
             (false, _) => format!("job stop {name}"),
         };
-        return Err(Invalid::Precondition(format!("job {name} can't run now: {why} (see: gantry {hint})")));
+        return Err(ValidationError::Precondition(format!(
+            "job {name} can't run now: {reason} (see: gantry {hint})"
+        )));
     }
     let run = shape(job.new_run(draft, Cause::Request, draft.now.timestamp()));
     let id = run.id.clone();
@@ -105,7 +115,11 @@ fn request(draft: &mut Draft<'_>, job: &Job<'_>, shape: impl FnOnce(Run) -> Run)
 }
 
 /// Repeats the topmost runs of a graph that have left their work undone. Those below them follow as usual.
-fn repeat(draft: &mut Draft<'_>, service: &Arc<Service>, number: Option<u64>) -> Result<Vec<RunId>, Invalid> {
+fn repeat(
+    draft: &mut Draft<'_>,
+    service: &Arc<Service>,
+    number: Option<u64>,
+) -> Result<Vec<RunId>, ValidationError> {
     let state = draft.state.clone();
     let top = find::run(&state, service, number)?;
     let is_part =
@@ -113,12 +127,14 @@ fn repeat(draft: &mut Draft<'_>, service: &Arc<Service>, number: Option<u64>) ->
     let services = graph::with_all_followers(&state, service);
     let undone: Vec<(Job<'_>, Arc<Run>)> = services
         .iter()
-        .filter_map(|service| Job::of(service).zip(state.runs_of(&service.id).into_iter().rfind(is_part)))
+        .filter_map(|service| {
+            Job::from_service(service).zip(state.runs_of(&service.id).into_iter().rfind(is_part))
+        })
         .filter(|(_, run)| run.state.is_failure() || run.state == RunState::Stopped)
         .collect();
     if undone.is_empty() {
-        let why = format!("nothing has failed of run {} of job {}, nor after it", top.number, top.job);
-        return Err(Invalid::Precondition(why));
+        let reason = format!("nothing has failed of run {} of job {}, nor after it", top.number, top.job);
+        return Err(ValidationError::Precondition(reason));
     }
     let is_topmost = |(job, run): &&(Job<'_>, Arc<Run>)| {
         let leaders = graph::leaders(&state, &run.job, &job.spec);

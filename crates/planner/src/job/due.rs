@@ -1,18 +1,19 @@
 //! The runs that the clock asks for. The record of a job has its next time, so a job costs nothing until then.
 
-use super::{Job, MOST_OPEN};
+use super::{Job, MAX_OPEN_RUNS};
 use crate::draft::Draft;
 use crate::schedule::{self, Timetable};
 use gantry_model::job::{Cause, JobRecord, JobSpec, Missed, PREFIX, RunState};
 use jiff::{SignedDuration, Timestamp};
 
 /// A clock that goes back by more was wrong before, and the job does not wait for it. cron(8) has the same limit.
-pub(crate) const CORRECTION: SignedDuration = SignedDuration::from_hours(3);
+pub(crate) const CLOCK_JUMP_THRESHOLD: SignedDuration = SignedDuration::from_hours(3);
 
 /// The times of a job. Intervals count from `origin`. `Err` names the label that is wrong.
 pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, String> {
-    let zone = schedule::zone(&spec.zone).map_err(|why| format!("label {PREFIX}zone: {why}"))?;
-    Timetable::parse(&spec.schedule, &zone, origin).map_err(|why| format!("label {PREFIX}schedule: {why}"))
+    let zone = schedule::zone(&spec.zone).map_err(|reason| format!("label {PREFIX}zone: {reason}"))?;
+    Timetable::parse(&spec.schedule, &zone, origin)
+        .map_err(|reason| format!("label {PREFIX}schedule: {reason}"))
 }
 
 /// Makes the runs whose time has come, and notes the next time.
@@ -20,7 +21,7 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     let (now, service) = (draft.now.timestamp(), job.service);
     let JobRecord { paused, mut until, mut reached, mut next, planned, .. } = job.record(&draft.state);
     let is_due = |next: Option<Timestamp>| next.is_some_and(|next| next <= now);
-    let was_wrong = until.duration_since(now) > CORRECTION;
+    let was_wrong = until.duration_since(now) > CLOCK_JUMP_THRESHOLD;
     if is_due(next) || was_wrong || planned != Some(service.spec_since) {
         let origin = service.created_at.unwrap_or(draft.now).timestamp();
         // This manager may lack a zone that another one had. Then the job is late, and is named so.
@@ -58,8 +59,8 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
 /// Makes the runs after a time. Returns the last time that is dealt with.
 fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until: Timestamp) -> Timestamp {
     let now = draft.now.timestamp();
-    let room = MOST_OPEN.saturating_sub(job.busy(&draft.state).len());
-    let Some(last) = last_between(times, until, now).filter(|_| room > 0) else { return until };
+    let capacity = MAX_OPEN_RUNS.saturating_sub(job.busy(&draft.state).len());
+    let Some(last) = last_between(times, until, now).filter(|_| capacity > 0) else { return until };
     let too_late = now.checked_sub(job.spec.deadline).unwrap_or(Timestamp::MIN);
     let dropped = match job.spec.missed {
         Missed::All => too_late,
@@ -68,12 +69,12 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
     if let (Some(first), Some(end)) = (times.next(until), last_between(times, until, dropped)) {
         // One record stands for all of them, however long the managers were away.
         let more = if end == first { String::new() } else { format!(", nor the later ones up to {end:.0}") };
-        let why = format!("the managers could not start it in time{more}");
+        let reason = format!("the managers could not start it in time{more}");
         let run = job.new_run(draft, Cause::Schedule, first);
         if end == last || job.spec.missed != Missed::Last {
-            job.end(draft, run, RunState::Missed, why);
+            job.end(draft, run, RunState::Missed, reason);
         } else {
-            job.skip(draft, run, format!("{why}; the next run makes up for that"));
+            job.skip(draft, run, format!("{reason}; the next run makes up for that"));
         }
         until = end;
     }
@@ -81,10 +82,10 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
     let busy_since = job.busy(&draft.state).iter().filter_map(|run| run.started_at).min();
     let obstacle = job.obstacle(&draft.state).zip(busy_since);
     let coming = std::iter::successors(times.next(until), |due| times.next(*due));
-    for due in coming.take_while(|due| *due <= now).take(room) {
+    for due in coming.take_while(|due| *due <= now).take(capacity) {
         let run = job.new_run(draft, Cause::Schedule, due);
         match &obstacle {
-            Some((why, since)) if *since <= due => job.skip(draft, run, why.clone()),
+            Some((reason, since)) if *since <= due => job.skip(draft, run, reason.clone()),
             _ => job.admit(draft, run),
         }
         until = due;

@@ -6,7 +6,7 @@
 use super::Job;
 use crate::draft::Draft;
 use crate::state::State;
-use gantry_model::job::{Cause, Dependency, JobSpec, Need, Run, RunId, RunState};
+use gantry_model::job::{Cause, Dependency, JobSpec, Run, RunId, RunState, UpstreamRun};
 use gantry_model::service::Service;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a run looks whether the graph above it has come to rest.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The jobs that follow a job directly.
 pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
@@ -23,7 +23,7 @@ pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
 }
 
 fn after(service: &Service) -> impl Iterator<Item = String> + use<> {
-    Job::of(service).map(|job| job.spec.after).into_iter().flatten().map(|leader| leader.job)
+    Job::from_service(service).map(|job| job.spec.after).into_iter().flatten().map(|leader| leader.job)
 }
 
 /// The names of all jobs above a job, each with one of its followers on the way there.
@@ -43,7 +43,7 @@ pub(crate) fn leaders(state: &State, name: &str, spec: &JobSpec) -> BTreeMap<Str
 }
 
 /// The names on a way from a job back to itself, if its leaders have one.
-pub(crate) fn circle<'n>(name: &'n str, leaders: &'n BTreeMap<String, String>) -> Option<Vec<&'n str>> {
+pub(crate) fn find_cycle<'n>(name: &'n str, leaders: &'n BTreeMap<String, String>) -> Option<Vec<&'n str>> {
     let mut way = vec![name, leaders.get(name)?];
     while let Some(last) = way.last().filter(|last| **last != name) {
         way.push(leaders.get(*last)?);
@@ -74,7 +74,7 @@ pub(super) fn belongs(run: &Run, origin: &RunId) -> bool {
 pub(super) fn pass_on(draft: &mut Draft<'_>, ended: &Run) {
     let Some(origin) = &ended.origin else { return };
     for service in followers(&draft.state, &ended.job) {
-        let Some(job) = Job::of(&service) else { continue };
+        let Some(job) = Job::from_service(&service) else { continue };
         let runs = draft.state.runs_of(&service.id);
         // With several leaders, the newest run of each counts. So one that runs more often piles nothing up.
         let blocked = runs.iter().find(|run| run.state == RunState::Blocked && job.spec.after.len() > 1);
@@ -88,7 +88,7 @@ pub(super) fn pass_on(draft: &mut Draft<'_>, ended: &Run) {
             }
         };
         run.needs.retain(|need| need.job != ended.job);
-        run.needs.push(Need {
+        run.needs.push(UpstreamRun {
             job: ended.job.clone(),
             run: ended.number,
             origin: origin.clone(),
@@ -110,9 +110,9 @@ pub(super) fn release(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
     let unmet = unmet.map(|need| format!("run {} of job {} has ended as {}", need.run, need.job, need.state));
     let paused = || job.record(&draft.state).paused.then(|| "the job is paused".to_owned());
     match (unmet.or_else(paused), job.obstacle(&draft.state)) {
-        (Some(why), _) => job.end(draft, run, RunState::Skipped, why),
-        (None, Some(why)) if job.spec.is_stopped() => job.end(draft, run, RunState::Skipped, why),
-        (None, Some(why)) => job.skip(draft, run, why),
+        (Some(reason), _) => job.end(draft, run, RunState::Skipped, reason),
+        (None, Some(reason)) if job.spec.is_stopped() => job.end(draft, run, RunState::Skipped, reason),
+        (None, Some(reason)) => job.skip(draft, run, reason),
         (None, None) => job.admit(draft, Run { ready_at: draft.now.timestamp(), ..run }),
     }
 }
@@ -129,7 +129,7 @@ fn still_running(draft: &mut Draft<'_>, job: &Job<'_>, run: &Run) -> Option<Stri
     };
     let found = leaders(state, &run.job, &job.spec).into_keys().find(works)?;
     // That job may be removed, and then nobody tells this one.
-    let step = LOOK.as_secs().cast_signed();
+    let step = POLL_INTERVAL.as_secs().cast_signed();
     let soon = jiff::Timestamp::from_second((draft.now.timestamp().as_second() / step + 1) * step);
     draft.wake(soon.ok()?.into());
     Some(found)

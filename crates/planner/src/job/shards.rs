@@ -8,11 +8,11 @@ use crate::draft::Draft;
 use crate::index::is_placed;
 use crate::object::ObjectRef;
 use crate::offer::scheduler_of;
-use crate::orchestrator::{Fitness, Place, fitness, is_lost, new_task, place, wanted};
+use crate::orchestrator::{Eligibility, Fitness, eligibility, fitness, is_lost, new_task, wanted};
 use crate::state::State;
 use gantry_model::duration;
 use gantry_model::id::NodeId;
-use gantry_model::job::{Attempt, AttemptState, Call, JobSpec, Run, RunState, Shard, Work};
+use gantry_model::job::{Attempt, AttemptState, JobSpec, ResidentCall, Run, RunState, Shard, WorkItem};
 use gantry_model::service::TaskSpec;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
@@ -21,13 +21,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Pauses between retries stop growing here.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60 * 60);
+const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
 /// A shard of a run that has begun waits at least so long for a node, an image or a warm container, however short the deadline.
-const PATIENCE: Duration = Duration::from_secs(60 * 60);
+const MIN_PENDING_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// A shard that is interrupted so often has failed. Each attempt is a record in the store.
-const MOST_INTERRUPTIONS: usize = 100;
+const MAX_INTERRUPTIONS: usize = 100;
 /// So many characters of a task's error are kept.
-const LONGEST_REASON: usize = 500;
+const MAX_REASON_LEN: usize = 500;
 const NO_HOST: &str = "none of its containers is ready and free";
 
 /// The present tasks of a run, by their shards.
@@ -51,7 +51,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
         (run.state, run.reason) = (RunState::Stopping, "the service is stopped".to_owned());
     }
     let has_begun = has_begun(&draft.state, &run);
-    let mut going = Going { draft, job, constraints, run, has_begun };
+    let mut going = RunReconciler { draft, job, constraints, run, has_begun };
     for (shard, task) in tasks(&going.draft.state, &going.run) {
         if let Some(ended) = going.watch(shard, &task)
             && let Some(shard) = going.run.shards.get_mut(shard)
@@ -66,7 +66,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
 }
 
 /// A run on its way through one plan.
-struct Going<'g, 'p> {
+struct RunReconciler<'g, 'p> {
     draft: &'g mut Draft<'p>,
     job: &'g Job<'g>,
     constraints: Constraints,
@@ -74,7 +74,7 @@ struct Going<'g, 'p> {
     has_begun: bool,
 }
 
-impl Going<'_, '_> {
+impl RunReconciler<'_, '_> {
     /// Stops the task of a shard if it must not go on. Returns its attempt if that is over.
     fn watch(&mut self, number: usize, task: &Task) -> Option<Attempt> {
         let spec = &self.job.spec;
@@ -109,15 +109,15 @@ impl Going<'_, '_> {
             let is_late = !timeout.is_zero() && self.draft.passed(task.running_at, timeout);
             return is_late.then(|| format!("it took longer than {}", duration::format(timeout)));
         }
-        let why = if is_placed(task) { "its node has not got it ready" } else { &task.status.err };
-        self.given_up(task.created_at, why)
+        let reason = if is_placed(task) { "its node has not got it ready" } else { &task.status.err };
+        self.given_up(task.created_at, reason)
     }
 
     /// Why a shard has failed that waits since a time, if that is too long. A run that has not begun is missed instead.
-    fn given_up(&mut self, since: Option<Time>, why: &str) -> Option<String> {
-        let limit = self.job.spec.deadline.max(PATIENCE);
+    fn given_up(&mut self, since: Option<Time>, reason: &str) -> Option<String> {
+        let limit = self.job.spec.deadline.max(MIN_PENDING_TIMEOUT);
         (self.has_begun && self.draft.passed(since, limit))
-            .then(|| format!("it did not start within {}: {why}", duration::format(limit)))
+            .then(|| format!("it did not start within {}: {reason}", duration::format(limit)))
     }
 
     /// The attempt of a task that has ended, or is given up. If the managers have ended it, they know the reason.
@@ -145,8 +145,8 @@ impl Going<'_, '_> {
     /// Whether a shard is bound to a node on which nothing can start.
     fn is_out(&mut self, node: &NodeId) -> bool {
         let known = self.draft.state.node(node);
-        let is_closed =
-            known.is_none_or(|node| place(node, self.job.service, &self.constraints) == Place::Closed);
+        let is_closed = known
+            .is_none_or(|node| eligibility(node, self.job.service, &self.constraints) == Eligibility::Closed);
         !node.is_empty() && (is_closed || is_lost(self.draft, node))
     }
 
@@ -158,7 +158,7 @@ impl Going<'_, '_> {
         let spec = &self.job.spec;
         let present = tasks(&self.draft.state, &self.run);
         let all = if spec.parallel == 0 { usize::MAX } else { spec.parallel.saturating_sub(present.len()) };
-        let (mut room, mut hosts) = (all, self.free_hosts());
+        let (mut capacity, mut hosts) = (all, self.free_hosts());
         let last_end = self.run.attempts().filter_map(|attempt| attempt.ended_at).max().map(Time::from);
         for number in (0..self.run.shards.len()).filter(|number| !present.contains_key(number)) {
             let shard = &self.run.shards[number];
@@ -171,7 +171,7 @@ impl Going<'_, '_> {
             let host = hosts.iter().position(|host| node.is_empty() || host.node_id == node);
             let failure = match host {
                 _ if self.is_out(&node) => Some("its node is not available".to_owned()),
-                None if spec.resident.is_some() && present.is_empty() && room == all => {
+                None if spec.resident.is_some() && present.is_empty() && capacity == all => {
                     self.given_up(last_end, NO_HOST)
                 }
                 _ => None,
@@ -184,8 +184,8 @@ impl Going<'_, '_> {
                     ended_at,
                     ..Attempt::default()
                 });
-            } else if room > 0 && !self.draft.is_full() && host.is_some() == spec.resident.is_some() {
-                room -= 1;
+            } else if capacity > 0 && !self.draft.is_full() && host.is_some() == spec.resident.is_some() {
+                capacity -= 1;
                 let host = host.map(|place| hosts.remove(place));
                 self.put_task(number, host.as_deref());
             }
@@ -198,7 +198,7 @@ impl Going<'_, '_> {
         }
         let nodes = self.draft.state.nodes().sorted().into_iter();
         let mut shards: Vec<Shard> = nodes
-            .filter(|node| place(node, self.job.service, &self.constraints) == Place::Open)
+            .filter(|node| eligibility(node, self.job.service, &self.constraints) == Eligibility::Open)
             .map(|node| Shard {
                 name: node.description.hostname.clone(),
                 node_id: node.id.clone(),
@@ -223,7 +223,7 @@ impl Going<'_, '_> {
 
     fn put_task(&mut self, number: usize, host: Option<&Task>) {
         let (spec, shard) = (&self.job.spec, &self.run.shards[number]);
-        let work = Work {
+        let work = WorkItem {
             run: self.run.number,
             due: self.run.due,
             shard: number,
@@ -235,7 +235,9 @@ impl Going<'_, '_> {
             yields: (spec.failover || scheduler_of(&self.job.service.spec).is_some())
                 && host.is_none()
                 && self.job.service.spec.task_template.reserved().is_some(),
-            call: host.zip(spec.resident.clone()).map(|(host, by)| Call { host: host.id.clone(), by }),
+            call: host
+                .zip(spec.resident.clone())
+                .map(|(host, by)| ResidentCall { host: host.id.clone(), by }),
         };
         let mut task = Task {
             slot: if spec.each_node { 0 } else { number as u64 + 1 },
@@ -270,9 +272,9 @@ impl Going<'_, '_> {
                 None => job.end(draft, run, RunState::Succeeded, String::new()),
             }
         } else if !has_begun(&draft.state, &run) && job.is_overdue(draft, &run) {
-            let why = hindrance(&draft.state, &run).unwrap_or_default();
+            let cause = pending_reason(&draft.state, &run).unwrap_or_default();
             present.values().for_each(|task| draft.desire(task, TaskState::Remove));
-            job.miss(draft, run, &why);
+            job.miss(draft, run, &cause);
         } else {
             draft.put_run(run);
         }
@@ -285,7 +287,7 @@ pub(super) fn has_begun(state: &State, run: &Run) -> bool {
 }
 
 /// What a run waits for whose turn has come, if nothing of it has a node.
-pub(super) fn hindrance(state: &State, run: &Run) -> Option<String> {
+pub(super) fn pending_reason(state: &State, run: &Run) -> Option<String> {
     let present = tasks(state, run);
     match present.values().next() {
         _ if present.values().any(|task| is_placed(task)) => None,
@@ -298,7 +300,7 @@ pub(super) fn hindrance(state: &State, run: &Run) -> Option<String> {
 
 /// Says when a run goes on that only waits for a retry.
 pub(super) fn retry(state: &State, run: &Run) -> Option<String> {
-    let job = Job::of(state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
+    let job = Job::from_service(state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
     let pauses = run.shards.iter().filter_map(|shard| {
         let (last, pause) =
             (shard.attempts.last()?, pause(&job.spec, shard).filter(|pause| !pause.is_zero())?);
@@ -312,13 +314,13 @@ fn pause(spec: &JobSpec, shard: &Shard) -> Option<Duration> {
     let is_excused = |attempt: &Attempt| attempt.state == AttemptState::Interrupted && spec.failover;
     let excused = shard.attempts.iter().filter(|attempt| is_excused(attempt)).count();
     let failed = shard.attempts.len() - excused;
-    if shard.has_succeeded() || failed > spec.retries || excused >= MOST_INTERRUPTIONS {
+    if shard.has_succeeded() || failed > spec.retries || excused >= MAX_INTERRUPTIONS {
         return None;
     }
     if shard.attempts.last().is_none_or(is_excused) {
         return Some(Duration::ZERO);
     }
-    Some(spec.backoff.saturating_mul(1 << (failed - 1).min(31)).min(LONGEST_PAUSE.max(spec.backoff)))
+    Some(spec.backoff.saturating_mul(1 << (failed - 1).min(31)).min(MAX_BACKOFF.max(spec.backoff)))
 }
 
 /// Why a run has failed whose shards have all ended.
@@ -363,7 +365,7 @@ pub(super) fn attempt(state: &State, task: &Task) -> Attempt {
             .trim_start_matches("task: ")
             .chars()
             .filter(|c| *c != '\0')
-            .take(LONGEST_REASON)
+            .take(MAX_REASON_LEN)
             .collect(),
     }
 }

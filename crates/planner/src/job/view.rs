@@ -5,8 +5,8 @@ use crate::state::State;
 use gantry_model::duration;
 use gantry_model::id::ServiceId;
 use gantry_model::job::{
-    self as model, Attempt, AttemptState, JobRecord, JobState, Run, RunState, Trouble, TroubleKind, Work,
-    is_job,
+    self as model, Attempt, AttemptState, JobProblem, JobProblemKind, JobRecord, JobState, Run, RunState,
+    WorkItem, is_job,
 };
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState, TaskStatus};
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A job is failing after so many failures in a row.
-const FAILING: u64 = 3;
+const FAILING_THRESHOLD: u64 = 3;
 /// A run is late if it has not started after this time.
-const LATE: SignedDuration = SignedDuration::from_secs(30);
-/// A run is stuck if it takes so many times as long as the longest one that has succeeded, and `LATE` more.
-const STUCK: i32 = 5;
+const LATE_AFTER: SignedDuration = SignedDuration::from_secs(30);
+/// A run is stuck if it takes so many times as long as the longest one that has succeeded, and `LATE_AFTER` more.
+const STUCK_FACTOR: i32 = 5;
 /// The same limit for a job that has never succeeded.
-const ENDLESS: SignedDuration = SignedDuration::from_hours(24);
+const DEFAULT_STUCK_AFTER: SignedDuration = SignedDuration::from_hours(24);
 
 /// A run with its present attempts, and with what it waits for.
-pub fn shown(state: &State, run: &Run) -> Run {
+pub fn run_view(state: &State, run: &Run) -> Run {
     let mut shown = run.clone();
     for (number, task) in shards::tasks(state, run) {
         if let Some(shard) = shown.shards.get_mut(number) {
@@ -33,8 +33,8 @@ pub fn shown(state: &State, run: &Run) -> Run {
         }
     }
     let retry = || shards::retry(state, run).filter(|_| run.state == RunState::Running);
-    if let Some(why) = hindrance(state, run).or_else(retry) {
-        shown.reason = why;
+    if let Some(reason) = pending_reason(state, run).or_else(retry) {
+        shown.reason = reason;
     }
     Run { state: seen_state(state, run), ..shown }
 }
@@ -48,10 +48,10 @@ fn seen_state(state: &State, run: &Run) -> RunState {
     }
 }
 
-fn hindrance(state: &State, run: &Run) -> Option<String> {
+fn pending_reason(state: &State, run: &Run) -> Option<String> {
     match run.state {
         RunState::Waiting => Some("it waits for its turn".to_owned()),
-        RunState::Running => shards::hindrance(state, run),
+        RunState::Running => shards::pending_reason(state, run),
         _ => None,
     }
 }
@@ -59,8 +59,10 @@ fn hindrance(state: &State, run: &Run) -> Option<String> {
 /// The tasks of a run that may have a log, with what a node needs to find it. The store no longer has those that have ended.
 /// Without names, all shards count.
 pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
-    let shards =
-        shown(state, run).shards.into_iter().filter(|shard| names.is_empty() || names.contains(&shard.name));
+    let shards = run_view(state, run)
+        .shards
+        .into_iter()
+        .filter(|shard| names.is_empty() || names.contains(&shard.name));
     let has_begun = |attempt: &Attempt| attempt.state != AttemptState::Pending && !attempt.node_id.is_empty();
     let task = |attempt: Attempt| {
         let state =
@@ -70,7 +72,7 @@ pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
             service_id: run.job_id.clone(),
             node_id: attempt.node_id,
             status: TaskStatus { state, ..TaskStatus::default() },
-            work: Some(Box::new(Work { run: run.number, ..Work::default() })),
+            work: Some(Box::new(WorkItem { run: run.number, ..WorkItem::default() })),
             ..Task::default()
         }
     };
@@ -89,7 +91,7 @@ pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc
 
 /// A service as a job; `None` if it is none.
 pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model::Job> {
-    let job = Job::of(service)?;
+    let job = Job::from_service(service)?;
     let (record, runs) = (job.record(state), state.runs_of(&service.id));
     let furthest = runs.iter().map(|run| seen_state(state, run)).filter(|state| !state.has_ended()).max();
     let last = runs.iter().rfind(|run| run.state.has_ended() && run.state != RunState::Skipped);
@@ -105,23 +107,25 @@ pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model
         },
         next: record.next,
         last: last.map(|run| Run { shards: Vec::new(), ..Run::clone(run) }),
-        trouble: trouble(state, &job, &runs, now),
+        trouble: problem(state, &job, &runs, now),
         settings: job.spec,
         spec: None,
     })
 }
 
 /// The names of the jobs with which something is wrong. Jobs that rest are not read.
-pub fn troubles(state: &State, now: Timestamp) -> Vec<(String, Trouble)> {
-    let odd =
-        state.jobs().iter().filter(|record| record.failures >= FAILING || overdue(record, now).is_some());
+pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
+    let odd = state
+        .jobs()
+        .iter()
+        .filter(|record| record.failures >= FAILING_THRESHOLD || overdue(record, now).is_some());
     let mut ids: BTreeSet<&ServiceId> = odd.map(|record| &record.id).collect();
     ids.extend(state.open_runs().map(|run| &run.job_id));
     let leaderless = state.indexes.followers.iter().filter(|(leader, _)| is_absent(state, leader));
     ids.extend(leaderless.flat_map(|(_, followers)| followers));
-    let jobs = ids.into_iter().filter_map(|id| Job::of(state.service(id)?));
+    let jobs = ids.into_iter().filter_map(|id| Job::from_service(state.service(id)?));
     let named = |job: Job<'_>| {
-        let found = trouble(state, &job, &state.runs_of(&job.service.id), now)?;
+        let found = problem(state, &job, &state.runs_of(&job.service.id), now)?;
         Some((job.service.spec.name.clone(), found))
     };
     jobs.filter_map(named).collect()
@@ -133,46 +137,47 @@ pub fn is_absent(state: &State, name: &str) -> bool {
 }
 
 fn overdue(record: &JobRecord, now: Timestamp) -> Option<Timestamp> {
-    record.next.filter(|next| now.duration_since(*next) > LATE)
+    record.next.filter(|next| now.duration_since(*next) > LATE_AFTER)
 }
 
 /// The worst that is wrong with a job.
-fn trouble(state: &State, job: &Job<'_>, runs: &[Arc<Run>], now: Timestamp) -> Option<Trouble> {
+fn problem(state: &State, job: &Job<'_>, runs: &[Arc<Run>], now: Timestamp) -> Option<JobProblem> {
     let record = job.record(state);
-    let since = |time: Timestamp| words(now.duration_since(time));
+    let since = |time: Timestamp| format_span(now.duration_since(time));
     let rests = record.paused || job.spec.is_stopped();
-    let failing = (record.failures >= FAILING && !rests).then(|| {
+    let failing = (record.failures >= FAILING_THRESHOLD && !rests).then(|| {
         let last = runs.iter().rfind(|run| run.state.is_failure()).map(|run| format!(": {}", run.reason));
         format!("its last {} runs have failed{}", record.failures, last.unwrap_or_default())
     });
     let absent = job.spec.after.iter().find(|leader| is_absent(state, &leader.job));
     let absent = absent.map(|leader| format!("it follows job {}, which does not exist", leader.job));
-    let mut old = runs.iter().filter(|run| now.duration_since(run.ready_at) > LATE);
+    let mut old = runs.iter().filter(|run| now.duration_since(run.ready_at) > LATE_AFTER);
     let waiting = old.find_map(|run| {
-        let why = hindrance(state, run).filter(|why| !why.is_empty())?;
-        Some(format!("run {} was due {} ago: {why}", run.number, since(run.ready_at)))
+        let reason = pending_reason(state, run).filter(|reason| !reason.is_empty())?;
+        Some(format!("run {} was due {} ago: {reason}", run.number, since(run.ready_at)))
     });
     let unmade = overdue(&record, now)
         .map(|next| format!("a run was due {} ago, and no leader has made it", since(next)));
     let found = [
-        (TroubleKind::Failing, failing),
-        (TroubleKind::Stuck, absent.or_else(|| stuck(state, runs, now))),
-        (TroubleKind::Late, waiting.or(unmade)),
+        (JobProblemKind::Failing, failing),
+        (JobProblemKind::Stuck, absent.or_else(|| stuck(state, runs, now))),
+        (JobProblemKind::Late, waiting.or(unmade)),
     ];
-    found.into_iter().find_map(|(kind, detail)| Some(Trouble { kind, detail: detail? }))
+    found.into_iter().find_map(|(kind, detail)| Some(JobProblem { kind, detail: detail? }))
 }
 
 fn stuck(state: &State, runs: &[Arc<Run>], now: Timestamp) -> Option<String> {
     let took = |run: &Arc<Run>| Some(run.ended_at.unwrap_or(now).duration_since(run.started_at?));
     let usual = runs.iter().filter(|run| run.state == RunState::Succeeded).filter_map(took).max();
-    let limit = usual.map_or(ENDLESS, |usual| usual * STUCK + LATE);
-    let works = |run: &Run| hindrance(state, run).is_none() && shards::retry(state, run).is_none();
+    let limit = usual.map_or(DEFAULT_STUCK_AFTER, |usual| usual * STUCK_FACTOR + LATE_AFTER);
+    let works = |run: &Run| pending_reason(state, run).is_none() && shards::retry(state, run).is_none();
     let run = runs.iter().find(|run| !run.state.has_ended() && took(run) > Some(limit) && works(run))?;
-    let usual =
-        usual.map(|usual| format!(", and earlier ones took {} at most", words(usual))).unwrap_or_default();
-    Some(format!("run {} has taken {} so far{usual}", run.number, words(took(run)?)))
+    let usual = usual
+        .map(|usual| format!(", and earlier ones took {} at most", format_span(usual)))
+        .unwrap_or_default();
+    Some(format!("run {} has taken {} so far{usual}", run.number, format_span(took(run)?)))
 }
 
-fn words(span: SignedDuration) -> String {
+fn format_span(span: SignedDuration) -> String {
     duration::format(Duration::from_secs(span.as_secs().unsigned_abs().max(1)))
 }

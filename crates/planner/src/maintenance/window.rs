@@ -14,9 +14,9 @@ use std::time::Duration;
 pub const KIND: &str = "gantry.maintenance";
 const KEYS: [&str; 7] = ["schedule", "zone", "duration", "drain", "pause", "nodes", "constraint"];
 /// How long the drain and the pause before it take, unless the window says otherwise.
-const AHEAD: Duration = Duration::from_mins(10);
+const DEFAULT_LEAD_TIME: Duration = Duration::from_mins(10);
 /// The longest duration of a setting.
-const YEAR: Duration = Duration::from_hours(366 * 24);
+const MAX_DURATION: Duration = Duration::from_hours(366 * 24);
 
 /// A maintenance window.
 #[derive(Debug, Clone)]
@@ -45,8 +45,8 @@ impl Window {
 
     /// Reads and checks the settings. Intervals count from `origin`.
     pub fn parse(name: String, settings: Settings, origin: Timestamp) -> Result<Self, String> {
-        let refuse = |key: &str, why: &str| format!("invalid maintenance window {name}: {key}: {why}");
-        team::check_name(&name).map_err(|why| refuse("name", &why))?;
+        let refuse = |key: &str, reason: &str| format!("invalid maintenance window {name}: {key}: {reason}");
+        team::check_name(&name).map_err(|reason| refuse("name", &reason))?;
         if let Some(key) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
             return Err(refuse(key, &format!("there is no such setting, only {}", KEYS.join(", "))));
         }
@@ -54,23 +54,25 @@ impl Window {
         let list =
             |key: &str| text(key).into_iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_owned());
         let span = |key: &str, least: Duration| {
-            let read = |text: &str| duration::parse(text).ok().filter(|span| (least..=YEAR).contains(span));
-            let why = format!("expected a duration such as 90m, from {} to a year", duration::format(least));
-            text(key).map(|text| read(text).ok_or_else(|| refuse(key, &why))).transpose()
+            let read =
+                |text: &str| duration::parse(text).ok().filter(|span| (least..=MAX_DURATION).contains(span));
+            let reason =
+                format!("expected a duration such as 90m, from {} to a year", duration::format(least));
+            text(key).map(|text| read(text).ok_or_else(|| refuse(key, &reason))).transpose()
         };
-        let zone = schedule::zone(text("zone").unwrap_or("UTC")).map_err(|why| refuse("zone", &why))?;
+        let zone = schedule::zone(text("zone").unwrap_or("UTC")).map_err(|reason| refuse("zone", &reason))?;
         let starts = text("schedule").ok_or_else(|| refuse("schedule", "it is missing"))?;
-        let starts = Timetable::parse(starts, &zone, origin).map_err(|why| refuse("schedule", &why))?;
+        let starts = Timetable::parse(starts, &zone, origin).map_err(|reason| refuse("schedule", &reason))?;
         let constraints = Constraints::parse(&list("constraint").collect::<Vec<_>>())
-            .map_err(|why| refuse("constraint", &why.to_string()))?;
+            .map_err(|reason| refuse("constraint", &reason.to_string()))?;
         let nodes: BTreeSet<String> = list("nodes").collect();
         if nodes.contains("") || nodes.is_empty() && constraints.is_empty() {
             return Err(refuse("nodes", "expected their names, or a constraint"));
         }
         let duration =
             span("duration", Duration::from_secs(1))?.ok_or_else(|| refuse("duration", "it is missing"))?;
-        let drain = span("drain", Duration::ZERO)?.unwrap_or(AHEAD);
-        let pause = span("pause", Duration::ZERO)?.unwrap_or(AHEAD);
+        let drain = span("drain", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
+        let pause = span("pause", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
         Ok(Self { name, settings, starts, duration, drain, pause, nodes, constraints })
     }
 

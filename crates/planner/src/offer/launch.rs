@@ -1,6 +1,6 @@
 //! A launch: the leader checks the tasks of a scheduler against the present state, and takes all of them or none.
 
-use super::room::Room;
+use super::capacity::Capacity;
 use super::{check_names, job_name};
 use crate::change::Change;
 use crate::draft::Draft;
@@ -8,9 +8,9 @@ use crate::ids::Ids;
 use crate::orchestrator::new_task;
 use crate::state::State;
 use crate::team::{Amounts, Resource};
-use crate::validate::{self, Invalid};
+use crate::validate::{self, ValidationError};
 use crate::{edit, find, job, scheduler};
-use gantry_model::front::all_labels;
+use gantry_model::http_ingress::all_labels;
 use gantry_model::id::NodeId;
 use gantry_model::job::PREFIX;
 use gantry_model::node::Node;
@@ -21,11 +21,11 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The most tasks of one launch. They are one entry of the log.
-const MOST_TASKS: usize = 100;
+const MAX_TASKS: usize = 100;
 /// A task is lost if somebody else has got its room, and none comes free on its node within this time.
 const DEADLINE: &str = "20s";
 /// How long the end of a task waits for its scheduler.
-const KEPT: &str = "24h";
+const RETENTION: &str = "24h";
 
 /// The tasks that a scheduler wants to run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -41,44 +41,54 @@ pub struct Launch {
 }
 
 /// The changes that make a job and its run for each task.
-pub fn launch(state: &State, wanted: &Launch, now: Timestamp, ids: &mut Ids) -> Result<Vec<Change>, Invalid> {
+pub fn launch(
+    state: &State,
+    wanted: &Launch,
+    now: Timestamp,
+    ids: &mut Ids,
+) -> Result<Vec<Change>, ValidationError> {
     check_names(&wanted.scheduler, &wanted.owner).or_else(validate::spec)?;
-    if !(1..=MOST_TASKS).contains(&wanted.tasks.len()) {
-        return validate::spec(format!("expected from 1 to {MOST_TASKS} tasks"));
+    if !(1..=MAX_TASKS).contains(&wanted.tasks.len()) {
+        return validate::spec(format!("expected from 1 to {MAX_TASKS} tasks"));
     }
     let node = wanted.node.as_ref().map(|id| find::node(state, id.as_str())).transpose()?;
     let mut draft = Draft::new(state, now, ids);
-    let (mut room, mut cost) = (Amounts::default(), Amounts::default());
+    let (mut capacity, mut cost) = (Amounts::default(), Amounts::default());
     for task in &wanted.tasks {
         let spec = validate::service_spec(&draft.state, wanted.job(task)?, None)?;
-        room += Amounts::room(&spec.task_template);
+        capacity += Amounts::reserved(&spec.task_template);
         cost += Amounts::cost(&spec.task_template);
         let service = edit::service_created(draft.ids.service(), spec);
         draft.put_service(service.clone());
         if let Some(node) = &node {
             let probe = Task { slot: 1, ..new_task(&mut draft, &service) };
-            if let Some(why) = scheduler::why_not(&draft.state, &probe, node) {
+            if let Some(reason) = scheduler::why_not(&draft.state, &probe, node) {
                 let host = &node.description.hostname;
-                return Err(Invalid::Precondition(format!("task {} can't run on {host}: {why}", task.name)));
+                return Err(ValidationError::Precondition(format!(
+                    "task {} can't run on {host}: {reason}",
+                    task.name
+                )));
             }
         }
         job::run_once(&mut draft, &service, wanted.node.clone().unwrap_or_default())?;
     }
-    match node.and_then(|node| shortage(state, &wanted.owner, &node, room, cost)) {
-        Some(why) => Err(Invalid::Precondition(why)),
+    match node.and_then(|node| shortage(state, &wanted.owner, &node, capacity, cost)) {
+        Some(reason) => Err(ValidationError::Precondition(reason)),
         None => Ok(draft.finish().changes),
     }
 }
 
 /// Why the tasks do not fit together, into the node or into the quota.
-fn shortage(state: &State, owner: &str, node: &Node, room: Amounts, cost: Amounts) -> Option<String> {
-    let has = Room::new(state, owner);
+fn shortage(state: &State, owner: &str, node: &Node, capacity: Amounts, cost: Amounts) -> Option<String> {
+    let has = Capacity::new(state, owner);
     let free = has.on(node).unwrap_or_default();
-    if let Some(resource) = Resource::ALL.into_iter().find(|&resource| room[resource] > free[resource].max(0))
+    if let Some(resource) =
+        Resource::ALL.into_iter().find(|&resource| capacity[resource] > free[resource].max(0))
     {
-        let [free, room] = [free[resource].max(0), room[resource]].map(|amount| resource.show(amount));
+        let [free, capacity] =
+            [free[resource].max(0), capacity[resource]].map(|amount| resource.show(amount));
         let (host, key) = (&node.description.hostname, resource.key());
-        return Some(format!("the free {key} of {host} is {free}, and the tasks ask for {room}"));
+        return Some(format!("the free {key} of {host} is {free}, and the tasks ask for {capacity}"));
     }
     let (resource, limit) =
         state.indexes.accounts.quota(owner).exceeded(has.used, Amounts::default(), cost)?;
@@ -91,8 +101,8 @@ fn shortage(state: &State, owner: &str, node: &Node, room: Amounts, cost: Amount
 
 impl Launch {
     /// The job that stands for a task. It has one attempt, because the scheduler decides what follows a failure.
-    fn job(&self, task: &ServiceSpec) -> Result<ServiceSpec, Invalid> {
-        let refuse = |why: &str| validate::spec(format!("task {:?}: {why}", task.name));
+    fn job(&self, task: &ServiceSpec) -> Result<ServiceSpec, ValidationError> {
+        let refuse = |reason: &str| validate::spec(format!("task {:?}: {reason}", task.name));
         let is_ours =
             |key: &str| key.starts_with("gantry.") && !["gantry.job.timeout", "gantry.class"].contains(&key);
         if let Some((key, _)) = all_labels(task).find(|(key, _)| is_ours(key)) {
@@ -118,7 +128,7 @@ impl Launch {
             }
         }
         let deadline = self.node.as_ref().map(|_| ("deadline", DEADLINE));
-        let settings = [("failover", "false"), ("keep-for", KEPT)].into_iter().chain(deadline);
+        let settings = [("failover", "false"), ("keep-for", RETENTION)].into_iter().chain(deadline);
         spec.labels.extend(settings.map(|(key, value)| (format!("{PREFIX}{key}"), value.to_owned())));
         spec.labels.insert(SCHEDULER_LABEL.to_owned(), self.scheduler.clone());
         spec.labels.extend((!self.owner.is_empty()).then(|| (OWNER_LABEL.to_owned(), self.owner.clone())));

@@ -7,7 +7,7 @@
 use super::{job_name, scheduler_of};
 use crate::job;
 use crate::state::State;
-use crate::validate::Invalid;
+use crate::validate::ValidationError;
 use gantry_model::id::NodeId;
 use gantry_model::job::{Attempt, AttemptState, RunState};
 use gantry_model::service::Service;
@@ -62,12 +62,12 @@ pub struct Report {
 
 impl Report {
     /// The report about a service, if that stands for a task of this scheduler.
-    pub(super) fn of(state: &State, scheduler: &str, service: &Service) -> Option<Self> {
+    pub(super) fn for_service(state: &State, scheduler: &str, service: &Service) -> Option<Self> {
         let job = &service.spec.name;
         let name = job
             .strip_prefix(scheduler_of(&service.spec).filter(|own| *own == scheduler)?)?
             .strip_prefix('_')?;
-        let run = job::shown(state, state.runs_of(&service.id).last()?);
+        let run = job::run_view(state, state.runs_of(&service.id).last()?);
         let Attempt { task_id, node_id, state: attempt, exit_code, .. } =
             run.attempts().last().cloned().unwrap_or_default();
         let state = match (run.state, attempt) {
@@ -88,14 +88,19 @@ impl Report {
 /// The states of all tasks of a scheduler, by name.
 pub fn reports(state: &State, scheduler: &str) -> Vec<Report> {
     let mut all: Vec<Report> =
-        state.services().iter().filter_map(|job| Report::of(state, scheduler, job)).collect();
+        state.services().iter().filter_map(|job| Report::for_service(state, scheduler, job)).collect();
     all.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
 /// Finds a task of a scheduler: its job, and its state.
-pub fn find_task(state: &State, scheduler: &str, task: &str) -> Result<(Arc<Service>, Report), Invalid> {
+pub fn find_task(
+    state: &State,
+    scheduler: &str,
+    task: &str,
+) -> Result<(Arc<Service>, Report), ValidationError> {
     let job = state.service_named(&job_name(scheduler, task));
-    job.and_then(|job| Some((Arc::clone(job), Report::of(state, scheduler, job)?)))
-        .ok_or_else(|| Invalid::NotFound { kind: "task", name: format!("{task} of scheduler {scheduler}") })
+    job.and_then(|job| Some((Arc::clone(job), Report::for_service(state, scheduler, job)?))).ok_or_else(
+        || ValidationError::NotFound { kind: "task", name: format!("{task} of scheduler {scheduler}") },
+    )
 }

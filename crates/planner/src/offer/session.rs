@@ -2,8 +2,8 @@
 //!
 //! A new session begins with the states of all tasks. So nothing is lost with a connection, a manager or a leader.
 
+use super::capacity::Capacity;
 use super::report::{Progress, Report};
-use super::room::Room;
 use crate::maintenance::Window;
 use crate::state::State;
 use crate::table::Keyed;
@@ -18,15 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A subscriber has so many offers at a time.
-const MOST_OFFERS: usize = 100;
+const MAX_OFFERS: usize = 100;
 /// How long an offer is good.
-const LIFE: Duration = Duration::from_secs(30);
+const OFFER_TTL: Duration = Duration::from_secs(30);
 /// The least that is worth an offer: the smallest reservations that a task can have.
-const LEAST: (i64, i64) = (1_000_000, 4 << 20);
+const MIN_OFFER: (i64, i64) = (1_000_000, 4 << 20);
 
 /// Who subscribes, and to what.
 #[derive(Debug, Clone, Default)]
-pub struct Wish {
+pub struct SubscribeRequest {
     /// The name of the scheduler.
     pub scheduler: String,
     /// For whom it works; may be empty.
@@ -89,7 +89,7 @@ pub enum Event {
 
 /// What a subscriber has said about a node.
 #[derive(Debug, Clone, Copy)]
-struct Refusal {
+struct DeclineFilter {
     until: Time,
     /// What was free then. More than that is offered at once.
     free: Amounts,
@@ -98,12 +98,12 @@ struct Refusal {
 /// One subscription.
 #[derive(Debug)]
 pub struct Session {
-    wish: Wish,
+    request: SubscribeRequest,
     /// The ids of offers begin with this, so that those of an earlier session mean nothing.
     name: String,
     made: u64,
     offers: BTreeMap<NodeId, (Offer, Amounts)>,
-    refusals: HashMap<NodeId, Refusal>,
+    refusals: HashMap<NodeId, DeclineFilter>,
     /// No offers are wanted before this time.
     rests_until: Option<Time>,
     /// The state of which the subscriber knows.
@@ -114,12 +114,12 @@ pub struct Session {
 
 impl Session {
     /// Begins a session. `name` is drawn at random.
-    pub fn new(wish: Wish, name: String, state: Arc<State>, now: Timestamp) -> (Self, Event) {
-        let first = Event::Subscribed { tasks: super::reports(&state, &wish.scheduler) };
+    pub fn new(request: SubscribeRequest, name: String, state: Arc<State>, now: Timestamp) -> (Self, Event) {
+        let first = Event::Subscribed { tasks: super::reports(&state, &request.scheduler) };
         let (offers, refusals) = Default::default();
         (
             Self {
-                wish,
+                request,
                 name,
                 made: 0,
                 offers,
@@ -134,7 +134,7 @@ impl Session {
 
     /// The owner for whom the subscriber works.
     pub fn owner(&self) -> &str {
-        &self.wish.owner
+        &self.request.owner
     }
 
     /// The node of an offer that is good.
@@ -146,7 +146,7 @@ impl Session {
     pub fn close(&mut self, offer: &str, rest: Duration, now: Timestamp) {
         if let Some((node, (_, free))) = self.node_of(offer).and_then(|node| self.offers.remove_entry(&node))
         {
-            self.refusals.insert(node, Refusal { until: Time::from(now).after(rest), free });
+            self.refusals.insert(node, DeclineFilter { until: Time::from(now).after(rest), free });
             self.due = Some(now.into());
         }
     }
@@ -168,10 +168,10 @@ impl Session {
         self.seen = Arc::clone(state);
         self.rests_until.take_if(|until| *until <= now);
         if self.rests_until.is_none() {
-            let owner = self.wish.owner.clone();
-            let room = Room::new(state, &owner);
-            let allowed = self.rescind(state, &room, now, &mut events);
-            self.offer(state, &room, allowed, now, &mut events);
+            let owner = self.request.owner.clone();
+            let capacity = Capacity::new(state, &owner);
+            let allowed = self.rescind(state, &capacity, now, &mut events);
+            self.offer(state, &capacity, allowed, now, &mut events);
         }
         self.refusals.retain(|node, _| state.node(node).is_some());
         let ends = self.offers.values().map(|(offer, _)| Time::from(offer.expires));
@@ -187,8 +187,9 @@ impl Session {
             let group = changed.now.or(changed.before);
             jobs.extend(group.and_then(|group| ServiceId::parse(group.key()).ok()));
         }
-        let report =
-            |state: &State, job: &ServiceId| Report::of(state, &self.wish.scheduler, state.service(job)?);
+        let report = |state: &State, job: &ServiceId| {
+            Report::for_service(state, &self.request.scheduler, state.service(job)?)
+        };
         let (mut gone, mut news) = (Vec::new(), Vec::new());
         for job in &jobs {
             match (report(&self.seen, job), report(state, job)) {
@@ -208,17 +209,23 @@ impl Session {
     }
 
     /// Takes back the offers that no longer hold. Returns what the quota leaves beside the others.
-    fn rescind(&mut self, state: &State, room: &Room<'_>, now: Time, events: &mut Vec<Event>) -> Amounts {
-        let mut allowed = room.allowed();
+    fn rescind(
+        &mut self,
+        state: &State,
+        capacity: &Capacity<'_>,
+        now: Time,
+        events: &mut Vec<Event>,
+    ) -> Amounts {
+        let mut allowed = capacity.allowed();
         self.offers.retain(|node, (offer, _)| {
             let offered = Amounts::new(offer.nano_cpus, offer.memory_bytes);
-            let reason = match state.node(node).and_then(|node| room.on(node)) {
+            let reason = match state.node(node).and_then(|node| capacity.on(node)) {
                 None => "its node takes no tasks",
                 Some(free) if !offered.fits(free) => "its room is taken",
                 Some(_) if !offered.fits(allowed) => "the quota is used",
                 Some(free) if offer.expires <= now.timestamp() => {
                     // So the other nodes come first.
-                    self.refusals.insert(node.clone(), Refusal { until: now, free });
+                    self.refusals.insert(node.clone(), DeclineFilter { until: now, free });
                     "it has expired"
                 }
                 Some(_) => {
@@ -236,17 +243,18 @@ impl Session {
     fn offer(
         &mut self,
         state: &State,
-        room: &Room<'_>,
+        capacity: &Capacity<'_>,
         mut allowed: Amounts,
         now: Time,
         events: &mut Vec<Event>,
     ) {
-        let least = Amounts::new(self.wish.nano_cpus.max(LEAST.0), self.wish.memory_bytes.max(LEAST.1));
-        if self.offers.len() >= MOST_OFFERS || !least.fits(allowed) {
+        let least =
+            Amounts::new(self.request.nano_cpus.max(MIN_OFFER.0), self.request.memory_bytes.max(MIN_OFFER.1));
+        if self.offers.len() >= MAX_OFFERS || !least.fits(allowed) {
             return;
         }
-        let (nodes, mut windows) = (self.candidates(state, room, least, now), None);
-        for (node, free) in nodes.into_iter().take(MOST_OFFERS - self.offers.len()) {
+        let (nodes, mut windows) = (self.candidates(state, capacity, least, now), None);
+        for (node, free) in nodes.into_iter().take(MAX_OFFERS - self.offers.len()) {
             let offered = Amounts::by(|resource| free[resource].min(allowed[resource]).max(0));
             if !least.fits(offered) {
                 break;
@@ -259,14 +267,14 @@ impl Session {
                 node_id: node.id.clone(),
                 hostname: node.description.hostname.clone(),
                 labels: node.spec.labels.clone(),
-                nano_cpus: offered.figure(Resource::Cpu),
-                memory_bytes: offered.figure(Resource::Memory),
+                nano_cpus: offered.api_value(Resource::Cpu),
+                memory_bytes: offered.api_value(Resource::Memory),
                 reserved: node.owner().is_some(),
                 maintenance: windows
                     .iter()
                     .find(|(window, _)| window.covers(node))
                     .map(|(_, next)| next.clone()),
-                expires: now.after(LIFE).timestamp(),
+                expires: now.after(OFFER_TTL).timestamp(),
             };
             events.push(Event::Offer(offer.clone()));
             self.offers.insert(node.id.clone(), (offer, free));
@@ -277,13 +285,13 @@ impl Session {
     fn candidates<'s>(
         &self,
         state: &'s State,
-        room: &Room<'_>,
+        capacity: &Capacity<'_>,
         least: Amounts,
         now: Time,
     ) -> Vec<(&'s Node, Amounts)> {
-        let open = state.nodes().iter().filter_map(|node| Some((node.as_ref(), room.on(node)?)));
+        let open = state.nodes().iter().filter_map(|node| Some((node.as_ref(), capacity.on(node)?)));
         let is_wanted = |(node, free): &(&Node, Amounts)| {
-            let is_refused = |refusal: &Refusal| refusal.until > now && free.fits(refusal.free);
+            let is_refused = |refusal: &DeclineFilter| refusal.until > now && free.fits(refusal.free);
             least.fits(*free)
                 && !self.offers.contains_key(&node.id)
                 && !self.refusals.get(&node.id).is_some_and(is_refused)

@@ -5,7 +5,7 @@ use super::slot::{SlotKey, by_node, by_number, goal, is_lost, wanted};
 use super::update::is_in_the_way;
 use crate::draft::Draft;
 use crate::index::is_placed;
-use crate::moving::arrives;
+use crate::live_migration::arrives;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// The tasks of one service that were told to stop, or will be, but may still run, by their slot.
-type Leaving = HashMap<SlotKey, Vec<Arc<Task>>>;
+type StoppingTasks = HashMap<SlotKey, Vec<Arc<Task>>>;
 
 /// Tells a waiting task to start once its time has come and no older task of its slot is still stopping.
 pub fn open_gates(draft: &mut Draft<'_>) {
@@ -54,8 +54,8 @@ fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
     others.is_empty()
 }
 
-fn leaving(draft: &Draft<'_>, service: &Service) -> Leaving {
-    let mut leaving = Leaving::new();
+fn leaving(draft: &Draft<'_>, service: &Service) -> StoppingTasks {
+    let mut leaving = StoppingTasks::new();
     for task in draft.state.tasks_of_service(&service.id) {
         let is_to_go = !wanted(task) || is_in_the_way(service, task);
         if is_placed(task) && !task.status.state.is_terminal() && is_to_go {
@@ -80,7 +80,7 @@ fn time_has_come(draft: &mut Draft<'_>, task: &Task) -> bool {
 /// Whether another container of the slot has to end first. Containers on a lost node do not count once the task has
 /// another node, because their end would never be known. Containers that are still wanted do not count either: they
 /// serve until the waiting task runs (because their node is drained, or the update starts new tasks first).
-fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &Leaving) -> bool {
+fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &StoppingTasks) -> bool {
     // Only older tasks count. A younger one waits for this one, and both would wait for ever.
     let older = |other: &&Arc<Task>| (&other.created_at, &other.id) < (&task.created_at, &task.id);
     let others = leaving.get(&slot_of(task)).map(Vec::as_slice).unwrap_or_default();

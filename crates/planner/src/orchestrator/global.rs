@@ -1,6 +1,6 @@
 //! Global services: one task on each suitable node.
 
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, is_lost, slots_of, tend, wanted};
+use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, is_lost, reconcile, slots_of, wanted};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// How a global service treats a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum Eligibility {
     /// The node has a task, or gets one.
     Open,
     /// The node keeps a task that it has, but gets no new one: it is paused or does not answer.
@@ -23,32 +23,41 @@ pub enum Place {
 }
 
 /// How a global service treats this node.
-pub fn place(node: &Node, service: &Service, constraints: &Constraints) -> Place {
+pub fn eligibility(node: &Node, service: &Service, constraints: &Constraints) -> Eligibility {
     let platforms = &service.spec.task_template.placement.platforms;
     if node.availability() == Availability::Drain
         || !constraints.met_by(node)
         || !runs_platform(node, platforms)
         || !node.is_for(&service.spec.task_template.owner)
     {
-        return Place::Closed;
+        return Eligibility::Closed;
     }
     let open = node.availability() == Availability::Active && node.status.state == NodeState::Ready;
-    if open { Place::Open } else { Place::Kept }
+    if open { Eligibility::Open } else { Eligibility::Kept }
 }
 
 /// All nodes, and how a global service treats each of them.
-pub fn places(draft: &Draft<'_>, service: &Service, constraints: &Constraints) -> BTreeMap<NodeId, Place> {
-    draft.state.nodes().iter().map(|node| (node.id.clone(), place(node, service, constraints))).collect()
+pub fn eligibilities(
+    draft: &Draft<'_>,
+    service: &Service,
+    constraints: &Constraints,
+) -> BTreeMap<NodeId, Eligibility> {
+    draft
+        .state
+        .nodes()
+        .iter()
+        .map(|node| (node.id.clone(), eligibility(node, service, constraints)))
+        .collect()
 }
 
 /// Gives a global service one task on each suitable node.
 pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_node);
-    let places = places(draft, service, constraints);
+    let places = eligibilities(draft, service, constraints);
     stop_elsewhere(draft, &slots, &places);
     for (node, place) in &places {
-        if *place != Place::Open {
+        if *place != Eligibility::Open {
             continue;
         }
         let key = SlotKey::Node(node.clone());
@@ -60,7 +69,7 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
             }
             Some(_) => {
                 if let Some(slot) = slot {
-                    tend(draft, service, constraints, &key, slot);
+                    reconcile(draft, service, constraints, &key, slot);
                 }
             }
         }
@@ -72,7 +81,7 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
     };
     // A node that does not answer cannot be updated, and must not delay the others.
     slots.retain(|key, _| match key {
-        SlotKey::Node(node) => matches!(places.get(node), Some(Place::Open)) && !is_lost(draft, node),
+        SlotKey::Node(node) => matches!(places.get(node), Some(Eligibility::Open)) && !is_lost(draft, node),
         SlotKey::Replica(_) => false,
     });
     update::advance(draft, service, &slots);
@@ -82,11 +91,11 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
 pub fn stop_elsewhere(
     draft: &mut Draft<'_>,
     slots: &BTreeMap<SlotKey, Slot>,
-    places: &BTreeMap<NodeId, Place>,
+    places: &BTreeMap<NodeId, Eligibility>,
 ) {
     for (key, slot) in slots {
         let closed = match key {
-            SlotKey::Node(node) => !matches!(places.get(node), Some(Place::Open | Place::Kept)),
+            SlotKey::Node(node) => !matches!(places.get(node), Some(Eligibility::Open | Eligibility::Kept)),
             SlotKey::Replica(_) => true,
         };
         if closed {

@@ -1,9 +1,9 @@
 //! Jobs: services whose tasks run to an end. The version of the service's specification counts the
 //! iterations, so an update starts a new one.
 
-use super::global::{Place, places, stop_elsewhere};
+use super::global::{Eligibility, eligibilities, stop_elsewhere};
 use super::restart::stopped_by_managers;
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, by_number, fill, slots_of, tend, wanted};
+use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, by_number, fill, reconcile, slots_of, wanted};
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::index::is_live;
@@ -25,7 +25,7 @@ pub fn replicated_job(
     for (key, slot) in &slots {
         if slot.occupancy(service) == Occupancy::Live {
             busy += 1;
-            tend(draft, service, constraints, key, slot);
+            reconcile(draft, service, constraints, key, slot);
         } else {
             finish(draft, slot);
         }
@@ -52,13 +52,13 @@ pub fn replicated_job(
 /// Runs one task to its end on each suitable node.
 pub fn global_job(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
     let slots = this_iteration(draft, service, by_node);
-    let places = places(draft, service, constraints);
+    let places = eligibilities(draft, service, constraints);
     stop_elsewhere(draft, &slots, &places);
-    for (node, _) in places.iter().filter(|(_, place)| **place == Place::Open) {
+    for (node, _) in places.iter().filter(|(_, place)| **place == Eligibility::Open) {
         let key = SlotKey::Node(node.clone());
         match slots.get(&key) {
             Some(slot) if slot.occupancy(service) == Occupancy::Live => {
-                tend(draft, service, constraints, &key, slot)
+                reconcile(draft, service, constraints, &key, slot)
             }
             Some(slot) if slot.occupancy(service) == Occupancy::Done => finish(draft, slot),
             slot => fill(draft, service, &key, slot, Start::Now),

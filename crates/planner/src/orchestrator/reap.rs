@@ -13,13 +13,13 @@ use std::time::Duration;
 
 /// How many tasks a slot keeps if the specification names no number, including the running one. Docker uses
 /// the same number.
-const HISTORY: i64 = 5;
+const DEFAULT_HISTORY_LIMIT: i64 = 5;
 /// How long a node may be down before its tasks are given up.
 const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Gives up the tasks of nodes that were removed, or have been down for a day. Nobody will ever report their
 /// end. Those of singletons are given up by [`crate::lease`].
-pub fn bury_orphans(draft: &mut Draft<'_>) {
+pub fn mark_orphans(draft: &mut Draft<'_>) {
     let mut gone = Vec::new();
     for id in Arc::clone(&draft.state.indexes.silent).iter() {
         let since = draft.state.node(id).map(|node| node.status.since);
@@ -43,7 +43,7 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
         .state
         .cluster()
         .and_then(|record| record.cluster.spec.orchestration.task_history_retention_limit);
-    let Ok(limit) = usize::try_from(limit.unwrap_or(HISTORY)) else { return };
+    let Ok(limit) = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)) else { return };
     let limit = limit.max(1).max(history_needed(service));
     // Most services have nothing to delete. This check finds that out without sorting their tasks into slots.
     let (mut tasks, mut surplus) = (0, false);
@@ -73,7 +73,7 @@ pub fn reap_removed_service(draft: &mut Draft<'_>, service: &ServiceId) {
 }
 
 /// Removes the tasks that a service had before it became a transient job.
-pub fn reap_standing(draft: &mut Draft<'_>, service: &ServiceId) {
+pub fn reap_persistent(draft: &mut Draft<'_>, service: &ServiceId) {
     remove(draft, service, |task| task.work.is_none());
 }
 

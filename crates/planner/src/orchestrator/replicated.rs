@@ -1,6 +1,6 @@
 //! Replicated services: a number of equal slots.
 
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_number, fill, slots_of, tend};
+use super::slot::{Occupancy, Slot, SlotKey, Start, by_number, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -21,7 +21,7 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
     // an old task that must go on.
     let removed = remove_slots(draft, service, &occupied, occupied.len().saturating_sub(wanted));
     for (key, slot) in occupied.iter().filter(|(key, _)| !removed.contains(key)) {
-        tend(draft, service, constraints, key, slot);
+        reconcile(draft, service, constraints, key, slot);
     }
     let vacant: BTreeMap<_, _> = vacant.into_iter().collect();
     add_slots(draft, service, &slots, &vacant, wanted.saturating_sub(occupied.len()));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The largest number of attempts that is counted. Each attempt is a record in the store, and a client may
 /// ask for a million.
-const MOST_ATTEMPTS: u64 = 1000;
+const MAX_ATTEMPTS: u64 = 1000;
 
 /// What to do after the newest task of a slot has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ fn condition_met(service: &Service, state: TaskState) -> bool {
 /// once its task has run for that long, and counting begins anew after it. (SwarmKit counts the restarts
 /// within the last `window`. With a delay of the same length it restarts for ever.)
 fn attempts_used_up(policy: &TaskRestartPolicy, slot: &Slot, ended: &Task) -> bool {
-    let max = policy.max_attempts.unwrap_or(0).min(MOST_ATTEMPTS);
+    let max = policy.max_attempts.unwrap_or(0).min(MAX_ATTEMPTS);
     if max == 0 {
         return false;
     }
@@ -83,5 +83,5 @@ fn succeeded(task: &Task, window: Duration) -> bool {
 pub fn history_needed(service: &Service) -> usize {
     let policy = service.spec.task_template.restart_policy.as_ref();
     let max = policy.and_then(|policy| policy.max_attempts).unwrap_or(0);
-    usize::try_from(max.min(MOST_ATTEMPTS)).unwrap_or(0) + 1
+    usize::try_from(max.min(MAX_ATTEMPTS)).unwrap_or(0) + 1
 }

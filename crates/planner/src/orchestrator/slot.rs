@@ -6,7 +6,7 @@ use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::index::{is_live, is_placed};
-use crate::moving::arrives;
+use crate::live_migration::arrives;
 use crate::status::is_up_to_date;
 use gantry_model::duration::nanos;
 use gantry_model::id::{NodeId, ServiceId};
@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a task on a drained node keeps running while no other node can take its replacement.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Heartbeat period if the cluster's specification names none. A lost node's tasks also get this much grace.
-const HEARTBEAT: Duration = Duration::from_secs(5);
+const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
 /// Identifies a slot of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -171,7 +171,7 @@ pub fn is_lost(draft: &mut Draft<'_>, node: &NodeId) -> bool {
         NodeState::Down => {
             let period =
                 draft.state.cluster().map_or(0, |record| record.cluster.spec.dispatcher.heartbeat_period);
-            let grace = if period > 0 { nanos(period) } else { HEARTBEAT };
+            let grace = if period > 0 { nanos(period) } else { DEFAULT_HEARTBEAT_PERIOD };
             draft.passed(node.status.since, grace)
         }
     }
@@ -275,7 +275,13 @@ pub fn host_ports(service: &Service) -> Vec<PortConfig> {
 }
 
 /// Replaces a task that has ended or has to leave its node. Stops older tasks whose replacement runs.
-pub fn tend(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints, key: &SlotKey, slot: &Slot) {
+pub fn reconcile(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    constraints: &Constraints,
+    key: &SlotKey,
+    slot: &Slot,
+) {
     if let Some(place) = slot.returned(service) {
         // The old task just continues, so there is nothing to start.
         for successor in slot.tasks[place + 1..].iter().filter(|task| wanted(task)) {
@@ -348,7 +354,8 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     let is_lost = is_lost(draft, &outgoing.node_id);
     if current.status.state == TaskState::Running && !is_lost {
         // The old version serves until the new one is proved. If that fails, it simply goes on.
-        return update::trial(service).is_none_or(|monitor| draft.passed(current.running_at, monitor));
+        return update::monitor_period(service)
+            .is_none_or(|monitor| draft.passed(current.running_at, monitor));
     }
     // One on a lost node may come back as long as no replacement has run.
     let is_replaced = is_lost && current.status.state >= TaskState::Running;
@@ -360,7 +367,7 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     let drained =
         draft.state.node(&outgoing.node_id).is_some_and(|node| node.availability() == Availability::Drain);
     let stuck = current.status.state == TaskState::Pending && !current.status.err.is_empty();
-    drained && stuck && draft.passed(current.created_at, PATIENCE)
+    drained && stuck && draft.passed(current.created_at, DRAIN_TIMEOUT)
 }
 
 fn after_end(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: &Slot, current: &Arc<Task>) {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a new task may take to get a node beside the old one.
-const PLACING: Duration = Duration::from_secs(2);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether an update is running, or a slot needs one.
 pub fn concerns(draft: &Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
@@ -70,7 +70,7 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
 
 /// How long new tasks are watched beside old ones, if an update is under way that would go back. An old task that has
 /// given its state away can't go on.
-pub fn trial(service: &Service) -> Option<Duration> {
+pub fn monitor_period(service: &Service) -> Option<Duration> {
     let config = config_of(service);
     let may_return = config.failure_action() == FailureAction::Rollback && !hands_over_state(service);
     (state_of(service) == Some(UpdateState::Updating) && may_return).then(|| config.monitor())
@@ -87,7 +87,7 @@ pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Tas
     is_in_the_way(service, old)
         && !waits_for_quota(new)
         && match new.status.state {
-            TaskState::New | TaskState::Pending => draft.passed(new.created_at, PLACING),
+            TaskState::New | TaskState::Pending => draft.passed(new.created_at, PLACEMENT_TIMEOUT),
             state => state >= TaskState::Ready && !state.is_terminal(),
         }
 }

@@ -3,16 +3,16 @@
 use super::calendar::{self, Calendar};
 use super::cron::Cron;
 use super::pattern::Pattern;
-use super::{Upcoming, nights};
+use super::{UpcomingTime, dst};
 use gantry_model::duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::time::Duration;
 
 /// In bytes. Enough to list each second, minute and hour.
-const LONGEST: usize = 512;
+const MAX_ENTRY_BYTES: usize = 512;
 
-const FORMS: &str = "expected a schedule such as \"30 2 * * *\", \"Mon..Fri 08:30\", \"daily\", \"@every 90s\" or \
+const SYNTAX_HINT: &str = "expected a schedule such as \"30 2 * * *\", \"Mon..Fri 08:30\", \"daily\", \"@every 90s\" or \
                      \"2027-03-01 12:00\"";
 
 #[derive(Debug, Clone, PartialEq)]
@@ -36,10 +36,10 @@ enum Form {
 
 impl Entry {
     pub(super) fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, String> {
-        if text.len() > LONGEST {
-            return Err(format!("{:?}: expected at most {LONGEST} bytes", format!("{text:.40}…")));
+        if text.len() > MAX_ENTRY_BYTES {
+            return Err(format!("{:?}: expected at most {MAX_ENTRY_BYTES} bytes", format!("{text:.40}…")));
         }
-        let quoted = |why| format!("{text:?}: {why}");
+        let quoted = |reason| format!("{text:?}: {reason}");
         let mut words: Vec<&str> = text.split_whitespace().collect();
         let zone = take_zone(&mut words).map_err(quoted)?.unwrap_or_else(|| zone.clone());
         Ok(Self { text: text.to_owned(), form: Form::parse(&words, origin).map_err(quoted)?, zone })
@@ -47,7 +47,7 @@ impl Entry {
 
     pub(super) fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match self.form {
-            Form::Cron(_) | Form::Calendar(_) => nights::next(self.form.pattern()?, &self.zone, after),
+            Form::Cron(_) | Form::Calendar(_) => dst::next(self.form.pattern()?, &self.zone, after),
             Form::Every { origin, interval } => {
                 let passed = after.max(origin).duration_since(origin).unsigned_abs().as_nanos();
                 let begun = Duration::from_nanos_u128(passed % interval.as_nanos());
@@ -70,7 +70,7 @@ impl Entry {
         };
         let tomorrow = now.checked_add(Duration::from_hours(24)).unwrap_or(now);
         let long_ago = Timestamp::UNIX_EPOCH - Duration::from_hours(24);
-        let why = match self.form {
+        let reason = match self.form {
             Form::Every { .. } => "a time that never comes: the interval is too long",
             Form::Moment(_) => "a time that is past",
             _ if !on_the_wall_since(long_ago) => {
@@ -79,15 +79,15 @@ impl Entry {
             _ if !on_the_wall_since(tomorrow) && self.next(long_ago).is_some() => "only times that are past",
             _ => "a time that never comes: clocks go forward over that hour",
         };
-        Err(format!("{:?} names {why}", self.text))
+        Err(format!("{:?} names {reason}", self.text))
     }
 
     /// Describes the time `at`, which is this entry's first after `since`.
-    pub(super) fn describe(&self, since: Timestamp, at: Timestamp) -> Upcoming {
+    pub(super) fn describe(&self, since: Timestamp, at: Timestamp) -> UpcomingTime {
         let local = at.to_zoned_datetime(self.zone.clone()).strftime("%a %Y-%m-%d %H:%M:%S %Z").to_string();
-        let effect = self.form.pattern().and_then(|pattern| nights::effect(pattern, &self.zone, since, at));
-        let note = effect.or_else(|| nights::mark(&self.zone, at, |after| self.next(after)));
-        Upcoming { at, local, note: note.unwrap_or_default() }
+        let effect = self.form.pattern().and_then(|pattern| dst::effect(pattern, &self.zone, since, at));
+        let note = effect.or_else(|| dst::mark(&self.zone, at, |after| self.next(after)));
+        UpcomingTime { at, local, note: note.unwrap_or_default() }
     }
 }
 
@@ -106,7 +106,7 @@ fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, String> {
     match super::zone(last) {
         Ok(_) if front.is_some() => Err("expected one time zone, not two".to_owned()),
         Ok(zone) => Ok(words.pop().and(Some(zone))),
-        Err(why) if last.contains('/') || before.contains(':') => Err(why),
+        Err(reason) if last.contains('/') || before.contains(':') => Err(reason),
         // More likely a wrong field than a wrong zone.
         Err(_) => Ok(front),
     }
@@ -114,7 +114,7 @@ fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, String> {
 
 impl Form {
     fn parse(words: &[&str], origin: Timestamp) -> Result<Self, String> {
-        let [first, rest @ ..] = words else { return Err(FORMS.to_owned()) };
+        let [first, rest @ ..] = words else { return Err(SYNTAX_HINT.to_owned()) };
         let has = |signs: &[char]| words.iter().any(|word| word.contains(signs));
         let cron = || Ok(Self::Cron(Box::new(Cron::parse(words)?)));
         if let (Some(Ok(second)), []) = (first.strip_prefix('@').map(str::parse), rest) {
@@ -126,7 +126,7 @@ impl Form {
                 Err("expected one date such as 2027-03-01 12:00 or 2027-03-01T12:00:00+01:00".to_owned())
             }),
             name if name.starts_with('@') && rest.is_empty() => cron(),
-            name if name.starts_with('@') => Err(FORMS.to_owned()),
+            name if name.starts_with('@') => Err(SYNTAX_HINT.to_owned()),
             _ if words.len() > 4 || (words.len() > 2 && !has(&[':'])) => cron(),
             _ if has(&[':', '-', '~'])
                 || calendar::begins_with_weekday(first)
@@ -134,7 +134,7 @@ impl Form {
             {
                 Self::date(&words.join(" ")).unwrap_or_else(|| Self::calendar(words))
             }
-            _ => Err(FORMS.to_owned()),
+            _ => Err(SYNTAX_HINT.to_owned()),
         }
     }
 

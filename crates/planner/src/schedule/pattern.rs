@@ -6,7 +6,7 @@ use jiff::civil::{Date, DateTime, Time};
 pub(super) const SECOND: i64 = 1_000_000_000;
 
 /// The rarest day is 29 February on a given weekday: it comes every 28 years, and after 40 around 2100.
-const LONGEST_WAIT: i16 = 40;
+const MAX_SEARCH_YEARS: i16 = 40;
 
 /// What each field allows.
 pub(super) trait Pattern {
@@ -23,7 +23,7 @@ pub(super) trait Pattern {
 
     /// The year after which a search that begins in `year` may give up.
     fn horizon(&self, year: i16) -> i16 {
-        self.last_year().unwrap_or(year + LONGEST_WAIT)
+        self.last_year().unwrap_or(year + MAX_SEARCH_YEARS)
     }
 
     /// The first time that is not before `from`, up to the end of the year `horizon`.

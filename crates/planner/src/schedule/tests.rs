@@ -195,8 +195,11 @@ fn refusals_quote_the_entry_and_say_why() {
         2020..2026-*-*     | past
         2026-03-01T00:00Z  | past"#;
     for [text, part] in rows(table) {
-        let why = parse(&format!("daily; {text}")).and_then(|table| table.check(at(NOW))).expect_err(text);
-        assert!(why.strip_prefix(&format!("{text:?}")).is_some_and(|why| why.contains(part)), "{why}");
+        let reason = parse(&format!("daily; {text}")).and_then(|table| table.check(at(NOW))).expect_err(text);
+        assert!(
+            reason.strip_prefix(&format!("{text:?}")).is_some_and(|reason| reason.contains(part)),
+            "{reason}"
+        );
     }
     assert!(Schedule::parse("0 0 30 2 *", &TimeZone::UTC).unwrap_err().contains("never comes"));
     assert!(parse(&"daily;".repeat(100)).is_ok());

@@ -26,7 +26,7 @@ type Port = (Transport, u16);
 pub struct Requirements {
     service: ServiceId,
     /// The kind of node that is needed.
-    pub kind: Kind,
+    pub kind: NodeKind,
     /// Billionths of a CPU.
     pub nano_cpus: i64,
     /// Bytes.
@@ -45,36 +45,36 @@ pub struct Requirements {
 
 /// What a node must have, whatever else is placed on it. During one plan, the same nodes meet equal kinds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Kind {
+pub struct NodeKind {
     constraints: Vec<String>,
     platforms: Vec<(String, String)>,
     plugins: Vec<(&'static str, String)>,
     devices: Vec<DeviceRequest>,
     /// Services of which a task must run on the node.
-    company: Vec<String>,
+    colocation: Vec<String>,
 }
 
-impl Kind {
+impl NodeKind {
     /// Whether every node is of this kind.
     pub fn is_any(&self) -> bool {
         self.constraints.is_empty()
             && self.platforms.is_empty()
             && self.plugins.is_empty()
             && self.devices.is_empty()
-            && self.company.is_empty()
+            && self.colocation.is_empty()
     }
 }
 
 impl Requirements {
     /// The values that decide which nodes meet these requirements at a given time.
-    fn essence(&self) -> (&Kind, [i64; 2], &[GenericResource], &[Port], u64) {
+    fn key(&self) -> (&NodeKind, [i64; 2], &[GenericResource], &[Port], u64) {
         (&self.kind, [self.nano_cpus, self.memory_bytes], &self.generic, &self.ports, self.max_replicas)
     }
 }
 
 impl PartialEq for Requirements {
     fn eq(&self, other: &Self) -> bool {
-        self.essence() == other.essence()
+        self.key() == other.key()
             && self.owner == other.owner
             && (self.max_replicas == 0 || self.service == other.service)
     }
@@ -84,7 +84,7 @@ impl Eq for Requirements {}
 
 impl std::hash::Hash for Requirements {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        let (kind, amounts, generic, ports, most) = self.essence();
+        let (kind, amounts, generic, ports, most) = self.key();
         (kind, amounts, generic, most, &self.owner).hash(state);
         ports.iter().for_each(|(_, number)| number.hash(state));
     }
@@ -92,13 +92,13 @@ impl std::hash::Hash for Requirements {
 
 impl Requirements {
     /// The requirements of a task.
-    pub fn of(state: &State, task: &Task) -> Self {
+    pub fn for_task(state: &State, task: &Task) -> Self {
         let reserved = task.spec.reserved().unwrap_or_default();
         let placement = &task.spec.placement;
         let ports = task.host_ports.iter().filter(|port| port.published_port != 0);
         Self {
             service: task.service_id.clone(),
-            kind: Kind {
+            kind: NodeKind {
                 constraints: placement.constraints.clone(),
                 platforms: placement
                     .platforms
@@ -107,7 +107,7 @@ impl Requirements {
                     .collect(),
                 plugins: plugins(state, task),
                 devices: host_options(task).flat_map(|host| host.resources.device_requests.clone()).collect(),
-                company: company(task),
+                colocation: colocation(task),
             },
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
@@ -129,7 +129,7 @@ impl Requirements {
     }
 
     /// Whether enough generic resources are free on a node.
-    pub fn find_generic(&self, seen: Seen<'_>) -> bool {
+    pub fn find_generic(&self, seen: NodeWithLoad<'_>) -> bool {
         generic::share(&self.generic, seen).is_some()
     }
 
@@ -155,7 +155,7 @@ impl Requirements {
 }
 
 /// The services with whose containers the task shares something.
-fn company(task: &Task) -> Vec<String> {
+fn colocation(task: &Task) -> Vec<String> {
     host_options(task).flat_map(HostOptions::companions).map(str::to_owned).collect()
 }
 
@@ -187,7 +187,7 @@ fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
 
 /// A node and its load.
 #[derive(Clone, Copy)]
-pub struct Seen<'s> {
+pub struct NodeWithLoad<'s> {
     /// The state that the node comes from.
     pub state: &'s State,
     /// The node.
@@ -196,7 +196,7 @@ pub struct Seen<'s> {
     pub load: Option<&'s NodeLoad>,
 }
 
-impl<'s> Seen<'s> {
+impl<'s> NodeWithLoad<'s> {
     /// A node with its load in this state.
     pub fn new(state: &'s State, node: &'s Node) -> Self {
         Self { state, node, load: state.load_of(&node.id) }
@@ -238,7 +238,7 @@ pub enum Filter {
     /// The node has another operating system or architecture.
     Platform,
     /// The node runs no task of a service with which this one shares a network, for example.
-    Company,
+    Colocation,
     /// A port of the node is already taken.
     HostPorts,
     /// The node already has as many tasks of the service as the specification allows.
@@ -255,18 +255,18 @@ impl Filter {
         Self::Devices,
         Self::Constraints,
         Self::Platform,
-        Self::Company,
+        Self::Colocation,
         Self::HostPorts,
         Self::MaxReplicas,
     ];
     /// The filters whose result does not change when a task is placed on the node, for nodes that accept
     /// tasks.
-    pub const STEADY: [Self; 5] =
-        [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Company];
+    pub const STATIC: [Self; 5] =
+        [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Colocation];
 
     /// Whether the node passes this filter.
-    pub fn passes(self, needs: &Requirements, seen: Seen<'_>) -> bool {
-        let Seen { node, load, .. } = seen;
+    pub fn passes(self, needs: &Requirements, seen: NodeWithLoad<'_>) -> bool {
+        let NodeWithLoad { node, load, .. } = seen;
         match self {
             Self::Ready => is_open(node),
             Self::Reserved => needs.may_use(node),
@@ -281,7 +281,7 @@ impl Filter {
                 needs.constraints.as_ref().is_some_and(|constraints| constraints.met_by(node))
             }
             Self::Platform => runs_platform(node, &needs.platforms),
-            Self::Company => needs.kind.company.iter().all(|service| seen.runs(service)),
+            Self::Colocation => needs.kind.colocation.iter().all(|service| seen.runs(service)),
             Self::HostPorts => {
                 !load.is_some_and(|load| needs.ports.iter().any(|port| load.host_ports.contains_key(port)))
             }
@@ -302,7 +302,7 @@ impl Filter {
             Self::Devices => format!("requested devices not available on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Platform => format!("unsupported platform on {on}"),
-            Self::Company => format!("no running task of the service whose container it shares on {on}"),
+            Self::Colocation => format!("no running task of the service whose container it shares on {on}"),
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }

@@ -1,15 +1,15 @@
 //! Generic resources: what nodes offer besides processors and memory. A task has its share until it ends.
 
-use super::filter::Seen;
+use super::filter::NodeWithLoad;
 use crate::index::holds_resources;
 use crate::state::State;
 use gantry_model::service::GenericResource;
 use gantry_model::task::Task;
 
 /// So many holders are named in the status of a waiting task.
-const NAMED: usize = 5;
+const MAX_LISTED_HOLDERS: usize = 5;
 
-fn holders(seen: Seen<'_>) -> impl Iterator<Item = &Task> {
+fn holders(seen: NodeWithLoad<'_>) -> impl Iterator<Item = &Task> {
     let tasks = seen.state.tasks_of_node(&seen.node.id).map(|task| &**task);
     tasks.filter(|task| !task.assigned_generic_resources.is_empty() && holds_resources(task))
 }
@@ -36,7 +36,7 @@ fn take(free: &mut Vec<GenericResource>, wanted: &GenericResource) -> Vec<Generi
 }
 
 /// What a task with these reservations would get on a node; `None`: not enough is free.
-pub fn share(wanted: &[GenericResource], seen: Seen<'_>) -> Option<Vec<GenericResource>> {
+pub fn share(wanted: &[GenericResource], seen: NodeWithLoad<'_>) -> Option<Vec<GenericResource>> {
     if wanted.is_empty() {
         return Some(Vec::new());
     }
@@ -58,7 +58,7 @@ pub fn share(wanted: &[GenericResource], seen: Seen<'_>) -> Option<Vec<GenericRe
 }
 
 /// What a waiting task is told about the kinds that it wants: who has them, or that nobody offers them.
-pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[Seen<'s>]) -> String {
+pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWithLoad<'s>]) -> String {
     let most = |kind: &str| {
         let offered = state.nodes().iter().map(|node| &node.description.resources.generic_resources);
         offered
@@ -76,23 +76,24 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[Seen<'
         }
     }
     said.sort();
-    if said.len() > NAMED {
-        let more = said.split_off(NAMED).len();
+    if said.len() > MAX_LISTED_HOLDERS {
+        let more = said.split_off(MAX_LISTED_HOLDERS).len();
         said.push(format!("{more} more are taken"));
     }
     let rate = |kbit: i64| gantry_model::rate::format(kbit.unsigned_abs().saturating_mul(1000));
-    let missing = |one: &GenericResource| match (most(one.kind()), gantry_model::class::is_link(one.kind())) {
-        (most, _) if most >= one.count() => None,
-        (0, true) => Some(format!("no node offers {} (start a daemon with --network-rate)", one.kind())),
-        (0, false) => Some(format!("no node offers {}", one.kind())),
-        (most, true) => Some(format!(
-            "its class promises {} ({}), and no node can promise more than {}",
-            rate(one.count()),
-            one.kind().trim_end_matches("-kbit"),
-            rate(most)
-        )),
-        (_, false) => None,
-    };
+    let missing =
+        |one: &GenericResource| match (most(one.kind()), gantry_model::qos_class::is_link(one.kind())) {
+            (most, _) if most >= one.count() => None,
+            (0, true) => Some(format!("no node offers {} (start a daemon with --network-rate)", one.kind())),
+            (0, false) => Some(format!("no node offers {}", one.kind())),
+            (most, true) => Some(format!(
+                "its class promises {} ({}), and no node can promise more than {}",
+                rate(one.count()),
+                one.kind().trim_end_matches("-kbit"),
+                rate(most)
+            )),
+            (_, false) => None,
+        };
     let said: Vec<String> = wanted.iter().filter_map(missing).chain(said).collect();
     if said.is_empty() { String::new() } else { format!(": {}", said.join(", ")) }
 }

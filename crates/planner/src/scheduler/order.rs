@@ -9,12 +9,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 /// A set of places.
 #[derive(Debug, Clone, Default)]
-pub struct Places {
+pub struct NodeSet {
     words: Vec<u64>,
     count: usize,
 }
 
-impl Places {
+impl NodeSet {
     /// An empty set, with room for this many places.
     pub fn none(of: usize) -> Self {
         Self { words: vec![0; of.div_ceil(64)], count: 0 }
@@ -59,12 +59,12 @@ impl Places {
 
 /// Places, sorted by number of tasks and then by place.
 #[derive(Debug)]
-pub struct Order {
-    rows: BTreeMap<u32, Places>,
+pub struct NodeOrder {
+    rows: BTreeMap<u32, NodeSet>,
     nodes: usize,
 }
 
-impl Order {
+impl NodeOrder {
     /// An empty order for this many nodes.
     pub fn new(nodes: usize) -> Self {
         Self { rows: BTreeMap::new(), nodes }
@@ -72,7 +72,7 @@ impl Order {
 
     /// Adds a place.
     pub fn put(&mut self, total: u32, place: usize) {
-        self.rows.entry(total).or_insert_with(|| Places::none(self.nodes)).put(place);
+        self.rows.entry(total).or_insert_with(|| NodeSet::none(self.nodes)).put(place);
     }
 
     /// Removes a place.
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn the_order_is_that_of_a_sorted_set() {
-        let (mut order, mut set) = (Order::new(300), BTreeSet::new());
+        let (mut order, mut set) = (NodeOrder::new(300), BTreeSet::new());
         let mut seed = 1u32;
         for place in 0..300usize {
             seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -1,8 +1,8 @@
 //! Preemption: a job that finds no room stops tasks of less urgent jobs. Those start again when there is room. Services are never
 //! stopped for a job. Priorities count among the jobs of one owner.
 
-use super::field::Field;
-use super::filter::{Filter, NO_NODE, Requirements, Seen};
+use super::filter::{Filter, NO_NODE, NodeWithLoad, Requirements};
+use super::node_cache::NodeCache;
 use crate::draft::Draft;
 use crate::index::{holds_resources, is_live};
 use crate::state::State;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub struct Claims {
     /// What waiting tasks count on, by node: billionths of a CPU, and bytes.
-    promised: BTreeMap<NodeId, (i64, i64)>,
+    nominated: BTreeMap<NodeId, (i64, i64)>,
     /// These tasks.
     tasks: HashSet<Handle>,
     /// The priority and the name of the most urgent job among them, by owner.
@@ -36,7 +36,7 @@ pub fn priority(task: &Task) -> i32 {
 }
 
 /// Whether a task has found no node, and might if others were stopped. An heir waits for one node that it does not name.
-pub fn lacks_room(task: &Task) -> bool {
+pub fn lacks_capacity(task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && task.status.err.starts_with(NO_NODE)
         && task.spec.handover.is_empty()
@@ -46,7 +46,7 @@ pub fn lacks_room(task: &Task) -> bool {
 /// Whether the owner of a task has less urgent attempts that reserve something. This saves a look at all tasks.
 fn has_lesser(state: &State, task: &Task) -> bool {
     let least =
-        state.indexes.accounts.of(&task.spec.owner).and_then(|account| account.attempts.keys().next());
+        state.indexes.accounts.get(&task.spec.owner).and_then(|account| account.attempts.keys().next());
     least.is_some_and(|least| least.priority < priority(task))
 }
 
@@ -57,12 +57,12 @@ impl Claims {
     }
 
     /// Notes that a task counts on room of a node.
-    pub fn promise(&mut self, field: &mut Field, handle: Handle, task: &Task, node: &NodeId) {
-        let (promised, more) = (self.promised.entry(node.clone()).or_default(), reserved(task));
+    pub fn nominate(&mut self, field: &mut NodeCache, handle: Handle, task: &Task, node: &NodeId) {
+        let (promised, more) = (self.nominated.entry(node.clone()).or_default(), reserved(task));
         *promised = (promised.0 + more.0, promised.1 + more.1);
         self.tasks.insert(handle);
         if let Some(ledger) = &mut field.ledger {
-            ledger.promise(&task.spec);
+            ledger.add_pending(&task.spec);
         }
     }
 
@@ -75,15 +75,15 @@ impl Claims {
     }
 
     /// Clears room for those of a job's tasks that have found no node, where that stops the fewest others.
-    pub fn make_room(&mut self, draft: &mut Draft<'_>, field: &mut Field, tasks: &[Handle]) {
+    pub fn free_capacity(&mut self, draft: &mut Draft<'_>, field: &mut NodeCache, tasks: &[Handle]) {
         for handle in tasks {
             let waits = |task: &&Arc<Task>| {
-                lacks_room(task)
+                lacks_capacity(task)
                     && has_lesser(&draft.state, task)
                     && field.ledger.as_ref().is_none_or(|ledger| ledger.allows(&draft.state, &task.spec))
             };
             let Some(task) = draft.state.tasks.at(*handle).filter(waits).cloned() else { continue };
-            let (state, needs) = (&draft.state, Requirements::of(&draft.state, &task));
+            let (state, needs) = (&draft.state, Requirements::for_task(&draft.state, &task));
             let nodes =
                 state.nodes().iter().filter(|node| task.node_id.is_empty() || node.id == task.node_id);
             let is_lesser = |other: &Task| {
@@ -96,7 +96,7 @@ impl Claims {
             match ways.min_by_key(|(victims, node)| (victims.len(), node.clone())) {
                 Some((victims, node)) => {
                     victims.iter().for_each(|victim| draft.desire(victim, TaskState::Shutdown));
-                    self.promise(field, *handle, &task, &node);
+                    self.nominate(field, *handle, &task, &node);
                     let first = self.first.entry(task.spec.owner.clone());
                     first.or_insert_with(|| (priority(&task), task.service_name.clone()));
                 }
@@ -115,7 +115,7 @@ impl Claims {
         needs: &Requirements,
         may_stop: impl Fn(&Task) -> bool,
     ) -> Option<Vec<Arc<Task>>> {
-        let seen = Seen::new(state, node);
+        let seen = NodeWithLoad::new(state, node);
         if !Filter::ALL.into_iter().all(|filter| filter == Filter::Resources || filter.passes(needs, seen)) {
             return None;
         }
@@ -124,7 +124,7 @@ impl Claims {
             return None;
         }
         let (has, promised) =
-            (&node.description.resources, self.promised.get(&node.id).copied().unwrap_or_default());
+            (&node.description.resources, self.nominated.get(&node.id).copied().unwrap_or_default());
         let mut free = (has.nano_cpus - promised.0, has.memory_bytes - promised.1);
         let without =
             |free: (i64, i64), other: &Task| (free.0 - reserved(other).0, free.1 - reserved(other).1);
@@ -148,6 +148,7 @@ impl Claims {
 
 /// Whether a task's work would be done later if it is stopped now.
 fn starts_again(state: &State, task: &Task) -> bool {
-    let job = state.service(&task.service_id).and_then(|service| JobSpec::of(&service.spec).ok()?);
+    let job =
+        state.service(&task.service_id).and_then(|service| JobSpec::from_service(&service.spec).ok()?);
     job.is_some_and(|job| job.failover)
 }

@@ -3,9 +3,9 @@
 //! An owner gives room back only if it then still has as large a share as the one who gets it. So the room is never claimed
 //! back at once. Tasks of services are never stopped.
 
-use super::field::Field;
 use super::filter::Requirements;
-use super::preempt::{Claims, lacks_room};
+use super::node_cache::NodeCache;
+use super::preempt::{Claims, lacks_capacity};
 use crate::draft::Draft;
 use crate::state::State;
 use crate::table::Handle;
@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a task waits before others are stopped for it. Short attempts end by themselves meanwhile.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RECLAIM_DELAY: Duration = Duration::from_secs(30);
 /// Room is cleared for so many tasks at a time.
-const MOST_CLAIMS: usize = 256;
+const MAX_CLAIMS: usize = 256;
 
 /// The nodes on which attempts are being stopped.
-fn being_cleared(state: &State, field: &Field) -> Vec<usize> {
+fn being_cleared(state: &State, field: &NodeCache) -> Vec<usize> {
     let is_cleared =
         |place: &usize| state.load_of(&field.nodes[*place].id).is_some_and(|load| load.leaving > 0);
     (0..field.nodes.len()).filter(is_cleared).collect()
@@ -30,9 +30,9 @@ fn being_cleared(state: &State, field: &Field) -> Vec<usize> {
 
 /// Keeps jobs from the nodes that are being cleared. Otherwise those that were stopped would be back before the last of them
 /// has ended.
-pub fn protect(draft: &Draft<'_>, field: &mut Field) {
+pub fn protect(draft: &Draft<'_>, field: &mut NodeCache) {
     let has_claim = |task: &Arc<Task>| {
-        lacks_room(task) && task.created_at.is_none_or(|at| at.after(PATIENCE) <= draft.now)
+        lacks_capacity(task) && task.created_at.is_none_or(|at| at.after(RECLAIM_DELAY) <= draft.now)
     };
     let cleared = being_cleared(&draft.state, field);
     if !cleared.is_empty() && draft.state.unplaced().any(has_claim) {
@@ -48,26 +48,26 @@ struct Claimants {
 }
 
 /// Clears room for the tasks of these groups that still wait. The owner with the smallest share is next.
-pub fn reclaim(draft: &mut Draft<'_>, field: &mut Field, claims: &mut Claims, groups: Vec<Vec<Handle>>) {
+pub fn reclaim(draft: &mut Draft<'_>, field: &mut NodeCache, claims: &mut Claims, groups: Vec<Vec<Handle>>) {
     let mut queues = claimants(draft, claims, groups);
     let mut order: BTreeSet<(u64, String)> =
         queues.keys().map(|owner| (field.rank(&draft.state, owner), owner.clone())).collect();
     let mut search = Search::new(&draft.state, field);
-    let mut left = MOST_CLAIMS;
+    let mut left = MAX_CLAIMS;
     while let Some((_, owner)) = order.pop_first().filter(|_| left > 0) {
         let Some(queue) = queues.get_mut(&owner) else { continue };
         let Some(mut group) = queue.pop_front() else { continue };
         let next =
             group.tasks.pop_front().and_then(|handle| Some((handle, draft.state.tasks.at(handle)?.clone())));
         if let Some((handle, task)) = next {
-            let found = search.way(&draft.state, field, claims, &task, &mut group.passed);
+            let found = search.find_candidate(&draft.state, field, claims, &task, &mut group.passed);
             // Without a node of their own, the others of the group would find nothing either.
             if found.is_some() || !task.node_id.is_empty() {
                 queue.push_front(group);
             }
             if let Some((node, victims)) = found {
                 victims.iter().for_each(|victim| draft.desire(victim, TaskState::Shutdown));
-                claims.promise(field, handle, &task, &node.id);
+                claims.nominate(field, handle, &task, &node.id);
                 left -= 1;
             }
         }
@@ -83,8 +83,9 @@ fn claimants(
     let mut queues: BTreeMap<String, VecDeque<Claimants>> = BTreeMap::new();
     for mut tasks in groups {
         tasks.retain(|handle| {
-            let task = draft.state.tasks.at(*handle).filter(|task| lacks_room(task) && !claims.has(*handle));
-            task.map(|task| task.created_at).is_some_and(|since| draft.passed(since, PATIENCE))
+            let task =
+                draft.state.tasks.at(*handle).filter(|task| lacks_capacity(task) && !claims.has(*handle));
+            task.map(|task| task.created_at).is_some_and(|since| draft.passed(since, RECLAIM_DELAY))
         });
         if let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)) {
             let queue = queues.entry(first.spec.owner.clone()).or_default();
@@ -105,13 +106,15 @@ struct Search {
 }
 
 /// A node, and the attempts that must stop there.
-type Way = (Arc<Node>, Vec<Arc<Task>>);
+type Candidate = (Arc<Node>, Vec<Arc<Task>>);
 
 impl Search {
-    fn new(state: &State, field: &Field) -> Self {
+    fn new(state: &State, field: &NodeCache) -> Self {
         let kept = state.indexes.accounts.all().flat_map(|account| {
             let kinds = account.attempts.keys().filter(|kind| kind.yields);
-            kinds.filter_map(|kind| Some(field.ledger.as_ref()?.share(state, &account.owner, kind.room * -1)))
+            kinds.filter_map(|kind| {
+                Some(field.ledger.as_ref()?.share(state, &account.owner, kind.reserved * -1))
+            })
         });
         Self {
             cleared: being_cleared(state, field),
@@ -120,17 +123,17 @@ impl Search {
         }
     }
 
-    fn way(
+    fn find_candidate(
         &mut self,
         state: &State,
-        field: &Field,
+        field: &NodeCache,
         claims: &Claims,
         task: &Task,
         passed: &mut (usize, usize),
-    ) -> Option<Way> {
+    ) -> Option<Candidate> {
         let ledger = field.ledger.as_ref().filter(|ledger| ledger.allows(state, &task.spec))?;
-        let needs = Requirements::of(state, task);
-        let level = ledger.share(state, &task.spec.owner, Amounts::room(&task.spec));
+        let needs = Requirements::for_task(state, task);
+        let level = ledger.share(state, &task.spec.owner, Amounts::reserved(&task.spec));
         let claim = Claim { state, ledger, claims, task, needs: &needs, level };
         if !task.node_id.is_empty() {
             return claim.on(state.node(&task.node_id)?);
@@ -159,8 +162,8 @@ fn first_from(
     position: &mut usize,
     end: usize,
     step: usize,
-    way: impl Fn(usize) -> Option<Way>,
-) -> Option<Way> {
+    way: impl Fn(usize) -> Option<Candidate>,
+) -> Option<Candidate> {
     let (at, found) = (*position..end).find_map(|at| Some((at, way(at)?)))?;
     *position = at + step;
     Some(found)
@@ -178,23 +181,23 @@ struct Claim<'c> {
 }
 
 impl Claim<'_> {
-    fn can_spare(&self, owner: &str, room: Amounts) -> bool {
-        owner != self.task.spec.owner && self.ledger.share(self.state, owner, room * -1) >= self.level
+    fn can_spare(&self, owner: &str, capacity: Amounts) -> bool {
+        owner != self.task.spec.owner && self.ledger.share(self.state, owner, capacity * -1) >= self.level
     }
 
-    fn on(&self, node: &Arc<Node>) -> Option<Way> {
+    fn on(&self, node: &Arc<Node>) -> Option<Candidate> {
         let load = self.state.load_of(&node.id)?;
         let at_best = Amounts::of_node(node) - Amounts::new(load.nano_cpus, load.memory_bytes)
             + Amounts::new(load.yielding.0, load.yielding.1);
-        if load.yielding == (0, 0) || !Amounts::room(&self.task.spec).fits(at_best) {
+        if load.yielding == (0, 0) || !Amounts::reserved(&self.task.spec).fits(at_best) {
             return None;
         }
         let may_stop =
-            |other: &Task| yields(other) && self.can_spare(&other.spec.owner, Amounts::room(&other.spec));
+            |other: &Task| yields(other) && self.can_spare(&other.spec.owner, Amounts::reserved(&other.spec));
         let victims = self.claims.victims(self.state, node, self.needs, may_stop)?;
         let mut losses: BTreeMap<&str, Amounts> = BTreeMap::new();
         for victim in &victims {
-            *losses.entry(&victim.spec.owner).or_default() += Amounts::room(&victim.spec);
+            *losses.entry(&victim.spec.owner).or_default() += Amounts::reserved(&victim.spec);
         }
         let is_fair = losses.into_iter().all(|(owner, loss)| self.can_spare(owner, loss));
         is_fair.then(|| (Arc::clone(node), victims))

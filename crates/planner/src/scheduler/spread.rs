@@ -7,9 +7,9 @@
 //! service, a heap over all nodes takes over. With preferences, the nodes are the leaves of a tree over the
 //! labels' values.
 
-use super::field::{Field, Suited};
-use super::filter::{Filter, Requirements, Seen};
-use super::order::Places;
+use super::filter::{Filter, NodeWithLoad, Requirements};
+use super::node_cache::{NodeCache, Suitability};
+use super::order::NodeSet;
 use super::tree::{Rank, Tree};
 use crate::draft::Draft;
 use crate::index::{is_live, is_placed};
@@ -21,23 +21,23 @@ use gantry_model::time::Time;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// If a service's tasks fail this often on a node within [`RECENT`], other nodes are preferred, as in Docker.
-const MANY_FAILURES: u32 = 5;
+/// If a service's tasks fail this often on a node within [`FAILURE_WINDOW`], other nodes are preferred, as in Docker.
+const FAILURE_THRESHOLD: u32 = 5;
 /// How long a failure counts.
-const RECENT: Duration = Duration::from_mins(5);
+const FAILURE_WINDOW: Duration = Duration::from_mins(5);
 
 /// Chooses nodes for the tasks of one group.
 pub struct Picker<'r> {
     needs: &'r Requirements,
     history: History,
-    suited: Suited,
+    suited: Suitability,
     stage: Stage,
     /// Over whose values tasks are spread.
     labels: Vec<String>,
     /// Whether the nodes of the reserve are looked at, because the others are full.
     takes_reserve: bool,
     /// Nodes that got tasks.
-    moved: Places,
+    moved: NodeSet,
     /// The same nodes, with their totals from before.
     totals: Vec<(usize, u32)>,
 }
@@ -63,19 +63,19 @@ impl<'r> Picker<'r> {
     /// A picker for the tasks of a service.
     pub fn new(
         draft: &Draft<'_>,
-        field: &mut Field,
+        field: &mut NodeCache,
         service: &ServiceId,
         placement: &Placement,
         needs: &'r Requirements,
     ) -> Self {
         let mut picker = Self {
             needs,
-            history: History::of(draft, field, service),
+            history: History::for_service(draft, field, service),
             suited: field.suited(&needs.kind),
             stage: Stage::Fresh { after: None },
             labels: Vec::new(),
             takes_reserve: false,
-            moved: Places::none(field.nodes.len()),
+            moved: NodeSet::none(field.nodes.len()),
             totals: Vec::new(),
         };
         let over = placement.preferences.iter().filter_map(|preference| preference.spread.as_ref());
@@ -89,7 +89,7 @@ impl<'r> Picker<'r> {
     }
 
     /// The place of the node that gets the next task.
-    pub fn next(&mut self, draft: &Draft<'_>, field: &mut Field) -> Option<usize> {
+    pub fn next(&mut self, draft: &Draft<'_>, field: &mut NodeCache) -> Option<usize> {
         let found = self.next_of_stage(draft, field);
         if found.is_some() || self.takes_reserve || field.reserve.is_empty() {
             return found;
@@ -101,7 +101,7 @@ impl<'r> Picker<'r> {
         self.next_of_stage(draft, field)
     }
 
-    fn next_of_stage(&mut self, draft: &Draft<'_>, field: &mut Field) -> Option<usize> {
+    fn next_of_stage(&mut self, draft: &Draft<'_>, field: &mut NodeCache) -> Option<usize> {
         if let Stage::Fresh { after } = self.stage {
             if let Some((total, place)) = self.next_fresh(draft, field, after) {
                 self.stage = Stage::Fresh { after: Some((total, place)) };
@@ -111,18 +111,18 @@ impl<'r> Picker<'r> {
         }
         let Stage::Tree(tree) = &mut self.stage else { return None };
         let (needs, history) = (self.needs, &self.history);
-        tree.take(&mut |rank| has_room(needs, history, draft, field, rank.3)).map(|rank| rank.3)
+        tree.take(&mut |rank| has_capacity(needs, history, draft, field, rank.3)).map(|rank| rank.3)
     }
 
     /// Whether the next task can go to this node, in whatever order.
-    pub fn allows(&mut self, draft: &Draft<'_>, field: &Field, place: usize) -> bool {
-        has_room(self.needs, &self.history, draft, field, place)
+    pub fn allows(&mut self, draft: &Draft<'_>, field: &NodeCache, place: usize) -> bool {
+        has_capacity(self.needs, &self.history, draft, field, place)
             && self.suited.has(self.needs, draft, &field.nodes[place], place)
             && !self.history.troubled.contains(&place)
     }
 
     /// Records that a task was placed on a node that [`Picker::next`] did not choose.
-    pub fn placed_apart(&mut self, draft: &Draft<'_>, field: &mut Field, place: usize) {
+    pub fn placed_apart(&mut self, draft: &Draft<'_>, field: &mut NodeCache, place: usize) {
         self.placed(field, place);
         if let Stage::Tree(_) = self.stage {
             let labels = self.labels.clone();
@@ -131,7 +131,7 @@ impl<'r> Picker<'r> {
     }
 
     /// Records that a task was placed on a node.
-    pub fn placed(&mut self, field: &mut Field, place: usize) {
+    pub fn placed(&mut self, field: &mut NodeCache, place: usize) {
         if self.moved.put(place) {
             self.totals.push((place, field.spare[place].active));
         }
@@ -144,7 +144,7 @@ impl<'r> Picker<'r> {
     }
 
     /// Updates the order of the field after the last task was placed.
-    pub fn finish(self, field: &mut Field) {
+    pub fn finish(self, field: &mut NodeCache) {
         field.learn(&self.needs.kind, self.suited);
         for (place, before) in self.totals {
             field.reorder(place, before);
@@ -156,19 +156,19 @@ impl<'r> Picker<'r> {
     fn next_fresh(
         &mut self,
         draft: &Draft<'_>,
-        field: &Field,
+        field: &NodeCache,
         after: Option<(u32, usize)>,
     ) -> Option<(u32, usize)> {
         field.order.next(after, |place| {
             self.history.tasks[place] == 0
                 && !field.reserve.has(place)
-                && has_room(self.needs, &self.history, draft, field, place)
+                && has_capacity(self.needs, &self.history, draft, field, place)
                 && self.suited.has(self.needs, draft, &field.nodes[place], place)
                 && !self.history.troubled.contains(&place)
         })
     }
 
-    fn tree(&mut self, draft: &Draft<'_>, field: &mut Field, labels: &[String]) -> Tree {
+    fn tree(&mut self, draft: &Draft<'_>, field: &mut NodeCache, labels: &[String]) -> Tree {
         let shape = field.shape(labels);
         let (field, history) = (&*field, &self.history);
         let suited = (0..field.nodes.len())
@@ -190,13 +190,19 @@ impl<'r> Picker<'r> {
 }
 
 /// Whether the node has room for one more task.
-fn has_room(needs: &Requirements, history: &History, draft: &Draft<'_>, field: &Field, place: usize) -> bool {
+fn has_capacity(
+    needs: &Requirements,
+    history: &History,
+    draft: &Draft<'_>,
+    field: &NodeCache,
+    place: usize,
+) -> bool {
     let (spare, node) = (&field.spare[place], &field.nodes[place]);
     needs.fit_into(spare.nano_cpus, spare.memory_bytes)
         && (!field.owned.has(place) || needs.may_use(node))
         && (needs.max_replicas == 0 || u64::from(history.tasks[place]) < needs.max_replicas)
-        && (needs.generic.is_empty() || needs.find_generic(Seen::new(&draft.state, node)))
-        && (!needs.has_ports() || Filter::HostPorts.passes(needs, Seen::new(&draft.state, node)))
+        && (needs.generic.is_empty() || needs.find_generic(NodeWithLoad::new(&draft.state, node)))
+        && (!needs.has_ports() || Filter::HostPorts.passes(needs, NodeWithLoad::new(&draft.state, node)))
 }
 
 /// Whether a failed task lacked something of its node, such as a container or a port, so that the next one would fail there, too.
@@ -208,8 +214,8 @@ fn was_refused(task: &Task) -> bool {
 }
 
 impl History {
-    fn of(draft: &Draft<'_>, field: &Field, service: &ServiceId) -> Self {
-        let recently = |ended: Time| ended.after(RECENT) > draft.now;
+    fn for_service(draft: &Draft<'_>, field: &NodeCache, service: &ServiceId) -> Self {
+        let recently = |ended: Time| ended.after(FAILURE_WINDOW) > draft.now;
         let mut history =
             Self { tasks: vec![0; field.nodes.len()], elsewhere: HashMap::new(), troubled: HashSet::new() };
         let version = draft.state.service(service).map(|service| service.spec_version);
@@ -221,7 +227,7 @@ impl History {
             if !live && !failed {
                 continue;
             }
-            match field.place_of(&task.node_id) {
+            match field.index_of(&task.node_id) {
                 Some(place) if live => history.tasks[place] += 1,
                 Some(place) if Some(task.spec_version) == version && was_refused(task) => {
                     history.troubled.insert(place);
@@ -231,12 +237,12 @@ impl History {
                 None => {}
             }
         }
-        let troubled = failures.into_iter().filter(|(_, count)| *count >= MANY_FAILURES);
+        let troubled = failures.into_iter().filter(|(_, count)| *count >= FAILURE_THRESHOLD);
         history.troubled.extend(troubled.map(|(place, _)| place));
         history
     }
 
-    fn rank(&self, field: &Field, place: usize) -> Rank {
+    fn rank(&self, field: &NodeCache, place: usize) -> Rank {
         (self.troubled.contains(&place), self.tasks[place], field.spare[place].active, place)
     }
 }

@@ -1,15 +1,15 @@
 //! A snapshot: the state as it is saved and sent.
 
 use super::State;
-use crate::index::{Indexes, NewIndexes};
+use crate::index::{Indexes, IndexesBuilder};
 use crate::object::{ClusterNetwork, ClusterRecord, Object};
-use crate::table::{Filling, Keyed, Table};
+use crate::table::{Keyed, Table, TableBuilder};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
 use gantry_model::task::Task;
-use gantry_rights::record::Entry;
+use gantry_rbac::record::Entry;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// The form of the state in a snapshot: the sorted objects, without the indexes. A reader of parts needs the lists
 /// last, and nodes before tasks.
 #[derive(Serialize)]
-struct Outgoing<'s> {
+struct SnapshotRef<'s> {
     index: u64,
     cluster: Option<&'s ClusterRecord>,
     nodes: Vec<&'s Node>,
@@ -66,7 +66,7 @@ fn listed<T: Keyed>(table: &Table<T>) -> Vec<&T> {
 
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Outgoing {
+        SnapshotRef {
             index: self.index,
             cluster: self.cluster.as_deref(),
             nodes: listed(&self.nodes),
@@ -77,7 +77,7 @@ impl Serialize for State {
             configs: listed(&self.configs),
             jobs: listed(&self.jobs),
             runs: listed(&self.runs),
-            rights: listed(&self.rights),
+            rights: listed(&self.rbac),
         }
         .serialize(to)
     }
@@ -93,9 +93,9 @@ impl<'de> Deserialize<'de> for State {
 #[derive(Default)]
 pub struct Reader {
     index: u64,
-    services: Filling<Service>,
-    jobs: Filling<JobRecord>,
-    indexes: NewIndexes,
+    services: TableBuilder<Service>,
+    jobs: TableBuilder<JobRecord>,
+    indexes: IndexesBuilder,
     /// The parts so far, without their services and jobs.
     rest: Vec<Part>,
 }

@@ -28,7 +28,7 @@ pub(crate) struct Account {
     /// The cost of its tasks that have a node and have not ended.
     pub held: Amounts,
     /// The reservations of those among them that are meant to run.
-    pub room: Amounts,
+    pub reserved: Amounts,
     /// How many of them are attempts of each kind that reserve something, the least urgent first.
     pub attempts: Arc<BTreeMap<Attempts, u64>>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Account {
 pub(crate) struct Attempts {
     pub priority: i32,
     pub yields: bool,
-    pub room: Amounts,
+    pub reserved: Amounts,
 }
 
 impl Keyed for Account {
@@ -59,7 +59,7 @@ impl Accounts {
     }
 
     /// The account of an owner. The empty name stands for nobody.
-    pub(crate) fn of(&self, owner: &str) -> Option<&Account> {
+    pub(crate) fn get(&self, owner: &str) -> Option<&Account> {
         if owner.is_empty() { Some(&self.unowned) } else { self.owned.get(owner).map(Arc::as_ref) }
     }
 
@@ -97,16 +97,16 @@ impl Accounts {
         if is_plain || !holds_resources(task) {
             return;
         }
-        let room = Amounts::room(&task.spec);
+        let reserved = Amounts::reserved(&task.spec);
         self.change(owner, |account| {
             if !owner.is_empty() {
                 account.held += Amounts::cost(&task.spec) * sign.into();
             }
             if is_live(task) {
-                account.room += room * sign.into();
+                account.reserved += reserved * sign.into();
             }
-            if let Some(work) = task.work.as_ref().filter(|_| room != Amounts::default()) {
-                let kind = Attempts { priority: work.priority, yields: work.yields, room };
+            if let Some(work) = task.work.as_ref().filter(|_| reserved != Amounts::default()) {
+                let kind = Attempts { priority: work.priority, yields: work.yields, reserved };
                 let attempts = Arc::make_mut(&mut account.attempts);
                 let count = attempts.remove(&kind).unwrap_or(0).saturating_add_signed(sign.into());
                 attempts.extend((count > 0).then_some((kind, count)));

@@ -6,19 +6,19 @@ use super::{Amounts, Quota, Resource};
 use crate::constraint::Constraints;
 use crate::scheduler::runs_platform;
 use crate::state::State;
-use crate::validate::Invalid;
+use crate::validate::ValidationError;
 use gantry_model::job::is_transient;
 use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
 
 /// Checks a specification, whose template names its owner, against the quota.
-pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), Invalid> {
+pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), ValidationError> {
     let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
     let old = existing.map(|service| &service.spec);
     let Some(quota) = quotas.get(owner) else {
         return match old.map(|old| &old.task_template.owner).filter(|old| quotas.contains_key(*old)) {
-            Some(old) => Err(Invalid::Precondition(format!(
+            Some(old) => Err(ValidationError::Precondition(format!(
                 "service {} counts in the quota of {old}: its label {OWNER_LABEL} can only name another owner with a quota (see: gantry quota ls)",
                 wanted.name
             ))),
@@ -26,14 +26,16 @@ pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) ->
         };
     };
     let old = old.filter(|old| old.task_template.owner == *owner);
-    let why = too_many(state, quota, wanted, old)
+    let reason = too_many(state, quota, wanted, old)
         .or_else(|| unbounded(state, quota, wanted, old))
         .or_else(|| too_much(state, quota, wanted, old));
-    why.map_or(Ok(()), |why| Err(Invalid::Precondition(format!("the quota of {owner} for {why}"))))
+    reason.map_or(Ok(()), |reason| {
+        Err(ValidationError::Precondition(format!("the quota of {owner} for {reason}")))
+    })
 }
 
 fn too_many(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<String> {
-    let has = state.indexes.accounts.of(&wanted.task_template.owner).map_or(0, |account| account.services);
+    let has = state.indexes.accounts.get(&wanted.task_template.owner).map_or(0, |account| account.services);
     let limit = quota.services.filter(|limit| old.is_none() && has >= *limit)?;
     Some(format!("services is {limit}: it has {has}, and {} would be one more", wanted.name))
 }
@@ -67,7 +69,7 @@ fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
     let tasks = Some(steady_tasks(state, wanted)).filter(|tasks| *tasks > 0)?;
     let is_other =
         |spec: &&ServiceSpec| spec.task_template.owner == wanted.task_template.owner && spec.name != *name;
-    let others = state.standing_services().map(|service| &service.spec).filter(is_other);
+    let others = state.persistent_services().map(|service| &service.spec).filter(is_other);
     let others: Amounts = others.map(|other| asked(state, other)).sum();
     let new = cost * tasks.into();
     let (resource, limit) =

@@ -72,7 +72,7 @@ impl Amounts {
     }
 
     /// What a task reserves on its node. Shares are made of this.
-    pub fn room(spec: &TaskSpec) -> Self {
+    pub fn reserved(spec: &TaskSpec) -> Self {
         spec.reserved().map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes))
     }
 
@@ -89,8 +89,8 @@ impl Amounts {
         let layers = layer.map(|size| i128::from(size) * calls);
         most.0[Resource::Storage as usize] =
             layers.chain(volumes(spec).filter_map(size_of).map(i128::from)).sum();
-        let room = Self::room(spec);
-        Self::by(|resource| most[resource].max(room[resource]))
+        let capacity = Self::reserved(spec);
+        Self::by(|resource| most[resource].max(capacity[resource]))
     }
 
     /// Whether nothing is more than in `other`. Who asks for nothing finds it everywhere.
@@ -99,7 +99,7 @@ impl Amounts {
     }
 
     /// An amount as the API has it.
-    pub fn figure(self, resource: Resource) -> i64 {
+    pub fn api_value(self, resource: Resource) -> i64 {
         i64::try_from(self[resource].max(0)).unwrap_or(i64::MAX)
     }
 }

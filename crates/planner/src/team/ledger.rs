@@ -25,9 +25,9 @@ impl Ledger {
             Self { corrections: HashMap::new(), capacity: open.map(|node| Amounts::of_node(node)).sum() };
         let away = state.indexes.silent.iter().flat_map(|node| state.tasks_of_node(node));
         for task in away.filter(|task| holds_resources(task)) {
-            let (held, room) = ledger.corrections.entry(task.spec.owner.clone()).or_default();
+            let (held, capacity) = ledger.corrections.entry(task.spec.owner.clone()).or_default();
             if is_live(task) {
-                *room = *room - Amounts::room(&task.spec);
+                *capacity = *capacity - Amounts::reserved(&task.spec);
             } else {
                 *held = *held - Amounts::cost(&task.spec);
             }
@@ -36,15 +36,15 @@ impl Ledger {
     }
 
     /// Counts a task that has no node yet, but will get one.
-    pub fn promise(&mut self, spec: &TaskSpec) {
-        let (held, room) = self.corrections.entry(spec.owner.clone()).or_default();
+    pub fn add_pending(&mut self, spec: &TaskSpec) {
+        let (held, capacity) = self.corrections.entry(spec.owner.clone()).or_default();
         *held += Amounts::cost(spec);
-        *room += Amounts::room(spec);
+        *capacity += Amounts::reserved(spec);
     }
 
     /// What counts in the quota of an owner.
     pub fn used(&self, state: &State, owner: &str) -> Amounts {
-        let held = state.indexes.accounts.of(owner).map(|account| account.held);
+        let held = state.indexes.accounts.get(owner).map(|account| account.held);
         held.unwrap_or_default() + self.corrections.get(owner).map(|(held, _)| *held).unwrap_or_default()
     }
 
@@ -58,12 +58,13 @@ impl Ledger {
     /// larger, divided by its weight (Ghodsi et al., Dominant Resource Fairness, NSDI 2011).
     pub fn share(&self, state: &State, owner: &str, more: Amounts) -> f64 {
         let accounts = &state.indexes.accounts;
-        let room = accounts.of(owner).map(|account| account.room).unwrap_or_default()
-            + self.corrections.get(owner).map(|(_, room)| *room).unwrap_or_default()
+        let capacity = accounts.get(owner).map(|account| account.reserved).unwrap_or_default()
+            + self.corrections.get(owner).map(|(_, capacity)| *capacity).unwrap_or_default()
             + more;
         let weight = i128::from(accounts.quota(owner).weight);
         // One division, so that equal shares are equal numbers.
-        let part = |resource| room[resource].max(0) as f64 / (self.capacity[resource].max(1) * weight) as f64;
+        let part =
+            |resource| capacity[resource].max(0) as f64 / (self.capacity[resource].max(1) * weight) as f64;
         part(Resource::Cpu).max(part(Resource::Memory))
     }
 

@@ -2,14 +2,14 @@
 
 use super::{Amounts, Resource};
 use crate::settings::{self, Settings};
-use crate::validate::{self, Invalid};
+use crate::validate::{self, ValidationError};
 use gantry_model::secret::DataSpec;
 use gantry_model::{size, team};
 
 /// The kind of the configs that hold quotas ([`crate::settings`]).
 pub const KIND: &str = "gantry.quota";
 /// What stands for no limit in sums: more than any tasks can cost.
-const ENDLESS: i128 = i128::MAX / 2;
+const UNLIMITED: i128 = i128::MAX / 2;
 
 /// The limits of an owner. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,11 +31,11 @@ impl Default for Quota {
 impl Quota {
     /// Reads and checks the settings.
     pub fn parse(owner: &str, settings: &Settings) -> Result<Self, String> {
-        let refuse = |key: &str, why: String| format!("invalid quota {owner}: {key}: {why}");
-        team::check_name(owner).map_err(|why| refuse("name", why))?;
+        let refuse = |key: &str, reason: String| format!("invalid quota {owner}: {key}: {reason}");
+        team::check_name(owner).map_err(|reason| refuse("name", reason))?;
         let mut quota = Self::default();
         for (key, text) in settings {
-            quota.set(key, text).map_err(|why| refuse(key, why))?;
+            quota.set(key, text).map_err(|reason| refuse(key, reason))?;
         }
         Ok(quota)
     }
@@ -73,7 +73,7 @@ impl Quota {
 
     /// What is left beside these amounts.
     pub fn left(&self, used: Amounts) -> Amounts {
-        Amounts::by(|resource| self.limit(resource).map_or(ENDLESS, |limit| limit - used[resource]))
+        Amounts::by(|resource| self.limit(resource).map_or(UNLIMITED, |limit| limit - used[resource]))
     }
 
     /// The first resource of which too much would be used if `new` took the place of `old`, and its limit. What does not grow
@@ -88,7 +88,7 @@ impl Quota {
 }
 
 /// Refuses a config that would define a quota with wrong settings.
-pub fn check(config: &DataSpec) -> Result<(), Invalid> {
+pub fn check(config: &DataSpec) -> Result<(), ValidationError> {
     let quota = settings::of_config(KIND, config).map(|(owner, settings)| Quota::parse(&owner, &settings));
     quota.transpose().map(drop).or_else(validate::spec)
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// How an owner stands (`GET /gantry/quotas`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Standing {
+pub struct QuotaStatus {
     /// The name of the owner.
     pub name: String,
     /// Whether it has a quota. Otherwise only services name it.
@@ -18,11 +18,11 @@ pub struct Standing {
     /// The quota as it was written.
     pub settings: Settings,
     /// The same as numbers; `None` means no limit.
-    pub limits: Figures<Option<i64>>,
+    pub limits: QuotaValues<Option<i64>>,
     /// What its tasks hold now.
-    pub used: Figures<i64>,
+    pub used: QuotaValues<i64>,
     /// What the steady tasks of its services ask for.
-    pub asked: Figures<i64>,
+    pub asked: QuotaValues<i64>,
     /// Its weight.
     pub weight: u32,
     /// Its part of the cluster's processors or memory, whichever is larger, from 0 to 1.
@@ -36,7 +36,7 @@ pub struct Standing {
 /// One figure for each thing that a quota limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Figures<T> {
+pub struct QuotaValues<T> {
     /// Billionths of a CPU.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: T,
@@ -48,7 +48,7 @@ pub struct Figures<T> {
     pub services: T,
 }
 
-impl<T> Figures<T> {
+impl<T> QuotaValues<T> {
     fn new(figure: impl Fn(Resource) -> T, services: T) -> Self {
         let [nano_cpus, memory_bytes, storage_bytes] = Resource::ALL.map(figure);
         Self { nano_cpus, memory_bytes, storage_bytes, services }
@@ -56,17 +56,17 @@ impl<T> Figures<T> {
 }
 
 /// How one owner stands, if it has a quota or a service.
-pub fn standing(state: &State, owner: &str) -> Option<Standing> {
-    standings(state).into_iter().find(|standing| standing.name == owner)
+pub fn quota_status(state: &State, owner: &str) -> Option<QuotaStatus> {
+    quota_statuses(state).into_iter().find(|standing| standing.name == owner)
 }
 
 /// All owners that have a quota or a service, by name.
-pub fn standings(state: &State) -> Vec<Standing> {
+pub fn quota_statuses(state: &State) -> Vec<QuotaStatus> {
     let (accounts, ledger) = (&state.indexes.accounts, Ledger::new(state));
     let names = accounts.all().map(|account| &account.owner).chain(accounts.quotas().keys());
-    let mut all: BTreeMap<&str, (Standing, Amounts)> = names
+    let mut all: BTreeMap<&str, (QuotaStatus, Amounts)> = names
         .filter(|name| !name.is_empty())
-        .map(|name| (name.as_str(), (figures(state, &ledger, name), Amounts::default())))
+        .map(|name| (name.as_str(), (status_from_indexes(state, &ledger, name), Amounts::default())))
         .collect();
     for (name, settings) in
         state.configs().iter().filter_map(|config| settings::of_config(KIND, &config.spec))
@@ -90,27 +90,30 @@ pub fn standings(state: &State) -> Vec<Standing> {
             standing.waiting += 1;
         }
     }
-    let finish = |(mut standing, sum): (Standing, Amounts)| {
+    let finish = |(mut standing, sum): (QuotaStatus, Amounts)| {
         standing.unbounded.sort();
-        Standing { asked: Figures::new(|resource| sum.figure(resource), standing.used.services), ..standing }
+        QuotaStatus {
+            asked: QuotaValues::new(|resource| sum.api_value(resource), standing.used.services),
+            ..standing
+        }
     };
     all.into_values().map(finish).collect()
 }
 
 /// What the indexes know of an owner.
-fn figures(state: &State, ledger: &Ledger, owner: &str) -> Standing {
+fn status_from_indexes(state: &State, ledger: &Ledger, owner: &str) -> QuotaStatus {
     let (quota, used) = (state.indexes.accounts.quota(owner), ledger.used(state, owner));
-    let services = state.indexes.accounts.of(owner).map_or(0, |account| account.services);
+    let services = state.indexes.accounts.get(owner).map_or(0, |account| account.services);
     let narrow = |number: i128| i64::try_from(number).unwrap_or(i64::MAX);
-    Standing {
+    QuotaStatus {
         name: owner.to_owned(),
-        limits: Figures::new(
+        limits: QuotaValues::new(
             |resource| quota.limit(resource).map(narrow),
             quota.services.map(|most| narrow(most.into())),
         ),
-        used: Figures::new(|resource| used.figure(resource), narrow(services.into())),
+        used: QuotaValues::new(|resource| used.api_value(resource), narrow(services.into())),
         weight: quota.weight,
         share: ledger.share(state, owner, Amounts::default()) * f64::from(quota.weight),
-        ..Standing::default()
+        ..QuotaStatus::default()
     }
 }

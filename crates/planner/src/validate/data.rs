@@ -1,7 +1,7 @@
 //! Checks of secrets and configs.
 
-use super::refusal::is_taken;
-use super::{Invalid, spec};
+use super::error::is_taken;
+use super::{ValidationError, spec};
 use crate::state::State;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::ContainerSpec;
@@ -17,7 +17,7 @@ pub fn secret_spec(
     state: &State,
     mut wanted: DataSpec,
     existing: Option<&Secret>,
-) -> Result<DataSpec, Invalid> {
+) -> Result<DataSpec, ValidationError> {
     if let Some(existing) = existing {
         return only_labels(wanted, &existing.spec);
     }
@@ -28,15 +28,19 @@ pub fn secret_spec(
     wanted.driver = None;
     check_data("secret", &wanted.data, MAX_SECRET)?;
     if is_taken(&wanted.name, state.secrets().iter().map(|known| &known.spec.name)) {
-        return Err(Invalid::NameConflict { kind: "secret", name: wanted.name });
+        return Err(ValidationError::NameConflict { kind: "secret", name: wanted.name });
     }
     Ok(wanted)
 }
 
 /// Checks a config that is to be created or to replace `existing`. Only the labels of an existing config may
 /// change.
-pub fn config_spec(state: &State, wanted: DataSpec, existing: Option<&Config>) -> Result<DataSpec, Invalid> {
-    crate::class::check(&wanted)?;
+pub fn config_spec(
+    state: &State,
+    wanted: DataSpec,
+    existing: Option<&Config>,
+) -> Result<DataSpec, ValidationError> {
+    crate::qos_class::check(&wanted)?;
     crate::team::check(&wanted)?;
     crate::maintenance::check(&wanted)?;
     if let Some(existing) = existing {
@@ -45,20 +49,20 @@ pub fn config_spec(state: &State, wanted: DataSpec, existing: Option<&Config>) -
     check_name("config", &wanted.name)?;
     check_data("config", &wanted.data, MAX_CONFIG)?;
     if is_taken(&wanted.name, state.configs().iter().map(|known| &known.spec.name)) {
-        return Err(Invalid::NameConflict { kind: "config", name: wanted.name });
+        return Err(ValidationError::NameConflict { kind: "config", name: wanted.name });
     }
     Ok(wanted)
 }
 
 /// Checks that no service uses a secret.
-pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), Invalid> {
+pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), ValidationError> {
     let uses = |container: &ContainerSpec| container.secrets.iter().any(|used| used.secret_id == secret.id);
     check_unused(state, "secret", &secret.spec.name, uses)
 }
 
 /// Checks that no service uses a config.
-pub fn config_remove(state: &State, config: &Config) -> Result<(), Invalid> {
-    crate::class::check_unused(state, config)?;
+pub fn config_remove(state: &State, config: &Config) -> Result<(), ValidationError> {
+    crate::qos_class::check_unused(state, config)?;
     let uses = |container: &ContainerSpec| container.configs.iter().any(|used| used.config_id == config.id);
     check_unused(state, "config", &config.spec.name, uses)
 }
@@ -68,7 +72,7 @@ fn check_unused(
     kind: &str,
     name: &str,
     uses: impl Fn(&ContainerSpec) -> bool,
-) -> Result<(), Invalid> {
+) -> Result<(), ValidationError> {
     let mut services: Vec<String> = state
         .services()
         .iter()
@@ -85,7 +89,7 @@ fn check_unused(
     }
 }
 
-fn only_labels(wanted: DataSpec, existing: &DataSpec) -> Result<DataSpec, Invalid> {
+fn only_labels(wanted: DataSpec, existing: &DataSpec) -> Result<DataSpec, ValidationError> {
     let same_data = wanted.data.is_empty() || wanted.data == existing.data;
     if !same_data || wanted.name != existing.name {
         return spec("only updates to Labels are allowed");
@@ -93,7 +97,7 @@ fn only_labels(wanted: DataSpec, existing: &DataSpec) -> Result<DataSpec, Invali
     Ok(DataSpec { labels: wanted.labels, ..existing.clone() })
 }
 
-fn check_name(kind: &str, name: &str) -> Result<(), Invalid> {
+fn check_name(kind: &str, name: &str) -> Result<(), ValidationError> {
     let end = |byte: Option<u8>| byte.is_some_and(|b| b.is_ascii_alphanumeric());
     let inside = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
     if name.len() > 64 || !inside || !end(name.bytes().next()) || !end(name.bytes().last()) {
@@ -105,7 +109,7 @@ fn check_name(kind: &str, name: &str) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_data(kind: &str, base64: &str, max: usize) -> Result<(), Invalid> {
+fn check_data(kind: &str, base64: &str, max: usize) -> Result<(), ValidationError> {
     let digits = base64.trim_end_matches('=');
     let is_digit = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'/' | b'-' | b'_');
     let strange = digits.bytes().position(|b| !is_digit(b));

@@ -1,6 +1,6 @@
 //! Checks of services whose tasks hand over sockets or state.
 
-use super::{Invalid, spec};
+use super::{ValidationError, spec};
 use crate::state::State;
 use gantry_model::function::Function;
 use gantry_model::handover::{Handover, LABEL, SOCKETS_LABEL};
@@ -8,8 +8,8 @@ use gantry_model::job;
 use gantry_model::service::ServiceSpec;
 
 /// Checks the labels, and writes into the template what the nodes must know of them.
-pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Invalid> {
-    let handover = Handover::of(wanted).or_else(spec)?;
+pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
+    let handover = Handover::from_spec(wanted).or_else(spec)?;
     if !handover.is_empty() {
         check_kind(wanted, &handover)?;
         check_nodes(state)?;
@@ -18,12 +18,12 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Inval
     Ok(())
 }
 
-fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), Invalid> {
+fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), ValidationError> {
     let label = if handover.state.is_some() { LABEL } else { SOCKETS_LABEL };
     let host = wanted.task_template.container_spec.as_ref().and_then(|container| container.host.as_ref());
     if wanted.mode.is_job() || job::is_job(wanted) {
         spec(format!("label {label}: the tasks of a job have no successors"))
-    } else if matches!(Function::of_spec(wanted), Ok(Some(_))) {
+    } else if matches!(Function::from_spec(wanted), Ok(Some(_))) {
         spec(format!("label {label}: a function has a container for each call, and nothing to hand over"))
     } else if handover.state.is_some() && wanted.task_template.singleton {
         spec(format!("label {label}: a singleton never runs beside its successor"))
@@ -35,10 +35,10 @@ fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), Invalid> 
 }
 
 /// An older worker would start the program without its sockets, and an older manager would forget who shares an address.
-pub(crate) fn check_nodes(state: &State) -> Result<(), Invalid> {
+pub(crate) fn check_nodes(state: &State) -> Result<(), ValidationError> {
     let mut described = state.nodes().iter().map(|node| &node.description);
     match described.find(|node| !node.engine.engine_version.is_empty() && !node.engine.knows_handover) {
-        Some(old) => Err(Invalid::Precondition(format!(
+        Some(old) => Err(ValidationError::Precondition(format!(
             "node {} knows neither hand-overs nor moves: upgrade or remove it first",
             old.hostname
         ))),

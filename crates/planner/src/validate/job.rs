@@ -1,20 +1,20 @@
 //! Checks of jobs and singletons.
 
-use super::{Invalid, spec};
-use crate::job::{circle, leaders, timetable};
+use super::{ValidationError, spec};
+use crate::job::{find_cycle, leaders, timetable};
 use crate::state::State;
-use gantry_model::job::{self, JobSpec, Overlap, PREFIX, Resident, SINGLETON_LABEL};
+use gantry_model::job::{self, JobSpec, Overlap, PREFIX, ResidentTrigger, SINGLETON_LABEL};
 use gantry_model::service::{PublishMode, Service, ServiceSpec, UpdateOrder};
-use gantry_model::{duration, front, function};
+use gantry_model::{duration, function, http_ingress};
 use jiff::Timestamp;
 
 /// The most attempts that a run may ask for.
-const MOST_ATTEMPTS: usize = 10_000;
+const MAX_ATTEMPTS: usize = 10_000;
 /// A job is refused if so many runs may become due during one.
-const PILE: u32 = 30;
+const MAX_OVERLAPPING_RUNS: u32 = 30;
 
 /// Checks the labels of jobs and singletons, and writes into the template what the nodes must know of them.
-pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Invalid> {
+pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
     wanted.task_template.singleton = job::is_singleton(wanted).or_else(spec)?;
     if wanted.task_template.singleton || job::is_job(wanted) {
         check_nodes(state)?;
@@ -25,8 +25,8 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Inval
             "label {SINGLETON_LABEL}: a singleton can't be updated in the order start-first"
         ));
     }
-    let Some(job) = JobSpec::of(wanted).or_else(spec)? else { return Ok(()) };
-    if let Some(way) = circle(&wanted.name, &leaders(state, &wanted.name, &job)) {
+    let Some(job) = JobSpec::from_service(wanted).or_else(spec)? else { return Ok(()) };
+    if let Some(way) = find_cycle(&wanted.name, &leaders(state, &wanted.name, &job)) {
         return spec(format!(
             "label {PREFIX}after: the jobs would wait in a circle: {}",
             way.join(" after ")
@@ -35,23 +35,23 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Inval
     if job.singleton && job.overlap == Overlap::Allow {
         return spec(format!("label {PREFIX}overlap: the runs of a singleton can't overlap"));
     }
-    if job.shards.len() * (job.retries + 1) > MOST_ATTEMPTS {
+    if job.shards.len() * (job.retries + 1) > MAX_ATTEMPTS {
         return spec(format!(
-            "label {PREFIX}retries: all shards together may have {MOST_ATTEMPTS} attempts at most"
+            "label {PREFIX}retries: all shards together may have {MAX_ATTEMPTS} attempts at most"
         ));
     }
     check_kind(wanted, &job)?;
     if let Some(container) = &mut wanted.task_template.container_spec {
-        container.open_stdin |= job.resident == Some(Resident::Stdin);
+        container.open_stdin |= job.resident == Some(ResidentTrigger::Stdin);
     }
     Ok(())
 }
 
 /// An older manager could not read the runs in its log, and an older worker would run a singleton without a lease.
-fn check_nodes(state: &State) -> Result<(), Invalid> {
+fn check_nodes(state: &State) -> Result<(), ValidationError> {
     let mut described = state.nodes().iter().map(|node| &node.description);
     match described.find(|node| !node.engine.engine_version.is_empty() && !node.engine.knows_jobs) {
-        Some(old) => Err(Invalid::Precondition(format!(
+        Some(old) => Err(ValidationError::Precondition(format!(
             "node {} knows neither jobs nor singletons: upgrade or remove it first",
             old.hostname
         ))),
@@ -60,15 +60,15 @@ fn check_nodes(state: &State) -> Result<(), Invalid> {
 }
 
 /// Refuses what the containers of such a job can't do.
-fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), Invalid> {
+fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), ValidationError> {
     let is_meshed = wanted.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress);
     match job.resident {
-        _ if front::is_scaled(wanted)
-            || front::all_labels(wanted).any(|(key, _)| function::is_label(key)) =>
+        _ if http_ingress::is_scaled(wanted)
+            || http_ingress::all_labels(wanted).any(|(key, _)| function::is_label(key)) =>
         {
             spec("a job can neither be a function nor be scaled by its load")
         }
-        None if is_meshed || front::is_fronted(wanted) => spec(format!(
+        None if is_meshed || http_ingress::uses_http_ingress(wanted) => spec(format!(
             "a job without label {PREFIX}resident has no container between its runs, so it can have neither a host name nor a port in the routing mesh"
         )),
         Some(_) if wanted.task_template.log_driver.as_ref().is_some_and(|driver| driver.name == "none") => {
@@ -84,19 +84,24 @@ fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), Invalid> {
 }
 
 /// Checks the times of a checked specification, if it is that of a job.
-pub fn job_times(wanted: &ServiceSpec, existing: Option<&Service>, now: Timestamp) -> Result<(), Invalid> {
-    let Some(job) = JobSpec::of(wanted).or_else(spec)? else { return Ok(()) };
+pub fn job_times(
+    wanted: &ServiceSpec,
+    existing: Option<&Service>,
+    now: Timestamp,
+) -> Result<(), ValidationError> {
+    let Some(job) = JobSpec::from_service(wanted).or_else(spec)? else { return Ok(()) };
     let times = timetable(&job, now).or_else(spec)?;
     // A job whose only date is past can still be changed.
-    let old = existing.and_then(|service| JobSpec::of(&service.spec).ok()?);
+    let old = existing.and_then(|service| JobSpec::from_service(&service.spec).ok()?);
     if old.is_none_or(|old| old.schedule != job.schedule) {
-        times.check(now).or_else(|why| spec(format!("label {PREFIX}schedule: {why}")))?;
+        times.check(now).or_else(|reason| spec(format!("label {PREFIX}schedule: {reason}")))?;
     }
-    let is_said = front::all_labels(wanted).any(|(key, _)| key.strip_prefix(PREFIX) == Some("overlap"));
+    let is_said =
+        http_ingress::all_labels(wanted).any(|(key, _)| key.strip_prefix(PREFIX) == Some("overlap"));
     if job.timeout.is_zero() || is_said && matches!(job.overlap, Overlap::Skip | Overlap::Replace) {
         return Ok(());
     }
-    match times.usual_gap(now).filter(|gap| job.timeout >= gap.saturating_mul(PILE)) {
+    match times.usual_gap(now).filter(|gap| job.timeout >= gap.saturating_mul(MAX_OVERLAPPING_RUNS)) {
         Some(gap) => spec(format!(
             "label {PREFIX}timeout: a run may take {}, but the schedule has one every {}; if most of them may be left out, say so with label {PREFIX}overlap=skip",
             duration::format(job.timeout),
@@ -108,7 +113,7 @@ pub fn job_times(wanted: &ServiceSpec, existing: Option<&Service>, now: Timestam
 
 /// Warnings about a job that will not run.
 pub(super) fn warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
-    let Ok(Some(job)) = JobSpec::of(wanted) else { return Vec::new() };
+    let Ok(Some(job)) = JobSpec::from_service(wanted) else { return Vec::new() };
     let absent = job.after.iter().filter(|leader| crate::job::is_absent(state, &leader.job));
     let absent = absent.map(|leader| format!("label {PREFIX}after: there is no job {} yet", leader.job));
     absent.chain(job.is_stopped().then(|| "a job with 0 replicas does not run".to_owned())).collect()

@@ -1,7 +1,7 @@
 //! Checks of networks.
 
-use super::refusal::is_taken;
-use super::{Invalid, check_dns_name, spec};
+use super::error::is_taken;
+use super::{ValidationError, check_dns_name, spec};
 use crate::allocator::{network_of, node_addresses, subnets_of, targets};
 use crate::index::is_live;
 use crate::object::ClusterNetwork;
@@ -16,17 +16,17 @@ use gantry_model::task::Task;
 fn is_made_by_nodes(state: &State, driver: &str) -> bool {
     let mut plugins = state.nodes().iter().flat_map(|node| &node.description.engine.plugins);
     match driver {
-        _ if ClusterNetwork::BUILT_INTO_NODES.contains(&driver) => true,
+        _ if ClusterNetwork::NODE_LOCAL_DRIVERS.contains(&driver) => true,
         "host" | "null" => false,
         _ => plugins.any(|plugin| plugin.r#type == "Network" && is_named(plugin, driver)),
     }
 }
 
 /// Checks a network that is to be created.
-pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpec, Invalid> {
+pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpec, ValidationError> {
     check_network_name(&wanted.name)?;
     if is_taken(&wanted.name, state.networks().iter().map(|known| &known.network.spec.name)) {
-        return Err(Invalid::NameConflict { kind: "network", name: wanted.name });
+        return Err(ValidationError::NameConflict { kind: "network", name: wanted.name });
     }
     if wanted.config_only {
         return spec(
@@ -85,7 +85,7 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
 
 /// Refuses subnets that would have no effect: a second one of the same family, or one of a family that the
 /// network does not use.
-fn check_families(wanted: &NetworkSpec) -> Result<(), Invalid> {
+fn check_families(wanted: &NetworkSpec) -> Result<(), ValidationError> {
     let mut taken = Vec::new();
     for subnet in wanted.ipam.config.iter().filter_map(|config| Subnet::parse(&config.subnet).ok()) {
         let family = subnet.family();
@@ -102,7 +102,7 @@ fn check_families(wanted: &NetworkSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_network_name(name: &str) -> Result<(), Invalid> {
+fn check_network_name(name: &str) -> Result<(), ValidationError> {
     if matches!(name, "host" | "none" | "bridge" | "default") {
         return spec(format!("operation is not permitted on predefined {name} network"));
     }
@@ -110,7 +110,7 @@ fn check_network_name(name: &str) -> Result<(), Invalid> {
     check_dns_name(&name.replace('.', "-"))
 }
 
-fn check_ingress(state: &State, wanted: &NetworkSpec) -> Result<(), Invalid> {
+fn check_ingress(state: &State, wanted: &NetworkSpec) -> Result<(), ValidationError> {
     if wanted.attachable {
         return spec("ingress network cannot be attachable");
     }
@@ -118,7 +118,7 @@ fn check_ingress(state: &State, wanted: &NetworkSpec) -> Result<(), Invalid> {
         return spec("ingress network cannot be internal");
     }
     if let Some(present) = state.ingress_network() {
-        return Err(Invalid::Precondition(format!(
+        return Err(ValidationError::Precondition(format!(
             "ingress network ({}) is already present",
             present.network.id
         )));
@@ -126,7 +126,7 @@ fn check_ingress(state: &State, wanted: &NetworkSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Invalid> {
+fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), ValidationError> {
     if config.subnet.is_empty() {
         let extra = [&config.gateway, &config.ip_range].into_iter().find(|text| !text.is_empty());
         return match extra {
@@ -150,13 +150,13 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Invalid> {
         state.networks().iter().find(|network| subnets_of(network).any(|taken| taken.overlaps(subnet)))
     {
         let name = &other.network.spec.name;
-        return Err(Invalid::Precondition(format!(
+        return Err(ValidationError::Precondition(format!(
             "invalid pool request: Pool overlaps with other one on this address space: subnet {subnet} overlaps with \
              that of network {name}"
         )));
     }
     if let Some((node, address)) = node_addresses(state).find(|(_, address)| subnet.contains(*address)) {
-        return Err(Invalid::Precondition(format!(
+        return Err(ValidationError::Precondition(format!(
             "invalid pool request: subnet {subnet} holds the address {address} of node {}: its containers could not reach \
              that node",
             node.description.hostname
@@ -180,17 +180,20 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Invalid> {
 }
 
 /// Checks that nothing uses a network.
-pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), Invalid> {
+pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), ValidationError> {
     let id = &network.network.id;
     for service in state.services().iter() {
         if targets(service)
             .iter()
             .any(|target| network_of(state, &target.target).is_some_and(|used| used.network.id == *id))
         {
-            return Err(Invalid::Precondition(format!("network {id} is in use by service {}", service.id)));
+            return Err(ValidationError::Precondition(format!(
+                "network {id} is in use by service {}",
+                service.id
+            )));
         }
         if network.network.spec.ingress && crate::allocator::is_reached_by_nodes(&service.spec) {
-            return Err(Invalid::Precondition(format!(
+            return Err(ValidationError::Precondition(format!(
                 "ingress network cannot be removed because service {} depends on it",
                 service.id
             )));
@@ -201,7 +204,9 @@ pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), Inv
     let wanted = |task: &Task| task.service_id.is_empty() || state.service(&task.service_id).is_some();
     let member = state.members_of(id).find(|task| is_live(task) && wanted(task));
     match member {
-        Some(task) => Err(Invalid::Precondition(format!("network {id} is in use by task {}", task.id))),
+        Some(task) => {
+            Err(ValidationError::Precondition(format!("network {id} is in use by task {}", task.id)))
+        }
         None => Ok(()),
     }
 }

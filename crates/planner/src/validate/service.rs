@@ -1,6 +1,6 @@
 //! Checks of services.
 
-use super::{Invalid, check_dns_name, handover, job, spec};
+use super::{ValidationError, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::Constraints;
 use crate::state::State;
@@ -17,27 +17,27 @@ use std::collections::BTreeSet;
 use std::collections::HashMap;
 
 /// The smallest CPU limit or reservation, in billionths of a CPU: a thousandth, as in Docker.
-const LEAST_CPU: i64 = 1_000_000;
+const MIN_CPU: i64 = 1_000_000;
 /// The smallest memory limit or reservation, in bytes.
-const LEAST_MEMORY: i64 = 4 << 20;
+const MIN_MEMORY: i64 = 4 << 20;
 /// The most tasks that one service may request: more than any cluster runs, and few enough to count.
-const MOST_TASKS: u64 = 10_000_000;
+const MAX_TASKS: u64 = 10_000_000;
 
 /// Checks the specification of a service that is to be created or to replace `existing`.
 pub fn service_spec(
     state: &State,
     mut wanted: ServiceSpec,
     existing: Option<&Service>,
-) -> Result<ServiceSpec, Invalid> {
+) -> Result<ServiceSpec, ValidationError> {
     check_dns_name(&wanted.name)?;
     check_name_is_free(state, &wanted, existing)?;
     check_mode(wanted.mode)?;
     check_labels(&wanted)?;
     job::check(state, &mut wanted)?;
-    crate::class::resolve(state, &mut wanted)?;
+    crate::qos_class::resolve(state, &mut wanted)?;
     wanted.task_template.owner = named_owner(&wanted).or_else(spec)?;
     let function =
-        Function::of_spec(&wanted).ok().flatten().filter(|_| !wanted.task_template.owner.is_empty());
+        Function::from_spec(&wanted).ok().flatten().filter(|_| !wanted.task_template.owner.is_empty());
     let calls = function.map_or(0, |function| function.at_once + function.warm);
     wanted.task_template.calls = u16::try_from(calls).unwrap_or(u16::MAX);
     handover::check(state, &mut wanted)?;
@@ -63,7 +63,7 @@ pub fn service_spec(
 }
 
 /// A fixed address or name is that of one container. The others would wait for it for ever, or take it away.
-fn check_single(wanted: &ServiceSpec) -> Result<(), Invalid> {
+fn check_single(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let ServiceMode::Replicated { replicas: replicas @ 2.. } = wanted.mode else { return Ok(()) };
     let template = &wanted.task_template;
     let addresses = template.networks.iter().flat_map(|network| &network.addresses);
@@ -92,7 +92,7 @@ fn forget_other_image(wanted: &mut ServiceSpec, existing: Option<&Service>) {
 
 /// A container with the node's network, or with none, can't join the routing mesh. Its tasks would be
 /// rejected for ever.
-fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), Invalid> {
+fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let alone = networks_of(wanted).iter().find(|config| matches!(config.target.as_str(), "host" | "none"));
     let meshed = wanted.ports().iter().find(|port| port.publish_mode == PublishMode::Ingress);
     let (Some(network), Some(port)) = (alone, meshed) else { return Ok(()) };
@@ -111,7 +111,11 @@ fn networks_of(wanted: &ServiceSpec) -> &[NetworkAttachmentConfig] {
 
 /// Checks that a service can return to its previous specification. Another service may have published one of
 /// its ports meanwhile, may follow it now, or may have got its part of the quota.
-pub fn returned_spec(state: &State, previous: &ServiceSpec, service: &Service) -> Result<(), Invalid> {
+pub fn returned_spec(
+    state: &State,
+    previous: &ServiceSpec,
+    service: &Service,
+) -> Result<(), ValidationError> {
     job::check(state, &mut previous.clone())?;
     team::admit(state, previous, Some(service))?;
     check_ports_are_free(state, previous.ports(), Some(service))
@@ -121,38 +125,38 @@ fn check_name_is_free(
     state: &State,
     wanted: &ServiceSpec,
     existing: Option<&Service>,
-) -> Result<(), Invalid> {
+) -> Result<(), ValidationError> {
     if let Some(existing) = existing {
         if existing.spec.name != wanted.name {
             return spec("renaming services is not supported");
         }
     } else if !state.indexes.service_names.get(&wanted.name).is_empty() {
-        return Err(Invalid::NameConflict { kind: "service", name: wanted.name.clone() });
+        return Err(ValidationError::NameConflict { kind: "service", name: wanted.name.clone() });
     }
     Ok(())
 }
 
 /// Checks the labels of the scaler and of functions.
-fn check_labels(wanted: &ServiceSpec) -> Result<(), Invalid> {
-    crate::scale::Policy::of(wanted).map(drop).or_else(spec)?;
-    Function::of_spec(wanted).map(drop).or_else(spec)
+fn check_labels(wanted: &ServiceSpec) -> Result<(), ValidationError> {
+    crate::autoscaler::Policy::from_spec(wanted).map(drop).or_else(spec)?;
+    Function::from_spec(wanted).map(drop).or_else(spec)
 }
 
-fn check_mode(mode: ServiceMode) -> Result<(), Invalid> {
+fn check_mode(mode: ServiceMode) -> Result<(), ValidationError> {
     match mode {
-        ServiceMode::Replicated { replicas } if replicas > MOST_TASKS => {
-            spec(format!("invalid number of replicas {replicas}: must be at most {MOST_TASKS}"))
+        ServiceMode::Replicated { replicas } if replicas > MAX_TASKS => {
+            spec(format!("invalid number of replicas {replicas}: must be at most {MAX_TASKS}"))
         }
         ServiceMode::ReplicatedJob { max_concurrent, total_completions }
-            if max_concurrent.max(total_completions) > MOST_TASKS =>
+            if max_concurrent.max(total_completions) > MAX_TASKS =>
         {
-            spec(format!("invalid number of job tasks: must be at most {MOST_TASKS}"))
+            spec(format!("invalid number of job tasks: must be at most {MAX_TASKS}"))
         }
         _ => Ok(()),
     }
 }
 
-fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Invalid> {
+fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), ValidationError> {
     if template.runtime == Some(TaskRuntime::Attachment) {
         return spec("RuntimeSpec: unimplemented runtime \"attachment\" in service spec");
     }
@@ -165,11 +169,12 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Invalid>
     check_resources(template.resources.limits.as_ref())?;
     check_resources(template.resources.reservations.as_ref())?;
     check_restart(template)?;
-    Constraints::parse(&template.placement.constraints).map_err(|bad| Invalid::Spec(bad.to_string()))?;
+    Constraints::parse(&template.placement.constraints)
+        .map_err(|bad| ValidationError::Spec(bad.to_string()))?;
     check_networks(state, &mut template.networks)
 }
 
-fn check_container(container: &ContainerSpec) -> Result<(), Invalid> {
+fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
     if container.image.is_empty() {
         return spec("ContainerSpec: image reference must be provided");
     }
@@ -204,19 +209,19 @@ fn check_container(container: &ContainerSpec) -> Result<(), Invalid> {
 }
 
 /// Reports mistakes in `{{…}}` now. Otherwise the user would only see a task that can never start.
-fn check_templates(wanted: &ServiceSpec) -> Result<(), Invalid> {
+fn check_templates(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let Some(container) = &wanted.task_template.container_spec else { return Ok(()) };
     task_template::check(wanted, container)
-        .map_err(|e| Invalid::Spec(format!("ContainerSpec: {e}: {}", e.source)))
+        .map_err(|e| ValidationError::Spec(format!("ContainerSpec: {e}: {}", e.source)))
 }
 
-fn check_resources(resources: Option<&TaskResources>) -> Result<(), Invalid> {
+fn check_resources(resources: Option<&TaskResources>) -> Result<(), ValidationError> {
     let Some(resources) = resources else { return Ok(()) };
-    if resources.nano_cpus != 0 && resources.nano_cpus < LEAST_CPU {
+    if resources.nano_cpus != 0 && resources.nano_cpus < MIN_CPU {
         let value = resources.nano_cpus as f64 / 1e9;
         return spec(format!("invalid cpu value {value}: Must be at least 0.001"));
     }
-    if resources.memory_bytes != 0 && resources.memory_bytes < LEAST_MEMORY {
+    if resources.memory_bytes != 0 && resources.memory_bytes < MIN_MEMORY {
         return spec(format!("invalid memory value {}: Must be at least 4MiB", resources.memory_bytes));
     }
     if resources.pids < 0 {
@@ -232,7 +237,7 @@ fn check_resources(resources: Option<&TaskResources>) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_restart(template: &TaskSpec) -> Result<(), Invalid> {
+fn check_restart(template: &TaskSpec) -> Result<(), ValidationError> {
     let Some(policy) = &template.restart_policy else { return Ok(()) };
     if policy.delay.is_some_and(|delay| delay < 0) {
         return spec("TaskSpec: restart-delay cannot be negative");
@@ -274,7 +279,7 @@ pub fn is_spread(descriptor: &str) -> bool {
     descriptor.starts_with("node.labels.") || descriptor.starts_with("engine.labels.")
 }
 
-fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) -> Result<(), Invalid> {
+fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) -> Result<(), ValidationError> {
     for config in networks.iter_mut().filter(|config| !is_of_node(&config.target)) {
         let network = find::network(state, &config.target)?;
         if network.network.spec.ingress {
@@ -301,7 +306,7 @@ fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) ->
 }
 
 /// A client may name a secret without knowing its id.
-fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), Invalid> {
+fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), ValidationError> {
     let mut targets: HashMap<String, String> = HashMap::new();
     for reference in &mut container.secrets {
         let asked = if reference.secret_id.is_empty() {
@@ -309,8 +314,8 @@ fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), Inv
         } else {
             reference.secret_id.as_str()
         };
-        let found =
-            find::secret(state, asked).map_err(|_| Invalid::Spec(format!("secret not found: {asked}")))?;
+        let found = find::secret(state, asked)
+            .map_err(|_| ValidationError::Spec(format!("secret not found: {asked}")))?;
         reference.secret_id = found.id.clone();
         reference.secret_name.clone_from(&found.spec.name);
         let target = match &reference.file {
@@ -330,7 +335,7 @@ fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), Inv
     Ok(())
 }
 
-fn check_configs(state: &State, container: &mut ContainerSpec) -> Result<(), Invalid> {
+fn check_configs(state: &State, container: &mut ContainerSpec) -> Result<(), ValidationError> {
     let mut targets: HashMap<String, String> = HashMap::new();
     for reference in &mut container.configs {
         let asked = if reference.config_id.is_empty() {
@@ -338,8 +343,8 @@ fn check_configs(state: &State, container: &mut ContainerSpec) -> Result<(), Inv
         } else {
             reference.config_id.as_str()
         };
-        let found =
-            find::config(state, asked).map_err(|_| Invalid::Spec(format!("config not found: {asked}")))?;
+        let found = find::config(state, asked)
+            .map_err(|_| ValidationError::Spec(format!("config not found: {asked}")))?;
         reference.config_id = found.id.clone();
         reference.config_name.clone_from(&found.spec.name);
         let target = match (&reference.file, &reference.runtime) {
@@ -360,7 +365,7 @@ fn check_configs(state: &State, container: &mut ContainerSpec) -> Result<(), Inv
     Ok(())
 }
 
-fn check_update(config: Option<&UpdateConfig>) -> Result<(), Invalid> {
+fn check_update(config: Option<&UpdateConfig>) -> Result<(), ValidationError> {
     let Some(config) = config else { return Ok(()) };
     if config.delay < 0 {
         return spec("TaskSpec: update-delay cannot be negative");
@@ -374,7 +379,7 @@ fn check_update(config: Option<&UpdateConfig>) -> Result<(), Invalid> {
     Ok(())
 }
 
-fn check_endpoint(endpoint: &mut EndpointSpec) -> Result<(), Invalid> {
+fn check_endpoint(endpoint: &mut EndpointSpec) -> Result<(), ValidationError> {
     let mode = *endpoint.mode.get_or_insert_default();
     let mut published: Vec<&PortConfig> = Vec::new();
     // A port may be published at several addresses.
@@ -402,10 +407,10 @@ fn check_ports_are_free(
     state: &State,
     ports: &[PortConfig],
     existing: Option<&Service>,
-) -> Result<(), Invalid> {
+) -> Result<(), ValidationError> {
     for port in ports.iter().filter(|port| port.published_port != 0) {
         if let Some((id, mode)) = state.holder_of(port, existing.map(|existing| &existing.id)) {
-            return Err(Invalid::PortInUse {
+            return Err(ValidationError::PortInUse {
                 port: port.published_port,
                 service: state.service(&id).map(|service| service.spec.name.clone()).unwrap_or_default(),
                 id: id.to_string(),

@@ -1,16 +1,16 @@
 //! Checks of the cluster's own specification.
 
-use super::{Invalid, spec};
+use super::{ValidationError, spec};
 use gantry_model::swarm::SwarmSpec;
 
 /// Shortest lifetime of a node's certificate, in nanoseconds, the same as in Docker.
-const SHORTEST_EXPIRY: i64 = 3_600_000_000_000;
+const MIN_CERT_EXPIRY: i64 = 3_600_000_000_000;
 /// Longest time between two heartbeats of an agent, in nanoseconds. A lost node must be noticed within the
 /// day.
-const LONGEST_HEARTBEAT: i64 = 3_600_000_000_000;
+const MAX_HEARTBEAT_PERIOD: i64 = 3_600_000_000_000;
 
 /// Checks the cluster's specification.
-pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, Invalid> {
+pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, ValidationError> {
     if wanted.name.is_empty() {
         wanted.name = "default".to_owned();
     }
@@ -18,7 +18,7 @@ pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, Invalid> {
         return spec(format!("invalid Name {:?}: swarm spec must be named \"default\"", wanted.name));
     }
     let expiry = wanted.ca_config.node_cert_expiry;
-    if expiry != 0 && expiry < SHORTEST_EXPIRY {
+    if expiry != 0 && expiry < MIN_CERT_EXPIRY {
         return spec("minimum certificate expiry time is 1h0m0s");
     }
     if !wanted.ca_config.external_cas.is_empty() {
@@ -36,7 +36,7 @@ pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, Invalid> {
     if heartbeat < 0 {
         return spec("heartbeat time period cannot be a negative duration");
     }
-    if heartbeat > LONGEST_HEARTBEAT {
+    if heartbeat > MAX_HEARTBEAT_PERIOD {
         return spec("heartbeat time period cannot be longer than 1h0m0s");
     }
     Ok(wanted)

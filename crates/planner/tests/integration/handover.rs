@@ -70,13 +70,13 @@ fn addresses_stay_in_the_network_and_the_mesh_at_every_moment_of_an_update() {
             });
         }
         for (old, new) in first.iter().zip(world.running(&web)) {
-            assert_eq!((new.berth(), new.spec_version), (Some(&old.id), old.spec_version + 2));
+            assert_eq!((new.shared_sandbox(), new.spec_version), (Some(&old.id), old.spec_version + 2));
         }
     }
 }
 
 #[test]
-fn other_settings_of_the_network_need_a_new_berth_but_the_state_stays_on_its_node() {
+fn other_settings_of_the_network_need_a_new_shared_sandbox_but_the_state_stays_on_its_node() {
     let mut world = World::new(3);
     let web = running(&mut world, labelled(replicated("web", 1), &[SOCKETS, STATE]), 1);
     let old = world.running(&web).remove(0);
@@ -84,12 +84,12 @@ fn other_settings_of_the_network_need_a_new_berth_but_the_state_stays_on_its_nod
         let container = spec.task_template.container_spec.as_mut().expect("a container");
         container.sysctls.insert("net.core.somaxconn".into(), "9".into());
     });
-    assert_eq!((&new[0].node_id, &new[0].inherited_berth), (&old.node_id, &None));
+    assert_eq!((&new[0].node_id, &new[0].inherited_sandbox), (&old.node_id, &None));
     assert_ne!(new[0].networks_attachments, old.networks_attachments);
 }
 
 #[test]
-fn a_slot_leaves_a_drained_node_without_its_berth() {
+fn a_slot_leaves_a_drained_node_without_its_shared_sandbox() {
     let mut world = World::new(2);
     let web = running(&mut world, labelled(replicated("web", 1), &[SOCKETS, STATE]), 1);
     let old = world.running(&web).remove(0);
@@ -98,11 +98,11 @@ fn a_slot_leaves_a_drained_node_without_its_berth() {
     world.until("it runs elsewhere", |world| {
         world.running(&web).iter().any(|task| task.node_id != old.node_id)
     });
-    assert!(world.running(&web).iter().all(|task| task.inherited_berth.is_none()));
+    assert!(world.running(&web).iter().all(|task| task.inherited_sandbox.is_none()));
 }
 
 #[test]
-fn an_heir_waits_for_room_on_its_node_and_says_so() {
+fn a_successor_waits_for_room_on_its_node_and_says_so() {
     let mut world = World::new(2);
     let mut spec = labelled(replicated("web", 1), &[STATE]);
     let memory_bytes = world.state.node(&node(1)).expect("a node").description.resources.memory_bytes;

@@ -1,26 +1,26 @@
 //! Integration tests of the planner: whole clusters in memory, with simulated agents.
 
 mod calendar;
+mod compat;
+mod failure_detector;
 mod handover;
+mod job_chaos;
 mod jobs;
+mod live_migration;
 mod maintenance;
-mod moving;
 mod networks;
 mod offers;
 mod quotas;
 mod reference;
-mod refusals;
-mod release;
 mod runs;
 mod scheduling;
 mod services;
 mod shares;
-mod silence;
 mod simulation;
 mod status;
 mod store;
-mod storm;
 mod teams;
 mod throughput;
 mod updates;
+mod validation;
 mod world;

@@ -35,7 +35,7 @@ fn a_node_is_paused_drained_in_time_and_comes_back() {
     assert_eq!((world.at("2026-01-01T01:59:59Z"), world.at("2026-01-01T02:00:00Z")), (Drain, Active));
     world.steps(5);
     assert_eq!(world.spread(&agent), [1, 1]);
-    assert_eq!(maintenance::shown(&world.state, world.now)[0].next, None);
+    assert_eq!(maintenance::views(&world.state, world.now)[0].next, None);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn the_strictest_window_counts_and_follows_labels_and_removal() {
 #[test]
 fn a_window_that_cannot_be_meant_is_refused() {
     let world = World::new(1);
-    for (text, why) in [
+    for (text, reason) in [
         ("nodes=", "nodes: expected their names, or a constraint"),
         ("nodes=host2", "node host2 not found"),
         ("schedule=2025-01-01", "schedule: all its times are past"),
@@ -89,6 +89,6 @@ fn a_window_that_cannot_be_meant_is_refused() {
     ] {
         let wanted = settings_of(&format!("nodes=host1|schedule=@daily|duration=1h|{text}"));
         let refusal = maintenance::check_request(&world.state, "w", &wanted, world.now).expect_err(text);
-        assert!(refusal.to_string().contains(why), "{refusal}");
+        assert!(refusal.to_string().contains(reason), "{refusal}");
     }
 }

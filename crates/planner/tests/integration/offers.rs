@@ -6,7 +6,7 @@ use gantry_model::job::JobAction;
 use gantry_model::node::Availability;
 use gantry_model::service::ServiceSpec;
 use gantry_model::team::OWNER_LABEL;
-use gantry_planner::offer::{self, Event, Launch, Offer, Progress, Session, Wish};
+use gantry_planner::offer::{self, Event, Launch, Offer, Progress, Session, SubscribeRequest};
 use gantry_planner::{job, maintenance};
 use jiff::SignedDuration;
 use std::sync::Arc;
@@ -27,14 +27,15 @@ pub fn launch(
     tasks: Vec<ServiceSpec>,
 ) -> Result<(), String> {
     let wanted = Launch { scheduler: owner.into(), owner: owner.into(), node: number.map(node), tasks };
-    let changes =
-        offer::launch(&world.state, &wanted, world.now, &mut world.ids).map_err(|why| why.to_string())?;
+    let changes = offer::launch(&world.state, &wanted, world.now, &mut world.ids)
+        .map_err(|reason| reason.to_string())?;
     world.apply(&changes);
     Ok(())
 }
 
 fn subscribe(world: &World, owner: &str) -> Session {
-    let wish = Wish { scheduler: owner.into(), owner: owner.into(), ..Wish::default() };
+    let wish =
+        SubscribeRequest { scheduler: owner.into(), owner: owner.into(), ..SubscribeRequest::default() };
     Session::new(wish, "o".into(), Arc::new(world.state.clone()), world.now).0
 }
 
@@ -124,7 +125,7 @@ fn the_leader_takes_all_tasks_or_none_and_no_room_twice() {
     let mut scheduled = task("t", "app", 1);
     scheduled.labels.insert(OWNER_LABEL.into(), "b".into());
     // No plan has been made yet.
-    for (owner, number, tasks, why) in [
+    for (owner, number, tasks, reason) in [
         (
             "b",
             1,
@@ -144,8 +145,8 @@ fn the_leader_takes_all_tasks_or_none_and_no_room_twice() {
         ("a", 2, vec![], "from 1 to 100 tasks"),
         ("a_b", 2, vec![task("t", "app", 1)], "invalid name"),
     ] {
-        let refusal = launch(&mut world, owner, Some(number), tasks).expect_err(why);
-        assert!(refusal.contains(why), "{refusal}");
+        let refusal = launch(&mut world, owner, Some(number), tasks).expect_err(reason);
+        assert!(refusal.contains(reason), "{refusal}");
     }
     // A service gets the room before the plan reaches the task.
     world.create(owned(replicated("web", 2), "", 3, 0));
@@ -185,7 +186,7 @@ fn a_scheduler_hears_of_each_end_until_it_acknowledges_or_a_day_has_passed() {
         world.remove(&job.id);
     }
     assert_eq!(told(&mut session, &world), ["removed Killed"]);
-    world.apply(&job::act(&world.state, "a_killed", JobAction::Stop(None), world.now).unwrap().0);
+    world.apply(&job::apply(&world.state, "a_killed", JobAction::Stop(None), world.now).unwrap().0);
     world.lose(2);
     world.steps(10);
     assert_eq!(states(&world, "a"), [Progress::Failed, Progress::Killed, Progress::Lost]);

@@ -14,7 +14,10 @@ use serde_json::json;
 
 fn refusal(world: &World, spec: ServiceSpec) -> String {
     let existing = world.state.service_named(&spec.name).map(AsRef::as_ref);
-    validate::service_spec(&world.state, spec, existing).err().map(|why| why.to_string()).unwrap_or_default()
+    validate::service_spec(&world.state, spec, existing)
+        .err()
+        .map(|reason| reason.to_string())
+        .unwrap_or_default()
 }
 
 /// A cluster in which the service `web` fills the quota of `a` with four tasks.
@@ -32,8 +35,11 @@ fn full(order: UpdateOrder) -> (World, ServiceId) {
 fn wrong_settings_are_refused_with_their_key() {
     for text in ["cpu=-1", "cpu=NaN", "memory=much", "services=1.5", "weight=0", "gpus=1"] {
         let config = settings::config(team::KIND, "a", &settings_of(text));
-        let why = validate::config_spec(&World::new(1).state, config, None).expect_err(text).to_string();
-        assert!(why.starts_with(&format!("invalid quota a: {}: ", text.split('=').next().unwrap())), "{why}");
+        let reason = validate::config_spec(&World::new(1).state, config, None).expect_err(text).to_string();
+        assert!(
+            reason.starts_with(&format!("invalid quota a: {}: ", text.split('=').next().unwrap())),
+            "{reason}"
+        );
     }
 }
 
@@ -42,7 +48,7 @@ fn a_refusal_says_which_quota_and_how_much() {
     let mut world = World::new(3);
     world.quota("a", "cpu=4|memory=8g|services=2");
     world.create(owned(replicated("web", 2), "a", 1, 1));
-    for (spec, why) in [
+    for (spec, reason) in [
         (owned(replicated("x", 2), "a", 1, 3), ""),
         (owned(replicated("web", 4), "a", 1, 1), ""),
         (
@@ -60,7 +66,7 @@ fn a_refusal_says_which_quota_and_how_much() {
             "memory is 8GiB, but service x has no limit: give it --limit-memory",
         ),
     ] {
-        assert_eq!(refusal(&world, spec).trim_start_matches("the quota of a for "), why);
+        assert_eq!(refusal(&world, spec).trim_start_matches("the quota of a for "), reason);
     }
     let mut huge = owned(replicated("x", 10_000_000), "a", 1, 1);
     huge.task_template.resources.reservations.as_mut().unwrap().nano_cpus = i64::MAX;
@@ -92,7 +98,7 @@ fn storage_is_the_sizes_of_volumes_and_of_the_writable_layer() {
     assert!(refusal(&world, with(3, json!({"size": "4g"}))).ends_with("asks for 15GiB (3 × 5GiB)"));
     world.create(with(2, json!({"size": "4g"})));
     world.settle();
-    assert_eq!(team::standing(&world.state, "a").unwrap().used.storage_bytes, 10 << 30);
+    assert_eq!(team::quota_status(&world.state, "a").unwrap().used.storage_bytes, 10 << 30);
 }
 
 #[test]
@@ -119,7 +125,7 @@ fn a_service_changes_its_owner_only_into_a_quota_with_room() {
 }
 
 #[test]
-fn what_the_scaler_new_nodes_and_jobs_add_waits_for_the_quota() {
+fn what_the_autoscaler_new_nodes_and_jobs_add_waits_for_the_quota() {
     let mut world = World::new(2);
     world.quota("a", "cpu=4");
     let agent = world.create(owned(global("agent"), "a", 1, 0));
@@ -146,7 +152,7 @@ fn what_the_scaler_new_nodes_and_jobs_add_waits_for_the_quota() {
 }
 
 #[test]
-fn a_crashed_task_gets_its_part_back_before_the_scaler() {
+fn a_crashed_task_gets_its_part_back_before_the_autoscaler() {
     let (mut world, web) = full(UpdateOrder::StopFirst);
     let id = world.create(owned(replicated("busy", 0), "a", 1, 0));
     let scaled = Service { scale: Some(Scale { replicas: 5, ..Scale::default() }), ..world.service(&id) };
@@ -195,7 +201,7 @@ fn an_owner_above_its_quota_keeps_its_tasks_and_can_only_shrink() {
     world.quota("a", "cpu=1|memory=1g");
     world.steps(40);
     assert_eq!(world.runners(&id), before);
-    let standing = team::standing(&world.state, "a").unwrap();
+    let standing = team::quota_status(&world.state, "a").unwrap();
     assert_eq!((standing.used.nano_cpus, standing.limits.nano_cpus), (4 * CPU, Some(CPU)));
     assert_eq!(standing.unbounded, ["web"]);
     assert!(refusal(&world, owned(replicated("web", 5), "a", 1, 0)).contains("--limit-memory"));

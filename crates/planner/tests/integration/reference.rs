@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The request for one service.
 #[derive(Debug, Clone)]
-struct Ask {
+struct ServiceRequest {
     replicas: u64,
     memory: i64,
     cpus: i64,
@@ -38,7 +38,7 @@ struct Machine {
 
 const GIB: i64 = 1 << 30;
 
-fn asks() -> impl Strategy<Value = Ask> {
+fn asks() -> impl Strategy<Value = ServiceRequest> {
     let constraint = prop::option::of(prop::sample::select(vec![
         "node.labels.zone==z0",
         "node.labels.zone!=z1",
@@ -48,7 +48,7 @@ fn asks() -> impl Strategy<Value = Ask> {
         prop::sample::select(vec![vec![], vec![], vec!["zone"], vec!["zone", "rack"], vec!["none", "rack"]]);
     let port = prop::option::weighted(0.2, 8000..8003u16);
     (0..12u64, 0..4i64, 0..3i64, constraint, spread, 0..4u64, port).prop_map(
-        |(replicas, memory, cpus, constraint, spread, max_replicas, port)| Ask {
+        |(replicas, memory, cpus, constraint, spread, max_replicas, port)| ServiceRequest {
             replicas,
             memory: memory * GIB / 2,
             cpus: cpus * 500_000_000,
@@ -79,7 +79,7 @@ fn machines() -> impl Strategy<Value = Machine> {
     )
 }
 
-fn spec_of(name: &str, ask: &Ask) -> ServiceSpec {
+fn spec_of(name: &str, ask: &ServiceRequest) -> ServiceSpec {
     let mut spec = replicated(name, ask.replicas);
     let template = &mut spec.task_template;
     template.resources.reservations =
@@ -120,13 +120,13 @@ fn cluster(machines: &[Machine]) -> World {
 }
 
 /// Where the tasks are, without any index: they are counted again for each question.
-struct Naive {
+struct NaiveScheduler {
     nodes: Vec<Arc<Node>>,
     tasks: Vec<Task>,
 }
 
-impl Naive {
-    fn of(state: &State) -> Self {
+impl NaiveScheduler {
+    fn from_state(state: &State) -> Self {
         Self {
             nodes: state.nodes().sorted().into_iter().cloned().collect(),
             tasks: state.tasks().iter().map(|task| task.as_ref().clone()).collect(),
@@ -245,7 +245,7 @@ fn compare(world: &mut World) {
         let others: Vec<Change> =
             plan.changes.iter().filter(|change| created(change).is_none()).cloned().collect();
         before.apply(before.index() + 1, world.now, &others).expect("the other changes");
-        let mut naive = Naive::of(&before);
+        let mut naive = NaiveScheduler::from_state(&before);
         let unplaced = |task: &Task| Task {
             node_id: NodeId::default(),
             status: TaskStatus { state: TaskState::New, ..TaskStatus::default() },
@@ -267,7 +267,7 @@ fn compare(world: &mut World) {
 }
 
 fn check_limits(state: &State) {
-    let naive = Naive::of(state);
+    let naive = NaiveScheduler::from_state(state);
     for task in state.tasks().iter().filter(|task| !task.node_id.is_empty()) {
         let most = task.spec.placement.max_replicas;
         let here = naive.of_service(&task.node_id, &task.service_id);

@@ -2,7 +2,7 @@
 
 use crate::world::{World, node, replicated, set_image};
 use gantry_model::id::ServiceId;
-use gantry_model::job::{AttemptState, JobAction, JobRecord, Run, RunState, SINGLETON_LABEL, TroubleKind};
+use gantry_model::job::{AttemptState, JobAction, JobProblemKind, JobRecord, Run, RunState, SINGLETON_LABEL};
 use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources};
 use gantry_planner::{Change, Object, Planner, State, clock, edit, job, lease, validate};
 use jiff::SignedDuration;
@@ -40,7 +40,7 @@ impl World {
     }
 
     fn ask(&mut self, job: &ServiceId, action: JobAction) {
-        self.apply(&job::act(&self.state, job.as_str(), action, self.now).expect("it is possible").0);
+        self.apply(&job::apply(&self.state, job.as_str(), action, self.now).expect("it is possible").0);
         self.settle();
     }
 
@@ -55,7 +55,7 @@ impl World {
     }
 
     fn last(&self, job: &ServiceId) -> Run {
-        job::shown(&self.state, self.state.runs_of(job).last().expect("a run"))
+        job::run_view(&self.state, self.state.runs_of(job).last().expect("a run"))
     }
 
     fn rest(&mut self) {
@@ -315,15 +315,15 @@ fn jobs_that_fail_are_stuck_or_late_are_named() {
     world.steps(18);
     world.update(&stuck, |spec| set_image(spec, "endless"));
     world.steps(70);
-    let troubles = job::troubles(&world.state, world.now);
+    let troubles = job::problems(&world.state, world.now);
     let named: Vec<_> = troubles.iter().map(|(name, trouble)| (name.as_str(), trouble.kind)).collect();
     assert_eq!(
         named,
         [
-            ("fails", TroubleKind::Failing),
-            ("late", TroubleKind::Late),
-            ("orphan", TroubleKind::Stuck),
-            ("stuck", TroubleKind::Stuck)
+            ("fails", JobProblemKind::Failing),
+            ("late", JobProblemKind::Late),
+            ("orphan", JobProblemKind::Stuck),
+            ("stuck", JobProblemKind::Stuck)
         ]
     );
 }
@@ -386,11 +386,14 @@ fn impossible_jobs_are_refused_by_the_name_of_the_label() {
         ("retry=1", "retry", "no such setting"),
     ] {
         let checked = validate::service_spec(&world.state, spec("new", "short", settings), None);
-        let why = checked
+        let reason = checked
             .and_then(|spec| validate::job_times(&spec, None, world.now))
             .expect_err(settings)
             .to_string();
-        assert!(why.starts_with(&format!("label gantry.job.{label}: ")) && why.contains(words), "{why}");
+        assert!(
+            reason.starts_with(&format!("label gantry.job.{label}: ")) && reason.contains(words),
+            "{reason}"
+        );
     }
 }
 
@@ -474,9 +477,9 @@ fn a_singleton_that_becomes_a_job_waits_for_its_old_container() {
 fn a_cluster_with_an_older_node_takes_no_job() {
     let mut world = world(2);
     world.change_node(2, |node| node.description.engine.engine_version = "0.1.0".into());
-    let why = validate::service_spec(&world.state, spec("new", "short", "schedule="), None)
+    let reason = validate::service_spec(&world.state, spec("new", "short", "schedule="), None)
         .expect_err("it is refused");
-    assert!(why.to_string().starts_with("node host2 knows neither"));
+    assert!(reason.to_string().starts_with("node host2 knows neither"));
 }
 
 #[test]

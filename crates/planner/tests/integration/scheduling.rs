@@ -236,10 +236,10 @@ fn a_task_goes_back_to_its_volume() {
     world.until("the task runs elsewhere", |world| homes(world).iter().all(|(_, at)| *at != node(lost)));
 }
 
-fn reserving(name: &str, replicas: u64, wishes: &[&str]) -> ServiceSpec {
+fn reserving(name: &str, replicas: u64, options: &[&str]) -> ServiceSpec {
     with(name, replicas, |spec| {
         let reserved = spec.task_template.resources.reservations.get_or_insert_default();
-        reserved.generic_resources = wishes.iter().filter_map(|wish| GenericResource::parse(wish)).collect();
+        reserved.generic_resources = options.iter().filter_map(|wish| GenericResource::parse(wish)).collect();
     })
 }
 
@@ -262,9 +262,9 @@ fn a_generic_resource_has_one_holder_and_those_who_wait_are_told_who() {
     let second = world.create(reserving("second", 1, &["gpu=1", "gpu=a"]));
     let third = world.create(reserving("third", 1, &["tpu=1"]));
     world.steps(3);
-    let why = reasons(&world, &second).remove(0);
-    assert!(why.starts_with("no suitable node (insufficient resources on 2 nodes): first.1."), "{why}");
-    assert!(why.contains(" has gpu a on ") && !why.contains("seat"), "{why}");
+    let reason = reasons(&world, &second).remove(0);
+    assert!(reason.starts_with("no suitable node (insufficient resources on 2 nodes): first.1."), "{reason}");
+    assert!(reason.contains(" has gpu a on ") && !reason.contains("seat"), "{reason}");
     assert!(reasons(&world, &third)[0].ends_with(": no node offers tpu"));
     world.remove(&first);
     world.until("the second runs", |world| world.running(&second).len() == 1);

@@ -13,9 +13,9 @@ use gantry_model::service::{
 use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
 
-pub struct Dice(pub u64);
+pub struct Rng(pub u64);
 
-impl Dice {
+impl Rng {
     pub fn roll(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
@@ -24,7 +24,7 @@ impl Dice {
 
 struct Chaos {
     world: World,
-    dice: Dice,
+    dice: Rng,
     nodes: usize,
     services: BTreeMap<ServiceId, u64>,
     made: u32,
@@ -34,7 +34,7 @@ impl Chaos {
     fn new(seed: u64, nodes: usize) -> Self {
         let mut world = World::new(nodes);
         world.create_network("front", NetworkSpec::default());
-        Self { world, dice: Dice(seed), nodes, services: BTreeMap::new(), made: 0 }
+        Self { world, dice: Rng(seed), nodes, services: BTreeMap::new(), made: 0 }
     }
 
     fn some_node(&mut self) -> usize {

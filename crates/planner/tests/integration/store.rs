@@ -4,7 +4,7 @@ use crate::world::{World, node, replicated, version};
 use gantry_model::id::TaskId;
 use gantry_model::node::NodeState;
 use gantry_model::task::{TaskState, TaskStatus};
-use gantry_planner::{Change, Expect, Object, ObjectRef, Refusal, State};
+use gantry_planner::{Change, ChangeError, Object, ObjectRef, Precondition, State};
 use proptest::prelude::*;
 
 #[test]
@@ -18,14 +18,14 @@ fn a_batch_is_applied_whole_or_not_at_all() {
         Change::replace(Object::Node(Box::new(good.clone()))),
     ];
     let refused = world.state.apply(9, world.now, &batch).expect_err("a refusal");
-    assert_eq!((refused.which, refused.why), (1, Refusal::OutOfSequence(ObjectRef::Node(node(1)))));
+    assert_eq!((refused.which, refused.reason), (1, ChangeError::OutOfSequence(ObjectRef::Node(node(1)))));
     assert_eq!(world.state, before);
 
     let exists = world.state.apply(9, world.now, &[Change::create(Object::Node(Box::new(good.clone())))]);
-    assert_eq!(exists.expect_err("a refusal").why.to_string(), "node n00001 already exists");
-    let gone = Change::Delete { object: ObjectRef::Node(node(7)), expect: Expect::At(version(1)) };
+    assert_eq!(exists.expect_err("a refusal").reason.to_string(), "node n00001 already exists");
+    let gone = Change::Delete { object: ObjectRef::Node(node(7)), expect: Precondition::At(version(1)) };
     let missing = world.state.apply(9, world.now, &[gone]).expect_err("a refusal");
-    assert_eq!(missing.why.to_string(), "node n00007 does not exist");
+    assert_eq!(missing.reason.to_string(), "node n00007 does not exist");
     world
         .state
         .apply(9, world.now, &[Change::delete(ObjectRef::Node(node(7)))])
@@ -39,7 +39,7 @@ fn a_batch_is_applied_whole_or_not_at_all() {
     let refused =
         world.state.apply(10, world.now, &[Change::create(Object::Service(Box::new(other.clone())))]);
     assert_eq!(
-        refused.expect_err("a refusal").why.to_string(),
+        refused.expect_err("a refusal").reason.to_string(),
         "name conflicts with an existing object: service web already exists"
     );
     other.spec.name = "web2".into();

@@ -2,7 +2,7 @@
 
 use crate::offers::{launch, task};
 use crate::runs;
-use crate::simulation::{Dice, seeds};
+use crate::simulation::{Rng, seeds};
 use crate::world::{World, node, replicated, set_image};
 use gantry_model::id::{ConfigId, ServiceId, TaskId};
 use gantry_model::job::JobAction;
@@ -48,13 +48,13 @@ impl World {
 
     /// The processors that count in an owner's quota.
     pub fn used(&self, owner: &str) -> i64 {
-        team::standing(&self.state, owner).map_or(0, |standing| standing.used.nano_cpus / CPU)
+        team::quota_status(&self.state, owner).map_or(0, |standing| standing.used.nano_cpus / CPU)
     }
 
     /// Creates a job whose shards take one processor each and never end, and starts it.
     pub fn batch(&mut self, name: &str, owner: &str, settings: &str) -> ServiceId {
         let id = self.create(owned(runs::spec(name, "endless", settings), owner, 1, 0));
-        self.apply(&job::act(&self.state, name, JobAction::Run, self.now).expect("a run").0);
+        self.apply(&job::apply(&self.state, name, JobAction::Run, self.now).expect("a run").0);
         id
     }
 
@@ -73,7 +73,7 @@ impl World {
 const OWNERS: [(&str, i64); 3] = [("a", 5), ("b", 8), ("c", 12)];
 
 /// One random act of an owner or of the operator.
-fn act(world: &mut World, dice: &mut Dice, round: usize) {
+fn act(world: &mut World, dice: &mut Rng, round: usize) {
     let (owner, _) = OWNERS[dice.roll(3) as usize];
     let (number, name) = (1 + dice.roll(4) as usize, format!("x{round}"));
     let own = world.state.service_named(owner).map(|service| service.id.clone()).expect("its service");
@@ -111,7 +111,7 @@ fn counted(world: &World, owner: &str) -> i64 {
 #[test]
 fn no_owner_gets_beyond_its_quota_whatever_happens() {
     for seed in 0..seeds().div_ceil(3) {
-        let (mut world, mut dice) = (World::new(4), Dice(seed));
+        let (mut world, mut dice) = (World::new(4), Rng(seed));
         world.short.insert("short".into());
         for (owner, cpus) in OWNERS {
             world.quota(owner, &format!("cpu={cpus}|weight={}", 1 + dice.roll(3)));
@@ -129,6 +129,6 @@ fn no_owner_gets_beyond_its_quota_whatever_happens() {
         }
         // A manager that starts from a snapshot counts the same.
         let read: State = serde_json::from_value(serde_json::json!(world.state)).expect("a snapshot");
-        assert_eq!(team::standings(&read), team::standings(&world.state), "seed {seed}");
+        assert_eq!(team::quota_statuses(&read), team::quota_statuses(&world.state), "seed {seed}");
     }
 }

@@ -149,7 +149,7 @@ fn nothing_rolls_back_to_a_port_that_another_service_has_by_now() {
     let change = [Change::replace(Object::Service(Box::new(back)))];
     let late = world.state.clone().apply(world.state.index() + 1, world.now, &change);
     assert!(
-        matches!(late, Err(refused) if refused.why.to_string() == "port '8080' is already in use by service 'other'")
+        matches!(late, Err(refused) if refused.reason.to_string() == "port '8080' is already in use by service 'other'")
     );
 }
 

@@ -9,8 +9,8 @@ use gantry_model::service::{
 };
 use gantry_model::task::{Goal, Task, TaskState, TaskStatus};
 use gantry_planner::{
-    Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Concerned, Ids, Object, ObjectRef, Planner,
-    Revision, State, edit, init, validate,
+    AffectedNodes, Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef,
+    Planner, Revision, State, edit, init, validate,
 };
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -41,7 +41,7 @@ pub struct World {
     seen: HashMap<TaskId, TaskState>,
     assigner: Option<Assigner>,
     /// The last assignment of each node.
-    told: HashMap<NodeId, (Revision, Assignment)>,
+    sent: HashMap<NodeId, (Revision, Assignment)>,
 }
 
 impl World {
@@ -60,7 +60,7 @@ impl World {
             short: BTreeSet::new(),
             seen: HashMap::new(),
             assigner: None,
-            told: HashMap::new(),
+            sent: HashMap::new(),
         };
         let first = world.node_object(1);
         world.agents.insert(first.id.clone(), Agent::default());
@@ -152,7 +152,7 @@ impl World {
                     TaskState::Preparing if self.unpullable.contains(image) => TaskState::Rejected,
                     state => next(
                         state,
-                        Goal::of(task.desired_state),
+                        Goal::from_desired_state(task.desired_state),
                         self.broken.contains(image),
                         self.short.contains(image),
                     ),
@@ -188,16 +188,16 @@ impl World {
         for node in state.nodes().iter().map(|node| node.id.clone()) {
             let (revision, fresh) = (assigner.revision(&node), gantry_planner::assignment(&state, &node));
             assert_eq!(assigner.assignment(&node), fresh, "{node}");
-            if let Some((_, old)) = self.told.get(&node).filter(|(told, _)| *told == revision) {
+            if let Some((_, old)) = self.sent.get(&node).filter(|(told, _)| *told == revision) {
                 assert_eq!(*old, fresh, "{node} would not hear of a change");
             }
-            if matches!(&concerned, Concerned::Nodes(nodes) if !nodes.contains(&node)) {
+            if matches!(&concerned, AffectedNodes::Nodes(nodes) if !nodes.contains(&node)) {
                 assert!(
-                    self.told.get(&node).is_none_or(|(told, _)| *told == revision),
+                    self.sent.get(&node).is_none_or(|(told, _)| *told == revision),
                     "{node} would not be woken"
                 );
             }
-            self.told.insert(node, (revision, fresh));
+            self.sent.insert(node, (revision, fresh));
         }
     }
 
@@ -248,8 +248,9 @@ impl World {
                 node.id
             );
             // The tasks of a berth have its ports together.
-            let heirs = self.state.tasks_of_node(&node.id).filter(|task| task.inherited_berth.is_some());
-            let most = 1 + heirs.filter(|task| !task.status.state.is_terminal()).count();
+            let successors =
+                self.state.tasks_of_node(&node.id).filter(|task| task.inherited_sandbox.is_some());
+            let most = 1 + successors.filter(|task| !task.status.state.is_terminal()).count();
             assert!(
                 load.host_ports.values().all(|count| *count as usize <= most),
                 "two tasks have one port on {}",
@@ -265,7 +266,7 @@ impl World {
             if origin.is_some_and(|origin| !origin.status.state.is_terminal()) {
                 continue;
             }
-            let owner = (task.berth().unwrap_or(&task.id), &task.node_id);
+            let owner = (task.shared_sandbox().unwrap_or(&task.id), &task.node_id);
             for attachment in &task.networks_attachments {
                 for address in &attachment.addresses {
                     let first = taken.entry((&attachment.network_id, address)).or_insert(owner);

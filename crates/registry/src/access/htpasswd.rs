@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gantry_images::hasher::Hasher;
 use tokio::sync::Semaphore;
 
-use crate::stamp::Stamp;
+use crate::stamp::FileStamp;
 
 /// How many passwords are verified at the same time. bcrypt is slow on purpose, and an attacker who guesses
 /// must not occupy the whole machine.
-const AT_ONCE: usize = 2;
+const VERIFY_CONCURRENCY: usize = 2;
 
 /// A file of users that can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ pub struct Users {
 }
 
 struct State {
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     hashes: HashMap<String, Arc<str>>,
     /// Marks of the passwords that were right, so that the next request need not wait for bcrypt.
     proven: HashMap<String, [u8; 32]>,
@@ -70,7 +70,7 @@ impl Users {
     pub fn open(path: impl Into<PathBuf>) -> Result<Users, HtpasswdError> {
         let path = path.into();
         let failed = |source| HtpasswdError::Read { path: path.clone(), source };
-        let stamp = Stamp::of(&path).map_err(failed)?;
+        let stamp = FileStamp::from_path(&path).map_err(failed)?;
         let (hashes, wrong) = read(&path).map_err(failed)?;
         if let Some(line) = wrong.first().copied() {
             return Err(HtpasswdError::Line { path, line });
@@ -78,7 +78,7 @@ impl Users {
         let mut key = [0; 32];
         getrandom::fill(&mut key).map_err(HtpasswdError::Random)?;
         let state = State { stamp: Some(stamp), hashes, proven: HashMap::new() };
-        Ok(Users { path, key, state: Mutex::new(state), turns: Semaphore::new(AT_ONCE) })
+        Ok(Users { path, key, state: Mutex::new(state), turns: Semaphore::new(VERIFY_CONCURRENCY) })
     }
 
     /// Whether the file has this user now.
@@ -136,7 +136,7 @@ impl Users {
     /// for a moment, nothing changes.
     fn current(&self) -> MutexGuard<'_, State> {
         let mut state = self.lock();
-        let stamp = Stamp::of(&self.path);
+        let stamp = FileStamp::from_path(&self.path);
         if stamp.as_ref().ok() == state.stamp.as_ref() {
             return state;
         }
@@ -163,10 +163,10 @@ fn same(one: &[u8; 32], other: &[u8; 32]) -> bool {
     one.iter().zip(other).fold(0, |different, (a, b)| different | (a ^ b)) == 0
 }
 
-type Read = (HashMap<String, Arc<str>>, Vec<usize>);
+type ParsedFile = (HashMap<String, Arc<str>>, Vec<usize>);
 
 /// The users, and the numbers of the invalid lines.
-fn read(path: &Path) -> io::Result<Read> {
+fn read(path: &Path) -> io::Result<ParsedFile> {
     let text = std::fs::read_to_string(path)?;
     let (mut users, mut wrong) = (HashMap::new(), Vec::new());
     for (number, line) in text.lines().enumerate() {
@@ -199,8 +199,8 @@ mod tests {
 
     #[tokio::test]
     async fn passwords_are_verified_and_the_file_is_read_anew() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("users");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("users");
         std::fs::write(&path, format!("# users\n\n{}", line("anna", "geheim"))).expect("write");
         let users = Users::open(&path).expect("users");
         assert!(users.verify("anna", "geheim").await);
@@ -220,13 +220,13 @@ mod tests {
 
     #[test]
     fn a_file_that_is_wrong_is_refused_by_its_line() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("users");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("users");
         for wrong in ["anna:{SHA}0DPiKuNIrrVmD8IUCuw1hQxNqZc=", "anna:plain", "anna", ":$2y$05$x"] {
             std::fs::write(&path, format!("{}{wrong}\n", line("bert", "x"))).expect("write");
             let error = Users::open(&path).expect_err("wrong").to_string();
             assert!(error.starts_with("line 2 of") && error.contains("htpasswd -B"), "{error}");
         }
-        assert!(matches!(Users::open(folder.path().join("none")), Err(HtpasswdError::Read { .. })));
+        assert!(matches!(Users::open(dir.path().join("none")), Err(HtpasswdError::Read { .. })));
     }
 }

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::Wanted;
+use super::RequiredAccess;
 
 /// How far the clocks of issuer and registry may differ.
 const LEEWAY: f64 = 60.0;
@@ -129,11 +129,11 @@ impl Tokens {
     }
 
     /// Refuses with RFC 6750's code for the reason.
-    pub(super) fn verify(&self, token: &str, wanted: &Wanted) -> Result<(), &'static str> {
+    pub(super) fn verify(&self, token: &str, wanted: &RequiredAccess) -> Result<(), &'static str> {
         self.verify_at(token, wanted, SystemTime::now())
     }
 
-    fn verify_at(&self, token: &str, wanted: &Wanted, now: SystemTime) -> Result<(), &'static str> {
+    fn verify_at(&self, token: &str, wanted: &RequiredAccess, now: SystemTime) -> Result<(), &'static str> {
         let claims = self.claims(token).ok_or("invalid_token")?;
         let now = now.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
         let in_time = claims.exp + LEEWAY > now && claims.nbf.is_none_or(|from| from - LEEWAY <= now);
@@ -184,7 +184,7 @@ fn algorithm(name: &str) -> Option<(Kind, &'static dyn VerificationAlgorithm)> {
     })
 }
 
-fn grants(claims: &Claims, wanted: &Wanted) -> bool {
+fn grants(claims: &Claims, wanted: &RequiredAccess) -> bool {
     let given = claims.access.as_deref().unwrap_or_default();
     let allows = |kind: &str, name: &str, action: &str| {
         let fitting = given.iter().filter(|grant| grant.r#type == kind && grant.name == name);
@@ -193,9 +193,9 @@ fn grants(claims: &Claims, wanted: &Wanted) -> bool {
             .any(|given| given == action || given == "*")
     };
     match wanted {
-        Wanted::Base => true,
-        Wanted::Catalog => allows("registry", "catalog", "*"),
-        Wanted::Repositories(scopes) => scopes
+        RequiredAccess::Base => true,
+        RequiredAccess::Catalog => allows("registry", "catalog", "*"),
+        RequiredAccess::Repositories(scopes) => scopes
             .iter()
             .all(|scope| scope.actions.iter().all(|action| allows("repository", &scope.repository, action))),
     }
@@ -215,18 +215,18 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, TokenError> {
     for certificate in CertificateDer::pem_file_iter(path).map_err(failed)? {
         let certificate = certificate.map_err(failed)?;
         let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|_| kind())?;
-        keys.push(Key::of(&parsed.tbs_certificate.subject_pki).ok_or_else(kind)?);
+        keys.push(Key::from_spki(&parsed.tbs_certificate.subject_pki).ok_or_else(kind)?);
     }
     for key in SubjectPublicKeyInfoDer::pem_file_iter(path).map_err(failed)? {
         let key = key.map_err(failed)?;
         let (_, parsed) = SubjectPublicKeyInfo::from_der(&key).map_err(|_| kind())?;
-        keys.push(Key::of(&parsed).ok_or_else(kind)?);
+        keys.push(Key::from_spki(&parsed).ok_or_else(kind)?);
     }
     if keys.is_empty() { Err(TokenError::Empty(path.to_owned())) } else { Ok(keys) }
 }
 
 impl Key {
-    fn of(info: &SubjectPublicKeyInfo<'_>) -> Option<Key> {
+    fn from_spki(info: &SubjectPublicKeyInfo<'_>) -> Option<Key> {
         let parameters = || info.algorithm.parameters.as_ref()?.as_oid().ok();
         // RFC 3279, 5480 and 8410.
         let kind = match info.algorithm.algorithm.to_id_string().as_str() {
@@ -254,23 +254,23 @@ mod tests {
 
     struct Issuer {
         key: EcdsaKeyPair,
-        folder: tempfile::TempDir,
+        dir: tempfile::TempDir,
     }
 
     impl Issuer {
         fn new() -> Issuer {
-            let folder = tempfile::tempdir().expect("folder");
+            let dir = tempfile::tempdir().expect("folder");
             let made = rcgen::generate_simple_self_signed(["issuer".to_owned()]).expect("certificate");
-            std::fs::write(folder.path().join("issuer.crt"), made.cert.pem()).expect("write");
+            std::fs::write(dir.path().join("issuer.crt"), made.cert.pem()).expect("write");
             let public = made.signing_key.public_key_pem();
-            std::fs::write(folder.path().join("issuer.pub"), public).expect("write");
+            std::fs::write(dir.path().join("issuer.pub"), public).expect("write");
             let der = made.signing_key.serialize_der();
             let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der, &SystemRandom::new());
-            Issuer { key: key.expect("key"), folder }
+            Issuer { key: key.expect("key"), dir }
         }
 
         fn tokens(&self) -> Tokens {
-            Tokens::open("https://auth/token", "registry", "issuer", &self.folder.path().join("issuer.crt"))
+            Tokens::open("https://auth/token", "registry", "issuer", &self.dir.path().join("issuer.crt"))
                 .expect("tokens")
         }
 
@@ -287,8 +287,8 @@ mod tests {
             "access": [{"type": "repository", "name": "team/app", "actions": ["pull"]}]})
     }
 
-    fn repository(name: &str, actions: &'static [&'static str]) -> Wanted {
-        Wanted::Repositories(vec![Scope { repository: name.to_owned(), actions }])
+    fn repository(name: &str, actions: &'static [&'static str]) -> RequiredAccess {
+        RequiredAccess::Repositories(vec![Scope { repository: name.to_owned(), actions }])
     }
 
     fn at(seconds: u64) -> SystemTime {
@@ -299,17 +299,17 @@ mod tests {
     fn a_token_allows_what_it_says_while_it_lasts() {
         let issuer = Issuer::new();
         let token = issuer.sign(json!({"alg": "ES256", "typ": "JWT", "kid": "x"}), claims());
-        let public = issuer.folder.path().join("issuer.pub");
+        let public = issuer.dir.path().join("issuer.pub");
         let by_key = Tokens::open("https://auth/token", "registry", "issuer", &public).expect("tokens");
         for tokens in [issuer.tokens(), by_key] {
-            let verify = |wanted: &Wanted, seconds| tokens.verify_at(&token, wanted, at(seconds));
+            let verify = |wanted: &RequiredAccess, seconds| tokens.verify_at(&token, wanted, at(seconds));
             assert_eq!(verify(&repository("team/app", PULL), 1500), Ok(()));
-            assert_eq!(verify(&Wanted::Base, 1500), Ok(()));
+            assert_eq!(verify(&RequiredAccess::Base, 1500), Ok(()));
             assert_eq!(verify(&repository("team/app", PUSH), 1500), Err("insufficient_scope"));
             assert_eq!(verify(&repository("team/other", PULL), 1500), Err("insufficient_scope"));
-            assert_eq!(verify(&Wanted::Catalog, 1500), Err("insufficient_scope"));
-            assert_eq!(verify(&Wanted::Base, 900), Err("invalid_token"));
-            assert_eq!(verify(&Wanted::Base, 2061), Err("invalid_token"));
+            assert_eq!(verify(&RequiredAccess::Catalog, 1500), Err("insufficient_scope"));
+            assert_eq!(verify(&RequiredAccess::Base, 900), Err("invalid_token"));
+            assert_eq!(verify(&RequiredAccess::Base, 2061), Err("invalid_token"));
         }
     }
 
@@ -324,7 +324,7 @@ mod tests {
             claims
         };
         let good = issuer.sign(header(), with("aud", json!(["other", "registry"])));
-        assert_eq!(tokens.verify_at(&good, &Wanted::Base, at(1500)), Ok(()));
+        assert_eq!(tokens.verify_at(&good, &RequiredAccess::Base, at(1500)), Ok(()));
         let body = good.split('.').nth(1).expect("claims").to_owned();
         let none = URL_SAFE_NO_PAD.encode(json!({"alg": "none"}).to_string());
         let (signed, signature) = good.rsplit_once('.').expect("signature");
@@ -344,7 +344,11 @@ mod tests {
             issuer.sign(header(), with("exp", json!(null))),
             Issuer::new().sign(header(), claims()),
         ] {
-            assert_eq!(tokens.verify_at(&token, &Wanted::Base, at(1500)), Err("invalid_token"), "{token}");
+            assert_eq!(
+                tokens.verify_at(&token, &RequiredAccess::Base, at(1500)),
+                Err("invalid_token"),
+                "{token}"
+            );
         }
     }
 
@@ -354,8 +358,8 @@ mod tests {
         let text = tokens.challenge(Some("repository:a/b:pull"), Some("insufficient_scope"));
         let expected = r#"Bearer realm="https://auth/token",service="registry",scope="repository:a/b:pull",error="insufficient_scope""#;
         assert_eq!(text, expected);
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("x");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("x");
         std::fs::write(&path, "").expect("write");
         assert!(matches!(Tokens::open("r", "s", "i", &path), Err(TokenError::Empty(_))));
         assert!(matches!(Tokens::open("a\"b", "s", "i", &path), Err(TokenError::Text { .. })));

@@ -21,7 +21,7 @@ use crate::Registry;
 use crate::problem::Problem;
 use crate::range::{self, Source};
 use crate::repository::Name;
-use crate::storage::Pieces;
+use crate::storage::ChunkStream;
 use crate::upload::receive;
 
 /// The fills under way. The upstream decides for each repository who may have a blob.
@@ -33,11 +33,11 @@ struct Progress {
     /// The file and the size of the blob, once the upstream has told it.
     growing: Option<(Arc<File>, u64)>,
     written: u64,
-    end: Option<End>,
+    end: Option<FillOutcome>,
 }
 
 #[derive(Clone, Debug)]
-enum End {
+enum FillOutcome {
     Stored,
     Unknown,
     Denied(String),
@@ -68,10 +68,10 @@ impl Cache {
                 size,
                 Arc::new(move |range| follow(Arc::clone(&file), size, progress.clone(), range)),
             ))),
-            (None | Some(End::Stored), _) => Ok(None),
-            (Some(End::Unknown), _) => Err(Problem::BlobUnknown(digest.to_string())),
-            (Some(End::Denied(reason)), _) => Err(Problem::Denied(reason)),
-            (Some(End::Failed(reason)), _) => Err(Problem::Waiting(reason)),
+            (None | Some(FillOutcome::Stored), _) => Ok(None),
+            (Some(FillOutcome::Unknown), _) => Err(Problem::BlobUnknown(digest.to_string())),
+            (Some(FillOutcome::Denied(reason)), _) => Err(Problem::Denied(reason)),
+            (Some(FillOutcome::Failed(reason)), _) => Err(Problem::Waiting(reason)),
         }
     }
 
@@ -86,9 +86,11 @@ impl Cache {
             let end = cache.fill(&registry, &name, digest, &progress).await.unwrap_or_else(|problem| {
                 tracing::warn!(%digest, problem = chain(&problem), "a blob is not cached");
                 match problem {
-                    Problem::Denied(reason) => End::Denied(reason),
-                    Problem::Waiting(reason) => End::Failed(reason),
-                    other => End::Failed(format!("fetch {digest} from {}: {other}", cache.link.remote)),
+                    Problem::Denied(reason) => FillOutcome::Denied(reason),
+                    Problem::Waiting(reason) => FillOutcome::Failed(reason),
+                    other => {
+                        FillOutcome::Failed(format!("fetch {digest} from {}: {other}", cache.link.remote))
+                    }
                 }
             });
             cache.fills.all().remove(&(name, digest));
@@ -103,20 +105,20 @@ impl Cache {
         name: &Name,
         digest: Digest,
         progress: &watch::Sender<Progress>,
-    ) -> Result<End> {
+    ) -> Result<FillOutcome> {
         let (peer, target) = (self.link.peer(name).await?, name.clone());
         // Another repository may have brought it.
         if registry.blocking(move |registry| registry.storage.touch(&digest)).await? {
             if !peer.has_blob(&digest).await.map_err(|error| self.link.failed(error))? {
-                return Ok(End::Unknown);
+                return Ok(FillOutcome::Unknown);
             }
             let target = target.clone();
             if registry.blocking(move |registry| registry.adopt(&target, &digest)).await? {
-                return Ok(End::Stored);
+                return Ok(FillOutcome::Stored);
             }
         }
         let found = peer.blob(digest).await.map_err(|error| self.link.failed(error))?;
-        let Some((size, mut pieces)) = found else { return Ok(End::Unknown) };
+        let Some((size, mut pieces)) = found else { return Ok(FillOutcome::Unknown) };
         // Without a size, or without a last byte to hold back, clients wait for the end.
         if let Some(size) = size.filter(|size| *size > 0) {
             let file =
@@ -125,16 +127,16 @@ impl Cache {
             progress.send_modify(|progress| progress.growing = Some((Arc::clone(&file), size)));
             pieces = share(pieces, file, progress.clone());
         }
-        let intake = registry.blocking(|registry| registry.storage.intake()).await?;
+        let intake = registry.blocking(|registry| registry.storage.blob_writer()).await?;
         let (mut intake, received) = receive(intake, Some(digest), Body::from_stream(pieces)).await?;
         received?;
         registry.blocking(move |registry| registry.commit(&target, intake.as_mut(), &digest)).await?;
-        Ok(End::Stored)
+        Ok(FillOutcome::Stored)
     }
 }
 
 /// Writes the pieces to the file as they pass.
-fn share(pieces: Pieces, file: Arc<File>, progress: watch::Sender<Progress>) -> Pieces {
+fn share(pieces: ChunkStream, file: Arc<File>, progress: watch::Sender<Progress>) -> ChunkStream {
     let write = move |piece: bytes::Bytes| {
         let (file, progress) = (Arc::clone(&file), progress.clone());
         let written = gantry_task::spawn_blocking(move || {
@@ -149,7 +151,7 @@ fn share(pieces: Pieces, file: Arc<File>, progress: watch::Sender<Progress>) -> 
 }
 
 /// Bytes of the file, each as soon as a client may have it.
-fn follow(file: Arc<File>, size: u64, progress: watch::Receiver<Progress>, range: Range<u64>) -> Pieces {
+fn follow(file: Arc<File>, size: u64, progress: watch::Receiver<Progress>, range: Range<u64>) -> ChunkStream {
     let stretches = stream::try_unfold((progress, range), move |(mut progress, range)| async move {
         if range.is_empty() {
             return Ok(None);
@@ -157,7 +159,7 @@ fn follow(file: Arc<File>, size: u64, progress: watch::Receiver<Progress>, range
         let seen = progress.wait_for(|it| it.written.min(size - 1) > range.start || it.end.is_some()).await;
         let end = match seen.map(|it| it.clone()).map_err(io::Error::other)? {
             Progress { end: None, written, .. } => written.min(size - 1).min(range.end),
-            Progress { end: Some(End::Stored), .. } => range.end,
+            Progress { end: Some(FillOutcome::Stored), .. } => range.end,
             Progress { .. } => return Err(io::Error::other("the blob could not be fetched")),
         };
         Ok(Some((range.start..end, (progress, end..range.end))))

@@ -26,22 +26,24 @@ use gantry_model::digest::Digest;
 use gantry_s3::{Address, Bucket, Condition, Object};
 use tokio::runtime::Handle;
 
-use super::intake::ToBucket;
+use super::blob_writer::BucketBlobWriter;
 use super::lease::Lease;
-use super::{FORMAT, FORMAT_RECORD, Intake, Pieces, Result, Stat, Storage, lacks_format, random_name};
-use crate::gate::Gate;
+use super::{
+    BlobWriter, ChunkStream, FORMAT, FORMAT_RECORD, Result, Stat, Storage, lacks_format, random_name,
+};
+use crate::gc_lock::GcLock;
 use crate::problem::Problem;
 
 /// How long a change is remembered for late lists.
-const LATELY: Duration = Duration::from_secs(10 * 60);
+const RECENT_CHANGE_TTL: Duration = Duration::from_secs(10 * 60);
 /// How long the start waits for the server.
-const AT_START: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a collection looks whether the lists have caught up, with growing pauses: for three seconds.
-const LOOKS: u32 = 6;
+const MAX_SETTLE_ATTEMPTS: u32 = 6;
 
 /// A storage in a bucket. Cloning is cheap.
 #[derive(Clone, Debug)]
-pub(crate) struct InBucket(pub(super) Arc<Shared>);
+pub(crate) struct BucketStorage(pub(super) Arc<Shared>);
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -52,42 +54,46 @@ pub(super) struct Shared {
     pub spool: PathBuf,
     pub runtime: Handle,
     /// The keys that uploads of this process write to.
-    pub uploading: Gate<String>,
+    pub uploading: GcLock<String>,
     lease: Lease,
     knows_format: AtomicBool,
-    lately: Mutex<Lately>,
+    recent_changes: Mutex<RecentChanges>,
 }
 
 /// When each key was written; `None` if it was removed.
 #[derive(Debug)]
-struct Lately {
+struct RecentChanges {
     changes: BTreeMap<String, (Option<SystemTime>, Instant)>,
     cleaned: Instant,
 }
 
-impl InBucket {
+impl BucketStorage {
     /// Reads the settings, and sends nothing. `data` is the registry's own folder.
-    pub fn open(address: &Address, data: &Path, spool: &Path) -> Result<InBucket> {
+    pub fn open(address: &Address, data: &Path, spool: &Path) -> Result<BucketStorage> {
         let bucket = Bucket::open(address).map_err(|error| Problem::Storage(Box::new(error)))?;
         let prefix: String = address.key().split_terminator('/').map(|part| format!("{part}/")).collect();
-        Ok(InBucket(Arc::new(Shared {
+        Ok(BucketStorage(Arc::new(Shared {
             lease: Lease::new(bucket.clone(), format!("{prefix}lease"), data)?,
             bucket,
             prefix,
             spool: spool.to_owned(),
             runtime: Handle::try_current().map_err(|error| Problem::Storage(Box::new(error)))?,
-            uploading: Gate::new(),
+            uploading: GcLock::new(),
             knows_format: AtomicBool::new(false),
-            lately: Mutex::new(Lately { changes: BTreeMap::new(), cleaned: Instant::now() }),
+            recent_changes: Mutex::new(RecentChanges { changes: BTreeMap::new(), cleaned: Instant::now() }),
         })))
     }
 
     /// Succeeds if the server gives any answer soon. A daemon must not wait for all attempts before it starts.
     pub fn answers(&self) -> Result<()> {
-        let asked =
-            async { tokio::time::timeout(AT_START, self.0.bucket.head(&self.key(FORMAT_RECORD))).await };
-        let silent =
-            |_| Problem::Waiting(format!("the registry waits for its bucket: no answer within {AT_START:?}"));
+        let asked = async {
+            tokio::time::timeout(STARTUP_TIMEOUT, self.0.bucket.head(&self.key(FORMAT_RECORD))).await
+        };
+        let silent = |_| {
+            Problem::Waiting(format!(
+                "the registry waits for its bucket: no answer within {STARTUP_TIMEOUT:?}"
+            ))
+        };
         self.wait(asked).map(drop).map_err(silent)
     }
 
@@ -119,7 +125,7 @@ impl InBucket {
     /// Succeeds if what is written to this key now will stay.
     pub(super) fn may_write(&self, key: &str) -> Result<()> {
         self.may_change()?;
-        self.0.bucket.doubt(key).map_or(Ok(()), |rest| {
+        self.0.bucket.pending_delete(key).map_or(Ok(()), |rest| {
             Err(Problem::Waiting(format!(
                 "the bucket has not answered the removal of {key}; the registry waits {} s more, until that request has expired",
                 rest.as_secs()
@@ -127,48 +133,48 @@ impl InBucket {
         })
     }
 
-    fn lately(&self) -> MutexGuard<'_, Lately> {
-        let mut lately = self.0.lately.lock().unwrap_or_else(PoisonError::into_inner);
-        if lately.cleaned.elapsed() > LATELY {
-            lately.changes.retain(|_, (_, changed)| changed.elapsed() < LATELY);
+    fn recent_changes(&self) -> MutexGuard<'_, RecentChanges> {
+        let mut lately = self.0.recent_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        if lately.cleaned.elapsed() > RECENT_CHANGE_TTL {
+            lately.changes.retain(|_, (_, changed)| changed.elapsed() < RECENT_CHANGE_TTL);
             lately.cleaned = Instant::now();
         }
         lately
     }
 
-    pub(super) fn note_written(&self, key: String) {
-        self.lately().changes.insert(key, (Some(SystemTime::now()), Instant::now()));
+    pub(super) fn record_written(&self, key: String) {
+        self.recent_changes().changes.insert(key, (Some(SystemTime::now()), Instant::now()));
     }
 
     /// This process knows the times of its own writes more exactly than the server tells them.
     fn time(&self, object: &Object) -> SystemTime {
-        self.lately().changes.get(&object.key).and_then(|(time, _)| *time).unwrap_or(object.modified)
+        self.recent_changes().changes.get(&object.key).and_then(|(time, _)| *time).unwrap_or(object.modified)
     }
 
     fn remove(&self, key: String) -> Result<()> {
         self.may_change()?;
         self.wait(self.0.bucket.delete(&key))?;
-        self.lately().changes.insert(key, (None, Instant::now()));
+        self.recent_changes().changes.insert(key, (None, Instant::now()));
         Ok(())
     }
 
     /// The keys in a folder, as the server lists them.
-    fn listed(&self, folder: &str) -> Result<Vec<String>> {
-        let listing = self.wait(self.0.bucket.list(&self.key(folder)))?;
+    fn listed(&self, dir: &str) -> Result<Vec<String>> {
+        let listing = self.wait(self.0.bucket.list(&self.key(dir)))?;
         Ok(listing.objects.into_iter().map(|object| object.key).collect())
     }
 
     /// Whether a key has the form of those that uploads write to. The bucket may hold the objects of others, too.
     fn is_of_upload(&self, key: &str) -> bool {
-        let digits = |folder, count| {
-            let name = key.strip_prefix(&self.key(folder));
+        let digits = |dir, count| {
+            let name = key.strip_prefix(&self.key(dir));
             name.is_some_and(|name| name.len() == count && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
         };
         digits("uploads/", 32) || digits("blobs/sha256/", 64)
     }
 }
 
-impl Storage for InBucket {
+impl Storage for BucketStorage {
     fn record(&self, path: &str) -> Result<Option<(String, SystemTime)>> {
         let found = self.wait(self.0.bucket.get(&self.key(path)))?;
         Ok(found
@@ -179,13 +185,13 @@ impl Storage for InBucket {
         let key = self.key(path);
         self.may_write(&key)?;
         // A write that fails may have happened. Then it must not stay hidden as removed.
-        if let Entry::Occupied(known) = self.lately().changes.entry(key.clone())
+        if let Entry::Occupied(known) = self.recent_changes().changes.entry(key.clone())
             && known.get().0.is_none()
         {
             known.remove();
         }
         self.wait(self.0.bucket.put(&key, text.to_owned().into(), Condition::Always))?;
-        self.note_written(key);
+        self.record_written(key);
         Ok(())
     }
 
@@ -193,12 +199,12 @@ impl Storage for InBucket {
         self.remove(self.key(path))
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>> {
-        let prefix = self.key(&format!("{folder}/"));
+    fn list(&self, dir: &str) -> Result<Vec<String>> {
+        let prefix = self.key(&format!("{dir}/"));
         let listing = self.wait(self.0.bucket.list(&prefix))?;
         let mut keys: BTreeSet<String> = listing.objects.into_iter().map(|object| object.key).collect();
-        keys.extend(listing.folders);
-        let lately = self.lately();
+        keys.extend(listing.dirs);
+        let lately = self.recent_changes();
         let below = lately.changes.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
         for (key, (written, _)) in below {
             match written {
@@ -218,7 +224,7 @@ impl Storage for InBucket {
 
     /// The time of an object changes only with a copy of it. So only the claims in memory protect an old blob.
     fn touch(&self, digest: &Digest) -> Result<bool> {
-        Ok(self.0.bucket.doubt(&self.blob_key(digest)).is_none() && self.stat(digest)?.is_some())
+        Ok(self.0.bucket.pending_delete(&self.blob_key(digest)).is_none() && self.stat(digest)?.is_some())
     }
 
     fn blobs(&self) -> Result<Vec<(Digest, Stat)>> {
@@ -235,15 +241,15 @@ impl Storage for InBucket {
         self.remove(self.blob_key(digest))
     }
 
-    fn intake(&self) -> Result<Box<dyn Intake>> {
+    fn blob_writer(&self) -> Result<Box<dyn BlobWriter>> {
         self.may_change()?;
-        Ok(Box::new(ToBucket::new(self.clone(), self.key(&format!("uploads/{}", random_name()?)))))
+        Ok(Box::new(BucketBlobWriter::new(self.clone(), self.key(&format!("uploads/{}", random_name()?)))))
     }
 
     fn document(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
         let found = self.wait(self.0.bucket.get(&self.blob_key(digest)))?;
         let content = found.ok_or(ContentError::Missing(*digest))?.content;
-        match (content.len() as u64, Digest::of(&content)) {
+        match (content.len() as u64, Digest::from_content(&content)) {
             (size, _) if size > limit => Err(ContentError::TooLarge { digest: *digest, size, limit }.into()),
             (_, actual) if actual != *digest => {
                 Err(ContentError::WrongDigest { expected: *digest, actual }.into())
@@ -252,7 +258,7 @@ impl Storage for InBucket {
         }
     }
 
-    fn read(&self, digest: &Digest, range: Range<u64>) -> Pieces {
+    fn read(&self, digest: &Digest, range: Range<u64>) -> ChunkStream {
         self.0.bucket.read(&self.blob_key(digest), range).map_err(io::Error::other).boxed()
     }
 
@@ -288,7 +294,7 @@ impl Storage for InBucket {
             self.put_record(&path, "")?;
         }
         let mark = self.key(&path);
-        for look in 0..LOOKS {
+        for look in 0..MAX_SETTLE_ATTEMPTS {
             std::thread::sleep(Duration::from_millis(100 * ((1 << look) / 2)));
             let marks = self.listed("marks/")?;
             if marks.contains(&mark) {

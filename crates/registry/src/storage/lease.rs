@@ -15,9 +15,9 @@ use super::{Result, random_name};
 use crate::problem::Problem;
 
 /// So long after a renewal has begun, writes may begin.
-const VALID: Duration = Duration::from_secs(30);
+const LEASE_VALIDITY: Duration = Duration::from_secs(30);
 /// So many seconds after a renewal, others may take the lease. The difference leaves time for writes under way.
-const LAPSE: u64 = 90;
+const LEASE_EXPIRY_SECS: u64 = 90;
 
 /// The content of the object.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,7 +26,8 @@ struct Holder {
     /// For people: the machine and the data folder.
     name: String,
     /// Stays with the data folder. Only one process has that, so its next one need not wait.
-    folder: String,
+    #[serde(rename = "folder")]
+    dir: String,
     process: String,
     seconds: u64,
     /// Makes each renewal another version.
@@ -58,9 +59,9 @@ impl Lease {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let own = Holder {
             name: format!("{}:{}", host.trim(), data.display()),
-            folder: identity(&data.join("identity"))?,
+            dir: identity(&data.join("identity"))?,
             process: random_name()?,
-            seconds: LAPSE,
+            seconds: LEASE_EXPIRY_SECS,
             renewal: String::new(),
         };
         Ok(Lease { bucket, key, own, state: Mutex::new(State::Wanted), renewing: Default::default() })
@@ -76,7 +77,7 @@ impl Lease {
     }
 
     fn is_valid(&self) -> bool {
-        matches!(*self.state(), State::Held(since) if since.elapsed() < VALID)
+        matches!(*self.state(), State::Held(since) if since.elapsed() < LEASE_VALIDITY)
     }
 
     /// Succeeds if a write may begin now.
@@ -137,7 +138,7 @@ impl Lease {
                 *state = State::Ended(reason.clone());
                 Err(Problem::Taken(reason))
             }
-            (State::Wanted, Some((other, age))) if other.folder != self.own.folder && age < other.seconds => {
+            (State::Wanted, Some((other, age))) if other.dir != self.own.dir && age < other.seconds => {
                 Err(Problem::Taken(format!(
                     "another registry ({}) writes to this storage: stop it, or start this one with --read-only; \
                      if it has died, its lease ends in {} s",
@@ -174,8 +175,11 @@ fn identity(path: &Path) -> Result<String> {
         return Ok(known);
     }
     let name = random_name()?;
-    let failed =
-        |source| gantry_images::content::ContentError::Io { act: "write", path: path.to_owned(), source };
+    let failed = |source| gantry_images::content::ContentError::Io {
+        operation: "write",
+        path: path.to_owned(),
+        source,
+    };
     std::fs::write(path, &name).map_err(failed)?;
     Ok(name)
 }

@@ -14,28 +14,28 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::future::BoxFuture;
 use gantry_images::error::Result;
-use gantry_images::{PullOptions, Pulled, Pushed, RegistryAuth, Store, login};
+use gantry_images::{PullOptions, PullOutcome, PushOutcome, RegistryAuth, Store, login};
 use gantry_model::reference::Reference;
-use gantry_registry::access::warden::{Client, Knock, Pass, Warden};
+use gantry_registry::access::authorizer::{AccessRequest, Authorization, Client, ExternalAuthorizer};
 use gantry_registry::problem::Problem;
-use gantry_registry::{Access, Front, Options, Tokens, Users, Way};
+use gantry_registry::{Access, AuthMethod, Options, ServeOptions, Tokens, Users};
 use http_body_util::BodyExt;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
 
-async fn pull(store: &Arc<Store>, name: &Reference, auth: Option<RegistryAuth>) -> Result<Pulled> {
+async fn pull(store: &Arc<Store>, name: &Reference, auth: Option<RegistryAuth>) -> Result<PullOutcome> {
     let options = PullOptions { auth, ..PullOptions::default() };
     store.pull(name, &options, Arc::new(())).await
 }
 
-async fn push(store: &Arc<Store>, name: &Reference, auth: Option<RegistryAuth>) -> Result<Pushed> {
+async fn push(store: &Arc<Store>, name: &Reference, auth: Option<RegistryAuth>) -> Result<PushOutcome> {
     store.push(name, None, auth, &Default::default(), Arc::new(())).await
 }
 
 /// `user` with the password `geheim`, as `htpasswd -B` writes it.
-fn users(folder: &std::path::Path) -> Users {
-    let path = folder.join("users");
+fn users(dir: &std::path::Path) -> Users {
+    let path = dir.join("users");
     let hash = bcrypt::hash_with_salt("geheim", 4, *b"sixteen bytes...").expect("hash");
     std::fs::write(&path, format!("user:{}\n", hash.format_for_version(bcrypt::Version::TwoY)))
         .expect("write");
@@ -43,9 +43,9 @@ fn users(folder: &std::path::Path) -> Users {
 }
 
 async fn with_users(anonymous_pull: bool) -> Server {
-    let folder = scratch();
-    let access = Access { way: Way::Users(users(folder.path())), anonymous_pull, warden: None };
-    Server::start_behind(Options::default(), Front { tls: None, access }).await
+    let dir = scratch();
+    let access = Access { method: AuthMethod::Users(users(dir.path())), anonymous_pull, authorizer: None };
+    Server::start_behind(Options::default(), ServeOptions { tls: None, access }).await
 }
 
 fn user() -> Option<RegistryAuth> {
@@ -58,9 +58,9 @@ fn wrong() -> RegistryAuth {
 
 /// A store with an image of this name.
 async fn made(name: &Reference) -> (tempfile::TempDir, Arc<Store>) {
-    let (folder, store) = store();
+    let (dir, store) = store();
     image(&store, vec![busybox_tar(1000)], name).await;
-    (folder, store)
+    (dir, store)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,10 +127,10 @@ struct Issuer {
 }
 
 impl Issuer {
-    async fn start(life: u64) -> (Arc<Issuer>, Front) {
+    async fn start(life: u64) -> (Arc<Issuer>, ServeOptions) {
         let made = rcgen::generate_simple_self_signed(["issuer".to_owned()]).expect("certificate");
-        let folder = scratch();
-        let certificate = folder.path().join("issuer.crt");
+        let dir = scratch();
+        let certificate = dir.path().join("issuer.crt");
         std::fs::write(&certificate, made.cert.pem()).expect("write");
         let der = made.signing_key.serialize_der();
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der, &SystemRandom::new());
@@ -138,7 +138,13 @@ impl Issuer {
         let address = serve(axum::Router::new().fallback(give_token).with_state(Arc::clone(&issuer))).await;
         let realm = format!("http://{address}/token");
         let tokens = Tokens::open(realm, "gantry test", "issuer", &certificate).expect("tokens");
-        (issuer, Front { tls: None, access: Access { way: Way::Tokens(tokens), ..Access::default() } })
+        (
+            issuer,
+            ServeOptions {
+                tls: None,
+                access: Access { method: AuthMethod::Tokens(tokens), ..Access::default() },
+            },
+        )
     }
 
     fn token(&self, access: serde_json::Value) -> String {
@@ -243,10 +249,10 @@ async fn tokens_are_got_for_what_is_done_and_an_identity_token_stands_for_the_pa
 }
 
 /// Tokens that were seen.
-type Seen = Arc<Mutex<HashSet<String>>>;
+type SeenTokens = Arc<Mutex<HashSet<String>>>;
 
 /// A filter between client and registry: each token is accepted once.
-async fn once_only(State((server, seen)): State<(Arc<Server>, Seen)>, request: Request) -> Response {
+async fn once_only(State((server, seen)): State<(Arc<Server>, SeenTokens)>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = body.collect().await.expect("body").to_bytes();
     let mut headers: Vec<(&str, &str)> = Vec::new();
@@ -262,7 +268,7 @@ async fn once_only(State((server, seen)): State<(Arc<Server>, Seen)>, request: R
     forwarded(server.send(parts.method.as_str(), path, &headers, &body).await)
 }
 
-fn forwarded(found: support::Answer) -> Response {
+fn forwarded(found: support::TestResponse) -> Response {
     let mut response = Response::builder().status(found.status);
     for (name, value) in &found.headers {
         response = response.header(name, value);
@@ -278,7 +284,7 @@ async fn a_token_that_is_no_longer_taken_is_renewed() {
     let (_from, first) = made(&name).await;
     push(&first, &name, user()).await.expect("push");
     let before = issuer.asked().len();
-    let seen = Seen::default();
+    let seen = SeenTokens::default();
     let address = serve(axum::Router::new().fallback(once_only).with_state((server, seen))).await;
     let (_to, second) = store();
     let name = Reference::parse(&format!("{address}/team/app:1")).expect("reference");
@@ -316,12 +322,12 @@ async fn slowly(State(server): State<Arc<Server>>, request: Request) -> Response
 
 /// A registry that keeps its blobs elsewhere.
 #[derive(Clone)]
-struct Redirecting {
+struct RedirectingRegistry {
     server: Arc<Server>,
     storage: SocketAddr,
 }
 
-async fn redirect(State(here): State<Redirecting>, request: Request) -> Response {
+async fn redirect(State(here): State<RedirectingRegistry>, request: Request) -> Response {
     let path = request.uri().path_and_query().expect("path").as_str();
     if path.contains("/blobs/") && request.headers().contains_key("authorization") {
         let location = format!("http://{}{path}?signature=x", here.storage);
@@ -372,7 +378,7 @@ async fn a_storage_behind_a_redirect_sees_no_credentials_and_gets_none() {
         let seen = Arc::default();
         let storage = Storage { server: Arc::clone(&server), seen: Arc::clone(&seen), challenge };
         let storage = serve(axum::Router::new().fallback(stored).with_state(storage)).await;
-        let front = Redirecting { server: Arc::clone(&server), storage };
+        let front = RedirectingRegistry { server: Arc::clone(&server), storage };
         let front = serve(axum::Router::new().fallback(redirect).with_state(front)).await;
         let (_to, second) = store();
         let name = Reference::parse(&format!("{front}/team/app:1")).expect("reference");
@@ -387,14 +393,17 @@ async fn a_storage_behind_a_redirect_sees_no_credentials_and_gets_none() {
 
 /// Has users, refuses everybody whom it has to decide about, and says who that was.
 #[derive(Debug)]
-struct Strict;
+struct DenyAllAuthorizer;
 
-impl Warden for Strict {
+impl ExternalAuthorizer for DenyAllAuthorizer {
     fn has_users(&self) -> bool {
         true
     }
 
-    fn admit<'a>(&'a self, knock: Knock<'a>) -> BoxFuture<'a, std::result::Result<Box<dyn Pass>, Problem>> {
+    fn admit<'a>(
+        &'a self,
+        knock: AccessRequest<'a>,
+    ) -> BoxFuture<'a, std::result::Result<Box<dyn Authorization>, Problem>> {
         let who = match knock.client {
             Client::Anonymous => "nobody".to_owned(),
             Client::Password { user, .. } => format!("the warden's {user}"),
@@ -402,19 +411,19 @@ impl Warden for Strict {
                 format!("{} by {by}", if refusal.is_some() { "refused" } else { "allowed" })
             }
         };
-        Box::pin(async move { Err(Problem::Denied(format!("{who}: {:?}", knock.deed))) })
+        Box::pin(async move { Err(Problem::Denied(format!("{who}: {:?}", knock.action))) })
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_warden_decides_what_the_own_settings_leave_open() {
-    let folder = scratch();
+async fn an_authorizer_decides_what_the_own_settings_leave_open() {
+    let dir = scratch();
     let access = Access {
-        way: Way::Users(users(folder.path())),
+        method: AuthMethod::Users(users(dir.path())),
         anonymous_pull: true,
-        warden: Some(Arc::new(Strict)),
+        authorizer: Some(Arc::new(DenyAllAuthorizer)),
     };
-    let server = Server::start_behind(Options::default(), Front { tls: None, access }).await;
+    let server = Server::start_behind(Options::default(), ServeOptions { tls: None, access }).await;
     let unknown = "repository name a not known to registry";
     for (login, method, path, message) in [
         ("", "GET", "/v2/a/tags/list", unknown),

@@ -1,11 +1,11 @@
 //! Integration tests of the registry and of the registry client, alone and against each other.
 
+mod attestations;
+mod connections;
 mod credentials;
-mod lying_registry;
+mod faulty_registry;
 mod platforms;
 mod protocol;
-mod reaching;
 mod round_trip;
-mod statements;
 mod stores;
 mod support;

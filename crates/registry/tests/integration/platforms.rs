@@ -21,8 +21,11 @@ fn made(store: &Arc<Store>, platform: &Platform) -> ImageId {
     let mut tar = tar::Builder::new(Vec::new());
     add(&mut tar, "platform", platform.to_string().as_bytes(), 0o644);
     let tar = Cursor::new(tar.into_inner().expect("tar"));
-    let mut image =
-        NewImage::of(LayerSource::Tar(Box::new(tar)), RunConfig::default(), jiff::Timestamp::UNIX_EPOCH);
+    let mut image = NewImage::single_layer(
+        LayerSource::Tar(Box::new(tar)),
+        RunConfig::default(),
+        jiff::Timestamp::UNIX_EPOCH,
+    );
     image.platform = Some(platform.clone());
     store.create(image).expect("image")
 }

@@ -1,12 +1,12 @@
 //! The distribution specification, request by request, on both storages.
 
-use crate::support::{On, Server, on_both};
+use crate::support::{Server, StorageKind, test_both_storages};
 use gantry_images::oci::{OCI_INDEX, OCI_MANIFEST};
 use gantry_model::digest::Digest;
-use gantry_registry::{Options, Setup};
+use gantry_registry::{Options, RegistryConfig};
 use serde_json::json;
 
-on_both!(
+test_both_storages!(
     blobs_come_in_one_piece_in_chunks_and_with_ranges_out,
     lying_digests_and_cancelled_uploads_leave_nothing,
     a_blob_that_breaks_off_in_its_only_request_leaves_nothing,
@@ -37,12 +37,12 @@ async fn pushed(server: &Server, name: &str, tag: &str) -> Digest {
     let path = format!("/v2/{name}/manifests/{tag}");
     let answer = server.send("PUT", &path, &[("Content-Type", OCI_MANIFEST)], &text).await;
     assert_eq!(answer.status, 201, "{}", String::from_utf8_lossy(&answer.body));
-    assert_eq!(answer.header("Docker-Content-Digest"), Digest::of(&text).to_string());
-    Digest::of(&text)
+    assert_eq!(answer.header("Docker-Content-Digest"), Digest::from_content(&text).to_string());
+    Digest::from_content(&text)
 }
 
-async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out(on: On) {
-    let server = Server::on(on, Setup::default()).await;
+async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out(on: StorageKind) {
+    let server = Server::on(on, RegistryConfig::default()).await;
     assert_eq!(server.send("GET", "/v2/", &[], b"").await.status, 200);
     let start = server.send("POST", "/v2/a/b/blobs/uploads/", &[], b"").await;
     assert_eq!(start.status, 202);
@@ -55,7 +55,7 @@ async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out(on: On) {
     assert_eq!(short.status, 400);
     let status = server.send("GET", &location, &[], b"").await;
     assert_eq!((status.status, status.header("Range")), (204, "0-4"));
-    let digest = Digest::of(b"0123456789");
+    let digest = Digest::from_content(b"0123456789");
     let done = server.send("PUT", &format!("{location}?digest={digest}"), &[], b"56789").await;
     assert_eq!((done.status, done.header("Location").to_owned()), (201, format!("/v2/a/b/blobs/{digest}")));
     assert_eq!(server.send("GET", &location, &[], b"").await.code(), "BLOB_UPLOAD_UNKNOWN");
@@ -87,14 +87,14 @@ async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out(on: On) {
     assert_eq!(server.send("DELETE", &path, &[], b"").await.status, 404);
 }
 
-async fn lying_digests_and_cancelled_uploads_leave_nothing(on: On) {
-    let server = Server::on(on, Setup::default()).await;
-    let digest = Digest::of(b"promised");
+async fn lying_digests_and_cancelled_uploads_leave_nothing(on: StorageKind) {
+    let server = Server::on(on, RegistryConfig::default()).await;
+    let digest = Digest::from_content(b"promised");
     let path = format!("/v2/a/blobs/uploads/?digest={digest}");
     let lie = server.send("POST", &path, &[], b"something else").await;
     assert_eq!((lie.status, lie.code().as_str()), (400, "DIGEST_INVALID"));
     assert!(!server.has_blob("a", &digest).await);
-    assert!(!server.has_blob("a", &Digest::of(b"something else")).await);
+    assert!(!server.has_blob("a", &Digest::from_content(b"something else")).await);
     let bad = server.send("POST", "/v2/a/blobs/uploads/?digest=md5:00", &[], b"x").await;
     assert_eq!(bad.code(), "DIGEST_INVALID");
     let start = server.send("POST", "/v2/a/blobs/uploads/", &[], b"").await;
@@ -105,10 +105,10 @@ async fn lying_digests_and_cancelled_uploads_leave_nothing(on: On) {
     assert_eq!(server.send("PATCH", &location, &[], b"x").await.code(), "BLOB_UPLOAD_UNKNOWN");
 }
 
-async fn a_blob_that_breaks_off_in_its_only_request_leaves_nothing(on: On) {
+async fn a_blob_that_breaks_off_in_its_only_request_leaves_nothing(on: StorageKind) {
     use tokio::io::AsyncWriteExt;
-    let server = Server::on(on, Setup::default()).await;
-    let path = format!("/v2/a/blobs/uploads/?digest={}", Digest::of(b"promised"));
+    let server = Server::on(on, RegistryConfig::default()).await;
+    let path = format!("/v2/a/blobs/uploads/?digest={}", Digest::from_content(b"promised"));
     let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n");
     let mut client = tokio::net::TcpStream::connect(server.address).await.expect("connect");
     client.write_all(head.as_bytes()).await.expect("head");
@@ -126,12 +126,12 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-async fn manifests_are_checked_before_they_are_taken(on: On) {
-    let server = Server::on(on, Setup::default()).await;
+async fn manifests_are_checked_before_they_are_taken(on: StorageKind) {
+    let server = Server::on(on, RegistryConfig::default()).await;
     let digest = pushed(&server, "a", "1").await;
     let get = server.send("GET", "/v2/a/manifests/1", &[], b"").await;
     assert_eq!((get.status, get.header("Content-Type")), (200, OCI_MANIFEST));
-    assert_eq!(Digest::of(&get.body), digest);
+    assert_eq!(Digest::from_content(&get.body), digest);
     let head = server.send("HEAD", &format!("/v2/a/manifests/{digest}"), &[], b"").await;
     assert_eq!((head.status, head.header("Content-Length").to_owned()), (200, get.body.len().to_string()));
     let put = |body: Vec<u8>, media_type: &'static str, tag: &'static str| {
@@ -141,14 +141,14 @@ async fn manifests_are_checked_before_they_are_taken(on: On) {
             server.send("PUT", &path, &[("Content-Type", media_type)], &body).await
         }
     };
-    let absent = manifest(&Digest::of(b"{}"), &Digest::of(b"absent"), json!({}));
+    let absent = manifest(&Digest::from_content(b"{}"), &Digest::from_content(b"absent"), json!({}));
     assert_eq!(put(absent, OCI_MANIFEST, "2").await.code(), "MANIFEST_BLOB_UNKNOWN");
     assert_eq!(put(b"nonsense".to_vec(), OCI_MANIFEST, "2").await.code(), "MANIFEST_INVALID");
     assert_eq!(put(get.body.clone(), OCI_INDEX, "2").await.code(), "MANIFEST_INVALID");
     assert_eq!(put(get.body.clone(), "text/plain", "2").await.code(), "MANIFEST_INVALID");
     let large = put(vec![b' '; 5 * 1024 * 1024], OCI_MANIFEST, "2").await;
     assert_eq!(large.status, 413);
-    let wrong = format!("/v2/a/manifests/{}", Digest::of(b"x"));
+    let wrong = format!("/v2/a/manifests/{}", Digest::from_content(b"x"));
     let wrong = server.send("PUT", &wrong, &[("Content-Type", OCI_MANIFEST)], &get.body).await;
     assert_eq!(wrong.code(), "DIGEST_INVALID");
     assert_eq!(server.send("GET", "/v2/a/manifests/2", &[], b"").await.code(), "MANIFEST_UNKNOWN");
@@ -157,8 +157,8 @@ async fn manifests_are_checked_before_they_are_taken(on: On) {
     assert_eq!(server.send("POST", "/v2/a/manifests/2", &[], b"").await.status, 405);
 }
 
-async fn lists_come_in_pages(on: On) {
-    let server = Server::on(on, Setup::default()).await;
+async fn lists_come_in_pages(on: StorageKind) {
+    let server = Server::on(on, RegistryConfig::default()).await;
     for tag in ["a", "b", "c", "d"] {
         pushed(&server, "x/y", tag).await;
     }
@@ -178,17 +178,17 @@ async fn lists_come_in_pages(on: On) {
     assert_eq!((wrong.status, wrong.code().as_str()), (400, "PAGINATION_NUMBER_INVALID"));
 }
 
-async fn referrers_are_listed_and_forgotten(on: On) {
-    let server = Server::on(on, Setup::default()).await;
+async fn referrers_are_listed_and_forgotten(on: StorageKind) {
+    let server = Server::on(on, RegistryConfig::default()).await;
     let subject = pushed(&server, "a", "1").await;
-    let config = Digest::of(b"{}");
-    let layer = Digest::of(b"layer");
+    let config = Digest::from_content(b"{}");
+    let layer = Digest::from_content(b"layer");
     let extra = json!({
         "subject": {"mediaType": OCI_MANIFEST, "digest": subject, "size": 1},
         "artifactType": "application/x-signature", "annotations": {"k": "v"},
     });
     let text = manifest(&config, &layer, extra);
-    let digest = Digest::of(&text);
+    let digest = Digest::from_content(&text);
     let path = format!("/v2/a/manifests/{digest}");
     let put = server.send("PUT", &path, &[("Content-Type", OCI_MANIFEST)], &text).await;
     assert_eq!((put.status, put.header("OCI-Subject").to_owned()), (201, subject.to_string()));
@@ -206,8 +206,8 @@ async fn referrers_are_listed_and_forgotten(on: On) {
     assert_eq!(list.json()["manifests"], json!([]));
 }
 
-async fn a_deleted_manifest_takes_its_tags_and_later_its_blobs_along(on: On) {
-    let server = Server::on(on, Setup::default()).await;
+async fn a_deleted_manifest_takes_its_tags_and_later_its_blobs_along(on: StorageKind) {
+    let server = Server::on(on, RegistryConfig::default()).await;
     let digest = pushed(&server, "a", "1").await;
     let path = format!("/v2/a/manifests/{digest}");
     assert_eq!(server.send("DELETE", &path, &[], b"").await.status, 202);
@@ -216,10 +216,10 @@ async fn a_deleted_manifest_takes_its_tags_and_later_its_blobs_along(on: On) {
     let collect = move || registry.collect(std::time::Duration::ZERO).expect("collect");
     let done = tokio::task::spawn_blocking(collect).await.expect("task");
     assert_eq!(done.blobs, 3);
-    assert!(!server.has_blob("a", &Digest::of(b"layer")).await);
+    assert!(!server.has_blob("a", &Digest::from_content(b"layer")).await);
 }
 
-async fn manifests_without_a_tag_go_only_if_that_is_wanted(on: On) {
+async fn manifests_without_a_tag_go_only_if_that_is_wanted(on: StorageKind) {
     let collect = |server: &Server| {
         let registry = std::sync::Arc::clone(&server.registry);
         let collect = move || registry.collect(std::time::Duration::from_secs(60)).expect("collect");
@@ -228,35 +228,37 @@ async fn manifests_without_a_tag_go_only_if_that_is_wanted(on: On) {
     // The same tag is pushed twice, so the first manifest has no tag any more.
     async fn push_twice(server: &Server) -> Digest {
         let first = pushed(server, "a", "1").await;
-        let (config, layer) = (Digest::of(b"{}"), Digest::of(b"layer"));
+        let (config, layer) = (Digest::from_content(b"{}"), Digest::from_content(b"layer"));
         let text = manifest(&config, &layer, json!({"annotations": {"second": "1"}}));
         let headers = [("Content-Type", OCI_MANIFEST)];
         assert_eq!(server.send("PUT", "/v2/a/manifests/1", &headers, &text).await.status, 201);
         first
     }
-    let kept = Server::on(on, Setup::default()).await;
+    let kept = Server::on(on, RegistryConfig::default()).await;
     let digest = push_twice(&kept).await;
     assert_eq!(collect(&kept).await.expect("task").manifests, 0);
     assert_eq!(kept.send("GET", &format!("/v2/a/manifests/{digest}"), &[], b"").await.status, 200);
     let untagged = Some(gantry_registry::Retention::default());
-    let strict =
-        Server::on(on, Setup { options: Options { untagged, ..Options::default() }, ..Setup::default() })
-            .await;
+    let strict = Server::on(
+        on,
+        RegistryConfig { options: Options { untagged, ..Options::default() }, ..RegistryConfig::default() },
+    )
+    .await;
     let digest = push_twice(&strict).await;
     assert_eq!(collect(&strict).await.expect("task").manifests, 1);
     assert_eq!(strict.send("GET", &format!("/v2/a/manifests/{digest}"), &[], b"").await.status, 404);
     assert_eq!(strict.send("GET", "/v2/a/manifests/1", &[], b"").await.status, 200);
 }
 
-async fn of_replaced_images_the_newest_stay_and_empty_names_go(on: On) {
+async fn of_replaced_images_the_newest_stay_and_empty_names_go(on: StorageKind) {
     let untagged = Some(gantry_registry::Retention { age: std::time::Duration::ZERO, newest: 1 });
     let options = Options { untagged, ..Options::default() };
-    let server = Server::on(on, Setup { options, ..Setup::default() }).await;
+    let server = Server::on(on, RegistryConfig { options, ..RegistryConfig::default() }).await;
     let collect = async || {
         let registry = std::sync::Arc::clone(&server.registry);
         let collect = move || {
             let hour = std::time::Duration::from_secs(3600);
-            let foreseen = registry.waste(hour).expect("look for waste");
+            let foreseen = registry.reclaimable(hour).expect("look for waste");
             let done = registry.collect(hour).expect("collect");
             assert_eq!((foreseen.blobs, foreseen.bytes), (done.blobs, done.bytes));
             done
@@ -270,12 +272,12 @@ async fn of_replaced_images_the_newest_stay_and_empty_names_go(on: On) {
         let text = manifest(&config, &layer, json!({}));
         let headers = [("Content-Type", OCI_MANIFEST)];
         assert_eq!(server.send("PUT", "/v2/team/app/manifests/1", &headers, &text).await.status, 201);
-        digests.push(Digest::of(&text));
+        digests.push(Digest::from_content(&text));
     }
     // What is about an image goes with it.
     let about = json!({"subject": {"mediaType": OCI_MANIFEST, "digest": digests[0], "size": 1}});
     let signature = manifest(&config, &config, about);
-    let path = format!("/v2/team/app/manifests/{}", Digest::of(&signature));
+    let path = format!("/v2/team/app/manifests/{}", Digest::from_content(&signature));
     let put = server.send("PUT", &path, &[("Content-Type", OCI_MANIFEST)], &signature).await;
     assert_eq!(put.status, 201);
     // A push under way keeps its blob, whatever the blob is.

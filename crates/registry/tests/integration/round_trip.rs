@@ -200,7 +200,7 @@ async fn collection_goes_on_beside_pushes_and_takes_only_what_is_unused() {
         pull(&to, &server.reference(&format!("app:{number}"))).await.expect("all pushed images are whole");
     }
     // An unreferenced blob is removed once it is old enough.
-    let loose = Digest::of(b"loose");
+    let loose = Digest::from_content(b"loose");
     server.put_blob("app", b"loose").await;
     let none = server.registry.collect(Duration::from_secs(3600)).expect("collect");
     assert_eq!(none.blobs, 0);
@@ -214,9 +214,9 @@ async fn collection_goes_on_beside_pushes_and_takes_only_what_is_unused() {
 }
 
 /// How long unused content is spared: longer than a push takes.
-const SPARED: Duration = Duration::from_secs(5);
+const GC_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How many blobs must be collected during the test.
-const ENOUGH: u64 = 50;
+const MIN_COLLECTED_BLOBS: u64 = 50;
 
 /// All images share the lower layer.
 async fn push_pull_delete(server: &Server, repository: &str, round: usize, upper: usize) {
@@ -237,9 +237,9 @@ async fn pushes_pulls_deletions_and_collections_at_once_lose_nothing() {
     let (registry, count) = (Arc::clone(&server.registry), Arc::clone(&collected));
     let deadline = std::time::Instant::now() + Duration::from_secs(120);
     let collector = tokio::task::spawn_blocking(move || {
-        while count.load(Ordering::SeqCst) < ENOUGH {
+        while count.load(Ordering::SeqCst) < MIN_COLLECTED_BLOBS {
             assert!(std::time::Instant::now() < deadline, "nothing is collected");
-            count.fetch_add(registry.collect(SPARED).expect("collect").blobs, Ordering::SeqCst);
+            count.fetch_add(registry.collect(GC_GRACE_PERIOD).expect("collect").blobs, Ordering::SeqCst);
         }
     });
     let mut tasks = tokio::task::JoinSet::new();
@@ -247,7 +247,9 @@ async fn pushes_pulls_deletions_and_collections_at_once_lose_nothing() {
         let (server, collected) = (Arc::clone(&server), Arc::clone(&collected));
         tasks.spawn(async move {
             let mut round = 0;
-            while collected.load(Ordering::SeqCst) < ENOUGH && std::time::Instant::now() < deadline {
+            while collected.load(Ordering::SeqCst) < MIN_COLLECTED_BLOBS
+                && std::time::Instant::now() < deadline
+            {
                 round += 1;
                 // The upper layer comes back after a while.
                 push_pull_delete(&server, &format!("app{task}"), round, 2000 + task * 100 + round % 7).await;
@@ -287,7 +289,7 @@ async fn removals_beside_pulls_never_take_layers_away_from_them() {
                 let work = move || {
                     // A container starts on it, unless another thread has already removed the image.
                     let mut bytes = [round; 32];
-                    bytes[1..9].copy_from_slice(&Digest::of(shown.as_bytes()).as_bytes()[..8]);
+                    bytes[1..9].copy_from_slice(&Digest::from_content(shown.as_bytes()).as_bytes()[..8]);
                     let id = gantry_model::id::ContainerId::from_random(bytes);
                     let rootfs = store.prepare_rootfs(id.as_str(), &pulled.image).expect("rootfs");
                     assert_eq!(rootfs.lower.len(), 2);
@@ -305,7 +307,7 @@ async fn removals_beside_pulls_never_take_layers_away_from_them() {
         done.expect("task");
     }
     let store = Arc::clone(&to);
-    tokio::task::spawn_blocking(move || store.collect()).await.expect("task").expect("collect");
+    tokio::task::spawn_blocking(move || store.gc()).await.expect("task").expect("collect");
     assert!(to.list().is_empty() && to.catalog_is_empty_of_layers());
     assert!(to.content().list().expect("blobs").is_empty());
 }

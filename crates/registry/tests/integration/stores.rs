@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::support::s3::TestBucket;
-use crate::support::{self, Answer, Server};
+use crate::support::{self, Server, TestResponse};
 use gantry_images::oci::OCI_MANIFEST;
 use gantry_model::digest::Digest;
 use gantry_registry::problem::Problem;
-use gantry_registry::{Collected, Options, Retention, Setup};
+use gantry_registry::{GcReport, Options, RegistryConfig, Retention};
 use serde_json::json;
 
 /// The size of the parts of uploads.
-const PART: usize = 5 << 20;
+const PART_SIZE: usize = 5 << 20;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A registry on a new bucket, with these parameters in its address. Blobs pass through it.
@@ -27,14 +27,14 @@ async fn on_bucket(parameters: &str) -> (Server, Arc<TestBucket>) {
     (Server::open(at(&bucket, parameters)).await.expect("a registry"), bucket)
 }
 
-fn at(bucket: &TestBucket, parameters: &str) -> Setup {
+fn at(bucket: &TestBucket, parameters: &str) -> RegistryConfig {
     let options = Options { redirect: false, ..Options::default() };
-    Setup { options, bucket: Some(bucket.address(parameters)), ..Setup::default() }
+    RegistryConfig { options, bucket: Some(bucket.address(parameters)), ..RegistryConfig::default() }
 }
 
 /// A manifest over a layer.
 fn manifest(layer: &[u8]) -> Vec<u8> {
-    let blob = |kind: &str, content: &[u8]| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": Digest::of(content), "size": content.len()});
+    let blob = |kind: &str, content: &[u8]| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": Digest::from_content(content), "size": content.len()});
     let (config, layer) = (blob("config.v1+json", b"{}"), blob("layer.v1.tar", layer));
     json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": [layer]})
         .to_string()
@@ -54,10 +54,10 @@ impl Server {
             .send("PUT", &format!("/v2/{name}/manifests/{selector}"), &[("Content-Type", kind)], text)
             .await;
         assert_eq!(answer.status, 201, "{}", answer.message());
-        Digest::of(text)
+        Digest::from_content(text)
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> TestResponse {
         self.send("GET", &format!("/v2/{path}"), &[], b"").await
     }
 
@@ -70,7 +70,7 @@ impl Server {
         let found = self.get(&format!("{name}/manifests/{selector}")).await;
         assert!(found.body == manifest(layer), "{name}:{selector}: {}", String::from_utf8_lossy(&found.body));
         for content in [&b"{}"[..], layer] {
-            let blob = self.get(&format!("{name}/blobs/{}", Digest::of(content))).await;
+            let blob = self.get(&format!("{name}/blobs/{}", Digest::from_content(content))).await;
             assert!(blob.body == content, "a blob of {name}:{selector}: {} {}", blob.status, blob.message());
         }
     }
@@ -81,7 +81,7 @@ impl Server {
     }
 
     /// Collects all that has no tag.
-    async fn collect(&self, grace: Duration) -> Result<Collected, Problem> {
+    async fn collect(&self, grace: Duration) -> Result<GcReport, Problem> {
         let registry = Arc::clone(&self.registry);
         let collect = move || registry.collect_by(grace, Some(Retention::default()));
         tokio::task::spawn_blocking(collect).await.expect("task")

@@ -1,8 +1,8 @@
 //! Links: what the labels of one service have to do with other services, and with the host. Rights are asked for these.
 
 use super::tree::Tree;
-use crate::doorkeeper::Place;
-use gantry_model::front::FrontService;
+use crate::forward_auth::AuthTarget;
+use gantry_model::http_ingress::HttpIngressService;
 use std::collections::BTreeSet;
 
 /// The links of a service.
@@ -20,8 +20,8 @@ pub struct Links {
 
 impl Links {
     /// Reads them, also of labels that have a mistake.
-    pub fn of(service: &FrontService) -> Self {
-        let (labels, mut links) = (Tree::of(&service.labels, "traefik"), Self::default());
+    pub fn from_service(service: &HttpIngressService) -> Self {
+        let (labels, mut links) = (Tree::from_labels(&service.labels, "traefik"), Self::default());
         for (_, router) in labels.at("http.routers").branches() {
             links.used.extend(router.list("middlewares").into_iter().map(super::bare_name));
         }
@@ -29,9 +29,9 @@ impl Links {
             links.defined.insert(name.to_owned());
             links.used.extend(middleware.list("chain.middlewares").into_iter().map(super::bare_name));
             let Some(address) = middleware.text("forwardauth.address") else { continue };
-            match Place::of(address, &service.name) {
-                Ok((_, Place::Service(names))) => links.asked.extend(names),
-                Ok((_, Place::Host(_))) => drop(links.called.insert(address.to_owned())),
+            match AuthTarget::parse(address, &service.name) {
+                Ok((_, AuthTarget::Service(names))) => links.asked.extend(names),
+                Ok((_, AuthTarget::Host(_))) => drop(links.called.insert(address.to_owned())),
                 Err(_) => {}
             }
         }

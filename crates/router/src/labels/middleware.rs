@@ -3,16 +3,16 @@
 use super::tree::Tree;
 use crate::auth::Users;
 use crate::cors::{Cors, PREFLIGHT};
-use crate::doorkeeper::Doorkeeper;
-use crate::rate::Rate;
+use crate::forward_auth::ForwardAuth;
+use crate::middleware::{HeaderChanges, Middleware, Redirect};
+use crate::rate::RateLimit;
 use crate::rule;
-use crate::step::{Change, Redirect, Step};
 use http::{HeaderName, HeaderValue};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// What can be said about each kind. Anything else may be there to protect something.
-const KNOWN: &[(&str, &[&str])] = &[
+const KNOWN_OPTIONS: &[(&str, &[&str])] = &[
     ("redirectscheme", &["scheme", "port", "permanent"]),
     ("redirectregex", &["regex", "replacement", "permanent"]),
     ("stripprefix", &["prefixes", "forceslash"]),
@@ -34,7 +34,7 @@ const KNOWN: &[(&str, &[&str])] = &[
 ];
 
 /// What [`shared`] reads.
-const SHARED: [&str; 10] = [
+const SHARED_OPTIONS: [&str; 10] = [
     "accesscontrolallowmethods",
     "accesscontrolallowheaders",
     "accesscontrolmaxage",
@@ -48,15 +48,15 @@ const SHARED: [&str; 10] = [
 ];
 
 /// Reads what the labels say about one name. Each kind becomes a step. `service` has the labels.
-pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Step>>, String> {
+pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Middleware>>, String> {
     tree.branches()
-        .map(|(kind, tree)| step(name, kind, tree, service).map(Arc::new))
+        .map(|(kind, tree)| parse_middleware(name, kind, tree, service).map(Arc::new))
         .collect::<Result<_, _>>()
-        .map_err(|why: String| format!("middleware {name}: {why}"))
+        .map_err(|reason: String| format!("middleware {name}: {reason}"))
 }
 
-fn step(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Step, String> {
-    if let Some((_, known)) = KNOWN.iter().find(|(one, _)| *one == kind)
+fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Middleware, String> {
+    if let Some((_, known)) = KNOWN_OPTIONS.iter().find(|(one, _)| *one == kind)
         && let Some((key, _)) = tree.branches().find(|(key, _)| !known.contains(key))
     {
         return Err(format!("{kind}.{key} is not supported"));
@@ -65,31 +65,35 @@ fn step(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Step, Stri
     let owned = |list: Vec<&str>| -> Vec<String> { list.into_iter().map(str::to_owned).collect() };
     let is_permanent = tree.flag("permanent");
     Ok(match kind {
-        "chain" => Step::Chain(tree.list("middlewares").into_iter().map(super::bare_name).collect()),
+        "chain" => Middleware::Chain(tree.list("middlewares").into_iter().map(super::bare_name).collect()),
         "redirectscheme" => {
             let port = tree
                 .text("port")
                 .map(|port| port.parse().map_err(|_| format!("{port:?} is no port")))
                 .transpose()?;
-            Step::Redirect(Redirect::Scheme { scheme: needed("scheme")?.to_owned(), port, is_permanent })
+            Middleware::Redirect(Redirect::Scheme {
+                scheme: needed("scheme")?.to_owned(),
+                port,
+                is_permanent,
+            })
         }
-        "redirectregex" => Step::Redirect(Redirect::Pattern {
+        "redirectregex" => Middleware::Redirect(Redirect::Pattern {
             pattern: rule::pattern(needed("regex")?)?,
             to: needed("replacement")?.to_owned(),
             is_permanent,
         }),
-        "stripprefix" => Step::StripPrefix(owned(tree.list("prefixes"))),
+        "stripprefix" => Middleware::StripPrefix(owned(tree.list("prefixes"))),
         "stripprefixregex" => {
             let all = tree
                 .list("regex")
                 .into_iter()
                 .map(|text| rule::pattern(&format!("^(?:{})", text.trim_start_matches('^'))));
-            Step::StripPattern(all.collect::<Result<_, _>>()?)
+            Middleware::StripPattern(all.collect::<Result<_, _>>()?)
         }
-        "addprefix" => Step::AddPrefix(needed("prefix")?.to_owned()),
-        "replacepath" => Step::ReplacePath(needed("path")?.to_owned()),
+        "addprefix" => Middleware::AddPrefix(needed("prefix")?.to_owned()),
+        "replacepath" => Middleware::ReplacePath(needed("path")?.to_owned()),
         "replacepathregex" => {
-            Step::ReplacePattern(rule::pattern(needed("regex")?)?, needed("replacement")?.to_owned())
+            Middleware::ReplacePattern(rule::pattern(needed("regex")?)?, needed("replacement")?.to_owned())
         }
         "basicauth" => {
             let mut users =
@@ -99,25 +103,25 @@ fn step(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Step, Stri
                 .text("headerfield")
                 .map(|name| name.parse().map_err(|_| format!("{name:?} is no name of a header")));
             users.header = header.transpose()?;
-            Step::Login(users)
+            Middleware::Login(users)
         }
         "forwardauth" => {
             let names = |key: &str| -> Result<Vec<HeaderName>, String> {
                 let name = |text: &str| text.parse().map_err(|_| format!("{text:?} is no name of a header"));
                 tree.list(key).into_iter().map(name).collect()
             };
-            let mut doorkeeper = Doorkeeper::at(needed("address")?, service)?;
-            (doorkeeper.asks, doorkeeper.tells) =
+            let mut forward_auth = ForwardAuth::at(needed("address")?, service)?;
+            (forward_auth.request_headers, forward_auth.response_headers) =
                 (names("authrequestheaders")?, names("authresponseheaders")?);
             // Names of headers are compared without case.
             let pattern =
                 tree.text("authresponseheadersregex").map(|text| rule::pattern(&format!("(?i){text}")));
-            doorkeeper.tells_like = pattern.transpose()?;
-            Step::Ask(doorkeeper)
+            forward_auth.response_headers_regex = pattern.transpose()?;
+            Middleware::ForwardAuth(forward_auth)
         }
-        "ipallowlist" | "ipwhitelist" => {
-            Step::Allow(tree.list("sourcerange").into_iter().map(rule::network).collect::<Result<_, _>>()?)
-        }
+        "ipallowlist" | "ipwhitelist" => Middleware::Allow(
+            tree.list("sourcerange").into_iter().map(rule::network).collect::<Result<_, _>>()?,
+        ),
         "ratelimit" => {
             let number = |key: &str, default: f64| match tree.text(key) {
                 Some(text) => text.parse().map_err(|_| format!("ratelimit.{key} {text:?} is no number")),
@@ -126,22 +130,24 @@ fn step(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Step, Stri
             let period = tree.text("period").map_or(Ok(Duration::from_secs(1)), period)?;
             let average: f64 = number("average", 0.0)?;
             if average == 0.0 {
-                return Ok(Step::Nothing("ratelimit without average limits nothing".to_owned()));
+                return Ok(Middleware::Nothing("ratelimit without average limits nothing".to_owned()));
             }
-            Step::Limit(Rate::new(name, average / period.as_secs_f64(), number("burst", 1.0)?)?)
+            Middleware::Limit(RateLimit::new(name, average / period.as_secs_f64(), number("burst", 1.0)?)?)
         }
         "inflightreq" => {
             let amount = needed("amount")?;
-            Step::AtOnce(amount.parse().map_err(|_| format!("{amount:?} is no whole number"))?)
+            Middleware::MaxInFlight(amount.parse().map_err(|_| format!("{amount:?} is no whole number"))?)
         }
         "buffering" => match tree.text("maxrequestbodybytes") {
-            Some(size) => Step::MaxBody(size.parse().map_err(|_| format!("{size:?} is no number of bytes"))?),
-            None => Step::Nothing("requests and answers are never buffered".to_owned()),
+            Some(size) => {
+                Middleware::MaxBody(size.parse().map_err(|_| format!("{size:?} is no number of bytes"))?)
+            }
+            None => Middleware::Nothing("requests and answers are never buffered".to_owned()),
         },
-        "headers" => Step::Headers(headers(tree)?),
+        "headers" => Middleware::Headers(headers(tree)?),
         // Without these, nothing becomes less safe.
         "compress" | "retry" | "circuitbreaker" | "contenttype" | "errors" => {
-            Step::Nothing(format!("{kind} has no effect here"))
+            Middleware::Nothing(format!("{kind} has no effect here"))
         }
         _ => return Err(format!("{kind} is not supported")),
     })
@@ -155,7 +161,7 @@ fn period(text: &str) -> Result<Duration, String> {
 }
 
 /// What browsers are told about pages of other origins, and where clients without TLS go.
-fn shared(tree: &Tree) -> Result<Change, String> {
+fn shared(tree: &Tree) -> Result<HeaderChanges, String> {
     let list = |key: &str| -> Vec<String> { tree.list(key).into_iter().map(str::to_owned).collect() };
     let joined = |key: &str| {
         let value = HeaderValue::from_str(&list(key).join(","));
@@ -184,10 +190,10 @@ fn shared(tree: &Tree) -> Result<Change, String> {
         is_permanent,
     });
     let cors = tree.branches().any(|(key, _)| key.starts_with("accesscontrol")).then_some(cors);
-    Ok(Change { cors, redirect, ..Change::default() })
+    Ok(HeaderChanges { cors, redirect, ..HeaderChanges::default() })
 }
 
-fn headers(tree: &Tree) -> Result<Change, String> {
+fn headers(tree: &Tree) -> Result<HeaderChanges, String> {
     let mut change = shared(tree)?;
     let name =
         |text: &str| text.parse::<HeaderName>().map_err(|_| format!("{text:?} is no name of a header"));
@@ -218,7 +224,7 @@ fn headers(tree: &Tree) -> Result<Change, String> {
                 ("strict-transport-security", format!("max-age={text}{more}{preload}"))
             }
             "stsincludesubdomains" | "stspreload" | "forcestsheader" | "isdevelopment" => continue,
-            key if SHARED.contains(&key) => continue,
+            key if SHARED_OPTIONS.contains(&key) => continue,
             "framedeny" if is_on => ("x-frame-options", "DENY".to_owned()),
             "customframeoptionsvalue" => ("x-frame-options", text.to_owned()),
             "contenttypenosniff" if is_on => ("x-content-type-options", "nosniff".to_owned()),

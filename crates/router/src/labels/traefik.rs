@@ -1,23 +1,25 @@
 //! Labels that people have written for Traefik, in the forms of its versions 2 and 3.
 
 use super::tree::Tree;
-use super::{Doors, NOT_DEFINED, Named, Route, Scheme, Target, TcpRoute, Wishes, bare_name};
+use super::{
+    EntryPoints, NOT_DEFINED, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target, TcpRoute, bare_name,
+};
+use crate::middleware::Middleware;
 use crate::rule::Rule;
-use crate::step::Step;
-use gantry_model::front::FrontService;
+use gantry_model::http_ingress::HttpIngressService;
 use std::sync::Arc;
 
 /// Reads the routers of a service.
-pub fn read(service: &FrontService, named: &Named, wishes: &mut Wishes) {
-    let labels = Tree::of(&service.labels, "traefik");
+pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mut ServiceRoutes) {
+    let labels = Tree::from_labels(&service.labels, "traefik");
     if labels.is_empty() || labels.text("enable").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
         return;
     }
     let routers = labels.at("http.routers");
     for (name, router) in routers.branches() {
-        match route(name, router, &labels, service, named, &mut wishes.complaints) {
-            Ok(route) => wishes.routes.push(route),
-            Err(why) => wishes.complaints.push(format!("route {name}: {why}")),
+        match route(name, router, &labels, service, named, &mut options.warnings) {
+            Ok(route) => options.routes.push(route),
+            Err(reason) => options.warnings.push(format!("route {name}: {reason}")),
         }
     }
     for (path, known) in [
@@ -31,34 +33,34 @@ pub fn read(service: &FrontService, named: &Named, wishes: &mut Wishes) {
                 .filter(|word| !word.is_empty())
                 .collect::<Vec<_>>()
                 .join(".");
-            wishes.complaints.push(format!("labels {key}… are not known (labels of Traefik 1 are not read)"));
+            options.warnings.push(format!("labels {key}… are not known (labels of Traefik 1 are not read)"));
         }
     }
     let tcp = labels.at("tcp.routers");
     for (name, router) in tcp.branches() {
         match tcp_route(name, router, &labels) {
-            Ok(route) => wishes.tcp.push(route),
-            Err(why) => wishes.complaints.push(format!("TCP route {name}: {why}")),
+            Ok(route) => options.tcp.push(route),
+            Err(reason) => options.warnings.push(format!("TCP route {name}: {reason}")),
         }
     }
     if !labels.at("udp").is_empty() {
-        wishes.complaints.push("routes for UDP are not supported: publish the port".to_owned());
+        options.warnings.push("routes for UDP are not supported: publish the port".to_owned());
     }
     // Traefik makes a route for each service that is enabled and has no other.
     if routers.is_empty() && tcp.is_empty() && labels.flag("enable") {
         let target = target(&labels, None);
         match target {
-            Ok(target) => wishes.routes.push(Route {
+            Ok(target) => options.routes.push(Route {
                 name: service.name.clone(),
                 rule: Rule::Host(service.name.to_ascii_lowercase().replace('_', "-")),
                 priority: 0,
-                doors: Doors::Both,
-                steps: Vec::new(),
+                entry_points: EntryPoints::Both,
+                middlewares: Vec::new(),
                 target,
                 text: service.name.clone(),
                 closed: None,
             }),
-            Err(why) => wishes.complaints.push(why),
+            Err(reason) => options.warnings.push(reason),
         }
     }
 }
@@ -67,31 +69,31 @@ fn route(
     name: &str,
     router: &Tree,
     labels: &Tree,
-    service: &FrontService,
-    named: &Named,
-    complaints: &mut Vec<String>,
+    service: &HttpIngressService,
+    named: &NamedMiddlewares,
+    warnings: &mut Vec<String>,
 ) -> Result<Route, String> {
     let text = match router.text("rule") {
         Some(text) => text.to_owned(),
         None => format!("Host(`{}`)", service.name.replace('_', "-")),
     };
-    let rule = Rule::parse(&text).map_err(|why| format!("rule {text}: {why}"))?;
+    let rule = Rule::parse(&text).map_err(|reason| format!("rule {text}: {reason}"))?;
     let name = name.to_owned();
     let open = Route {
         // It also counts if the route is closed: rights are asked for it without the middlewares of others.
         priority: priority(router).ok().flatten().unwrap_or(text.len() as u64),
         name: name.clone(),
         rule,
-        doors: Doors::Both,
-        steps: Vec::new(),
+        entry_points: EntryPoints::Both,
+        middlewares: Vec::new(),
         target: Target::default(),
         text,
         closed: None,
     };
-    let made = complete(open.clone(), router, labels, (named, &service.name), complaints);
-    Ok(made.unwrap_or_else(|why| {
-        complaints.push(format!("route {name}: {why}; nobody gets an answer until it is right"));
-        Route { closed: Some(why), ..open }
+    let made = complete(open.clone(), router, labels, (named, &service.name), warnings);
+    Ok(made.unwrap_or_else(|reason| {
+        warnings.push(format!("route {name}: {reason}; nobody gets an answer until it is right"));
+        Route { closed: Some(reason), ..open }
     }))
 }
 
@@ -100,8 +102,8 @@ fn complete(
     route: Route,
     router: &Tree,
     labels: &Tree,
-    named: (&Named, &str),
-    complaints: &mut Vec<String>,
+    named: (&NamedMiddlewares, &str),
+    warnings: &mut Vec<String>,
 ) -> Result<Route, String> {
     for leaf in router.leaves() {
         let is_known =
@@ -117,14 +119,14 @@ fn complete(
     priority(router)?;
     let has_tls = !router.at("tls").is_empty()
         && router.text("tls").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
-    let (mut steps, mut left) = (Vec::new(), MOST_MIDDLEWARES);
+    let (mut middlewares, mut left) = (Vec::new(), MAX_MIDDLEWARES);
     for reference in router.list("middlewares") {
-        for step in chain(&bare_name(reference), named, complaints, &mut left)? {
-            steps.push(step);
+        for step in chain(&bare_name(reference), named, warnings, &mut left)? {
+            middlewares.push(step);
         }
     }
-    let doors = doors(&router.list("entrypoints"), has_tls)?;
-    Ok(Route { doors, steps, target: target(labels, router.text("service"))?, ..route })
+    let doors = entry_points(&router.list("entrypoints"), has_tls)?;
+    Ok(Route { entry_points: doors, middlewares, target: target(labels, router.text("service"))?, ..route })
 }
 
 fn priority(router: &Tree) -> Result<Option<u64>, String> {
@@ -133,27 +135,27 @@ fn priority(router: &Tree) -> Result<Option<u64>, String> {
 }
 
 /// The most middlewares of one route, with those in its chains. Chains of chains grow fast.
-const MOST_MIDDLEWARES: usize = 100;
+const MAX_MIDDLEWARES: usize = 100;
 
 /// The steps behind a name, with those of the chains in it.
 fn chain(
     name: &str,
-    (named, service): (&Named, &str),
-    complaints: &mut Vec<String>,
+    (named, service): (&NamedMiddlewares, &str),
+    warnings: &mut Vec<String>,
     left: &mut usize,
-) -> Result<Vec<Arc<Step>>, String> {
+) -> Result<Vec<Arc<Middleware>>, String> {
     *left = left.checked_sub(1).ok_or_else(|| {
-        format!("the chains of middleware {name} have no end, or more than {MOST_MIDDLEWARES} links")
+        format!("the chains of middleware {name} have no end, or more than {MAX_MIDDLEWARES} links")
     })?;
     let mut all = Vec::new();
-    for step in named.steps(name, service)? {
+    for step in named.resolve(name, service)? {
         match &**step {
-            Step::Chain(names) => {
+            Middleware::Chain(names) => {
                 for name in names {
-                    all.extend(chain(name, (named, service), complaints, left)?);
+                    all.extend(chain(name, (named, service), warnings, left)?);
                 }
             }
-            Step::Nothing(why) => complaints.push(format!("middleware {name}: {why}")),
+            Middleware::Nothing(reason) => warnings.push(format!("middleware {name}: {reason}")),
             _ => all.push(Arc::clone(step)),
         }
     }
@@ -161,12 +163,12 @@ fn chain(
 }
 
 /// The names of entry points are free in Traefik. These are the ones in its documentation.
-fn doors(names: &[&str], has_tls: bool) -> Result<Doors, String> {
-    let mut doors = (false, false);
+fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, String> {
+    let mut entry_points = (false, false);
     for name in names {
         match name.to_ascii_lowercase().as_str() {
-            "web" | "http" | "insecure" => doors.0 = true,
-            "websecure" | "web-secure" | "web_secure" | "https" | "secure" => doors.1 = true,
+            "web" | "http" | "insecure" => entry_points.0 = true,
+            "websecure" | "web-secure" | "web_secure" | "https" | "secure" => entry_points.1 = true,
             _ => {
                 return Err(format!(
                     "entry point {name} is not known: there are web (port 80) and websecure (port 443)"
@@ -174,12 +176,12 @@ fn doors(names: &[&str], has_tls: bool) -> Result<Doors, String> {
             }
         }
     }
-    Ok(match doors {
+    Ok(match entry_points {
         // A route with TLS does not answer without.
-        _ if has_tls => Doors::Secure,
-        (true, false) => Doors::Plain,
-        (false, true) => Doors::Secure,
-        _ => Doors::Both,
+        _ if has_tls => EntryPoints::Secure,
+        (true, false) => EntryPoints::Plain,
+        (false, true) => EntryPoints::Secure,
+        _ => EntryPoints::Both,
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The rest of a key with more dots is one word. Each level takes room on the stack.
-const DEEPEST: usize = 16;
+const MAX_DEPTH: usize = 16;
 
 /// A part of the labels.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,10 +14,10 @@ pub struct Tree {
 
 impl Tree {
     /// The labels whose keys begin with this word.
-    pub fn of(labels: &BTreeMap<String, String>, first: &str) -> Self {
+    pub fn from_labels(labels: &BTreeMap<String, String>, first: &str) -> Self {
         let mut root = Self::default();
         for (key, value) in labels {
-            let mut words = key.splitn(DEEPEST, '.');
+            let mut words = key.splitn(MAX_DEPTH, '.');
             if !words.next().is_some_and(|word| word.eq_ignore_ascii_case(first)) {
                 continue;
             }

@@ -7,7 +7,7 @@ use lexopt::prelude::*;
 use super::{Global, next, path, required, text};
 use crate::{
     criu::{self, Settings, Streams},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     launch,
     oci::Status,
     plan,
@@ -45,7 +45,7 @@ pub fn settings(global: &Global) -> Result<Settings> {
 
 /// What becomes of the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Afterwards {
+enum AfterCheckpoint {
     /// It ends and is deleted.
     Ends,
     /// It goes on.
@@ -55,7 +55,7 @@ enum Afterwards {
 /// Runs the command.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let mut settings = settings(global)?;
-    let (mut id, mut command, mut afterwards) = (None, "dump", Afterwards::Ends);
+    let (mut id, mut command, mut afterwards) = (None, "dump", AfterCheckpoint::Ends);
     while let Some(argument) = next(&mut parser)? {
         match argument {
             Value(value) if id.is_none() => id = Some(value.to_string_lossy().into_owned()),
@@ -63,11 +63,11 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
                 let name = name.to_owned();
                 match name.as_str() {
                     "leave-running" => {
-                        afterwards = Afterwards::Runs;
+                        afterwards = AfterCheckpoint::Runs;
                         settings.flags.push("--leave-running");
                     }
                     "pre-dump" => {
-                        (command, afterwards) = ("pre-dump", Afterwards::Runs);
+                        (command, afterwards) = ("pre-dump", AfterCheckpoint::Runs);
                         settings.flags.push("--track-mem");
                     }
                     "parent-path" => {
@@ -92,14 +92,14 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let status = record.status(&group);
     if !matches!(status, Status::Running | Status::Paused) {
         let status = format!("{status:?}").to_lowercase();
-        return Err(Error::WrongState { act: "checkpoint", id: record.id, status });
+        return Err(Error::WrongState { operation: "checkpoint", id: record.id, status });
     }
     let spec = global.store.config(&record)?;
     criu::check(&spec)?;
-    for folder in [Some(&settings.images), settings.work.as_ref()].into_iter().flatten() {
-        std::fs::create_dir_all(folder).act(|| format!("create {}", folder.display()))?;
+    for dir in [Some(&settings.images), settings.work.as_ref()].into_iter().flatten() {
+        std::fs::create_dir_all(dir).context(|| format!("create {}", dir.display()))?;
     }
-    Streams::of(record.pid).save(&settings.images)?;
+    Streams::for_pid(record.pid).save(&settings.images)?;
     let root = plan::rootfs_path(&record.bundle, &spec)?;
     let freezer = criu::freezer(&group);
     let groups = criu::group_mounts(&spec, &group);
@@ -110,7 +110,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     } else {
         settings.run(&arguments)?;
     }
-    if afterwards == Afterwards::Ends {
+    if afterwards == AfterCheckpoint::Ends {
         // criu has killed its processes.
         launch::delete(&global.store, &record, &group)?;
     }

@@ -13,12 +13,12 @@ use lexopt::prelude::*;
 use super::{Global, next, number, path, required};
 use crate::{
     channel,
-    error::{Act, Error, Result},
-    inherited::Inherited,
-    launch::{self, Created},
+    error::{Context, Error, Result},
+    inherited_fds::InheritedFds,
+    launch::{self, CreatedContainer},
     notify, null,
     oci::Spec,
-    plan::{Choices, Gate, Keyring, Stdio},
+    plan::{Keyring, LaunchOptions, StartTrigger, Stdio},
     start_socket,
     state::{Owner, absolute},
 };
@@ -115,13 +115,13 @@ impl Options {
     }
 
     /// The rest of what a launch needs.
-    pub fn choices(&self, global: &Global, spec: &Spec, gate: Gate) -> Result<Choices> {
-        Ok(Choices {
+    pub fn launch_options(&self, global: &Global, spec: &Spec, gate: StartTrigger) -> Result<LaunchOptions> {
+        Ok(LaunchOptions {
             overlay: None,
             stdio: self.stdio(spec)?,
             gate,
             console_size: None,
-            inherited: Inherited::take(self.preserve_fds)?,
+            inherited: InheritedFds::take(self.preserve_fds)?,
             keyring: self.keyring,
             no_pivot: self.no_pivot,
             dies_with_parent: false,
@@ -139,7 +139,7 @@ impl Options {
         }
         match (&self.console_socket, terminal) {
             (Some(socket), Some(master)) => {
-                hand_over(socket, master)?;
+                send_console(socket, master)?;
                 Ok(None)
             }
             (_, terminal) => Ok(terminal),
@@ -151,7 +151,7 @@ impl Options {
 pub fn configuration(global: &Global, options: &Options) -> Result<Spec> {
     let mut spec = Spec::load(&options.bundle)?;
     if notify::of_caller().is_some() {
-        notify::prepare(&global.store.folder(&options.id), &mut spec)?;
+        notify::prepare(&global.store.dir(&options.id), &mut spec)?;
     }
     Ok(spec)
 }
@@ -159,8 +159,8 @@ pub fn configuration(global: &Global, options: &Options) -> Result<Spec> {
 /// Sends the pidfd to the listener at a socket.
 pub fn send_pidfd(socket: &Path, child: &Child) -> Result<()> {
     let words = || format!("send the pidfd to socket {}", socket.display());
-    let connection = start_socket::connect_path(socket).act(words)?;
-    channel::send(connection.as_fd(), b"pidfd", Some(child.pidfd.as_fd())).act(words)
+    let connection = start_socket::connect_path(socket).context(words)?;
+    channel::send(connection.as_fd(), b"pidfd", Some(child.pidfd.as_fd())).context(words)
 }
 
 /// Writes a pid file, whole or not at all. The folder may be public, such as /tmp. So no existing file or
@@ -180,25 +180,25 @@ pub fn write_pid(file: &Path, pid: i32) -> Result<()> {
         // The first failure matters more than a failure of the clean-up.
         let _ = fs::remove_file(&temporary);
     }
-    written.act(|| format!("write pid file {}", file.display()))
+    written.context(|| format!("write pid file {}", file.display()))
 }
 
 /// Sends the master of a terminal to the listener at the console socket.
-pub fn hand_over(socket: &Path, master: OwnedFd) -> Result<()> {
+pub fn send_console(socket: &Path, master: OwnedFd) -> Result<()> {
     let words = || format!("send the terminal to console socket {}", socket.display());
-    let connection = start_socket::connect_path(socket).act(words)?;
-    channel::send(connection.as_fd(), b"/dev/ptmx", Some(master.as_fd())).act(words)
+    let connection = start_socket::connect_path(socket).context(words)?;
+    channel::send(connection.as_fd(), b"/dev/ptmx", Some(master.as_fd())).context(words)
 }
 
 /// Runs the command.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let options = Options::parse(Command::Create, parser)?;
     global.store.reserve(&options.id)?;
-    let folder = global.store.folder(&options.id);
+    let dir = global.store.dir(&options.id);
     let prepared = configuration(global, &options).and_then(|spec| {
         let listener =
-            start_socket::listen(&folder).act(|| format!("create the start socket of {}", options.id))?;
-        let choices = options.choices(global, &spec, Gate::Socket(listener))?;
+            start_socket::listen(&dir).context(|| format!("create the start socket of {}", options.id))?;
+        let choices = options.launch_options(global, &spec, StartTrigger::Socket(listener))?;
         Ok((spec, choices))
     });
     let (spec, choices) = match prepared {
@@ -217,7 +217,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         owner: Owner::Caller,
         choices,
     };
-    let mut created: Created = launch::create(request)?;
+    let mut created: CreatedContainer = launch::create(request)?;
     match options.publish(&created.child, created.terminal.take()) {
         Ok(_) => Ok(0),
         Err(error) => {

@@ -8,14 +8,14 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{Global, kill, next, required};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     launch,
     oci::Status,
     state::Record,
 };
 
 /// Seconds that a killed process may take to end.
-const PATIENCE: i64 = 10;
+const KILL_TIMEOUT_SECS: i64 = 10;
 
 /// Runs the command.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
@@ -61,14 +61,14 @@ fn end(record: &Record) -> Result<()> {
         other => other?,
     }
     let Ok(pidfd) = pidfd else { return Ok(()) };
-    let patience = Timespec { tv_sec: PATIENCE, tv_nsec: 0 };
+    let timeout = Timespec { tv_sec: KILL_TIMEOUT_SECS, tv_nsec: 0 };
     let mut fds = [PollFd::from_borrowed_fd(pidfd.as_fd(), PollFlags::IN)];
-    let ready = poll(&mut fds, Some(&patience)).act(|| format!("wait for the end of {}", record.id))?;
+    let ready = poll(&mut fds, Some(&timeout)).context(|| format!("wait for the end of {}", record.id))?;
     if ready == 0 {
         return Err(Error::WrongState {
-            act: "delete",
+            operation: "delete",
             id: record.id.clone(),
-            status: format!("not dead {PATIENCE} s after SIGKILL"),
+            status: format!("not dead {KILL_TIMEOUT_SECS} s after SIGKILL"),
         });
     }
     Ok(())

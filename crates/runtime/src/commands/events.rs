@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{Global, next, print, required, text};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     state::Record,
 };
 
@@ -41,15 +41,15 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let pidfd = gantry_linux::process::pidfd(record.pid);
     // The pidfd was opened before, so it is the right process or none.
     let (Ok(pidfd), true) = (pidfd, record.is_alive()) else {
-        return Err(Error::NotRunning { act: "watch", id: record.id });
+        return Err(Error::NotRunning { operation: "watch", id: record.id });
     };
     if once {
-        return tell_stats(&record, &group).map(|()| 0);
+        return print_stats(&record, &group).map(|()| 0);
     }
     watch(&record, &group, pidfd.as_fd(), interval)
 }
 
-fn tell_stats(record: &Record, group: &Cgroup) -> Result<()> {
+fn print_stats(record: &Record, group: &Cgroup) -> Result<()> {
     let data = usage::read(group, record.resctrl.as_ref());
     let event = json!({ "type": "stats", "id": record.id, "data": data });
     print(&format!("{event}\n"))
@@ -73,7 +73,7 @@ fn watch(record: &Record, group: &Cgroup, pidfd: BorrowedFd<'_>, interval: Durat
         }
         match poll(&mut fds, Some(&timeout)) {
             Err(rustix::io::Errno::INTR) => continue,
-            other => other.act(|| format!("watch container {}", record.id))?,
+            other => other.context(|| format!("watch container {}", record.id))?,
         };
         let (ended, told) =
             (!fds[0].revents().is_empty(), fds.get(1).is_some_and(|fd| !fd.revents().is_empty()));
@@ -94,7 +94,7 @@ fn watch(record: &Record, group: &Cgroup, pidfd: BorrowedFd<'_>, interval: Durat
         }
         if Instant::now() >= due {
             due = Instant::now() + interval;
-            tell_stats(record, group)?;
+            print_stats(record, group)?;
         }
     }
 }

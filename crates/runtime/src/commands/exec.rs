@@ -7,9 +7,9 @@ use lexopt::prelude::*;
 use super::{Global, create, next, number, path, required, text};
 use crate::{
     error::{Error, Result},
-    exec::{self, Entered, Request, SubGroups, WhenPaused},
+    exec::{self, ExecProcess, Request, SubGroups, WhenPaused},
     foreground,
-    inherited::Inherited,
+    inherited_fds::InheritedFds,
     null,
     oci::Process,
     plan::Stdio,
@@ -143,7 +143,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         process,
         stdio: if terminal { Stdio::Terminal } else { Stdio::Inherit },
         console_size: None,
-        inherited: Inherited::take(options.preserve_fds)?,
+        inherited: InheritedFds::take(options.preserve_fds)?,
         cgroups: SubGroups::parse(&options.cgroups)?,
         when_paused: if options.ignore_paused { WhenPaused::Wait } else { WhenPaused::Refuse },
     })?;
@@ -156,17 +156,17 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         }
     };
     let Some(signals) = signals else { return Ok(0) };
-    Ok(foreground::stay(&entered.child, &signals, master, None)?.exit_code())
+    Ok(foreground::supervise(&entered.child, &signals, master, None)?.exit_code())
 }
 
 /// Tells the caller about the process, and lets its program run. The caller keeps the rest of the terminal.
-fn start(options: &Options, entered: &Entered, master: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
+fn start(options: &Options, entered: &ExecProcess, master: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
     if let Some(socket) = &options.pidfd_socket {
         create::send_pidfd(socket, &entered.child)?;
     }
     let left = match (&options.console_socket, master) {
         (Some(socket), Some(master)) => {
-            create::hand_over(socket, master)?;
+            create::send_console(socket, master)?;
             None
         }
         (_, master) => master,

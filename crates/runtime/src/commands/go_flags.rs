@@ -86,7 +86,7 @@ const VALUES: &[&str] = &[
 
 /// What to read in place of an argument.
 #[derive(Debug, PartialEq, Eq)]
-enum Reading {
+enum Rewrite {
     AsItIs,
     As(String),
     Nothing,
@@ -99,33 +99,33 @@ pub fn translate(parser: &mut lexopt::Parser) -> Result<()> {
         let Some(rest) = parser.try_raw_args() else { return Ok(()) };
         let Some(argument) = rest.peek().and_then(|argument| argument.to_str()) else { return Ok(()) };
         let reading = read(argument)?;
-        if reading == Reading::AsItIs {
+        if reading == Rewrite::AsItIs {
             return Ok(());
         }
         let mut all: Vec<OsString> = rest.collect();
         match reading {
-            Reading::As(text) => all[0] = text.into(),
+            Rewrite::As(text) => all[0] = text.into(),
             _ => drop(all.remove(0)),
         }
         *parser = lexopt::Parser::from_args(all);
     }
 }
 
-fn read(argument: &str) -> Result<Reading> {
-    let Some(body) = argument.strip_prefix('-') else { return Ok(Reading::AsItIs) };
+fn read(argument: &str) -> Result<Rewrite> {
+    let Some(body) = argument.strip_prefix('-') else { return Ok(Rewrite::AsItIs) };
     let (body, dashes) = body.strip_prefix('-').map_or((body, 1), |body| (body, 2));
     let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
     let is_switch = SWITCHES.contains(&name);
     if let Some(value) = value.filter(|_| is_switch) {
         // strconv.ParseBool of Go.
         return match value {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Reading::As(format!("--{name}"))),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Reading::Nothing),
+            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Rewrite::As(format!("--{name}"))),
+            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Rewrite::Nothing),
             _ => Err(Error::Usage(format!("invalid boolean value {value:?} for --{name}"))),
         };
     }
     let known = is_switch || VALUES.contains(&name);
-    Ok(if dashes == 1 && known { Reading::As(format!("--{body}")) } else { Reading::AsItIs })
+    Ok(if dashes == 1 && known { Rewrite::As(format!("--{body}")) } else { Rewrite::AsItIs })
 }
 
 #[cfg(test)]
@@ -141,14 +141,14 @@ mod tests {
             ("--detach=true", "--detach"),
             ("-systemd-cgroup=1", "--systemd-cgroup"),
         ] {
-            assert_eq!(read(argument).unwrap(), Reading::As(reading.to_owned()), "{argument}");
+            assert_eq!(read(argument).unwrap(), Rewrite::As(reading.to_owned()), "{argument}");
         }
         for same in
             ["-", "--", "-b", "-dt", "-b/x", "-e", "--bundle=/b", "--detach", "name", "--rootless=true", "-1"]
         {
-            assert_eq!(read(same).unwrap(), Reading::AsItIs, "{same}");
+            assert_eq!(read(same).unwrap(), Rewrite::AsItIs, "{same}");
         }
-        assert_eq!(read("--force=false").unwrap(), Reading::Nothing);
+        assert_eq!(read("--force=false").unwrap(), Rewrite::Nothing);
         assert!(read("--force=perhaps").is_err());
     }
 

@@ -10,7 +10,7 @@ use lexopt::prelude::*;
 
 use super::{Global, next, required};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     log,
     oci::Status,
     state::Record,
@@ -57,7 +57,7 @@ pub fn send(record: &Record, signal: i32, all: bool) -> Result<()> {
         return Ok(());
     }
     let (Ok(pidfd), Status::Running | Status::Created | Status::Paused) = (pidfd, status) else {
-        return Err(Error::NotRunning { act: "kill", id: record.id.clone() });
+        return Err(Error::NotRunning { operation: "kill", id: record.id.clone() });
     };
     // Without a pid namespace of its own, the kernel does not end the other processes with the first.
     let own = namespace::inode(record.pid, Namespaces::PID).ok();
@@ -65,10 +65,10 @@ pub fn send(record: &Record, signal: i32, all: bool) -> Result<()> {
         && own == namespace::inode(std::process::id().cast_signed(), Namespaces::PID).ok()
     {
         // It may have been moved to another group.
-        process::signal(pidfd.as_fd(), signal).act(words)?;
+        process::signal(pidfd.as_fd(), signal).context(words)?;
         return group.kill_all().map_err(|source| Error::Cgroup { id: record.id.clone(), source });
     }
-    process::signal(pidfd.as_fd(), signal).act(words)?;
+    process::signal(pidfd.as_fd(), signal).context(words)?;
     if signal == libc::SIGKILL && status == Status::Paused {
         // A frozen process on v1 dies only when it is thawed.
         group.thaw().map_err(|source| Error::Cgroup { id: record.id.clone(), source })?;

@@ -10,13 +10,13 @@ use crate::{
 
 /// Stays with one container of the engine.
 pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
-    let (mut start, mut folder) = (Start::Configured, None);
+    let (mut start, mut dir) = (Start::Configured, None);
     while let Some(argument) = next(&mut parser)? {
         match argument {
             Long("early") => start = Start::Early,
-            Value(value) if folder.is_none() => folder = Some(value.to_string_lossy().into_owned()),
+            Value(value) if dir.is_none() => dir = Some(value.to_string_lossy().into_owned()),
             other => return Err(Error::Usage(other.unexpected().to_string())),
         }
     }
-    monitor::run(&required(folder, "DIR")?, start)
+    monitor::run(&required(dir, "DIR")?, start)
 }

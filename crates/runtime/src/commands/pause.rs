@@ -8,7 +8,7 @@ use crate::{
 
 /// Which of the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum Action {
     /// Freeze.
     Pause,
     /// Thaw.
@@ -16,19 +16,19 @@ pub enum Order {
 }
 
 /// Runs the command.
-pub fn run(global: &Global, parser: lexopt::Parser, order: Order) -> Result<i32> {
+pub fn run(global: &Global, parser: lexopt::Parser, order: Action) -> Result<i32> {
     let id = operand(parser, "ID")?;
     let record = global.store.load(&id)?;
     let group = record.group()?;
-    let (act, changed) = match (order, record.status(&group)) {
-        (Order::Pause, Status::Running | Status::Created) => ("pause", group.freeze()),
-        (Order::Resume, Status::Paused) => ("resume", group.thaw()),
+    let (operation, changed) = match (order, record.status(&group)) {
+        (Action::Pause, Status::Running | Status::Created) => ("pause", group.freeze()),
+        (Action::Resume, Status::Paused) => ("resume", group.thaw()),
         (order, status) => {
             let status = format!("{status:?}").to_lowercase();
-            let act = if order == Order::Pause { "pause" } else { "resume" };
-            return Err(Error::WrongState { act, id, status });
+            let operation = if order == Action::Pause { "pause" } else { "resume" };
+            return Err(Error::WrongState { operation, id, status });
         }
     };
-    changed.map_err(|source| Error::Cgroup { id: format!("{id} ({act})"), source })?;
+    changed.map_err(|source| Error::Cgroup { id: format!("{id} ({operation})"), source })?;
     Ok(0)
 }

@@ -7,7 +7,7 @@ use gantry_linux::process;
 use lexopt::prelude::*;
 
 use super::{Global, list::Format, next, print, required, text};
-use crate::error::{Act, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// Runs the command.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
@@ -39,7 +39,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let table = match process::with_fresh_signals(&mut command).output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound && ordinary => own_table(&pids),
         output => {
-            let output = output.act(|| "run ps".to_owned())?;
+            let output = output.context(|| "run ps".to_owned())?;
             if !output.status.success() {
                 let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
                 return Err(Error::Usage(format!("ps: {}: {said}", output.status)));
@@ -67,12 +67,12 @@ fn rows_of(table: &str, pids: &[i32]) -> Result<String> {
 fn own_table(pids: &[i32]) -> String {
     let mut table = format!("{:>8} {:>8} {:>8} CMD\n", "UID", "PID", "PPID");
     for pid in pids {
-        let folder = format!("/proc/{pid}");
-        let Ok(uid) = fs::metadata(&folder).map(|metadata| metadata.uid()) else { continue };
-        let stat = fs::read_to_string(format!("{folder}/stat")).unwrap_or_default();
+        let dir = format!("/proc/{pid}");
+        let Ok(uid) = fs::metadata(&dir).map(|metadata| metadata.uid()) else { continue };
+        let stat = fs::read_to_string(format!("{dir}/stat")).unwrap_or_default();
         // The field after the state, which follows the last parenthesis of the name (proc(5)).
         let parent = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(1)).unwrap_or("-");
-        let command = fs::read_to_string(format!("{folder}/cmdline")).unwrap_or_default().replace('\0', " ");
+        let command = fs::read_to_string(format!("{dir}/cmdline")).unwrap_or_default().replace('\0', " ");
         table.push_str(&format!("{uid:>8} {pid:>8} {parent:>8} {}\n", command.trim_end()));
     }
     table

@@ -8,7 +8,7 @@ use std::{
 
 use gantry_linux::{
     cgroup::{Cgroup, Hierarchies},
-    mount::{Attributes, Depth, Detached, Propagation},
+    mount::{Attributes, Depth, DetachedMount, Propagation},
     namespace::{self, Namespaces},
     process::{self, Child},
 };
@@ -17,12 +17,12 @@ use rustix::fs::{Mode, OFlags};
 
 use super::{
     Global, checkpoint,
-    create::{hand_over, write_pid},
+    create::{send_console, write_pid},
     next, path, required, text,
 };
 use crate::{
     criu::{self, Settings},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     foreground,
     init::devices,
     launch, limits, null,
@@ -105,14 +105,14 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         return Err(Error::Usage(format!("there are no images at {}", options.settings.images.display())));
     }
     global.store.reserve(&options.id)?;
-    let restored = Place::of(global, &options.id, &spec).and_then(|place| {
+    let restored = TargetCgroup::new(global, &options.id, &spec).and_then(|place| {
         let restored = restore(global, &options, &spec, &place);
         if restored.is_err() {
             place.undo();
         }
         restored.map(|restored| (restored, place.group))
     });
-    let (Restored { record, child, terminal, signals }, group) = match restored {
+    let (RestoredContainer { record, child, terminal, signals }, group) = match restored {
         Ok(restored) => restored,
         Err(error) => {
             // The first failure matters more than a failure of the clean-up.
@@ -121,20 +121,20 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         }
     };
     let Some(signals) = signals else { return Ok(0) };
-    let ended = foreground::stay(&child, &signals, terminal, None);
+    let ended = foreground::supervise(&child, &signals, terminal, None);
     launch::delete(&global.store, &record, &group)?;
     Ok(ended?.exit_code())
 }
 
 /// Where the processes are to be.
-struct Place {
+struct TargetCgroup {
     path: String,
     group: Cgroup,
     scope: Option<Scope>,
 }
 
-impl Place {
-    fn of(global: &Global, id: &str, spec: &Spec) -> Result<Place> {
+impl TargetCgroup {
+    fn new(global: &Global, id: &str, spec: &Spec) -> Result<TargetCgroup> {
         let fail = |source| Error::Cgroup { id: id.to_owned(), source };
         let (path, scope) = launch::cgroup_of(global.manager, id, spec)?;
         let group = Cgroup::at(&Hierarchies::detect().map_err(fail)?, &path).map_err(fail)?;
@@ -142,7 +142,7 @@ impl Place {
             let problem = format!("{path:?} has processes in it");
             return Err(Error::Config { field: "linux.cgroupsPath".into(), problem });
         }
-        Ok(Place { path, group, scope })
+        Ok(TargetCgroup { path, group, scope })
     }
 
     /// Makes it, with its limits. systemd makes a scope from a process. That is criu's process, whose
@@ -166,14 +166,19 @@ impl Place {
     }
 }
 
-struct Restored {
+struct RestoredContainer {
     record: Record,
     child: Child,
     terminal: Option<OwnedFd>,
     signals: Option<process::SignalFd>,
 }
 
-fn restore(global: &Global, options: &Options, spec: &Spec, place: &Place) -> Result<Restored> {
+fn restore(
+    global: &Global,
+    options: &Options,
+    spec: &Spec,
+    place: &TargetCgroup,
+) -> Result<RestoredContainer> {
     let id = &options.id;
     if place.scope.is_none() {
         place.make(id, spec, None)?;
@@ -182,14 +187,14 @@ fn restore(global: &Global, options: &Options, spec: &Spec, place: &Place) -> Re
     let signals = if options.detach { None } else { Some(foreground::take_signals()?) };
     if signals.is_some() {
         // criu ends afterwards, and its children become ours.
-        process::become_subreaper().act(|| "become sub-reaper".to_owned())?;
+        process::become_subreaper().context(|| "become sub-reaper".to_owned())?;
     }
     let root = plan::rootfs_path(&options.bundle, spec)?;
     mount_root(&root)?;
     let null = ReadOnlyNull::make(null_path(global, id, spec))?;
-    let (pid, terminal) = carry_out(global, options, spec, &root, place, &null)?;
+    let (pid, terminal) = run_criu(global, options, spec, &root, place, &null)?;
     drop(null);
-    let child = Child { pid, pidfd: process::pidfd(pid).act(|| found_after(id))? };
+    let child = Child { pid, pidfd: process::pidfd(pid).context(|| found_after(id))? };
     let record = Record {
         id: id.clone(),
         pid,
@@ -211,10 +216,10 @@ fn restore(global: &Global, options: &Options, spec: &Spec, place: &Place) -> Re
         write_pid(file, pid)?;
     }
     let terminal = match (&options.console_socket, terminal) {
-        (Some(socket), Some(master)) => hand_over(socket, master).map(|()| None)?,
+        (Some(socket), Some(master)) => send_console(socket, master).map(|()| None)?,
         (_, terminal) => terminal,
     };
-    Ok(Restored { record, child, terminal, signals })
+    Ok(RestoredContainer { record, child, terminal, signals })
 }
 
 fn found_after(id: &str) -> String {
@@ -222,16 +227,16 @@ fn found_after(id: &str) -> String {
 }
 
 /// Lets criu restore the container. Returns the first process and the master of its terminal.
-fn carry_out(
+fn run_criu(
     global: &Global,
     options: &Options,
     spec: &Spec,
     root: &Path,
-    place: &Place,
+    place: &TargetCgroup,
     null: &ReadOnlyNull,
 ) -> Result<(i32, Option<OwnedFd>)> {
     let id = &options.id;
-    let pid_file = global.store.folder(id).join("criu.pid");
+    let pid_file = global.store.dir(id).join("criu.pid");
     // A folder that a killed command left behind would make criu fail.
     let _ = fs::remove_file(&pid_file);
     let groups = criu::group_mounts(spec, &place.group);
@@ -244,15 +249,15 @@ fn carry_out(
         let before = |criu| if place.scope.is_some() { place.make(id, spec, Some(criu)) } else { Ok(()) };
         let answer = options.settings.ask(&arguments, before)?;
         let missing = |what: &str| std::io::Error::other(format!("criu told no {what}"));
-        let pid = answer.pid.ok_or_else(|| missing("process")).act(|| found_after(id))?;
+        let pid = answer.pid.ok_or_else(|| missing("process")).context(|| found_after(id))?;
         if terminal && answer.terminal.is_none() {
-            return Err(missing("terminal")).act(|| found_after(id));
+            return Err(missing("terminal")).context(|| found_after(id));
         }
         return Ok((pid, answer.terminal));
     }
     options.settings.run(&arguments)?;
-    let text = fs::read_to_string(&pid_file).act(|| found_after(id))?;
-    let pid = text.trim().parse().map_err(std::io::Error::other).act(|| found_after(id))?;
+    let text = fs::read_to_string(&pid_file).context(|| found_after(id))?;
+    let pid = text.trim().parse().map_err(std::io::Error::other).context(|| found_after(id))?;
     Ok((pid, None))
 }
 
@@ -262,7 +267,7 @@ fn null_path(global: &Global, id: &str, spec: &Spec) -> PathBuf {
     if criu::has_user_namespace(spec) {
         PathBuf::from(format!("/run/gantry-runtime-null.{}", std::process::id()))
     } else {
-        global.store.folder(id).join("null")
+        global.store.dir(id).join("null")
     }
 }
 
@@ -273,8 +278,8 @@ struct ReadOnlyNull(PathBuf);
 impl ReadOnlyNull {
     fn make(path: PathBuf) -> Result<ReadOnlyNull> {
         let words = || format!("mount the null device at {}", path.display());
-        let place = fs::File::create_new(&path).act(words)?;
-        null::cloned(null::of_host()?)?.attach(place.as_fd()).act(words)?;
+        let place = fs::File::create_new(&path).context(words)?;
+        null::cloned(null::of_host()?)?.attach(place.as_fd()).context(words)?;
         Ok(ReadOnlyNull(path))
     }
 }
@@ -292,14 +297,14 @@ impl Drop for ReadOnlyNull {
 /// slaves of the same masters as before.
 fn mount_root(root: &Path) -> Result<()> {
     let words = || format!("mount root file system {}", root.display());
-    namespace::unshare(Namespaces::MOUNT).act(words)?;
+    namespace::unshare(Namespaces::MOUNT).context(words)?;
     let open = |path: &Path| {
         rustix::fs::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
     };
-    let top = open(Path::new("/")).act(words)?;
+    let top = open(Path::new("/")).context(words)?;
     let slave = Attributes::propagation(Propagation::Slave);
-    gantry_linux::mount::set_attributes(top.as_fd(), Depth::Recursive, slave).act(words)?;
-    let tree = Detached::bind(root, Depth::Recursive).act(words)?;
-    let place = open(root).act(words)?;
-    tree.attach(std::os::fd::AsFd::as_fd(&place)).act(words).map(drop)
+    gantry_linux::mount::set_attributes(top.as_fd(), Depth::Recursive, slave).context(words)?;
+    let tree = DetachedMount::bind(root, Depth::Recursive).context(words)?;
+    let place = open(root).context(words)?;
+    tree.attach(std::os::fd::AsFd::as_fd(&place)).context(words).map(drop)
 }

@@ -11,10 +11,10 @@ use super::{
 use crate::{
     error::Result,
     foreground,
-    launch::{self, Created},
+    launch::{self, CreatedContainer},
     notify::Notify,
     oci::Spec,
-    plan::{Choices, Gate},
+    plan::{LaunchOptions, StartTrigger},
     state::Owner,
 };
 
@@ -53,16 +53,16 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         }
         return Ok(0);
     };
-    let ended = foreground::stay(&created.child, &signals, terminal, notify);
+    let ended = foreground::supervise(&created.child, &signals, terminal, notify);
     if !options.keep {
         launch::delete(&global.store, &created.record, &created.group)?;
     }
     Ok(ended?.exit_code())
 }
 
-fn prepare(global: &Global, options: &Options) -> Result<(Spec, Choices, Option<SignalFd>)> {
+fn prepare(global: &Global, options: &Options) -> Result<(Spec, LaunchOptions, Option<SignalFd>)> {
     let spec = create::configuration(global, options)?;
-    let choices = options.choices(global, &spec, Gate::Channel)?;
+    let choices = options.launch_options(global, &spec, StartTrigger::Channel)?;
     let signals = if options.detach { None } else { Some(foreground::take_signals()?) };
     Ok((spec, choices, signals))
 }
@@ -71,11 +71,11 @@ fn start(
     global: &Global,
     options: &Options,
     spec: &Spec,
-    created: &mut Created,
+    created: &mut CreatedContainer,
 ) -> Result<(Option<OwnedFd>, Option<Notify>)> {
     let terminal = options.publish(&created.child, created.terminal.take())?;
     terminal.as_ref().map_or(Ok(()), foreground::plain_lines)?;
-    let notify = Notify::listen(&global.store.folder(&options.id))?;
+    let notify = Notify::listen(&global.store.dir(&options.id))?;
     created.start(&global.store, spec)?;
     Ok((terminal, notify))
 }

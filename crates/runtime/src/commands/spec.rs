@@ -6,7 +6,7 @@ use lexopt::prelude::*;
 
 use super::{next, path};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     oci::{
         IdMapping, Linux, Namespace, NamespaceKind, OCI_VERSION, Process, Resources, Rlimit, Root, Spec,
         defaults, docker_seccomp,
@@ -46,7 +46,7 @@ pub fn ordinary(args: &[&str]) -> Spec {
 
 /// Who will run the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rights {
+enum RunAs {
     Root,
     Caller,
 }
@@ -75,7 +75,7 @@ fn without_root(spec: &mut Spec, uid: u32, gid: u32) {
 
 /// Runs the command.
 pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
-    let (mut bundle, mut rights) = (PathBuf::from("."), Rights::Root);
+    let (mut bundle, mut rights) = (PathBuf::from("."), RunAs::Root);
     while let Some(argument) = next(&mut parser)? {
         match argument {
             Short('b') | Long("bundle") => bundle = path(&mut parser)?,
@@ -83,7 +83,7 @@ pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
                 // Here it is a switch, but before the command it is an option with a value.
                 let value = parser.optional_value().unwrap_or_else(|| "true".into());
                 if value != "false" && value != "0" {
-                    rights = Rights::Caller;
+                    rights = RunAs::Caller;
                 }
             }
             other => return Err(Error::Usage(other.unexpected().to_string())),
@@ -95,7 +95,7 @@ pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
         process.terminal = true;
         process.env.push("TERM=xterm".to_owned());
     }
-    if rights == Rights::Caller {
+    if rights == RunAs::Caller {
         without_root(&mut spec, rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     }
     let text =
@@ -104,8 +104,8 @@ pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
         .write(true)
         .create_new(true)
         .open(&file)
-        .act(|| format!("create {}", file.display()))?;
-    std::io::Write::write_all(&mut out, text.as_bytes()).act(|| format!("write {}", file.display()))?;
+        .context(|| format!("create {}", file.display()))?;
+    std::io::Write::write_all(&mut out, text.as_bytes()).context(|| format!("write {}", file.display()))?;
     Ok(0)
 }
 

@@ -7,7 +7,7 @@ use gantry_linux::process;
 use super::{Global, operand};
 use crate::{
     channel::ToInit,
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     launch,
     notify::Notify,
     oci::{Spec, Status},
@@ -18,13 +18,17 @@ use crate::{
 /// Runs the command.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let id = operand(parser, "ID")?;
-    let held = global.store.hold(&id)?;
+    let held = global.store.lock(&id)?;
     let mut record = held.load()?;
     require_created(&record)?;
     if record.owner == Owner::Monitor {
-        return Err(Error::WrongState { act: "start", id, status: "started by its monitor only".into() });
+        return Err(Error::WrongState {
+            operation: "start",
+            id,
+            status: "started by its monitor only".into(),
+        });
     }
-    let folder = held.folder();
+    let dir = held.dir();
     // The request of a `start` that was killed may still be queued. The init process then serves that one and
     // closes its socket, and the container's new status says more than the socket's error.
     let was_attempted = held.start_was_attempted()?;
@@ -34,19 +38,20 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         }
         _ => error,
     };
-    let channel =
-        start_socket::connect(&folder).act(|| format!("reach the first process of {id}")).map_err(explain)?;
-    let spec = Spec::load(&folder);
-    let notify = Notify::listen(&folder)?;
+    let channel = start_socket::connect(&dir)
+        .context(|| format!("reach the first process of {id}"))
+        .map_err(explain)?;
+    let spec = Spec::load(&dir);
+    let notify = Notify::listen(&dir)?;
     let pidfd = process::pidfd(record.pid);
     // This comes before the start order, so that nothing has started if the disk is full. If a start is
     // killed, the socket shows how far it came.
     record.started = true;
     held.save(&record)?;
-    channel.tell(ToInit::Start).act(|| format!("start container {id}")).map_err(explain)?;
+    channel.notify(ToInit::Start).context(|| format!("start container {id}")).map_err(explain)?;
     launch::outcome(&channel, None).map_err(explain)?;
     // It is no longer needed. `delete` removes it too.
-    let _ = fs::remove_file(folder.join(START_SOCKET));
+    let _ = fs::remove_file(dir.join(START_SOCKET));
     if let Ok(spec) = spec {
         launch::run_poststart(&spec, &record.state(Status::Running)).inspect_err(|_| {
             // A program that has ended by itself need not be killed.
@@ -63,7 +68,7 @@ fn require_created(record: &Record) -> Result<()> {
     match record.status(&record.group()?) {
         Status::Created => Ok(()),
         other => Err(Error::WrongState {
-            act: "start",
+            operation: "start",
             id: record.id.clone(),
             status: format!("{other:?}").to_lowercase(),
         }),

@@ -7,7 +7,7 @@ use lexopt::prelude::*;
 
 use super::{Global, next, number, required, text};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     limits,
     oci::{self, BlockIo, Cpu, IntelRdt, Memory, Pids, Resources},
 };
@@ -80,7 +80,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let changes = parse(parser)?;
     let record = global.store.load(&required(changes.id, "ID")?)?;
     if !record.is_alive() {
-        return Err(Error::NotRunning { act: "update", id: record.id });
+        return Err(Error::NotRunning { operation: "update", id: record.id });
     }
     if let Some(scope) = &record.scope {
         scope.update(&changes.resources)?;
@@ -113,9 +113,9 @@ fn read(source: &str) -> Result<Resources> {
     let mut bytes = Vec::new();
     let words = || format!("read resources from {source}");
     if source == "-" {
-        std::io::stdin().lock().read_to_end(&mut bytes).act(words)?;
+        std::io::stdin().lock().read_to_end(&mut bytes).context(words)?;
     } else {
-        bytes = std::fs::read(source).act(words)?;
+        bytes = std::fs::read(source).context(words)?;
     }
     // Without this check, a list would be read as the members in order.
     let parsed = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&bytes)

@@ -25,11 +25,11 @@ use crate::channel;
 
 /// What criu answered.
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct Response {
     /// Whether it did what was asked.
     pub success: bool,
     /// Its own words about a failure.
-    pub complaint: String,
+    pub warning: String,
     /// The first process that it restored.
     pub pid: Option<i32>,
     /// The master of the container's terminal.
@@ -42,21 +42,21 @@ const RESTORE: u64 = 2;
 const NOTIFY: u64 = 6;
 
 /// A criu that waits for a request.
-pub struct Conversation {
+pub struct Session {
     child: Child,
     socket: Option<OwnedFd>,
 }
 
-impl Conversation {
+impl Session {
     /// Starts it.
-    pub fn start(criu: &Path) -> io::Result<Conversation> {
+    pub fn start(criu: &Path) -> io::Result<Session> {
         let (ours, theirs) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         rustix::io::fcntl_setfd(&theirs, FdFlags::empty())?;
         let mut command = Command::new(criu);
         command.arg("swrk").arg(theirs.as_raw_fd().to_string());
         let child = process::with_fresh_signals(&mut command).spawn()?;
-        Ok(Conversation { child, socket: Some(ours) })
+        Ok(Session { child, socket: Some(ours) })
     }
 
     /// Its process.
@@ -65,17 +65,17 @@ impl Conversation {
     }
 
     /// Lets it carry out arguments that begin with `dump` or `restore`.
-    pub fn request(&self, arguments: &[OsString]) -> io::Result<Answer> {
+    pub fn request(&self, arguments: &[OsString]) -> io::Result<Response> {
         let Some(socket) = &self.socket else { return Err(io::ErrorKind::NotConnected.into()) };
         // The request names folders by descriptors of this process, which stay open until the answer.
         let mut request = Request::default();
         request.take(arguments)?;
         channel::send(socket.as_fd(), &request.message(), None)?;
-        converse(socket)
+        read_response(socket)
     }
 }
 
-impl Drop for Conversation {
+impl Drop for Session {
     fn drop(&mut self) {
         // It ends after its answer, or when its caller is gone.
         drop(self.socket.take());
@@ -85,7 +85,7 @@ impl Drop for Conversation {
 }
 
 /// Answers notifications until criu answers the request.
-fn converse(socket: &OwnedFd) -> io::Result<Answer> {
+fn read_response(socket: &OwnedFd) -> io::Result<Response> {
     let mut terminal = None;
     loop {
         let (packet, fd) = channel::receive(socket.as_fd())?;
@@ -109,8 +109,8 @@ fn converse(socket: &OwnedFd) -> io::Result<Answer> {
 }
 
 /// criu_resp.
-fn answer(list: &[(u64, Field<'_>)], terminal: Option<OwnedFd>) -> io::Result<Answer> {
-    let mut answer = Answer { terminal, ..Answer::default() };
+fn answer(list: &[(u64, Field<'_>)], terminal: Option<OwnedFd>) -> io::Result<Response> {
+    let mut answer = Response { terminal, ..Response::default() };
     for (field, value) in list {
         match (field, value) {
             (2, Field::Number(success)) => answer.success = *success == 1,
@@ -120,7 +120,7 @@ fn answer(list: &[(u64, Field<'_>)], terminal: Option<OwnedFd>) -> io::Result<An
                 let pid = restored.iter().find(|(field, _)| *field == 1).map(|(_, value)| value.number());
                 answer.pid = pid.and_then(|pid| i32::try_from(pid).ok());
             }
-            (9, Field::Bytes(text)) => answer.complaint = String::from_utf8_lossy(text).into_owned(),
+            (9, Field::Bytes(text)) => answer.warning = String::from_utf8_lossy(text).into_owned(),
             _ => {}
         }
     }
@@ -132,7 +132,7 @@ fn answer(list: &[(u64, Field<'_>)], terminal: Option<OwnedFd>) -> io::Result<An
 struct Request {
     kind: u64,
     options: Message,
-    folders: Vec<OwnedFd>,
+    dirs: Vec<OwnedFd>,
 }
 
 impl Request {
@@ -181,8 +181,8 @@ impl Request {
             return Ok(());
         }
         match name {
-            "--images-dir" => self.folder(1, value)?,
-            "--work-dir" => self.folder(17, value)?,
+            "--images-dir" => self.dir(1, value)?,
+            "--work-dir" => self.dir(17, value)?,
             "--tree" => self.options.number(2, number()),
             "--status-fd" => self.options.number(49, number()),
             // CLONE_NEWNET, the only namespace that criu makes empty.
@@ -215,10 +215,10 @@ impl Request {
     }
 
     /// criu opens a folder through the descriptor that the requester has open.
-    fn folder(&mut self, field: u64, path: &OsStr) -> io::Result<()> {
-        let folder = OwnedFd::from(fs::File::open(path)?);
-        self.options.number(field, u64::from(folder.as_raw_fd().unsigned_abs()));
-        self.folders.push(folder);
+    fn dir(&mut self, field: u64, path: &OsStr) -> io::Result<()> {
+        let dir = OwnedFd::from(fs::File::open(path)?);
+        self.options.number(field, u64::from(dir.as_raw_fd().unsigned_abs()));
+        self.dirs.push(dir);
         Ok(())
     }
 }
@@ -412,7 +412,7 @@ mod tests {
         last.number(2, 1);
         last.bytes(4, &restored.0);
         channel::send(criu.as_fd(), &last.0, None).unwrap();
-        let answer = converse(&ours).unwrap();
+        let answer = read_response(&ours).unwrap();
         assert!(answer.success && answer.terminal.is_some());
         assert_eq!(answer.pid, Some(4711));
         let (said, _) = channel::receive(criu.as_fd()).unwrap();

@@ -3,21 +3,21 @@
 use std::os::fd::AsFd;
 
 use gantry_linux::{
-    cgroup::{Folder, Version},
-    mount::{Attributes, Depth, Detached, Parameter, Propagation, attr},
+    cgroup::{CgroupDir, Version},
+    mount::{Attributes, Depth, DetachedMount, Parameter, Propagation, attr},
     namespace::{self, Namespaces},
     root::{Links, Root},
 };
 
-use super::rootfs::{Place, Rootfs};
+use super::rootfs::{MountPointKind, Rootfs};
 use crate::{
     channel::{Channel, ToInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     plan::{Plan, PlannedMount},
 };
 
 /// Waits for the cgroups, which the runtime makes meanwhile, and joins them. Does this at most once.
-pub struct Joining<'a> {
+pub struct CgroupJoiner<'a> {
     channel: &'a Channel,
     group: gantry_linux::cgroup::Cgroup,
     id: String,
@@ -28,10 +28,10 @@ pub struct Joining<'a> {
     joined: bool,
 }
 
-impl<'a> Joining<'a> {
+impl<'a> CgroupJoiner<'a> {
     /// Nothing happens before it is needed.
-    pub fn new(plan: &Plan, channel: &'a Channel) -> Joining<'a> {
-        Joining {
+    pub fn new(plan: &Plan, channel: &'a Channel) -> CgroupJoiner<'a> {
+        CgroupJoiner {
             channel,
             group: plan.group.clone(),
             id: plan.id.clone(),
@@ -47,20 +47,20 @@ impl<'a> Joining<'a> {
             return Ok(());
         }
         self.joined = true;
-        self.channel.expect(ToInit::CgroupsReady).act(|| "wait for the cgroups".to_owned())?;
+        self.channel.expect(ToInit::CgroupsReady).context(|| "wait for the cgroups".to_owned())?;
         if self.joins {
             // On v2, this process was cloned into its cgroup.
             self.group.join_v1().map_err(|source| Error::Cgroup { id: self.id.clone(), source })?;
         }
         if self.new_namespace {
-            namespace::unshare(Namespaces::CGROUP).act(|| "create cgroup namespace".to_owned())?;
+            namespace::unshare(Namespaces::CGROUP).context(|| "create cgroup namespace".to_owned())?;
         }
         Ok(())
     }
 
     /// The folders to show, and whether the namespace hides the folders above them.
-    pub fn namespace(&self) -> (&[Folder], bool) {
-        (self.group.folders(), self.new_namespace)
+    pub fn namespace(&self) -> (&[CgroupDir], bool) {
+        (self.group.dirs(), self.new_namespace)
     }
 }
 
@@ -68,12 +68,12 @@ impl<'a> Joining<'a> {
 pub fn mount(
     rootfs: &Rootfs,
     mount: &PlannedMount,
-    (folders, own_namespace): (&[Folder], bool),
+    (dirs, own_namespace): (&[CgroupDir], bool),
 ) -> Result<()> {
     let words = || "show the container's groups".to_owned();
-    let v1: Vec<&Folder> = folders.iter().filter(|folder| folder.version == Version::V1).collect();
+    let v1: Vec<&CgroupDir> = dirs.iter().filter(|dir| dir.version == Version::V1).collect();
     if v1.is_empty() || mount.kind == "cgroup2" {
-        let Some(folder) = folders.iter().find(|folder| folder.version == Version::V2) else {
+        let Some(dir) = dirs.iter().find(|dir| dir.version == Version::V2) else {
             return match mount.kind.as_str() {
                 "cgroup2" => Err(Error::Config {
                     field: "mounts".into(),
@@ -83,58 +83,58 @@ pub fn mount(
                 _ => Ok(()),
             };
         };
-        let tree = view(folder, own_namespace)?;
+        let tree = view(dir, own_namespace)?;
         set_options(&tree, mount)?;
-        return rootfs.attach_at(&mount.destination, tree, Place::Folder).map(drop);
+        return rootfs.attach_at(&mount.destination, tree, MountPointKind::Dir).map(drop);
     }
     let writable = mount.options.own.set & !attr::RDONLY;
-    let tmpfs =
-        Detached::new("tmpfs", Some("tmpfs"), &[Parameter::Value("mode", "755")], writable).act(words)?;
-    let tmpfs = rootfs.attach_at(&mount.destination, tmpfs, Place::Folder)?;
+    let tmpfs = DetachedMount::new("tmpfs", Some("tmpfs"), &[Parameter::Value("mode", "755")], writable)
+        .context(words)?;
+    let tmpfs = rootfs.attach_at(&mount.destination, tmpfs, MountPointKind::Dir)?;
     // From here on everything happens beneath it, even if the path to it changes.
-    let top = Root::from_fd(tmpfs.try_clone().act(words)?, "the container's groups");
-    for folder in v1 {
-        let name = folder.mount.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        top.mkdir(&name, 0o755).act(words)?;
-        let place = top.open_path(&name, Links::Keep).act(words)?;
-        let tree = view(folder, own_namespace)?;
+    let top = Root::from_fd(tmpfs.try_clone().context(words)?, "the container's groups");
+    for dir in v1 {
+        let name = dir.mount.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        top.mkdir(&name, 0o755).context(words)?;
+        let place = top.open_path(&name, Links::Keep).context(words)?;
+        let tree = view(dir, own_namespace)?;
         set_options(&tree, mount)?;
-        tree.attach(place.as_fd()).act(words)?;
+        tree.attach(place.as_fd()).context(words)?;
         // Controllers that share a hierarchy can be found under each of their names.
-        for controller in folder.controllers.iter().filter(|c| folder.controllers.len() > 1 && **c != name) {
-            top.symlink(&name, controller).act(words)?;
+        for controller in dir.controllers.iter().filter(|c| dir.controllers.len() > 1 && **c != name) {
+            top.symlink(&name, controller).context(words)?;
         }
     }
     if mount.options.own.set & attr::RDONLY != 0 {
         gantry_linux::mount::set_attributes(tmpfs.as_fd(), Depth::This, Attributes::read_only())
-            .act(words)?;
+            .context(words)?;
     }
     Ok(())
 }
 
-fn set_options(tree: &Detached, mount: &PlannedMount) -> Result<()> {
+fn set_options(tree: &DetachedMount, mount: &PlannedMount) -> Result<()> {
     let words = || "change its attributes".to_owned();
-    tree.set(Depth::This, mount.options.own).act(words)?;
-    tree.set(Depth::Recursive, mount.options.recursive).act(words)
+    tree.set(Depth::This, mount.options.own).context(words)?;
+    tree.set(Depth::Recursive, mount.options.recursive).context(words)
 }
 
 /// A view of one hierarchy that begins at the container's cgroup.
-fn view(folder: &Folder, own_namespace: bool) -> Result<Detached> {
-    let words = || format!("show cgroup {}", folder.path.display());
+fn view(dir: &CgroupDir, own_namespace: bool) -> Result<DetachedMount> {
+    let words = || format!("show cgroup {}", dir.path.display());
     if !own_namespace {
-        let tree = Detached::bind(&folder.path, Depth::This).act(words)?;
-        tree.set(Depth::This, Attributes::propagation(Propagation::Private)).act(words)?;
+        let tree = DetachedMount::bind(&dir.path, Depth::This).context(words)?;
+        tree.set(Depth::This, Attributes::propagation(Propagation::Private)).context(words)?;
         return Ok(tree);
     }
-    if folder.version == Version::V2 {
-        return Detached::new("cgroup2", Some("cgroup"), &[], 0).act(words);
+    if dir.version == Version::V2 {
+        return DetachedMount::new("cgroup2", Some("cgroup"), &[], 0).context(words);
     }
     let mut parameters = Vec::new();
-    for controller in &folder.controllers {
+    for controller in &dir.controllers {
         match controller.strip_prefix("name=") {
             Some(name) => parameters.extend([Parameter::Flag("none"), Parameter::Value("name", name)]),
             None => parameters.push(Parameter::Flag(controller)),
         }
     }
-    Detached::new("cgroup", Some("cgroup"), &parameters, 0).act(words)
+    DetachedMount::new("cgroup", Some("cgroup"), &parameters, 0).context(words)
 }

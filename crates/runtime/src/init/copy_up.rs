@@ -8,46 +8,46 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::Detached,
+    mount::DetachedMount,
     root::{FileTime, Links, Owner, Root, RootError},
 };
 use rustix::fs::{FileType, Stat};
 
-use crate::error::{Act, Result};
+use crate::error::{Context, Result};
 
 /// Copies the content of a folder of the root into a mount that is not attached yet. A missing folder has no
 /// content.
-pub fn fill(root: &Root, folder: &Path, tree: &Detached) -> Result<()> {
-    let words = || format!("copy {} into its tmpfs", folder.display());
-    let source = match root.subroot(folder) {
+pub fn fill(root: &Root, dir: &Path, tree: &DetachedMount) -> Result<()> {
+    let words = || format!("copy {} into its tmpfs", dir.display());
+    let source = match root.subroot(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        other => other.act(words)?,
+        other => other.context(words)?,
     };
-    let target = Root::from_fd(tree.as_fd().try_clone_to_owned().act(words)?, "the new tmpfs");
-    copy(&source, &target).act(words)
+    let target = Root::from_fd(tree.as_fd().try_clone_to_owned().context(words)?, "the new tmpfs");
+    copy(&source, &target).context(words)
 }
 
 /// Copies level by level. Nothing outside the root is reached, whatever links the image has.
 fn copy(source: &Root, target: &Root) -> std::result::Result<(), RootError> {
     let top = PathBuf::from(".");
-    let mut folders = vec![top.clone()];
-    let mut all = folders.clone();
-    while let Some(folder) = folders.pop() {
-        for name in source.read_dir(&folder)? {
-            let path = folder.join(name);
+    let mut dirs = vec![top.clone()];
+    let mut all = dirs.clone();
+    while let Some(dir) = dirs.pop() {
+        for name in source.read_dir(&dir)? {
+            let path = dir.join(name);
             let stat = source.stat(&path, Links::Keep)?;
             copy_entry(source, target, &path, &stat)?;
             if FileType::from_raw_mode(stat.st_mode).is_dir() {
-                folders.push(path.clone());
+                dirs.push(path.clone());
                 all.push(path);
             }
         }
     }
     // Copying into a folder has changed its times, and its mode may forbid writing.
-    for folder in all.iter().rev() {
-        let stat = source.stat(folder, Links::Keep)?;
-        if *folder != top {
-            attributes(source, target, folder, &stat)?;
+    for dir in all.iter().rev() {
+        let stat = source.stat(dir, Links::Keep)?;
+        if *dir != top {
+            attributes(source, target, dir, &stat)?;
         }
     }
     Ok(())
@@ -61,7 +61,7 @@ fn copy_entry(source: &Root, target: &Root, path: &Path, stat: &Stat) -> std::re
             let mut from = source.open_regular(path, Links::Keep)?;
             let mut to = target.create_new(path, 0o600)?;
             io::copy(&mut from, &mut to).map_err(|error| RootError::Refused {
-                act: "copy",
+                operation: "copy",
                 path: path.to_owned(),
                 root: target.host_path().to_owned(),
                 source: error,

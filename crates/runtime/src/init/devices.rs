@@ -6,14 +6,14 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::{Depth, Detached},
+    mount::{Depth, DetachedMount},
     root::{Links, Owner},
 };
 use rustix::fs::FileType;
 
-use super::rootfs::{Place, Rootfs, error_in};
+use super::rootfs::{MountPointKind, Rootfs, error_in};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     oci::{Device, defaults},
     plan::Plan,
     privilege::Privilege,
@@ -26,7 +26,7 @@ struct Node {
 }
 
 impl Node {
-    fn of(device: &Device) -> Result<Node> {
+    fn from_device(device: &Device) -> Result<Node> {
         let refuse = |problem: &str| Error::Config {
             field: "linux.devices".into(),
             problem: format!("{} {problem}", device.path),
@@ -55,7 +55,7 @@ impl Node {
     }
 }
 
-fn another(device: &Device) -> Error {
+fn mismatch_error(device: &Device) -> Error {
     Error::Config {
         field: "linux.devices".into(),
         problem: format!("{} of the host, which a user namespace shows, is another device", device.path),
@@ -65,8 +65,8 @@ fn another(device: &Device) -> Error {
 /// Refuses a device that has other numbers on this host.
 pub fn check_hosts(device: &Device) -> Result<()> {
     let stat =
-        rustix::fs::stat(device.path.as_str()).act(|| format!("examine the host's {}", device.path))?;
-    if Node::of(device)?.is(&stat) { Ok(()) } else { Err(another(device)) }
+        rustix::fs::stat(device.path.as_str()).context(|| format!("examine the host's {}", device.path))?;
+    if Node::from_device(device)?.is(&stat) { Ok(()) } else { Err(mismatch_error(device)) }
 }
 
 impl Rootfs {
@@ -82,7 +82,7 @@ impl Rootfs {
                 // Another device was requested in its place: /dev/urandom at /dev/random.
                 continue;
             }
-            let node = Node::of(&device)?;
+            let node = Node::from_device(&device)?;
             // A user namespace may not make devices. Everybody may make a fifo.
             let bound = is_in_user_namespace(plan) && node.kind != FileType::Fifo;
             if bound { self.bind_device(&device, &node) } else { self.make_device(&device, &node) }
@@ -97,7 +97,7 @@ impl Rootfs {
         let made = match make() {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 if let Some(parent) = Path::new(&device.path).parent() {
-                    self.root.mkdir_all(parent, 0o755).act(|| "create its folder".to_owned())?;
+                    self.root.mkdir_all(parent, 0o755).context(|| "create its folder".to_owned())?;
                 }
                 make()
             }
@@ -106,19 +106,19 @@ impl Rootfs {
         match made {
             Ok(()) => {}
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-                let stat = self.root.stat(&device.path, Links::Keep).act(|| "examine it".to_owned())?;
+                let stat = self.root.stat(&device.path, Links::Keep).context(|| "examine it".to_owned())?;
                 return if node.is(&stat) {
                     Ok(())
                 } else {
-                    Err(error).act(|| "replace another file".to_owned())
+                    Err(error).context(|| "replace another file".to_owned())
                 };
             }
-            Err(error) => return Err(error).act(|| "mknod".to_owned()),
+            Err(error) => return Err(error).context(|| "mknod".to_owned()),
         }
         let (uid, gid) = (device.uid.unwrap_or(0), device.gid.unwrap_or(0));
         if (uid, gid) != (0, 0) {
             let owner = Owner { uid: Some(uid), gid: Some(gid) };
-            self.root.chown(&device.path, Links::Keep, owner).act(|| "set its owner".to_owned())?;
+            self.root.chown(&device.path, Links::Keep, owner).context(|| "set its owner".to_owned())?;
         }
         Ok(())
     }
@@ -126,12 +126,12 @@ impl Rootfs {
     /// Binds the host's device, if it is the intended one.
     fn bind_device(&self, device: &Device, node: &Node) -> Result<()> {
         let path = Path::new(&device.path);
-        let tree = Detached::bind(path, Depth::This).act(|| "open the host's".to_owned())?;
-        let stat = rustix::fs::fstat(&tree).act(|| "examine the host's".to_owned())?;
+        let tree = DetachedMount::bind(path, Depth::This).context(|| "open the host's".to_owned())?;
+        let stat = rustix::fs::fstat(&tree).context(|| "examine the host's".to_owned())?;
         if !node.is(&stat) {
-            return Err(another(device));
+            return Err(mismatch_error(device));
         }
-        self.attach_at(&device.path, tree, Place::File).map(drop)
+        self.attach_at(&device.path, tree, MountPointKind::File).map(drop)
     }
 
     fn links(&self) -> Result<()> {
@@ -151,11 +151,11 @@ impl Rootfs {
             match self.root.symlink(target, link) {
                 // The image's own node would open the host's terminals (config-linux.md, "Default Devices").
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists && link == "/dev/ptmx" => {
-                    self.root.unlink(link).act(|| format!("replace {link}"))?;
-                    self.root.symlink(target, link).act(|| format!("link {link}"))?;
+                    self.root.unlink(link).context(|| format!("replace {link}"))?;
+                    self.root.symlink(target, link).context(|| format!("link {link}"))?;
                 }
                 Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                    return Err(error).act(|| format!("link {link}"));
+                    return Err(error).context(|| format!("link {link}"));
                 }
                 _ => {}
             }
@@ -170,21 +170,21 @@ impl Rootfs {
             return Ok(());
         }
         let words = || "mount the terminal to /dev/console".to_owned();
-        let tree = Detached::bind_fd(slave, Depth::This, Path::new("the terminal")).act(words)?;
+        let tree = DetachedMount::bind_fd(slave, Depth::This, Path::new("the terminal")).context(words)?;
         let place = match self.root.create_new("/dev/console", 0o600) {
             Ok(file) => OwnedFd::from(file),
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-                self.root.open_path("/dev/console", Links::Keep).act(words)?
+                self.root.open_path("/dev/console", Links::Keep).context(words)?
             }
-            Err(error) => return Err(error).act(words),
+            Err(error) => return Err(error).context(words),
         };
-        tree.attach(place.as_fd()).act(words).map(drop)
+        tree.attach(place.as_fd()).context(words).map(drop)
     }
 }
 
 /// Whether the container's user namespace differs from the host's; it may be the runtime's.
 pub fn is_in_user_namespace(plan: &Plan) -> bool {
-    plan.namespaces.has_user() || Privilege::own() != Privilege::Root
+    plan.namespaces.has_user() || Privilege::current() != Privilege::Root
 }
 
 /// Whether the configuration mounts something at exactly this path.

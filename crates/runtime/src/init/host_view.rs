@@ -4,13 +4,13 @@
 use std::{os::fd::AsFd, path::Path};
 
 use gantry_linux::{
-    mount::{self, Attributes, Depth, Detached, Propagation},
+    mount::{self, Attributes, Depth, DetachedMount, Propagation},
     root::{Links, Root},
 };
 use rustix::fs::{Mode, OFlags};
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     plan::Plan,
 };
 
@@ -19,8 +19,8 @@ use crate::{
 pub fn cover(plan: &Plan) -> Result<()> {
     let words = || "read the mount table".to_owned();
     let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-    let file = rustix::fs::openat(&plan.proc, "self/mountinfo", flags, Mode::empty()).act(words)?;
-    let table = std::io::read_to_string(std::fs::File::from(file)).act(words)?;
+    let file = rustix::fs::openat(&plan.proc, "self/mountinfo", flags, Mode::empty()).context(words)?;
+    let table = std::io::read_to_string(std::fs::File::from(file)).context(words)?;
     let root = plan.spec.root.as_ref().map(|root| plan.bundle.join(&root.path)).unwrap_or_default();
     // The deepest ones first, because covering a folder would hide those below it.
     for path in full_views(&table).rev().filter(|path| !Path::new(path).starts_with(&root)) {
@@ -48,27 +48,27 @@ fn unescape(text: &str) -> String {
 
 fn cover_one(path: &str) -> Result<()> {
     let words = || format!("take the host's {path} away");
-    let root = Root::open("/").act(words)?;
+    let root = Root::open("/").context(words)?;
     let place = match root.open_path(path, Links::Keep) {
         // It lay below one that has gone.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        other => other.act(words)?,
+        other => other.context(words)?,
     };
     let slave = Attributes::propagation(Propagation::Slave);
     match mount::set_attributes(place.as_fd(), Depth::Recursive, slave) {
         // It is no mount point any more.
         Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => return Ok(()),
-        other => other.act(words)?,
+        other => other.context(words)?,
     }
     match mount::unmount(Path::new(path)) {
         Ok(()) => Ok(()),
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EPERM)) => {
             // In a user namespace it is locked. An empty file system over it hides it as well.
-            let place = root.open_path(path, Links::Keep).act(words)?;
-            let empty = Detached::new("tmpfs", Some("tmpfs"), &[], 0).act(words)?;
-            empty.attach(place.as_fd()).act(words).map(drop)
+            let place = root.open_path(path, Links::Keep).context(words)?;
+            let empty = DetachedMount::new("tmpfs", Some("tmpfs"), &[], 0).context(words)?;
+            empty.attach(place.as_fd()).context(words).map(drop)
         }
-        Err(source) => Err(Error::Io { act: words(), source }),
+        Err(source) => Err(Error::Io { operation: words(), source }),
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use gantry_linux::{
     capability::{self, CapSet, Capability},
-    keyring::{self, Finder},
+    keyring::{self, SearchableBy},
     process::{self, ExecStrings},
     root::Root,
     user,
@@ -21,9 +21,9 @@ use rustix::{
 
 use crate::{
     channel::{Channel, FromInit},
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     filter::Filter,
-    inherited::Inherited,
+    inherited_fds::InheritedFds,
     oci::{Process, User},
     plan::CapabilitySets,
     program,
@@ -41,10 +41,10 @@ pub struct Program {
 
 impl Program {
     /// Finds it in this process's root, which is the container's.
-    pub fn prepare(process: &Process, inherited: Inherited) -> Result<Program> {
+    pub fn prepare(process: &Process, inherited: InheritedFds) -> Result<Program> {
         let name = process.args.first().cloned().unwrap_or_default();
         let mut env = process.env.clone();
-        inherited.tell(&mut env);
+        inherited.add_listen_env(&mut env);
         let mut env = last_of_each(env);
         let path = program::find(&name, &env)?;
         if !env.iter().any(|entry| entry.starts_with("HOME=") && entry.len() > "HOME=".len()) {
@@ -53,10 +53,10 @@ impl Program {
         }
         let words = || "read process.args and process.env".to_owned();
         Ok(Program {
-            path: CString::new(path.as_str()).map_err(io::Error::from).act(words)?,
+            path: CString::new(path.as_str()).map_err(io::Error::from).context(words)?,
             shown: name,
-            args: ExecStrings::new(&process.args).act(words)?,
-            env: ExecStrings::new(&env).act(words)?,
+            args: ExecStrings::new(&process.args).context(words)?,
+            env: ExecStrings::new(&env).context(words)?,
             variables: env,
         })
     }
@@ -116,9 +116,9 @@ fn is_set(value: &Option<String>) -> bool {
 /// Joins the container's session keyring, so that none of the caller's keys can be read in it.
 pub fn take_keyring(id: &str, in_user_namespace: bool) -> Result<()> {
     let words = || format!("join session keyring _ses.{id}");
-    let name = CString::new(format!("_ses.{id}")).map_err(io::Error::from).act(words)?;
-    let finder = if in_user_namespace { Finder::Others } else { Finder::User };
-    keyring::join_session(&name, finder).act(words)
+    let name = CString::new(format!("_ses.{id}")).map_err(io::Error::from).context(words)?;
+    let finder = if in_user_namespace { SearchableBy::Others } else { SearchableBy::User };
+    keyring::join_session(&name, finder).context(words)
 }
 
 fn home(uid: u32) -> String {
@@ -128,7 +128,7 @@ fn home(uid: u32) -> String {
 
 /// What to do if the working folder does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Missing {
+pub enum IfCwdMissing {
     /// It is made, as runc does for the first process.
     Make,
     /// It is an error: a typing mistake in `exec` must not leave folders in the container.
@@ -136,18 +136,18 @@ pub enum Missing {
 }
 
 /// Enters the working folder.
-pub fn enter_working_folder(cwd: &str, missing: Missing) -> Result<()> {
+pub fn enter_working_dir(cwd: &str, missing: IfCwdMissing) -> Result<()> {
     let words = || format!("chdir to cwd {cwd:?}");
-    let root = Root::open("/").act(words)?;
+    let root = Root::open("/").context(words)?;
     // Does not follow links of /proc that lead out of the root through an open descriptor (CVE-2024-21626).
-    let folder = match root.open_path(cwd, gantry_linux::root::Links::Follow) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && missing == Missing::Make => {
-            root.mkdir_all(cwd, 0o755).act(words)?
+    let dir = match root.open_path(cwd, gantry_linux::root::Links::Follow) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && missing == IfCwdMissing::Make => {
+            root.mkdir_all(cwd, 0o755).context(words)?
         }
-        other => other.act(words)?,
+        other => other.context(words)?,
     };
-    rustix::process::fchdir(&folder).act(words)?;
-    let path = rustix::process::getcwd(Vec::new()).act(words)?;
+    rustix::process::fchdir(&dir).context(words)?;
+    let path = rustix::process::getcwd(Vec::new()).context(words)?;
     if path.to_bytes().first() != Some(&b'/') {
         return Err(Error::Config {
             field: "process.cwd".into(),
@@ -160,7 +160,7 @@ pub fn enter_working_folder(cwd: &str, missing: Missing) -> Result<()> {
 /// Puts descriptors on 0, 1 and 2.
 pub fn place_stdio(stdio: [BorrowedFd<'_>; 3]) -> Result<()> {
     for (number, fd) in (0..).zip(stdio) {
-        process::place_fd(fd, number).act(|| format!("place descriptor {number}"))?;
+        process::place_fd(fd, number).context(|| format!("place descriptor {number}"))?;
     }
     Ok(())
 }
@@ -187,10 +187,11 @@ pub fn become_user(
     channel: &Channel,
 ) -> Result<()> {
     own_stdio(&process.user);
-    capability::limit_bounding(sets.bounding).act(|| "limit the bounding set of capabilities".to_owned())?;
-    capability::keep_through_setuid(true).act(|| "keep capabilities".to_owned())?;
+    capability::limit_bounding(sets.bounding)
+        .context(|| "limit the bounding set of capabilities".to_owned())?;
+    capability::keep_through_setuid(true).context(|| "keep capabilities".to_owned())?;
     change_ids(&process.user)?;
-    capability::keep_through_setuid(false).act(|| "keep capabilities".to_owned())?;
+    capability::keep_through_setuid(false).context(|| "keep capabilities".to_owned())?;
     rustix::process::umask(Mode::from_raw_mode(process.user.umask.unwrap_or(0o022)));
 
     // Without no_new_privs, only CAP_SYS_ADMIN may load a filter. It is dropped right afterwards, so the
@@ -200,17 +201,17 @@ pub fn become_user(
     if let Some(filter) = early {
         let admin: CapSet = [Capability::SYS_ADMIN].into_iter().collect();
         let (effective, permitted) = (sets.effective.union(admin), sets.permitted.union(admin));
-        capability::set(effective, permitted, sets.inheritable).act(|| "set capabilities".to_owned())?;
+        capability::set(effective, permitted, sets.inheritable).context(|| "set capabilities".to_owned())?;
         load(filter, channel)?;
     }
     capability::set(sets.effective, sets.permitted, sets.inheritable)
-        .act(|| format!("set capabilities {:?}", sets.permitted))?;
+        .context(|| format!("set capabilities {:?}", sets.permitted))?;
     // The kernel raises only capabilities that are permitted and inheritable. Others are left out, as runc
     // and crun do, whose default configuration asks for some.
     let ambient = sets.ambient.intersection(sets.permitted).intersection(sets.inheritable);
-    capability::set_ambient(ambient).act(|| format!("set ambient capabilities {ambient:?}"))?;
+    capability::set_ambient(ambient).context(|| format!("set ambient capabilities {ambient:?}"))?;
     if process.no_new_privileges {
-        thread::set_no_new_privs(true).act(|| "set no_new_privs".to_owned())?;
+        thread::set_no_new_privs(true).context(|| "set no_new_privs".to_owned())?;
         if let Some(filter) = filter {
             load(filter, channel)?;
         }
@@ -219,12 +220,12 @@ pub fn become_user(
 }
 
 fn load(filter: &Filter, channel: &Channel) -> Result<()> {
-    let listener = filter.program.load(filter.flags).act(|| "load the seccomp filter".to_owned())?;
+    let listener = filter.program.load(filter.flags).context(|| "load the seccomp filter".to_owned())?;
     match listener {
         // There is no answer. A call that the agent decides waits for it anyway.
-        Some(listener) => {
-            channel.report(&FromInit::Listener(listener)).act(|| "hand the seccomp listener over".to_owned())
-        }
+        Some(listener) => channel
+            .report(&FromInit::Listener(listener))
+            .context(|| "hand the seccomp listener over".to_owned()),
         None => Ok(()),
     }
 }
@@ -234,11 +235,11 @@ fn change_ids(user: &User) -> Result<()> {
     match thread::set_thread_groups(&groups) {
         // A user namespace may forbid this. That does no harm, because the process has no other groups.
         Err(rustix::io::Errno::PERM) if user.additional_gids.iter().all(|gid| *gid == user.gid) => {}
-        other => other.act(|| format!("set groups {:?}", user.additional_gids))?,
+        other => other.context(|| format!("set groups {:?}", user.additional_gids))?,
     }
     let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-    thread::set_thread_res_gid(gid, gid, gid).act(|| format!("become group {}", user.gid))?;
-    thread::set_thread_res_uid(uid, uid, uid).act(|| format!("become user {}", user.uid))
+    thread::set_thread_res_gid(gid, gid, gid).context(|| format!("become group {}", user.gid))?;
+    thread::set_thread_res_uid(uid, uid, uid).context(|| format!("become user {}", user.uid))
 }
 
 /// Labels the next exec for AppArmor and SELinux, through the host's verified /proc.
@@ -255,8 +256,9 @@ pub fn label(process: &Process, proc: BorrowedFd<'_>) -> Result<()> {
 
 fn write_attribute(proc: BorrowedFd<'_>, path: &str, value: &str) -> Result<()> {
     let words = || format!("write {value:?} to /proc/{path}");
-    let file = rustix::fs::openat(proc, path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()).act(words)?;
-    rustix::io::write(&file, value.as_bytes()).act(words).map(drop)
+    let file =
+        rustix::fs::openat(proc, path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()).context(words)?;
+    rustix::io::write(&file, value.as_bytes()).context(words).map(drop)
 }
 
 /// Closes everything except the standard descriptors, the preserved ones and the channel to the runtime,
@@ -266,19 +268,20 @@ fn write_attribute(proc: BorrowedFd<'_>, path: &str, value: &str) -> Result<()> 
 /// interpreter there. It would be found through any descriptor that is still open, such as the host's /proc
 /// (as with CVE-2024-21626).
 pub fn close_others(preserved: i32, channel: BorrowedFd<'_>) -> Result<()> {
-    process::close_from(3 + preserved.max(0), channel).act(|| "close descriptors".to_owned())
+    process::close_from(3 + preserved.max(0), channel).context(|| "close descriptors".to_owned())
 }
 
 /// A controlling terminal on all three standard descriptors.
 pub fn use_terminal(slave: impl AsFd, size: Option<(u16, u16)>, gid_and_uid: Option<u32>) -> Result<()> {
     let slave = slave.as_fd();
     if let Some((rows, columns)) = size {
-        gantry_linux::terminal::resize(slave, rows, columns).act(|| "set the terminal's size".to_owned())?;
+        gantry_linux::terminal::resize(slave, rows, columns)
+            .context(|| "set the terminal's size".to_owned())?;
     }
     if let Some(uid) = gid_and_uid.filter(|uid| *uid != 0) {
         // As with the descriptors above, a refusal does no harm.
         let _ = rustix::fs::fchown(slave, Some(Uid::from_raw(uid)), None);
     }
-    gantry_linux::terminal::make_controlling(slave).act(|| "make the terminal controlling".to_owned())?;
+    gantry_linux::terminal::make_controlling(slave).context(|| "make the terminal controlling".to_owned())?;
     place_stdio([slave, slave, slave])
 }

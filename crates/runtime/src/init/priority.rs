@@ -1,23 +1,23 @@
 //! What a process may use, and when it runs: limits, scheduling, I/O priority, memory nodes, execution
 //! domain.
 //!
-//! Everything is decided ([`Priority::of`]) while the runtime can still refuse a configuration. The process
+//! Everything is decided ([`Priority::new`]) while the runtime can still refuse a configuration. The process
 //! itself applies it.
 
 use gantry_linux::{
-    rlimit::Limited,
+    rlimit::RlimitResource,
     scheduling::{self, BitList, SchedulerAttributes},
 };
 
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     oci::{IoPriority, Linux, MemoryPolicy, Personality, Process, Rlimit, Scheduler},
 };
 
 /// All of it, checked.
 #[derive(Debug, Default)]
 pub struct Priority {
-    limits: Vec<(Limited, Rlimit)>,
+    limits: Vec<(RlimitResource, Rlimit)>,
     io: Option<(u16, u16)>,
     scheduler: Option<SchedulerAttributes>,
     memory: Option<(u32, BitList)>,
@@ -31,7 +31,7 @@ fn config(field: &str, problem: String) -> Error {
 
 impl Priority {
     /// Decides for a process of a container with this Linux part.
-    pub fn of(process: &Process, linux: Option<&Linux>) -> Result<Priority> {
+    pub fn new(process: &Process, linux: Option<&Linux>) -> Result<Priority> {
         let affinity = process.exec_cpu_affinity.clone().unwrap_or_default();
         Ok(Priority {
             limits: limits(&process.rlimits)?,
@@ -59,7 +59,7 @@ impl Priority {
     /// Limits of another process that has no right to raise its own.
     pub fn limit_other(&self, pid: i32) -> Result<()> {
         self.limits.iter().try_for_each(|(kind, limit)| {
-            kind.set_for(pid, limit.soft, limit.hard).act(|| words_of_limit(limit))
+            kind.set_for(pid, limit.soft, limit.hard).context(|| limit_context(limit))
         })
     }
 
@@ -67,22 +67,22 @@ impl Priority {
     pub fn limit(&self) -> Result<()> {
         self.limits
             .iter()
-            .try_for_each(|(kind, limit)| kind.set(limit.soft, limit.hard).act(|| words_of_limit(limit)))
+            .try_for_each(|(kind, limit)| kind.set(limit.soft, limit.hard).context(|| limit_context(limit)))
     }
 
     /// Everything except limits and affinity, for the calling process.
     pub fn schedule(&self) -> Result<()> {
         if let Some((class, level)) = self.io {
-            scheduling::set_io_priority(class, level).act(|| "set process.ioPriority".to_owned())?;
+            scheduling::set_io_priority(class, level).context(|| "set process.ioPriority".to_owned())?;
         }
         if let Some(attributes) = self.scheduler {
-            scheduling::set_scheduler(attributes).act(|| "set process.scheduler".to_owned())?;
+            scheduling::set_scheduler(attributes).context(|| "set process.scheduler".to_owned())?;
         }
         if let Some((mode, nodes)) = &self.memory {
-            scheduling::set_memory_policy(*mode, nodes).act(|| "set linux.memoryPolicy".to_owned())?;
+            scheduling::set_memory_policy(*mode, nodes).context(|| "set linux.memoryPolicy".to_owned())?;
         }
         if let Some(domain) = self.domain {
-            scheduling::set_personality(domain).act(|| "set linux.personality".to_owned())?;
+            scheduling::set_personality(domain).context(|| "set linux.personality".to_owned())?;
         }
         Ok(())
     }
@@ -95,11 +95,11 @@ pub fn forget_affinity() {
     let _ = scheduling::reset_affinity();
 }
 
-fn words_of_limit(limit: &Rlimit) -> String {
+fn limit_context(limit: &Rlimit) -> String {
     format!("set {} to {}:{}", limit.kind, limit.soft, limit.hard)
 }
 
-fn limits(list: &[Rlimit]) -> Result<Vec<(Limited, Rlimit)>> {
+fn limits(list: &[Rlimit]) -> Result<Vec<(RlimitResource, Rlimit)>> {
     for (at, one) in list.iter().enumerate() {
         // config.md, process: the runtime must generate an error for duplicated entries.
         if list[..at].iter().any(|other| other.kind == one.kind) {
@@ -109,8 +109,8 @@ fn limits(list: &[Rlimit]) -> Result<Vec<(Limited, Rlimit)>> {
     list.iter().map(limit).collect()
 }
 
-fn limit(limit: &Rlimit) -> Result<(Limited, Rlimit)> {
-    let kind = Limited::from_name(&limit.kind)
+fn limit(limit: &Rlimit) -> Result<(RlimitResource, Rlimit)> {
+    let kind = RlimitResource::from_name(&limit.kind)
         .ok_or_else(|| config("process.rlimits", format!("unknown resource {:?}", limit.kind)))?;
     if limit.soft > limit.hard {
         let problem =
@@ -241,7 +241,7 @@ fn cpus(text: Option<String>) -> Result<Option<BitList>> {
 
 fn set_affinity(cpus: Option<&BitList>, which: &str) -> Result<()> {
     match cpus {
-        Some(cpus) => scheduling::set_affinity(cpus).act(|| format!("set the {which} execCPUAffinity")),
+        Some(cpus) => scheduling::set_affinity(cpus).context(|| format!("set the {which} execCPUAffinity")),
         None => Ok(()),
     }
 }
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     fn problem(process: Process, linux: Linux) -> String {
-        gantry_model::error::chain(&Priority::of(&process, Some(&linux)).unwrap_err())
+        gantry_model::error::chain(&Priority::new(&process, Some(&linux)).unwrap_err())
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
                 "ioPriority":{"class":"IOPRIO_CLASS_IDLE","priority":0}}"#,
         )
         .unwrap();
-        let priority = Priority::of(&process, None).unwrap();
+        let priority = Priority::new(&process, None).unwrap();
         let attributes = priority.scheduler.unwrap();
         assert_eq!((attributes.policy, attributes.flags, attributes.nice), (3, 1, 5));
         assert_eq!(priority.io, Some((3, 0)));

@@ -9,15 +9,15 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::{self, Attributes, Depth, Detached, MountError, Parameter, Propagation, attr},
+    mount::{self, Attributes, Depth, DetachedMount, MountError, Parameter, Propagation, attr},
     namespace::Namespaces,
-    root::{Links, Missing, Root},
+    root::{CreateAs, Links, Root},
 };
 use rustix::fs::{FileType, Mode, OFlags};
 
 use super::{cgroups, copy_up, devices::is_in_user_namespace, host_view};
 use crate::{
-    error::{Act, Error, Failure, Result},
+    error::{Context, Error, Failure, Result},
     mount_options::Kind,
     null,
     plan::{Plan, PlannedMount, RootSource, mount_overlay},
@@ -39,10 +39,10 @@ impl Rootfs {
     pub fn attach(plan: &mut Plan) -> Result<Rootfs> {
         let path = plan.spec.root.as_ref().map(|root| plan.bundle.join(&root.path)).unwrap_or_default();
         let tree = match std::mem::replace(&mut plan.root, RootSource::Later(PathBuf::new())) {
-            RootSource::Folder(folder) => return Rootfs::without_mount(folder),
+            RootSource::Dir(dir) => return Rootfs::without_mount(dir),
             RootSource::Tree(tree) => tree,
-            RootSource::Later(path) => Detached::bind(&path, Depth::Recursive)
-                .act(|| format!("open root file system {}", path.display()))?,
+            RootSource::Later(path) => DetachedMount::bind(&path, Depth::Recursive)
+                .context(|| format!("open root file system {}", path.display()))?,
             RootSource::Overlay(overlay) => mount_overlay(&overlay, &plan.spec)?,
         };
         let propagation = root_propagation(plan)?;
@@ -53,15 +53,15 @@ impl Rootfs {
             _ => Propagation::Private,
         };
         tree.set(Depth::Recursive, Attributes::propagation(own))
-            .act(|| "cut the root file system off".to_owned())?;
+            .context(|| "cut the root file system off".to_owned())?;
         // createContainer hooks expect it at its place in the bundle. If that folder does not exist, the
         // host's root serves as well: until pivot_root, the mount is visible only through the descriptor.
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let place = rustix::fs::open(&path, flags, Mode::empty())
             .or_else(|_| rustix::fs::open("/", flags, Mode::empty()))
-            .act(|| "open a place for the root file system".to_owned())?;
-        let mount = tree.attach(place.as_fd()).act(|| "attach the root file system".to_owned())?;
-        let handle = mount.try_clone().act(|| "duplicate the root's descriptor".to_owned())?;
+            .context(|| "open a place for the root file system".to_owned())?;
+        let mount = tree.attach(place.as_fd()).context(|| "attach the root file system".to_owned())?;
+        let handle = mount.try_clone().context(|| "duplicate the root's descriptor".to_owned())?;
         Ok(Rootfs {
             root: Root::from_fd(handle, "the container's root"),
             mount: Some(mount),
@@ -71,9 +71,9 @@ impl Rootfs {
     }
 
     /// The folder itself, because nothing may be mounted if the host's mount namespace is shared.
-    fn without_mount(folder: OwnedFd) -> Result<Rootfs> {
+    fn without_mount(dir: OwnedFd) -> Result<Rootfs> {
         Ok(Rootfs {
-            root: Root::from_fd(folder, "the container's root"),
+            root: Root::from_fd(dir, "the container's root"),
             mount: None,
             late: Vec::new(),
             null: null::of_host()?,
@@ -86,7 +86,7 @@ impl Rootfs {
     }
 
     /// Makes all mounts, in order.
-    pub fn mount_all(&mut self, plan: &mut Plan, cgroups: &mut cgroups::Joining<'_>) -> Result<()> {
+    pub fn mount_all(&mut self, plan: &mut Plan, cgroups: &mut cgroups::CgroupJoiner<'_>) -> Result<()> {
         for mut mount in std::mem::take(&mut plan.mounts) {
             let words = format!("mount {} to {}", mount_name(&mount), mount.destination);
             let done = self.mount_any(&mut mount, plan, cgroups);
@@ -99,7 +99,7 @@ impl Rootfs {
         &mut self,
         mount: &mut PlannedMount,
         plan: &Plan,
-        cgroups: &mut cgroups::Joining<'_>,
+        cgroups: &mut cgroups::CgroupJoiner<'_>,
     ) -> Result<()> {
         check_proc(mount)?;
         self.open(mount)?;
@@ -121,9 +121,9 @@ impl Rootfs {
             return mount.open();
         };
         let words = || "open its source".to_owned();
-        let source = self.root.open_path(inside, Links::Follow).act(words)?;
-        let tree = Detached::bind_fd(source.as_fd(), depth, &mount.path).act(words)?;
-        let mode = rustix::fs::fstat(&tree).act(words)?.st_mode;
+        let source = self.root.open_path(inside, Links::Follow).context(words)?;
+        let tree = DetachedMount::bind_fd(source.as_fd(), depth, &mount.path).context(words)?;
+        let mode = rustix::fs::fstat(&tree).context(words)?.st_mode;
         mount.tree = Some((tree, FileType::from_raw_mode(mode).is_dir()));
         Ok(())
     }
@@ -135,8 +135,8 @@ impl Rootfs {
             return None;
         }
         let covered = self.root.stat(&mount.destination, Links::Follow).ok()?;
-        let is_folder = FileType::from_raw_mode(covered.st_mode).is_dir();
-        is_folder.then(|| format!("{:o}", covered.st_mode & 0o7777))
+        let is_dir = FileType::from_raw_mode(covered.st_mode).is_dir();
+        is_dir.then(|| format!("{:o}", covered.st_mode & 0o7777))
     }
 
     /// A new instance of a file system.
@@ -153,23 +153,23 @@ impl Rootfs {
             options.own.set &= !attr::RDONLY;
             options.recursive.set &= !attr::RDONLY;
         }
-        let tree = match Detached::new(&mount.kind, source, &parameters, options.own.set) {
+        let tree = match DetachedMount::new(&mount.kind, source, &parameters, options.own.set) {
             Err(error) if is_in_user_namespace(plan) && is_denied(&error) => {
-                self.host_view(mount, plan).ok_or(error).act(words)?
+                self.host_view(mount, plan).ok_or(error).context(words)?
             }
-            other => other.act(words)?,
+            other => other.context(words)?,
         };
         if options.copy_up {
             copy_up::fill(&self.root, Path::new(&mount.destination), &tree)?;
         }
-        tree.set(Depth::Recursive, options.recursive).act(words)?;
+        tree.set(Depth::Recursive, options.recursive).context(words)?;
         if let Some((propagation, depth)) = options.propagation.filter(|(p, _)| *p != Propagation::Private) {
-            tree.set(depth, Attributes::propagation(propagation)).act(words)?;
+            tree.set(depth, Attributes::propagation(propagation)).context(words)?;
         }
         if mount.kind != "proc" && is_proc_itself(&mount.destination) {
             check_is_proc(&tree)?;
         }
-        let attached = self.attach_at(&mount.destination, tree, Place::Folder)?;
+        let attached = self.attach_at(&mount.destination, tree, MountPointKind::Dir)?;
         if late {
             self.late.push(attached);
         }
@@ -179,7 +179,7 @@ impl Rootfs {
     /// The replacement for a file system that a user namespace may not mount, because it belongs to one of
     /// the host's namespaces: the host's own instance, with the same attributes. For any other namespace, it
     /// would show the wrong content.
-    fn host_view(&self, mount: &PlannedMount, plan: &Plan) -> Option<Detached> {
+    fn host_view(&self, mount: &PlannedMount, plan: &Plan) -> Option<DetachedMount> {
         let (path, about) = match mount.kind.as_str() {
             "sysfs" => ("/sys", Namespaces::EMPTY),
             "proc" => ("/proc", Namespaces::PID),
@@ -191,7 +191,7 @@ impl Rootfs {
         if !about.is_empty() && plan.namespaces.separate.contains(about) {
             return None;
         }
-        let tree = Detached::bind(Path::new(path), Depth::Recursive).ok()?;
+        let tree = DetachedMount::bind(Path::new(path), Depth::Recursive).ok()?;
         let attributes = Attributes { propagation: Some(Propagation::Private), ..mount.options.own };
         tree.set(Depth::Recursive, attributes).ok()?;
         Some(tree)
@@ -201,9 +201,9 @@ impl Rootfs {
     fn bind(&self, mount: &mut PlannedMount) -> Result<()> {
         let options = &mount.options;
         let words = || "change its attributes".to_owned();
-        let Some((tree, folder)) = mount.tree.take() else { return Ok(()) };
-        tree.set(Depth::This, options.own).act(words)?;
-        tree.set(Depth::Recursive, options.recursive).act(words)?;
+        let Some((tree, dir)) = mount.tree.take() else { return Ok(()) };
+        tree.set(Depth::This, options.own).context(words)?;
+        tree.set(Depth::Recursive, options.recursive).context(words)?;
         let (propagation, depth) = options.propagation.unwrap_or((Propagation::Private, Depth::Recursive));
         let below = match (propagation, depth) {
             (_, Depth::Recursive) => None,
@@ -214,42 +214,43 @@ impl Rootfs {
             _ => Some(Propagation::Private),
         };
         if let Some(below) = below {
-            tree.set(Depth::Recursive, Attributes::propagation(below)).act(words)?;
+            tree.set(Depth::Recursive, Attributes::propagation(below)).context(words)?;
         }
-        tree.set(depth, Attributes::propagation(propagation)).act(words)?;
+        tree.set(depth, Attributes::propagation(propagation)).context(words)?;
         if is_proc_itself(&mount.destination) {
             check_is_proc(&tree)?;
         }
-        let kind = if folder { Place::Folder } else { Place::File };
+        let kind = if dir { MountPointKind::Dir } else { MountPointKind::File };
         self.attach_at(&mount.destination, tree, kind).map(drop)
     }
 
     /// Changes what is mounted already.
     fn remount(&self, mount: &PlannedMount) -> Result<()> {
         let words = || "change its attributes".to_owned();
-        let place = self.root.open_path(&mount.destination, Links::Follow).act(words)?;
+        let place = self.root.open_path(&mount.destination, Links::Follow).context(words)?;
         self.check_reached(&mount.destination, &place)?;
         let parameters = parameters(mount, None);
         if !parameters.is_empty() {
-            mount::reconfigure(place.as_fd(), &mount.destination, &parameters).act(words)?;
+            mount::reconfigure(place.as_fd(), &mount.destination, &parameters).context(words)?;
         }
         let changes = [(Depth::This, mount.options.own), (Depth::Recursive, mount.options.recursive)];
         for (depth, attributes) in changes {
             if !attributes.is_empty() {
-                mount::set_attributes(place.as_fd(), depth, attributes).act(words)?;
+                mount::set_attributes(place.as_fd(), depth, attributes).context(words)?;
             }
         }
         if let Some((propagation, depth)) = mount.options.propagation {
-            mount::set_attributes(place.as_fd(), depth, Attributes::propagation(propagation)).act(words)?;
+            mount::set_attributes(place.as_fd(), depth, Attributes::propagation(propagation))
+                .context(words)?;
         }
         Ok(())
     }
 
     /// Attaches a mount at a path inside the root. Makes the mount point if it does not exist.
-    pub fn attach_at(&self, destination: &str, tree: Detached, kind: Place) -> Result<OwnedFd> {
-        let place = self.place(destination, kind)?;
+    pub fn attach_at(&self, destination: &str, tree: DetachedMount, kind: MountPointKind) -> Result<OwnedFd> {
+        let place = self.open_mount_point(destination, kind)?;
         self.check_reached(destination, &place)?;
-        tree.attach(place.as_fd()).act(|| "attach".to_owned())
+        tree.attach(place.as_fd()).context(|| "attach".to_owned())
     }
 
     /// Refuses a mount point in the container's /proc that was reached by a link of the image or by `..`
@@ -259,8 +260,8 @@ impl Rootfs {
         let judged = path.starts_with("/proc") && !path.components().any(|part| part == Component::ParentDir);
         let Some(proc) = self.root.stat("/proc", Links::Keep).ok().filter(|_| !judged) else { return Ok(()) };
         let words = || format!("examine {destination}");
-        let device = rustix::fs::fstat(place).act(words)?.st_dev;
-        let kind = rustix::fs::fstatfs(place).act(words)?.f_type;
+        let device = rustix::fs::fstat(place).context(words)?.st_dev;
+        let kind = rustix::fs::fstatfs(place).context(words)?.f_type;
         if kind == rustix::fs::PROC_SUPER_MAGIC && device == proc.st_dev {
             return Err(inside_proc(destination));
         }
@@ -268,23 +269,23 @@ impl Rootfs {
     }
 
     /// Opens the mount point. Makes it if it does not exist.
-    fn place(&self, destination: &str, kind: Place) -> Result<OwnedFd> {
+    fn open_mount_point(&self, destination: &str, kind: MountPointKind) -> Result<OwnedFd> {
         // The safety of other paths depends on /proc and /sys, so they are never reached by a link of the
         // image.
-        let place = match system_folder(destination) {
-            Some(folder) => self.system_place(folder)?,
+        let place = match system_dir(destination) {
+            Some(dir) => self.open_system_dir(dir)?,
             None => {
-                let missing = if kind == Place::Folder { Missing::Folder } else { Missing::File };
-                self.root.open_or_make(destination, missing).act(|| format!("open {destination}"))?
+                let missing = if kind == MountPointKind::Dir { CreateAs::Dir } else { CreateAs::File };
+                self.root.open_or_create(destination, missing).context(|| format!("open {destination}"))?
             }
         };
-        let mode = rustix::fs::fstat(&place).act(|| format!("examine {destination}"))?.st_mode;
+        let mode = rustix::fs::fstat(&place).context(|| format!("examine {destination}"))?.st_mode;
         let problem = match (FileType::from_raw_mode(mode).is_dir(), kind) {
             // The second half is runc's text, which other programs search for.
-            (false, Place::Folder) => {
+            (false, MountPointKind::Dir) => {
                 "is not a folder: this file system must be mounted on ordinary directory, but it is not a directory"
             }
-            (true, Place::File) => "is a folder, and what is mounted there is not: is a directory",
+            (true, MountPointKind::File) => "is a folder, and what is mounted there is not: is a directory",
             _ => return Ok(place),
         };
         Err(Error::Config {
@@ -293,12 +294,12 @@ impl Rootfs {
         })
     }
 
-    fn system_place(&self, folder: &str) -> Result<OwnedFd> {
-        match self.root.open_path(folder, Links::Keep) {
+    fn open_system_dir(&self, dir: &str) -> Result<OwnedFd> {
+        match self.root.open_path(dir, Links::Keep) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                self.root.mkdir_all(folder, 0o755).act(|| format!("create {folder}"))
+                self.root.mkdir_all(dir, 0o755).context(|| format!("create {dir}"))
             }
-            other => other.act(|| format!("open {folder}")),
+            other => other.context(|| format!("open {dir}")),
         }
     }
 
@@ -307,31 +308,31 @@ impl Rootfs {
         let words = || "enter the root file system".to_owned();
         for mount in &self.late {
             mount::set_attributes(mount.as_fd(), Depth::This, Attributes::read_only())
-                .act(|| "make a mount read-only".to_owned())?;
+                .context(|| "make a mount read-only".to_owned())?;
         }
-        let Some(root) = &self.mount else { return mount::chroot_into(self.root.as_fd()).act(words) };
+        let Some(root) = &self.mount else { return mount::chroot_into(self.root.as_fd()).context(words) };
         if plan.no_pivot {
             host_view::cover(plan)?;
-            mount::move_into(root.as_fd()).act(words)?;
+            mount::move_into(root.as_fd()).context(words)?;
         } else {
-            mount::pivot_into(root.as_fd()).act(|| pivot_words(words()))?;
+            mount::pivot_into(root.as_fd()).context(|| pivot_context(words()))?;
         }
         if let Some((propagation, depth)) = root_propagation(plan)?
             && propagation != Propagation::Private
         {
             mount::set_attributes(root.as_fd(), depth, Attributes::propagation(propagation))
-                .act(|| "set the root's propagation".to_owned())?;
+                .context(|| "set the root's propagation".to_owned())?;
         }
         if plan.spec.root.as_ref().is_some_and(|root| root.readonly) {
             mount::set_attributes(root.as_fd(), Depth::This, Attributes::read_only())
-                .act(|| "make the root read-only".to_owned())?;
+                .context(|| "make the root read-only".to_owned())?;
         }
         Ok(())
     }
 }
 
 /// The kernel's answer does not say that the host's own root is the reason.
-fn pivot_words(words: String) -> String {
+fn pivot_context(words: String) -> String {
     // RAMFS_MAGIC of linux/magic.h. An initial ramfs may be a tmpfs.
     const RAMFS: i64 = 0x8584_58f6;
     const TMPFS: i64 = 0x0102_1994;
@@ -371,9 +372,9 @@ fn is_denied(error: &MountError) -> bool {
 
 /// Whether a missing mount point is made as a folder.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum MountPointKind {
     /// Yes.
-    Folder,
+    Dir,
     /// No, as an empty file.
     File,
 }
@@ -413,7 +414,7 @@ fn inside_proc(destination: &str) -> Error {
 }
 
 /// Which of the two folders a destination means, however it is spelt (CVE-2023-27561).
-fn system_folder(destination: &str) -> Option<&'static str> {
+fn system_dir(destination: &str) -> Option<&'static str> {
     let mut parts: Vec<&str> = Vec::new();
     for part in destination.split('/') {
         match part {
@@ -438,8 +439,8 @@ fn is_proc_itself(destination: &str) -> bool {
 }
 
 /// Only a proc file system may be at /proc, because limits and labels are written there.
-fn check_is_proc(tree: &Detached) -> Result<()> {
-    let kind = rustix::fs::fstatfs(tree).act(|| "examine what goes to /proc".to_owned())?.f_type;
+fn check_is_proc(tree: &DetachedMount) -> Result<()> {
+    let kind = rustix::fs::fstatfs(tree).context(|| "examine what goes to /proc".to_owned())?.f_type;
     if kind == rustix::fs::PROC_SUPER_MAGIC {
         return Ok(());
     }
@@ -459,12 +460,12 @@ fn root_propagation(plan: &Plan) -> Result<Option<(Propagation, Depth)>> {
 /// Keeps the container's mounts from spreading to the host.
 fn propagate_host_mounts(root: Option<(Propagation, Depth)>) -> Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let host = rustix::fs::open("/", flags, Mode::empty()).act(|| "open /".to_owned())?;
+    let host = rustix::fs::open("/", flags, Mode::empty()).context(|| "open /".to_owned())?;
     let propagation = match root {
         Some((Propagation::Private, _)) => Propagation::Private,
         // This applies to a shared root too: only mounts below the container's own root are shared.
         _ => Propagation::Slave,
     };
     mount::set_attributes(host.as_fd(), Depth::Recursive, Attributes::propagation(propagation))
-        .act(|| "cut the host's mounts off".to_owned())
+        .context(|| "cut the host's mounts off".to_owned())
 }

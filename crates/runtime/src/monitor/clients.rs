@@ -33,7 +33,7 @@ pub struct Client {
 }
 
 /// Capacity that an empty buffer may keep.
-const KEPT: usize = 16 * 1024;
+const MAX_IDLE_CAPACITY: usize = 16 * 1024;
 
 impl Client {
     fn new(id: ClientId, socket: OwnedFd) -> Client {
@@ -66,7 +66,7 @@ impl Client {
 
     /// Whether the output waits for this client without a limit.
     fn is_own(&self) -> bool {
-        self.wanted.is_some_and(|wanted| wanted.has(Subscription::PATIENT))
+        self.wanted.is_some_and(|wanted| wanted.has(Subscription::BLOCKING))
     }
 
     /// Its socket.
@@ -102,7 +102,7 @@ impl Client {
                 break;
             }
         }
-        if self.received.is_empty() && self.received.capacity() > KEPT {
+        if self.received.is_empty() && self.received.capacity() > MAX_IDLE_CAPACITY {
             self.received = Vec::new();
         }
         frames
@@ -137,7 +137,7 @@ impl Client {
         if !self.has_waiting() {
             self.waiting.clear();
             self.sent = 0;
-            if self.waiting.capacity() > KEPT {
+            if self.waiting.capacity() > MAX_IDLE_CAPACITY {
                 self.waiting = Vec::new();
             }
         } else if self.sent > CLIENT_BUFFER {
@@ -214,15 +214,15 @@ impl Clients {
 
     /// Gives up foreign clients whose buffer has been full for too long. Returns when the next one is due.
     pub fn give_up_slow(&mut self, now: Instant) -> Option<Duration> {
-        let patience = Duration::from_secs(SLOW_CLIENT_SECONDS);
+        let timeout = Duration::from_secs(SLOW_CLIENT_SECONDS);
         let mut next: Option<Duration> = None;
         for client in self.list.iter_mut().filter(|client| !client.gone && !client.is_own()) {
             let Some(since) = client.full_since else { continue };
             let waited = now.saturating_duration_since(since);
-            if waited >= patience {
+            if waited >= timeout {
                 client.gone = true;
             } else {
-                let left = patience - waited;
+                let left = timeout - waited;
                 next = Some(next.map_or(left, |other| other.min(left)));
             }
         }
@@ -232,7 +232,8 @@ impl Clients {
     /// Forgets clients that are gone, and returns their numbers.
     pub fn forget_gone(&mut self) -> Vec<ClientId> {
         let gone = self.list.iter().filter(|client| client.gone).map(|client| client.id).collect();
-        let held_much = self.list.iter().any(|client| client.gone && client.waiting.capacity() > KEPT);
+        let held_much =
+            self.list.iter().any(|client| client.gone && client.waiting.capacity() > MAX_IDLE_CAPACITY);
         self.list.retain(|client| !client.gone);
         if held_much {
             process::trim_heap();
@@ -315,7 +316,7 @@ mod tests {
     #[test]
     fn the_programs_own_client_is_waited_for_without_end() {
         let (mut clients, theirs) = pair();
-        clients.list[0].subscribe(Subscription::ALL.with(Subscription::PATIENT));
+        clients.list[0].subscribe(Subscription::ALL.with(Subscription::BLOCKING));
         let block = vec![0; 32 * 1024];
         while !clients.hold_output() {
             clients.broadcast(FrameKind::Stdout, &block);

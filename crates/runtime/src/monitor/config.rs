@@ -127,7 +127,8 @@ pub enum LogConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueConfig {
     /// Its folder, which exists.
-    pub folder: PathBuf,
+    #[serde(rename = "folder")]
+    pub dir: PathBuf,
     /// It is full if so many bytes wait.
     pub limit: u64,
     /// What happens then.

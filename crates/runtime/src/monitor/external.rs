@@ -13,7 +13,7 @@ use rustix::net::{SocketFlags, SocketType};
 use super::Restore;
 use crate::{
     channel,
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     plan::Stdio,
     protect, start_socket,
 };
@@ -28,7 +28,7 @@ pub struct External {
     /// Pass `--systemd-cgroup`.
     pub systemd_cgroup: bool,
     /// The monitor's folder.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// What the container is restored from, if it is.
     pub restore: Option<Restore>,
 }
@@ -47,17 +47,17 @@ impl External {
             command.arg("--criu").arg(&restore.criu);
         }
         // It may be this very program.
-        command.env_remove(protect::MARK);
+        command.env_remove(protect::PROTECTED_ENV);
         gantry_linux::process::with_fresh_signals(&mut command);
         command
     }
 
     fn log(&self) -> PathBuf {
-        self.folder.join("runtime.log")
+        self.dir.join("runtime.log")
     }
 
     fn pid_file(&self) -> PathBuf {
-        self.folder.join("pid")
+        self.dir.join("pid")
     }
 
     /// `create` or `restore`; returns the first process and the terminal.
@@ -105,28 +105,28 @@ impl External {
                 None
             }
             _ => {
-                command.arg("--console-socket").arg(self.folder.join(CONSOLE_SOCKET));
+                command.arg("--console-socket").arg(self.dir.join(CONSOLE_SOCKET));
                 command.stdin(CommandStdio::null()).stdout(CommandStdio::null()).stderr(CommandStdio::null());
                 // One left by a monitor that was killed.
-                let _ = fs::remove_file(self.folder.join(CONSOLE_SOCKET));
+                let _ = fs::remove_file(self.dir.join(CONSOLE_SOCKET));
                 let listener = start_socket::listen_in(
-                    &self.folder,
+                    &self.dir,
                     CONSOLE_SOCKET,
                     SocketType::STREAM,
                     SocketFlags::empty(),
                 );
-                Some(listener.act(|| "listen for the terminal".to_owned())?)
+                Some(listener.context(|| "listen for the terminal".to_owned())?)
             }
         };
         command.args(operands);
-        let status = command.status().act(|| format!("run {}", self.path.display()))?;
+        let status = command.status().context(|| format!("run {}", self.path.display()))?;
         // The command holds the container's ends of the pipes.
         drop(command);
         if !status.success() {
             return Err(self.failure(name, &status.to_string()));
         }
         let file = self.pid_file();
-        let text = fs::read_to_string(&file).act(|| format!("read {}", file.display()))?;
+        let text = fs::read_to_string(&file).context(|| format!("read {}", file.display()))?;
         let pid =
             text.trim().parse::<i32>().map_err(|_| self.failure(name, &format!("bad pid file {text:?}")))?;
         let terminal = listener.map(|listener| self.take_terminal(&listener)).transpose()?;
@@ -136,11 +136,11 @@ impl External {
     /// The runtime has connected and sent before it ended, so this does not wait.
     fn take_terminal(&self, listener: &OwnedFd) -> Result<OwnedFd> {
         let words = || format!("take the terminal from {}", self.path.display());
-        let connection = rustix::net::accept_with(listener, SocketFlags::CLOEXEC).act(words)?;
-        let (_, terminal) = channel::receive(connection.as_fd()).act(words)?;
+        let connection = rustix::net::accept_with(listener, SocketFlags::CLOEXEC).context(words)?;
+        let (_, terminal) = channel::receive(connection.as_fd()).context(words)?;
         // It is of no use any more.
-        let _ = fs::remove_file(self.folder.join(CONSOLE_SOCKET));
-        terminal.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof)).act(words)
+        let _ = fs::remove_file(self.dir.join(CONSOLE_SOCKET));
+        terminal.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof)).context(words)
     }
 
     /// `start`, unless the container was restored.
@@ -160,7 +160,7 @@ impl External {
             .args(operands)
             .stdin(CommandStdio::null())
             .output()
-            .act(|| format!("run {}", self.path.display()))?;
+            .context(|| format!("run {}", self.path.display()))?;
         if output.status.success() {
             return Ok(());
         }

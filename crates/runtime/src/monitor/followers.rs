@@ -19,7 +19,7 @@ use crate::channel;
 
 /// How long a follower that accepts no more files may delay the log. Hundreds fit into its socket before
 /// that.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The followers' sockets.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Followers {
         // Most followers disconnect between two rotations without a message.
         self.0.retain(|socket| !has_left(socket));
         let blocking = rustix::io::ioctl_fionbio(&socket, false)
-            .and_then(|()| sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(PATIENCE)));
+            .and_then(|()| sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(SEND_TIMEOUT)));
         if blocking.is_ok() && file.is_none_or(|file| give(&socket, file)) {
             self.0.push(socket);
         }

@@ -6,7 +6,7 @@
 //!
 //! For a client that does not read, up to [`CLIENT_BUFFER`] bytes of frames are kept. Beyond that, the
 //! monitor stops reading from the container until the client has caught up. The program waits without a limit
-//! for its own client, which started it ([`Subscription::PATIENT`]). It waits at most [`SLOW_CLIENT_SECONDS`]
+//! for its own client, which started it ([`Subscription::BLOCKING`]). It waits at most [`SLOW_CLIENT_SECONDS`]
 //! for any other client. That one is then disconnected, and notices because it got no [`FrameKind::Exit`].
 //! After the end of the process nothing waits any more, and every client can read the rest at its own pace.
 
@@ -69,7 +69,7 @@ impl Subscription {
     /// All of it.
     pub const ALL: Subscription = Subscription(7);
     /// With others: the program waits for this client without a limit.
-    pub const PATIENT: Subscription = Subscription(8);
+    pub const BLOCKING: Subscription = Subscription(8);
     /// Alone: the files of the log instead of frames, see [`super::followers`].
     pub const LOG: Subscription = Subscription(16);
 

@@ -14,10 +14,10 @@ use std::{
 
 use jiff::fmt::temporal::DateTimePrinter;
 
-use super::{LogConfig, followers::Followers, rotation::Turn};
+use super::{LogConfig, followers::Followers, rotation::RotationLock};
 
 /// So many bytes of records are written at once, even if more follow. This bounds the monitor's memory.
-const TOGETHER: usize = 32 * 1024;
+const MAX_BATCH_BYTES: usize = 32 * 1024;
 
 /// A log file, and the records that go there next.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl JsonFile {
         // A file that is due is rotated first, and then the next one is empty.
         let size = if self.is_due() { 0 } else { self.size };
         let fills = self.max_size > 0 && size + self.pending.len() as u64 >= self.max_size;
-        if fills || self.pending.len() >= TOGETHER {
+        if fills || self.pending.len() >= MAX_BATCH_BYTES {
             self.flush();
         }
     }
@@ -150,7 +150,7 @@ impl JsonFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let Some(turn) = Turn::take(&self.path)? else { return Ok(()) };
+        let Some(turn) = RotationLock::take(&self.path)? else { return Ok(()) };
         self.file = None;
         turn.rotate(&self.path, self.max_file)?;
         self.reopen()
@@ -205,17 +205,17 @@ mod tests {
     use super::*;
     use crate::monitor::{
         FrameKind,
-        log::{LONGEST_LINE, Log},
+        log::{Log, MAX_LINE_LEN},
     };
     use std::fs;
 
-    struct Folder(PathBuf);
+    struct TestDir(PathBuf);
 
-    impl Folder {
-        fn new(name: &str) -> Folder {
+    impl TestDir {
+        fn new(name: &str) -> TestDir {
             let path = std::env::temp_dir().join(format!("gty-{}-{name}", std::process::id()));
             fs::create_dir_all(&path).unwrap();
-            Folder(path)
+            TestDir(path)
         }
 
         fn log(&self, max_size: u64, max_file: u32) -> Log {
@@ -229,7 +229,7 @@ mod tests {
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for TestDir {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.0);
         }
@@ -237,13 +237,13 @@ mod tests {
 
     #[test]
     fn lines_are_dockers_and_partial_ones_wait_for_their_end() {
-        let folder = Folder::new("lines");
-        let mut log = folder.log(0, 1);
+        let dir = TestDir::new("lines");
+        let mut log = dir.log(0, 1);
         log.write(FrameKind::Stdout, b"a<\"\x01\xff\nb");
         log.write(FrameKind::Stderr, b"e\n");
         log.write(FrameKind::Stdout, b"c\nrest");
         log.finish();
-        let lines = folder.lines("log");
+        let lines = dir.lines("log");
         let texts: Vec<_> = lines.iter().map(|line| line["log"].as_str().unwrap()).collect();
         assert_eq!(texts, ["a<\"\u{1}\u{fffd}\n", "e\n", "bc\n", "rest"]);
         assert_eq!(lines[1]["stream"], "stderr");
@@ -252,55 +252,55 @@ mod tests {
 
     #[test]
     fn long_lines_are_cut_where_docker_cuts_them() {
-        let folder = Folder::new("long");
-        let mut log = folder.log(0, 1);
-        let long = [vec![b'x'; LONGEST_LINE + 5], b"\n".to_vec()].concat();
+        let dir = TestDir::new("long");
+        let mut log = dir.log(0, 1);
+        let long = [vec![b'x'; MAX_LINE_LEN + 5], b"\n".to_vec()].concat();
         for piece in long.chunks(1000) {
             log.write(FrameKind::Stdout, piece);
         }
         let lengths: Vec<_> =
-            folder.lines("log").iter().map(|line| line["log"].as_str().unwrap().len()).collect();
-        assert_eq!(lengths, [LONGEST_LINE, 6]);
+            dir.lines("log").iter().map(|line| line["log"].as_str().unwrap().len()).collect();
+        assert_eq!(lengths, [MAX_LINE_LEN, 6]);
     }
 
     #[test]
     fn rotation_keeps_as_many_files_as_asked_and_loses_no_line() {
-        let folder = Folder::new("rotation");
-        let mut log = folder.log(150, 3);
+        let dir = TestDir::new("rotation");
+        let mut log = dir.log(150, 3);
         for number in 0..6 {
             log.write(FrameKind::Stdout, format!("{number}\n").as_bytes());
         }
         let texts = |name: &str| -> Vec<String> {
-            folder.lines(name).iter().map(|line| line["log"].as_str().unwrap().trim().to_owned()).collect()
+            dir.lines(name).iter().map(|line| line["log"].as_str().unwrap().trim().to_owned()).collect()
         };
         let all = [texts("log.2"), texts("log.1"), texts("log")].concat();
         assert_eq!(all, ["0", "1", "2", "3", "4", "5"]);
-        assert!(!folder.0.join("log.3").exists());
+        assert!(!dir.0.join("log.3").exists());
     }
 
     #[test]
     fn compressed_files_rotate_too_and_output_never_waits_for_the_engine() {
-        let folder = Folder::new("turn");
-        let mut log = folder.log(1, 3);
-        fs::write(folder.0.join("log.1.gz"), b"newer").unwrap();
-        fs::write(folder.0.join("log.2.gz"), b"older").unwrap();
-        let turn = Turn::take(&folder.0.join("log")).unwrap().unwrap();
+        let dir = TestDir::new("turn");
+        let mut log = dir.log(1, 3);
+        fs::write(dir.0.join("log.1.gz"), b"newer").unwrap();
+        fs::write(dir.0.join("log.2.gz"), b"older").unwrap();
+        let turn = RotationLock::take(&dir.0.join("log")).unwrap().unwrap();
         log.write(FrameKind::Stdout, b"a\nb\n");
-        assert_eq!(folder.lines("log").len(), 2);
+        assert_eq!(dir.lines("log").len(), 2);
         drop(turn);
         log.write(FrameKind::Stdout, b"c\n");
-        assert_eq!((folder.lines("log.1").len(), folder.lines("log").len()), (2, 1));
-        assert_eq!(fs::read(folder.0.join("log.2.gz")).unwrap(), b"newer");
-        assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 3);
+        assert_eq!((dir.lines("log.1").len(), dir.lines("log").len()), (2, 1));
+        assert_eq!(fs::read(dir.0.join("log.2.gz")).unwrap(), b"newer");
+        assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 3);
     }
 
     #[test]
     fn a_log_that_was_cut_off_is_mended_at_the_next_opening() {
-        let folder = Folder::new("mend");
-        fs::write(folder.0.join("log"), b"{\"log\":\"ha").unwrap();
-        let mut log = folder.log(0, 1);
+        let dir = TestDir::new("mend");
+        fs::write(dir.0.join("log"), b"{\"log\":\"ha").unwrap();
+        let mut log = dir.log(0, 1);
         log.write(FrameKind::Stdout, b"x\n");
-        let text = fs::read_to_string(folder.0.join("log")).unwrap();
+        let text = fs::read_to_string(dir.0.join("log")).unwrap();
         assert!(text.starts_with("{\"log\":\"ha\n{\"log\":\"x"), "{text}");
     }
 

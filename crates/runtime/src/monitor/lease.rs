@@ -12,10 +12,10 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 
 /// The error of a container that has ended for this reason.
-pub const RAN_OUT: &str = "the node's lease has run out, because it has lost touch with the managers";
+pub const EXPIRED_MESSAGE: &str = "the node's lease has run out, because it has lost touch with the managers";
 
 /// The longest wait between two looks. The timeout of poll(2) stands still while the machine sleeps.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or(Duration::MAX)
@@ -46,6 +46,6 @@ impl Lease {
         if self.end <= now() {
             self.end = Duration::from_millis(std::fs::read_to_string(&self.path).ok()?.parse().ok()?);
         }
-        self.end.checked_sub(now()).map(|left| left.min(LOOK))
+        self.end.checked_sub(now()).map(|left| left.min(POLL_INTERVAL))
     }
 }

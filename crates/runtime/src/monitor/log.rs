@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Docker cuts longer lines into pieces of this size. Only the last piece ends with the newline.
-pub const LONGEST_LINE: usize = 16 * 1024;
+pub const MAX_LINE_LEN: usize = 16 * 1024;
 
 /// The places of the lines, and the unfinished lines of both streams.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Log {
         let stream = usize::from(kind == FrameKind::Stderr);
         while !bytes.is_empty() {
             let held = self.unfinished[stream].len();
-            let room = LONGEST_LINE - held;
+            let room = MAX_LINE_LEN - held;
             let window = &bytes[..bytes.len().min(room)];
             let (take, whole) = match memchr::memchr(b'\n', window) {
                 Some(at) => (at + 1, true),
@@ -83,8 +83,8 @@ impl Log {
     }
 
     /// Dropped lines of which the receiver will not hear.
-    pub fn untold(&self) -> u64 {
-        self.queue.as_ref().map_or(0, Queue::untold)
+    pub fn unreported_drops(&self) -> u64 {
+        self.queue.as_ref().map_or(0, Queue::unreported_drops)
     }
 
     /// Whether the program has to wait for its receiver.

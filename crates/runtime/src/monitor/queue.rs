@@ -17,7 +17,7 @@ use std::{
 use super::config::{QueueConfig, WhenFull};
 
 /// Name of the FIFO that gets a byte when there are new records.
-pub const BELL: &str = "bell";
+pub const WAKEUP_FIFO: &str = "bell";
 /// Bytes of a header.
 pub const HEADER_LEN: usize = 11;
 
@@ -54,9 +54,9 @@ impl Header {
 }
 
 /// The numbers of a queue's segments, the oldest first.
-pub fn segments(folder: &Path) -> io::Result<Vec<u64>> {
+pub fn segments(dir: &Path) -> io::Result<Vec<u64>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         found.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
     }
     found.sort_unstable();
@@ -64,8 +64,8 @@ pub fn segments(folder: &Path) -> io::Result<Vec<u64>> {
 }
 
 /// The file of a segment.
-pub fn segment(folder: &Path, number: u64) -> PathBuf {
-    folder.join(number.to_string())
+pub fn segment(dir: &Path, number: u64) -> PathBuf {
+    dir.join(number.to_string())
 }
 
 /// The writing end of a queue.
@@ -73,13 +73,13 @@ pub fn segment(folder: &Path, number: u64) -> PathBuf {
 pub struct Queue {
     config: QueueConfig,
     /// It is open for reading too, so that it keeps its bytes while no daemon listens.
-    bell: Option<File>,
+    wakeup: Option<File>,
     /// The present segment, and its length.
     present: Option<(File, u64)>,
     pending: Vec<u8>,
     lines: u64,
     /// Dropped lines of which no record tells yet.
-    untold: u64,
+    unreported_drops: u64,
     is_full: bool,
 }
 
@@ -88,14 +88,14 @@ impl Queue {
     pub fn open(config: QueueConfig) -> Queue {
         let mut options = File::options();
         let bell =
-            options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(config.folder.join(BELL));
+            options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(config.dir.join(WAKEUP_FIFO));
         Queue {
             config,
-            bell: bell.ok(),
+            wakeup: bell.ok(),
             present: None,
             pending: Vec::new(),
             lines: 0,
-            untold: 0,
+            unreported_drops: 0,
             is_full: false,
         }
     }
@@ -118,8 +118,8 @@ impl Queue {
     }
 
     /// Dropped lines of which the queue does not tell, because even that found no room.
-    pub fn untold(&self) -> u64 {
-        self.untold
+    pub fn unreported_drops(&self) -> u64 {
+        self.unreported_drops
     }
 
     /// Whether the program has to wait.
@@ -131,28 +131,28 @@ impl Queue {
     pub fn watch(&mut self) -> Option<Duration> {
         if self.holds_output() {
             self.is_full = self.waiting().is_ok_and(|waiting| waiting >= self.config.limit);
-        } else if self.untold > 0 {
+        } else if self.unreported_drops > 0 {
             self.flush();
         }
         let pause = if self.holds_output() { 50 } else { 500 };
-        (self.holds_output() || self.untold > 0).then_some(Duration::from_millis(pause))
+        (self.holds_output() || self.unreported_drops > 0).then_some(Duration::from_millis(pause))
     }
 
     fn write_out(&mut self, beyond_limit: bool) {
-        if self.lines == 0 && self.untold == 0 {
+        if self.lines == 0 && self.unreported_drops == 0 {
             return;
         }
-        let written = match self.make_room(beyond_limit) {
+        let written = match self.ensure_capacity(beyond_limit) {
             Ok(()) => self.append(),
             Err(_) => 0,
         };
-        self.untold += self.lines - written;
+        self.unreported_drops += self.lines - written;
         self.lines = 0;
         self.pending.clear();
     }
 
     /// Begins a segment if the present one is long enough.
-    fn make_room(&mut self, beyond_limit: bool) -> io::Result<()> {
+    fn ensure_capacity(&mut self, beyond_limit: bool) -> io::Result<()> {
         // The limit is exceeded by two segments at most.
         let longest = (self.config.limit / 8).clamp(16 << 10, 1 << 20);
         if self.present.as_ref().is_some_and(|(_, length)| *length < longest) {
@@ -163,36 +163,41 @@ impl Queue {
         if self.is_full && !beyond_limit {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let path = segment(&self.config.folder, self.end(&segments(&self.config.folder)?)?);
+        let path = segment(&self.config.dir, self.end(&segments(&self.config.dir)?)?);
         self.present = Some((File::options().append(true).create_new(true).mode(0o600).open(path)?, 0));
         Ok(())
     }
 
     /// Bytes that are not sent yet. The oldest segment does not count, because most of it may be.
     fn waiting(&self) -> io::Result<u64> {
-        let all = segments(&self.config.folder)?;
+        let all = segments(&self.config.dir)?;
         all.get(1).map_or(Ok(0), |second| Ok(self.end(&all)? - second))
     }
 
     /// The number of the next segment. It is a new one even if the newest segment is empty.
     fn end(&self, all: &[u64]) -> io::Result<u64> {
         let Some(newest) = all.last() else { return Ok(0) };
-        Ok(newest + segment(&self.config.folder, *newest).metadata()?.len() + 1)
+        Ok(newest + segment(&self.config.dir, *newest).metadata()?.len() + 1)
     }
 
     /// Returns how many of the pending lines are written whole.
     fn append(&mut self) -> u64 {
         let Some((file, length)) = &mut self.present else { return 0 };
         let mut note = Vec::new();
-        if self.untold > 0 {
-            encode(Kind::Dropped, jiff::Timestamp::now(), self.untold.to_string().as_bytes(), &mut note);
+        if self.unreported_drops > 0 {
+            encode(
+                Kind::Dropped,
+                jiff::Timestamp::now(),
+                self.unreported_drops.to_string().as_bytes(),
+                &mut note,
+            );
         }
         let written = file.write_all(&note).and_then(|()| {
-            self.untold = 0;
+            self.unreported_drops = 0;
             file.write_all(&self.pending)
         });
         // A full FIFO has been rung already. After a failure the daemon removes what is left of the segment.
-        let _ = self.bell.as_ref().map(|mut bell| bell.write(&[0]));
+        let _ = self.wakeup.as_ref().map(|mut bell| bell.write(&[0]));
         let before = *length + note.len() as u64;
         if written.is_ok() {
             *length = before + self.pending.len() as u64;

@@ -31,7 +31,7 @@ pub enum Report {
 /// The line that says that the configuration is there, on the standard input of a monitor that was started before.
 pub const CONFIGURED: &str = "configured\n";
 /// The line that orders the start, on the monitor's standard input.
-pub const START_ORDER: &str = "start\n";
+pub const START_COMMAND: &str = "start\n";
 
 /// How a container or an exec ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,8 +52,8 @@ pub struct ExitStatus {
     #[serde(default)]
     pub dropped_log_lines: u64,
     /// Lines for a receiver that were dropped at the end, when there was no room even to note that in the queue.
-    #[serde(default)]
-    pub untold_log_lines: u64,
+    #[serde(default, rename = "untold_log_lines")]
+    pub unreported_log_lines: u64,
     /// Why the end could not be handled properly, such as a failed clean-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -84,8 +84,8 @@ pub enum ExitStatusError {
 
 impl ExitStatus {
     /// Reads the exit status from a monitor's folder; none while it runs (or if its monitor was killed).
-    pub fn read(folder: &Path) -> Result<Option<ExitStatus>, ExitStatusError> {
-        let path = folder.join(EXIT_FILE);
+    pub fn read(dir: &Path) -> Result<Option<ExitStatus>, ExitStatusError> {
+        let path = dir.join(EXIT_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map(Some)

@@ -1,7 +1,7 @@
 //! The rotation of a log's files: `path` becomes `path.1`, that becomes `path.2`, and the oldest is removed.
 //!
 //! The engine replaces `path.N` by `path.N.gz` later, so that the monitor neither has a compressor nor waits for one. Both
-//! hold a [`Turn`] while they change names. Nobody waits for it: a monitor that does not get it rotates one line later.
+//! hold a [`RotationLock`] while they change names. Nobody waits for it: a monitor that does not get it rotates one line later.
 
 use std::{
     fs::{self, File},
@@ -34,14 +34,14 @@ pub fn name(path: &Path, number: u32, form: Form) -> PathBuf {
 
 /// The right to change the names of a log: a lock on its folder, which ends with its process.
 #[derive(Debug)]
-pub struct Turn(File);
+pub struct RotationLock(File);
 
-impl Turn {
+impl RotationLock {
     /// Takes the turn; `None` if somebody else has it.
-    pub fn take(path: &Path) -> io::Result<Option<Turn>> {
-        let folder = File::open(path.parent().unwrap_or(Path::new("/")))?;
-        match flock(&folder, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(Turn(folder))),
+    pub fn take(path: &Path) -> io::Result<Option<RotationLock>> {
+        let dir = File::open(path.parent().unwrap_or(Path::new("/")))?;
+        match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Some(RotationLock(dir))),
             Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -67,7 +67,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for RotationLock {
     fn drop(&mut self) {
         // To close is not enough: a child that was forked just now has the descriptor, too.
         let _ = flock(&self.0, FlockOperation::Unlock);

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use gantry_linux::process::{self, Ended, SignalFd};
+use gantry_linux::process::{self, SignalFd, Termination};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Mode, OFlags},
@@ -24,16 +24,16 @@ use super::{
     ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, Failure, MonitorConfig, Report,
     clients::{ClientId, Clients},
     frame::{self, FrameKind, Subscription},
-    lease::{Lease, RAN_OUT},
+    lease::{EXPIRED_MESSAGE, Lease},
     log::Log,
-    report::{CONFIGURED, START_ORDER},
+    report::{CONFIGURED, START_COMMAND},
     stdio::{Read, Streams},
-    subject::{self, Subject},
+    target::{self, Target},
 };
 use crate::{
-    clock,
-    error::{Act, Error, Result},
-    init, small_file, start_socket,
+    atomic_file, clock,
+    error::{Context, Error, Result},
+    init, start_socket,
 };
 
 /// How readily the kernel kills a monitor when memory runs out: later than its container, sooner than the
@@ -45,10 +45,10 @@ const CHUNK: usize = 16 * 1024;
 
 /// The most bytes that a stream can hold when its writer ends: the size of the largest pipe (pipe(7),
 /// pipe-max-size).
-const LAST_WORDS: usize = 1 << 20;
+const MAX_DRAIN_BYTES: usize = 1 << 20;
 
 /// How long the output of an exec's remaining children is read: as long as dockerd does it.
-const CHILDREN_HEARD: Duration = Duration::from_secs(2);
+const EXEC_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a monitor finds its configuration when it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,21 +60,21 @@ pub enum Start {
 }
 
 /// Runs the monitor of a folder; returns its exit code.
-pub fn run(folder: &Path, start: Start) -> Result<i32> {
+pub fn run(dir: &Path, start: Start) -> Result<i32> {
     // The parent may already have made it a leader.
     let _ = rustix::process::setsid();
-    process::become_subreaper().act(|| "become sub-reaper".to_owned())?;
+    process::become_subreaper().context(|| "become sub-reaper".to_owned())?;
     // The signal is blocked, not ignored, because other runtimes would pass "ignored" on to the container.
     let signals = SignalFd::new(&[libc::SIGCHLD, libc::SIGHUP, libc::SIGINT, libc::SIGTERM])
-        .act(|| "take signals over".to_owned())?;
-    let listener = listen(folder)?;
+        .context(|| "take signals over".to_owned())?;
+    let listener = listen(dir)?;
     if start == Start::Early && read_line() != CONFIGURED.as_bytes() {
         // The engine has changed its mind, or is gone.
         return Ok(0);
     }
-    let config = read_config(folder)?;
-    let made = subject::make(&config, folder);
-    let (subject, streams) = match made {
+    let config = read_config(dir)?;
+    let made = target::make(&config, dir);
+    let (target, streams) = match made {
         Ok(made) => made,
         Err(error) => {
             report(&Report::Failed(Failure::from(&error)));
@@ -84,23 +84,23 @@ pub fn run(folder: &Path, start: Start) -> Result<i32> {
     // The container's own score was set with its process. Without the right to do this, the monitor keeps its
     // old one.
     let _ = init::set_oom_score(std::process::id().cast_signed(), OOM_SCORE);
-    report(&Report::Created { pid: subject.pid() });
+    report(&Report::Created { pid: target.pid() });
     let log = Log::open(&config);
     let started_at = String::new();
     let mut monitor = Monitor {
-        folder: folder.to_owned(),
+        dir: dir.to_owned(),
         lease: config.lease.clone().map(Lease::new),
         config,
         signals,
         listener,
-        subject,
+        target,
         streams,
         log,
         clients: Clients::default(),
         stdin_owner: None,
         phase: Phase::Created,
         ended: None,
-        heard_until: None,
+        drain_deadline: None,
         started_at,
         buffer: vec![0; CHUNK],
     };
@@ -108,9 +108,9 @@ pub fn run(folder: &Path, start: Start) -> Result<i32> {
     monitor.serve()
 }
 
-fn read_config(folder: &Path) -> Result<MonitorConfig> {
-    let path = folder.join(CONFIG_FILE);
-    let bytes = std::fs::read(&path).act(|| format!("read {}", path.display()))?;
+fn read_config(dir: &Path) -> Result<MonitorConfig> {
+    let path = dir.join(CONFIG_FILE);
+    let bytes = std::fs::read(&path).context(|| format!("read {}", path.display()))?;
     serde_json::from_slice(&bytes).map_err(|source| Error::State { path, source })
 }
 
@@ -121,13 +121,13 @@ fn read_line() -> Vec<u8> {
     buffer[..length].to_vec()
 }
 
-fn listen(folder: &Path) -> Result<OwnedFd> {
+fn listen(dir: &Path) -> Result<OwnedFd> {
     // One left by a monitor that was killed.
-    let _ = std::fs::remove_file(folder.join(ATTACH_SOCKET));
+    let _ = std::fs::remove_file(dir.join(ATTACH_SOCKET));
     let umask = rustix::process::umask(Mode::from_raw_mode(0o177));
-    let listener = start_socket::listen_in(folder, ATTACH_SOCKET, SocketType::STREAM, SocketFlags::NONBLOCK);
+    let listener = start_socket::listen_in(dir, ATTACH_SOCKET, SocketType::STREAM, SocketFlags::NONBLOCK);
     rustix::process::umask(umask);
-    listener.act(|| format!("listen at {}", folder.join(ATTACH_SOCKET).display()))
+    listener.context(|| format!("listen at {}", dir.join(ATTACH_SOCKET).display()))
 }
 
 fn report(report: &Report) {
@@ -165,28 +165,28 @@ enum Phase {
 enum Source {
     Signals,
     Listener,
-    Orders,
+    Commands,
     Input,
     Output(usize),
     Client(ClientId),
 }
 
 struct Monitor {
-    folder: PathBuf,
+    dir: PathBuf,
     config: MonitorConfig,
     lease: Option<Lease>,
     signals: SignalFd,
     listener: OwnedFd,
-    subject: Subject,
+    target: Target,
     streams: Streams,
     log: Option<Log>,
     clients: Clients,
     /// The first client that sent standard input.
     stdin_owner: Option<ClientId>,
     phase: Phase,
-    ended: Option<Ended>,
+    ended: Option<Termination>,
     /// Until when an exec that has ended stays for the output of its children.
-    heard_until: Option<Instant>,
+    drain_deadline: Option<Instant>,
     started_at: String,
     buffer: Vec<u8>,
 }
@@ -196,20 +196,20 @@ impl Monitor {
         loop {
             let pause = [
                 self.clients.give_up_slow(Instant::now()),
-                self.children_heard_for(),
+                self.drain_time_left(),
                 self.watch_lease(),
                 self.log.as_mut().and_then(Log::watch),
             ];
             let pause = pause.into_iter().flatten().min();
             self.forget_gone();
             for (source, flags) in self.wait(pause)? {
-                if let Some(code) = self.attend(source, flags)? {
+                if let Some(code) = self.handle_event(source, flags)? {
                     return Ok(code);
                 }
             }
             self.forget_gone();
             if let Some(ended) = self.ended
-                && !self.hears_children()
+                && !self.is_draining()
             {
                 self.finish(ended);
                 return Ok(0);
@@ -224,23 +224,23 @@ impl Monitor {
             self.phase = Phase::Fenced;
             // It is not reaped yet, so the number is still its own. Its end is noticed like any other.
             let _ =
-                Pid::from_raw(self.subject.pid()).map(|pid| rustix::process::kill_process(pid, Signal::KILL));
+                Pid::from_raw(self.target.pid()).map(|pid| rustix::process::kill_process(pid, Signal::KILL));
         }
         left
     }
 
     /// Whether remaining children of an exec may still write: those of `program &` and `> >(tee log)` outlive
     /// their shell by a moment. A container's processes end with the first one.
-    fn hears_children(&mut self) -> bool {
-        if !self.subject.is_exec() || self.streams.outputs.is_empty() {
+    fn is_draining(&mut self) -> bool {
+        if !self.target.is_exec() || self.streams.outputs.is_empty() {
             return false;
         }
         let now = Instant::now();
-        now < *self.heard_until.get_or_insert(now + CHILDREN_HEARD)
+        now < *self.drain_deadline.get_or_insert(now + EXEC_DRAIN_TIMEOUT)
     }
 
-    fn children_heard_for(&self) -> Option<Duration> {
-        self.heard_until.map(|until| until.saturating_duration_since(Instant::now()))
+    fn drain_time_left(&self) -> Option<Duration> {
+        self.drain_deadline.map(|until| until.saturating_duration_since(Instant::now()))
     }
 
     /// Waits for events.
@@ -249,7 +249,7 @@ impl Monitor {
         watch.add(Source::Signals, self.signals.as_fd(), PollFlags::IN);
         watch.add(Source::Listener, self.listener.as_fd(), PollFlags::IN);
         if self.phase == Phase::Created {
-            watch.add(Source::Orders, rustix::stdio::stdin(), PollFlags::IN);
+            watch.add(Source::Commands, rustix::stdio::stdin(), PollFlags::IN);
         }
         if !self.clients.hold_output() && !self.log.as_ref().is_some_and(Log::holds_output) {
             for (index, output) in self.streams.outputs.iter().enumerate() {
@@ -269,15 +269,15 @@ impl Monitor {
             }
             watch.add(Source::Client(client.id), client.fd(), flags);
         }
-        watch.wait(pause).act(|| "wait for events".to_owned())
+        watch.wait(pause).context(|| "wait for events".to_owned())
     }
 
     /// Handles one event. An exit code ends the monitor.
-    fn attend(&mut self, source: Source, flags: PollFlags) -> Result<Option<i32>> {
+    fn handle_event(&mut self, source: Source, flags: PollFlags) -> Result<Option<i32>> {
         match source {
             Source::Signals => self.reap()?,
             Source::Listener => self.clients.accept(self.listener.as_fd()),
-            Source::Orders => return self.take_order(),
+            Source::Commands => return self.read_start_command(),
             Source::Input => self.streams.input.flush(),
             Source::Output(index) => {
                 if self.pass_output(index) == Read::End {
@@ -293,7 +293,7 @@ impl Monitor {
                 {
                     client.hang_up();
                 }
-                self.hear_client(id);
+                self.read_client(id);
             }
         }
         Ok(None)
@@ -301,37 +301,37 @@ impl Monitor {
 
     /// Reaps everything that has ended: the subject, and the processes that it has left to the sub-reaper.
     fn reap(&mut self) -> Result<()> {
-        while let Some(signal) = self.signals.next().act(|| "read signals".to_owned())? {
+        while let Some(signal) = self.signals.next().context(|| "read signals".to_owned())? {
             if signal != libc::SIGCHLD {
                 continue;
             }
             while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
-                if pid.as_raw_nonzero().get() != self.subject.pid() {
+                if pid.as_raw_nonzero().get() != self.target.pid() {
                     continue;
                 }
-                let exited = status.exit_status().map(Ended::Exited);
-                self.ended = self.ended.or(exited).or(status.terminating_signal().map(Ended::Signaled));
+                let exited = status.exit_status().map(Termination::Exited);
+                self.ended = self.ended.or(exited).or(status.terminating_signal().map(Termination::Signaled));
             }
         }
         Ok(())
     }
 
     /// Reads the start order. If none comes, everything is undone.
-    fn take_order(&mut self) -> Result<Option<i32>> {
-        if !read_line().starts_with(START_ORDER.as_bytes()) {
-            self.subject.kill();
-            self.subject.clean_up()?;
+    fn read_start_command(&mut self) -> Result<Option<i32>> {
+        if !read_line().starts_with(START_COMMAND.as_bytes()) {
+            self.target.kill();
+            self.target.clean_up()?;
             return Ok(Some(0));
         }
-        self.hear_everyone();
+        self.read_all_clients();
         self.started_at = clock::now();
         let started = match self.lease.as_mut().is_some_and(|lease| lease.left().is_none()) {
-            true => Err(std::io::Error::other(RAN_OUT)).act(|| "start the program".to_owned()),
-            false => self.subject.start(&mut self.streams, &self.config),
+            true => Err(std::io::Error::other(EXPIRED_MESSAGE)).context(|| "start the program".to_owned()),
+            false => self.target.start(&mut self.streams, &self.config),
         };
         match started {
             Ok(()) => {
-                let pid = self.subject.is_exec().then(|| self.subject.pid());
+                let pid = self.target.is_exec().then(|| self.target.pid());
                 report(&Report::Started { pid });
                 leave_engine();
                 self.phase = Phase::Running;
@@ -346,15 +346,15 @@ impl Monitor {
     }
 
     /// Messages that were sent before the order count before the start.
-    fn hear_everyone(&mut self) {
+    fn read_all_clients(&mut self) {
         self.clients.accept(self.listener.as_fd());
         let ids: Vec<ClientId> = self.clients.iter().map(|client| client.id).collect();
-        ids.into_iter().for_each(|id| self.hear_client(id));
+        ids.into_iter().for_each(|id| self.read_client(id));
     }
 
     fn fail_start(&mut self, error: &Error) {
-        self.subject.kill();
-        let cleaned = self.subject.clean_up();
+        self.target.kill();
+        let cleaned = self.target.clean_up();
         if let Some(mut log) = self.log.take() {
             log.finish();
         }
@@ -370,12 +370,12 @@ impl Monitor {
             started_at: self.started_at.clone(),
             finished_at: clock::now(),
             dropped_log_lines: 0,
-            untold_log_lines: 0,
+            unreported_log_lines: 0,
             error: Some(message.clone()),
         };
         self.remember(&status);
         report(&Report::Failed(Failure { message, ..Failure::from(error) }));
-        self.tell_end(&status);
+        self.report_exit(&status);
     }
 
     /// Reads once from a stream of the container and passes it on.
@@ -394,7 +394,7 @@ impl Monitor {
         read
     }
 
-    fn hear_client(&mut self, id: ClientId) {
+    fn read_client(&mut self, id: ClientId) {
         let Some(client) = self.clients.iter_mut().find(|client| client.id == id) else { return };
         client.flush();
         let frames = client.receive();
@@ -454,12 +454,12 @@ impl Monitor {
     }
 
     /// Drains, remembers, cleans up, tells.
-    fn finish(&mut self, ended: Ended) {
+    fn finish(&mut self, ended: Termination) {
         // All processes of the container end with the first, so all their output is there and no more can
         // come. A process that lives on (in a shared pid namespace, or started by an exec) is not waited for,
         // however much it writes.
         for index in 0..self.streams.outputs.len() {
-            let mut left = LAST_WORDS;
+            let mut left = MAX_DRAIN_BYTES;
             while left > 0
                 && let Read::Data(length) = self.pass_output(index)
             {
@@ -469,48 +469,49 @@ impl Monitor {
         if let Some(log) = &mut self.log {
             log.finish();
         }
-        let (dropped_log_lines, untold_log_lines) =
-            self.log.take().map_or((0, 0), |log| (log.dropped(), log.untold()));
+        let (dropped_log_lines, unreported_log_lines) =
+            self.log.take().map_or((0, 0), |log| (log.dropped(), log.unreported_drops()));
         let mut status = ExitStatus {
             exit_code: ended.exit_code(),
             signal: ended.signal(),
-            oom_killed: self.subject.oom_killed(),
+            oom_killed: self.target.oom_killed(),
             started_at: self.started_at.clone(),
             finished_at: clock::now(),
             dropped_log_lines,
-            untold_log_lines,
-            error: (self.phase == Phase::Fenced && ended.signal().is_some()).then(|| RAN_OUT.to_owned()),
+            unreported_log_lines,
+            error: (self.phase == Phase::Fenced && ended.signal().is_some())
+                .then(|| EXPIRED_MESSAGE.to_owned()),
         };
         self.remember(&status);
-        if let Err(error) = self.subject.clean_up() {
+        if let Err(error) = self.target.clean_up() {
             status.error = Some(gantry_model::error::chain(&error));
             self.remember(&status);
         }
         if self.phase == Phase::Created {
-            let why =
+            let reason =
                 format!("the first process ended before its start, with exit code {}", status.exit_code);
-            report(&Report::Failed(Failure::new(why, 125)));
+            report(&Report::Failed(Failure::new(reason, 125)));
         }
-        self.tell_end(&status);
+        self.report_exit(&status);
     }
 
     fn remember(&self, status: &ExitStatus) {
-        let path = self.folder.join(EXIT_FILE);
+        let path = self.dir.join(EXIT_FILE);
         let written = serde_json::to_vec(status).map_err(std::io::Error::from);
         // An engine that listens puts the end into its own records.
         let is_heard = self.clients.iter().next().is_some();
-        let write = if is_heard { small_file::write } else { small_file::write_durably };
+        let write = if is_heard { atomic_file::write } else { atomic_file::write_durably };
         if let Err(error) = written.and_then(|bytes| write(&path, &bytes)) {
             // The clients still get their frames. The rest can only go to monitor.log.
             eprintln!("gantry-runtime: write {}: {error}", path.display());
         }
     }
 
-    fn tell_end(&mut self, status: &ExitStatus) {
+    fn report_exit(&mut self, status: &ExitStatus) {
         // New clients are refused from now on, because the remaining time belongs to those that still read. A
         // client that connected just now also waits for the end.
         let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
-        self.hear_everyone();
+        self.read_all_clients();
         let payload = serde_json::to_vec(status).unwrap_or_default();
         self.clients.broadcast(FrameKind::Exit, &payload);
         // After an error of poll there is nothing left to wait with.

@@ -13,7 +13,7 @@ use rustix::{
 };
 
 use super::frame::FrameKind;
-use crate::{error, error::Act, null, plan::Stdio};
+use crate::{error, error::Context, null, plan::Stdio};
 
 /// If more input than this is queued, clients wait too.
 const INPUT_LIMIT: usize = 64 * 1024;
@@ -133,16 +133,16 @@ impl Streams {
     pub fn pipes(open_stdin: bool) -> error::Result<(Streams, Stdio)> {
         let words = || "create pipes".to_owned();
         let (stdin, writer) = if open_stdin {
-            let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).act(words)?;
-            nonblocking(&writer).act(words)?;
+            let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).context(words)?;
+            nonblocking(&writer).context(words)?;
             (reader, Some(writer))
         } else {
             (null::open(OFlags::RDONLY)?, None)
         };
-        let (stdout_reader, stdout) = pipe_with(PipeFlags::CLOEXEC).act(words)?;
-        let (stderr_reader, stderr) = pipe_with(PipeFlags::CLOEXEC).act(words)?;
-        nonblocking(&stdout_reader).act(words)?;
-        nonblocking(&stderr_reader).act(words)?;
+        let (stdout_reader, stdout) = pipe_with(PipeFlags::CLOEXEC).context(words)?;
+        let (stderr_reader, stderr) = pipe_with(PipeFlags::CLOEXEC).context(words)?;
+        nonblocking(&stdout_reader).context(words)?;
+        nonblocking(&stderr_reader).context(words)?;
         let outputs = vec![
             Output { fd: stdout_reader, kind: FrameKind::Stdout, ended: false },
             Output { fd: stderr_reader, kind: FrameKind::Stderr, ended: false },

@@ -3,7 +3,7 @@
 
 use gantry_linux::process::{self, SignalFd};
 use gantry_linux::socket;
-use gantry_model::function::{LONGEST_VARIABLES, SOCKET};
+use gantry_model::function::{LISTEN_FD, MAX_ENV_BYTES};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{self, SocketType};
 use rustix::stdio;
@@ -50,7 +50,7 @@ pub fn hold(port: u16) -> io::Result<()> {
 fn listen(port: u16) -> io::Result<OwnedFd> {
     let socket = socket::bound_to_all(SocketType::STREAM, port)?;
     net::listen(&socket, BACKLOG)?;
-    process::place_fd(socket.as_fd(), SOCKET)?;
+    process::place_fd(socket.as_fd(), LISTEN_FD)?;
     Ok(socket)
 }
 
@@ -63,7 +63,7 @@ pub fn variables() -> io::Result<Option<Vec<(OsString, OsString)>>> {
     }
     input.read_exact(&mut length[1..])?;
     let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
-    if length > LONGEST_VARIABLES {
+    if length > MAX_ENV_BYTES {
         return Err(io::Error::other("the variables of the call are too long"));
     }
     let mut text = vec![0; length];

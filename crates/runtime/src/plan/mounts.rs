@@ -7,9 +7,9 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::{self, Depth, Detached, MountError, OverlayOptions},
+    mount::{self, Depth, DetachedMount, MountError, OverlayOptions},
     namespace::Namespaces,
-    userns::Shift,
+    userns::IdMap,
 };
 use rustix::fs::{FileType, Mode, OFlags};
 
@@ -18,7 +18,7 @@ use super::{
     namespaces::{IdMaps, NamespacePlan},
 };
 use crate::{
-    error::{Act, Error, Result},
+    error::{Context, Error, Result},
     idmap,
     monitor::Overlay,
     mount_options::{self, Kind, Options},
@@ -29,13 +29,13 @@ use crate::{
 #[derive(Debug)]
 pub enum RootSource {
     /// A tree, cloned from the bundle.
-    Tree(Detached),
+    Tree(DetachedMount),
     /// Made by the first process.
     Overlay(Overlay),
     /// A folder that the first process clones, because an ordinary user's runtime has no right to do it.
     Later(PathBuf),
     /// The folder itself, for a container without a mount namespace.
-    Folder(OwnedFd),
+    Dir(OwnedFd),
 }
 
 /// A mount with its source opened.
@@ -54,7 +54,7 @@ pub struct PlannedMount {
     /// Options.
     pub options: Options,
     /// The tree of a bind mount, and whether it is a folder.
-    pub tree: Option<(Detached, bool)>,
+    pub tree: Option<(DetachedMount, bool)>,
 }
 
 impl PlannedMount {
@@ -62,8 +62,8 @@ impl PlannedMount {
     pub fn open(&mut self) -> Result<()> {
         let (Kind::Bind(depth), None) = (self.options.kind, &self.tree) else { return Ok(()) };
         let words = || format!("mount {} to {}", self.source, self.destination);
-        let tree = Detached::bind(&self.path, depth).act(words)?;
-        let mode = rustix::fs::fstat(&tree).act(words)?.st_mode;
+        let tree = DetachedMount::bind(&self.path, depth).context(words)?;
+        let mode = rustix::fs::fstat(&tree).context(words)?.st_mode;
         self.tree = Some((tree, FileType::from_raw_mode(mode).is_dir()));
         Ok(())
     }
@@ -87,38 +87,38 @@ pub fn root_source(
     let words = || format!("open root file system {}", path.display());
     if !namespaces.separate.contains(Namespaces::MOUNT) {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        return rustix::fs::open(&path, flags, Mode::empty()).act(words).map(RootSource::Folder);
+        return rustix::fs::open(&path, flags, Mode::empty()).context(words).map(RootSource::Dir);
     }
-    match Detached::bind(&path, Depth::Recursive) {
+    match DetachedMount::bind(&path, Depth::Recursive) {
         Ok(tree) => {
-            let stat = rustix::fs::fstat(&tree).act(words)?;
-            check_folder(&path, FileType::from_raw_mode(stat.st_mode))?;
+            let stat = rustix::fs::fstat(&tree).context(words)?;
+            check_dir(&path, FileType::from_raw_mode(stat.st_mode))?;
             Ok(RootSource::Tree(tree))
         }
         Err(error) if is_for_later(&error, namespaces) => {
-            let stat = rustix::fs::stat(&path).act(words)?;
-            check_folder(&path, FileType::from_raw_mode(stat.st_mode))?;
+            let stat = rustix::fs::stat(&path).context(words)?;
+            check_dir(&path, FileType::from_raw_mode(stat.st_mode))?;
             Ok(RootSource::Later(path))
         }
-        Err(error) => Err(error).act(words),
+        Err(error) => Err(error).context(words),
     }
 }
 
 /// Mounts the layers of a container, with its label, and with the owners that its id maps give them.
-pub fn mount_overlay(overlay: &Overlay, spec: &Spec) -> Result<Detached> {
+pub fn mount_overlay(overlay: &Overlay, spec: &Spec) -> Result<DetachedMount> {
     let linux = spec.linux.as_ref();
     let label = linux.and_then(super::mount_label);
     let mapped = linux.filter(|linux| !linux.uid_mappings.is_empty());
     let maps =
-        mapped.map(|linux| IdMaps::of("linux", &linux.uid_mappings, &linux.gid_mappings)).transpose()?;
-    let shift = maps.map(|IdMaps { uids, gids }| Shift { uids, gids });
+        mapped.map(|linux| IdMaps::new("linux", &linux.uid_mappings, &linux.gid_mappings)).transpose()?;
+    let shift = maps.map(|IdMaps { uids, gids }| IdMap { uids, gids });
     let options =
         OverlayOptions { volatile: overlay.volatile, label: label.as_deref(), shift: shift.as_ref() };
-    Detached::overlay_with(&overlay.lower, Some((&overlay.upper, &overlay.work)), options)
-        .act(|| format!("mount root file system over {}", overlay.upper.display()))
+    DetachedMount::overlay_with(&overlay.lower, Some((&overlay.upper, &overlay.work)), options)
+        .context(|| format!("mount root file system over {}", overlay.upper.display()))
 }
 
-fn check_folder(path: &Path, kind: FileType) -> Result<()> {
+fn check_dir(path: &Path, kind: FileType) -> Result<()> {
     if kind.is_dir() {
         return Ok(());
     }
@@ -154,7 +154,7 @@ pub fn lock(root: &mut RootSource, mounts: &mut [PlannedMount]) -> Result<()> {
     if let RootSource::Tree(tree) = root {
         trees.push(tree);
     }
-    mount::lock(&mut trees).act(|| "lock the mounts for the user namespace".to_owned())
+    mount::lock(&mut trees).context(|| "lock the mounts for the user namespace".to_owned())
 }
 
 fn plan_one(
@@ -231,9 +231,9 @@ fn map_ids(
         return Err(refuse("id-mapped mounts need more rights than an ordinary user has"));
     };
     let words = || format!("map the ids of {} at {}", planned.source, planned.destination);
-    let apply = |namespace: &OwnedFd| tree.map_ids(depth, namespace.as_fd()).act(words);
+    let apply = |namespace: &OwnedFd| tree.map_ids(depth, namespace.as_fd()).context(words);
     if own {
-        let maps = IdMaps::of("mounts", &mount.uid_mappings, &mount.gid_mappings)?;
+        let maps = IdMaps::new("mounts", &mount.uid_mappings, &mount.gid_mappings)?;
         return apply(cache.namespace_with(&maps)?);
     }
     match (&namespaces.maps, namespaces.joined(Namespaces::USER)) {

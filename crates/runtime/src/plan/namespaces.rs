@@ -10,14 +10,14 @@ use gantry_linux::namespace::{self, IdRange, Namespaces};
 
 use super::config;
 use crate::{
-    error::{Act, Result},
+    error::{Context, Result},
     oci::{IdMapping, Linux, Namespace, NamespaceKind, Spec},
     privilege::Privilege,
 };
 
 /// A namespace that is joined.
 #[derive(Debug)]
-pub struct Joined {
+pub struct JoinedNamespace {
     /// Of which kind it is.
     pub kind: Namespaces,
     /// The namespace.
@@ -37,7 +37,7 @@ pub struct IdMaps {
 
 impl IdMaps {
     /// From a configuration. Both users and groups need a range, and no range may be empty.
-    pub fn of(field: &str, uids: &[IdMapping], gids: &[IdMapping]) -> Result<IdMaps> {
+    pub fn new(field: &str, uids: &[IdMapping], gids: &[IdMapping]) -> Result<IdMaps> {
         let ranges = |which: &str, maps: &[IdMapping]| {
             if maps.is_empty() {
                 return Err(config(&format!("{field}.{which}"), "is missing: both maps are needed"));
@@ -59,7 +59,7 @@ pub struct NamespacePlan {
     /// Whether the cgroup namespace is new. It is made when the cgroups are joined.
     pub new_cgroup: bool,
     /// To join.
-    pub join: Vec<Joined>,
+    pub join: Vec<JoinedNamespace>,
     /// Kinds that the container does not share with the runtime.
     pub separate: Namespaces,
     /// Maps of a new user namespace.
@@ -70,7 +70,7 @@ pub struct NamespacePlan {
 
 impl NamespacePlan {
     /// Makes the plan, opens the namespaces to join, and refuses settings whose namespace is missing.
-    pub fn of(spec: &Spec, linux: &Linux) -> Result<NamespacePlan> {
+    pub fn from_spec(spec: &Spec, linux: &Linux) -> Result<NamespacePlan> {
         let mut plan = NamespacePlan::default();
         let mut seen = Namespaces::EMPTY;
         for namespace in &linux.namespaces {
@@ -105,7 +105,7 @@ impl NamespacePlan {
     fn take_id_maps(&mut self, linux: &Linux, listed: Namespaces) -> Result<()> {
         let given = !(linux.uid_mappings.is_empty() && linux.gid_mappings.is_empty());
         if self.new.contains(Namespaces::USER) {
-            self.maps = Some(IdMaps::of("linux", &linux.uid_mappings, &linux.gid_mappings)?);
+            self.maps = Some(IdMaps::new("linux", &linux.uid_mappings, &linux.gid_mappings)?);
         } else if given && !listed.contains(Namespaces::USER) {
             return Err(config("linux.uidMappings", "id mappings need a user namespace"));
         }
@@ -159,7 +159,7 @@ impl NamespacePlan {
         if !linux.net_devices.is_empty() && !self.separate.contains(Namespaces::NETWORK) {
             return Err(config("linux.netDevices", "network devices need a network namespace to move to"));
         }
-        if self.separate.contains(Namespaces::USER) || Privilege::own() != Privilege::User {
+        if self.separate.contains(Namespaces::USER) || Privilege::current() != Privilege::User {
             return Ok(());
         }
         Err(config("linux.namespaces", "a container of an ordinary user needs a user namespace"))
@@ -171,7 +171,7 @@ impl NamespacePlan {
     }
 
     /// Whether one of this kind is joined.
-    pub fn joined(&self, kind: Namespaces) -> Option<&Joined> {
+    pub fn joined(&self, kind: Namespaces) -> Option<&JoinedNamespace> {
         self.join.iter().find(|joined| joined.kind == kind)
     }
 
@@ -180,7 +180,8 @@ impl NamespacePlan {
     /// ones. The runtime could not return from a pid namespace. The offsets of a new time namespace must be
     /// written before a process is in it (time_namespaces(7)).
     pub fn needs_stage(&self) -> bool {
-        let cannot_return = || self.joined(Namespaces::PID).is_some() && Privilege::own() != Privilege::Root;
+        let cannot_return =
+            || self.joined(Namespaces::PID).is_some() && Privilege::current() != Privilege::Root;
         !self.time_offsets.is_empty() || self.has_user() && !self.join.is_empty() || cannot_return()
     }
 }
@@ -192,17 +193,17 @@ pub fn path_of(namespace: &Namespace) -> Option<&Path> {
 
 /// An opened namespace to join. The runtime's own need not be joined; for the user namespace, the kernel
 /// would even refuse it.
-pub fn joined(namespace: &Namespace) -> Result<Option<Joined>> {
+pub fn joined(namespace: &Namespace) -> Result<Option<JoinedNamespace>> {
     let Some(path) = path_of(namespace) else { return Ok(None) };
     let (kind, fd) = (flag_of(namespace.kind), open(namespace.kind, path)?);
-    let own = is_own(kind, &fd).act(|| format!("examine namespace {}", path.display()))?;
-    Ok((!own).then(|| Joined { kind, fd, path: path.to_owned() }))
+    let own = is_own(kind, &fd).context(|| format!("examine namespace {}", path.display()))?;
+    Ok((!own).then(|| JoinedNamespace { kind, fd, path: path.to_owned() }))
 }
 
 /// Opens a namespace, and checks that it is of this kind.
 fn open(kind: NamespaceKind, path: &Path) -> Result<OwnedFd> {
     let name = name_of(kind);
-    let fd = namespace::open(path).act(|| format!("open {name} namespace {}", path.display()))?;
+    let fd = namespace::open(path).context(|| format!("open {name} namespace {}", path.display()))?;
     let found = namespace::kind_of(&fd);
     if found.as_ref().is_ok_and(|found| *found == flag_of(kind)) {
         return Ok(fd);
@@ -244,7 +245,7 @@ mod tests {
     fn decided(namespaces: &str) -> Result<NamespacePlan> {
         let text = format!(r#"{{"hostname":"h","linux":{namespaces}}}"#);
         let spec: Spec = serde_json::from_str(&text).unwrap();
-        NamespacePlan::of(&spec, spec.linux.as_ref().unwrap())
+        NamespacePlan::from_spec(&spec, spec.linux.as_ref().unwrap())
     }
 
     fn refusal(namespaces: &str) -> String {

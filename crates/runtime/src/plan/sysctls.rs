@@ -17,7 +17,7 @@ pub struct Sysctl {
 }
 
 /// Makes the plan. `separate` are the namespaces that the container does not share with the runtime.
-pub fn of(linux: &Linux, separate: Namespaces) -> Result<Vec<Sysctl>> {
+pub fn plan(linux: &Linux, separate: Namespaces) -> Result<Vec<Sysctl>> {
     let parameter = |(name, value): (&String, &String)| {
         let path = path_of(name).ok_or_else(|| config("linux.sysctl", &format!("{name:?} is no name")))?;
         check(name, &path, separate)?;
@@ -81,7 +81,7 @@ mod tests {
 
     fn decided(name: &str, separate: Namespaces) -> Result<Vec<Sysctl>> {
         let sysctl = [(name.to_owned(), "1".to_owned())].into_iter().collect();
-        of(&Linux { sysctl, ..Linux::default() }, separate)
+        plan(&Linux { sysctl, ..Linux::default() }, separate)
     }
 
     #[test]

@@ -2,11 +2,11 @@
 //! a hostile process inside. Afterwards the host must be unchanged. docs/security.md lists them. Needs root.
 
 mod descriptors;
-mod entering;
+mod exec;
 mod executable;
 mod image;
 mod inside;
-mod swapped;
+mod symlink_races;
 
 use crate::harness;
 use std::{
@@ -22,15 +22,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::harness::{PATIENCE, Sandbox};
+use crate::harness::{Sandbox, WAIT_TIMEOUT};
 use gantry_runtime::oci::Mount;
 use rustix::fs::{CWD, RenameFlags};
 
 /// How long a race is run.
-const RACE: Duration = Duration::from_secs(2);
+const RACE_DURATION: Duration = Duration::from_secs(2);
 
 /// A race with fewer containers was none.
-const ATTEMPTS: u32 = 6;
+const MIN_ATTEMPTS: u32 = 6;
 
 /// A bind mount.
 fn bind(source: &Path, destination: &str, options: &[&str]) -> Mount {
@@ -52,19 +52,19 @@ fn applets(sandbox: &Sandbox, names: &[&str]) {
 
 /// A folder of the host that no container may change, with its original and its present content.
 struct Sentinel {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Sentinel {
     fn new() -> Sentinel {
-        let folder = tempfile::Builder::new().prefix("gty-outside-").tempdir().unwrap();
-        fs::write(folder.path().join("file"), "host").unwrap();
-        fs::create_dir(folder.path().join("empty")).unwrap();
-        Sentinel { folder }
+        let dir = tempfile::Builder::new().prefix("gty-outside-").tempdir().unwrap();
+        fs::write(dir.path().join("file"), "host").unwrap();
+        fs::create_dir(dir.path().join("empty")).unwrap();
+        Sentinel { dir }
     }
 
     fn path(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Fails if something was added, removed or changed, or is mounted there.
@@ -122,7 +122,7 @@ fn run_to_its_end(sandbox: &Sandbox) -> Output {
     let mut command = sandbox.command(&["run", &sandbox.id]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while child.try_wait().unwrap().is_none() {
         if Instant::now() > end {
             let state = sandbox.state();
@@ -147,7 +147,7 @@ impl Race {
         let swaps = swapper.swaps();
         let (attempts, successes) = (self.attempts, self.successes);
         assert!(
-            swaps > 100 && attempts >= ATTEMPTS && successes > 0,
+            swaps > 100 && attempts >= MIN_ATTEMPTS && successes > 0,
             "{swaps} {attempts} {successes} {}",
             self.last
         );
@@ -158,8 +158,8 @@ impl Race {
 fn for_the_time_of_a_race(mut attempt: impl FnMut() -> Output) -> Race {
     let start = Instant::now();
     let mut race = Race { attempts: 0, successes: 0, last: String::new() };
-    let unfinished = |race: &Race| race.successes == 0 || race.attempts < ATTEMPTS;
-    while start.elapsed() < RACE || unfinished(&race) && start.elapsed() < PATIENCE {
+    let unfinished = |race: &Race| race.successes == 0 || race.attempts < MIN_ATTEMPTS;
+    while start.elapsed() < RACE_DURATION || unfinished(&race) && start.elapsed() < WAIT_TIMEOUT {
         let output = attempt();
         race.attempts += 1;
         race.successes += u32::from(output.status.success());

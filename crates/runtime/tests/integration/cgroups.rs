@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use crate::harness::{Limited, Sandbox, await_that, leftovers, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, leftovers, text};
 use gantry_runtime::oci::Resources;
 
 /// A container that sleeps, with these resources beside the device rules of every container.
@@ -36,17 +36,17 @@ fn running(resources: &str) -> Sandbox {
 
 /// The content of the container's file of a v1 controller; none if the host has no such hierarchy.
 fn file(sandbox: &Sandbox, controller: &str, name: &str) -> String {
-    let path = folder(sandbox, controller).join(name);
+    let path = dir(sandbox, controller).join(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())).trim().to_owned()
 }
 
-fn folder(sandbox: &Sandbox, controller: &str) -> PathBuf {
+fn dir(sandbox: &Sandbox, controller: &str) -> PathBuf {
     Path::new("/sys/fs/cgroup").join(controller).join("gantry-test").join(&sandbox.id)
 }
 
 /// Whether the kernel takes soft limits and forgets them, as Linux 7.3 does with control groups of version 1.
 fn has_no_soft_limits(sandbox: &Sandbox) -> bool {
-    let path = folder(sandbox, "memory").join("memory.soft_limit_in_bytes");
+    let path = dir(sandbox, "memory").join("memory.soft_limit_in_bytes");
     let before = fs::read_to_string(&path).expect("read");
     fs::write(&path, "16777216").expect("write");
     fs::read_to_string(&path).expect("read") == before
@@ -202,7 +202,7 @@ fn a_rule_for_a_part_of_all_devices_allows_no_more_than_that_on_cgroup_v1() {
 fn groups_that_the_container_left_below_its_own_go_with_it_on_cgroup_v1() {
     let sandbox = running("{}");
     for controller in ["pids", "memory", "unified"] {
-        let nested = folder(&sandbox, controller);
+        let nested = dir(&sandbox, controller);
         if nested.exists() {
             fs::create_dir_all(nested.join("a/b")).unwrap();
         }

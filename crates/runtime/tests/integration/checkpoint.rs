@@ -2,11 +2,11 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, process::Stdio};
 
-use crate::harness::{Limited, Sandbox, await_that, leftovers, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, leftovers, text};
 
 /// Records its arguments. Ends the process that it should freeze, and makes a process for the one that it
 /// should restore.
-const STAND_IN: &str = r#"#!/bin/sh
+const FAKE_CRIU: &str = r#"#!/bin/sh
 echo "$@" >> "$(dirname "$0")/asked"
 command=$1
 while [ $# -gt 0 ]; do
@@ -26,9 +26,9 @@ case $command in
 esac
 "#;
 
-fn stand_in(sandbox: &Sandbox) -> PathBuf {
+fn fake_criu(sandbox: &Sandbox) -> PathBuf {
     let path = sandbox.path("criu");
-    fs::write(&path, STAND_IN).unwrap();
+    fs::write(&path, FAKE_CRIU).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     path
 }
@@ -36,7 +36,7 @@ fn stand_in(sandbox: &Sandbox) -> PathBuf {
 #[test]
 fn a_container_is_frozen_deleted_and_brought_back() {
     let sandbox = Sandbox::script("exec sleep 1000");
-    let criu = stand_in(&sandbox);
+    let criu = fake_criu(&sandbox);
     let (criu, images) = (criu.to_str().unwrap(), sandbox.path("images"));
     let images = images.to_str().unwrap();
     assert!(sandbox.create().status.success());
@@ -85,7 +85,7 @@ fn a_container_is_frozen_deleted_and_brought_back() {
 fn a_restore_in_the_foreground_ends_with_the_container() {
     let sandbox = Sandbox::script("exec sleep 1000");
     sandbox.save();
-    let criu = stand_in(&sandbox);
+    let criu = fake_criu(&sandbox);
     let images = sandbox.path("images");
     fs::create_dir(&images).unwrap();
     fs::write(images.join("inventory.img"), "").unwrap();
@@ -112,7 +112,7 @@ fn a_restore_in_the_foreground_ends_with_the_container() {
 #[test]
 fn without_criu_without_images_and_with_its_errors_the_reason_is_told_and_nothing_is_left() {
     let sandbox = Sandbox::script("exec sleep 1000");
-    let criu = stand_in(&sandbox);
+    let criu = fake_criu(&sandbox);
     let criu = criu.to_str().unwrap();
     assert!(sandbox.create().status.success());
     assert!(sandbox.output(&["start", &sandbox.id]).status.success());

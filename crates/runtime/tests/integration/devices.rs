@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::harness::{Limited, Sandbox, leftovers, text};
+use crate::harness::{Sandbox, WaitWithTimeout, leftovers, text};
 use gantry_runtime::oci::{Device, IdMapping, Namespace, NamespaceKind};
 
 fn device(kind: &str, path: &str, numbers: Option<(i64, i64)>) -> Device {
@@ -48,12 +48,12 @@ fn the_default_devices_and_links_are_there() {
 }
 
 /// Prints for each standard stream whether it is on a mount of the container (proc_pid_fdinfo(5), `mnt_id`).
-const WHERE: &str = "for n in 0 1 2; do id=$(busybox sed -n 's/^mnt_id:[[:space:]]*//p' /proc/self/fdinfo/$n); \
+const STDIO_MOUNTS_SCRIPT: &str = "for n in 0 1 2; do id=$(busybox sed -n 's/^mnt_id:[[:space:]]*//p' /proc/self/fdinfo/$n); \
                      busybox grep -q \"^$id \" /proc/self/mountinfo && echo $n inside; done > /seen; true";
 
 #[test]
 fn streams_that_are_the_null_device_are_the_containers_own() {
-    let sandbox = Sandbox::script(&format!("{WHERE}; exec sleep 1000"));
+    let sandbox = Sandbox::script(&format!("{STDIO_MOUNTS_SCRIPT}; exec sleep 1000"));
     let null = |command: &mut Command| {
         let status = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).ended();
         assert!(status.success());
@@ -64,7 +64,7 @@ fn streams_that_are_the_null_device_are_the_containers_own() {
     harness::await_that("the script", || seen().contains('2'));
     assert_eq!(seen(), "0 inside\n2 inside\n");
     fs::remove_file(sandbox.rootfs().join("seen")).unwrap();
-    null(&mut sandbox.command(&["exec", &sandbox.id, "sh", "-c", WHERE]));
+    null(&mut sandbox.command(&["exec", &sandbox.id, "sh", "-c", STDIO_MOUNTS_SCRIPT]));
     assert_eq!(seen(), "0 inside\n2 inside\n");
     assert!(sandbox.output(&["delete", "--force", &sandbox.id]).status.success());
 }
@@ -162,8 +162,8 @@ fn a_user_namespace_shows_the_hosts_devices_and_makes_fifos() {
     sandbox.linux().uid_mappings = vec![map];
     sandbox.linux().gid_mappings = vec![map];
     let rootfs = sandbox.rootfs();
-    for folder in rootfs.ancestors().take(3) {
-        fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).unwrap();
+    for dir in rootfs.ancestors().take(3) {
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
     }
     for name in ["", "dev", "proc", "sys", "tmp"] {
         chown(rootfs.join(name), Some(100_000), Some(100_000)).unwrap();

@@ -9,7 +9,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::harness::{Limited, Sandbox, await_that, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, text};
 
 fn running(script: &str) -> Sandbox {
     let sandbox = Sandbox::script(script);

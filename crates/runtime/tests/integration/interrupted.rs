@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::harness::{Limited, PATIENCE, Sandbox, await_that, exists, leftovers, text};
+use crate::harness::{Sandbox, WAIT_TIMEOUT, WaitWithTimeout, await_that, exists, leftovers, text};
 use gantry_runtime::oci::{Hook, Hooks};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -88,7 +88,7 @@ fn while_it_is_made_a_container_is_not_deleted_unless_by_force() {
 }
 
 #[test]
-fn a_folder_that_a_killed_command_left_is_taken_away_by_delete() {
+fn a_directory_that_a_killed_command_left_is_taken_away_by_delete() {
     let sandbox = Sandbox::new(&["/bin/true"]);
     fs::create_dir_all(sandbox.root().join(&sandbox.id)).unwrap();
     // As with runc: there is no such container, and its name is free again.
@@ -243,9 +243,9 @@ fn a_program_that_waits_for_its_output_to_be_taken_does_not_hold_its_input_up() 
     let start = Instant::now();
     let (mut count, mut buffer) = (0, [0_u8; 65536]);
     while count < 64 * 999 * 16 {
-        let timeout = Timespec { tv_sec: PATIENCE.as_secs().cast_signed(), tv_nsec: 0 };
+        let timeout = Timespec { tv_sec: WAIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
         let ready = poll(&mut [PollFd::new(&output, PollFlags::IN)], Some(&timeout)).unwrap();
-        if ready == 0 || start.elapsed() > PATIENCE {
+        if ready == 0 || start.elapsed() > WAIT_TIMEOUT {
             break;
         }
         let length = std::io::Read::read(&mut output, &mut buffer).unwrap();

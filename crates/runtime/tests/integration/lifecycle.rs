@@ -9,7 +9,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::harness::{Limited, Sandbox, await_that, leftovers, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, leftovers, text};
 use gantry_runtime::oci::{Hook, Hooks, Memory, NamespaceKind, Pids};
 
 #[test]
@@ -277,12 +277,12 @@ fn a_user_namespace_maps_root_to_an_ordinary_user() {
     linux.gid_mappings = vec![map];
     let rootfs = sandbox.rootfs();
     std::os::unix::fs::chown(rootfs.join("tmp"), Some(100_000), Some(100_000)).unwrap();
-    for folder in [
+    for dir in [
         rootfs.clone(),
         rootfs.parent().unwrap().to_owned(),
         rootfs.parent().unwrap().parent().unwrap().to_owned(),
     ] {
-        fs::set_permissions(&folder, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+        fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     }
     for name in ["", "dev", "proc", "sys"] {
         std::os::unix::fs::chown(rootfs.join(name), Some(100_000), Some(100_000)).unwrap();

@@ -7,7 +7,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::harness::{Limited, RUNTIME, Sandbox, await_that, leftovers};
+use crate::harness::{RUNTIME, Sandbox, WaitWithTimeout, await_that, leftovers};
 use gantry_runtime::monitor::{
     ExitStatus, Failure, FrameKind, LogConfig, MonitorKind, Report, Subscription, frame,
 };
@@ -49,7 +49,7 @@ fn without_an_order_the_container_is_undone() {
     monitor.child.ended();
     assert!(leftovers(&sandbox).is_empty());
     assert!(!fs::exists(format!("/proc/{pid}/exe")).unwrap());
-    assert_eq!(ExitStatus::read(&monitor.folder).unwrap(), None);
+    assert_eq!(ExitStatus::read(&monitor.dir).unwrap(), None);
     assert!(sandbox.log().is_empty());
 }
 
@@ -139,13 +139,12 @@ fn a_terminal_has_the_asked_size_and_follows_changes() {
 fn the_engine_may_die_and_the_container_lives_on() {
     let sandbox = Sandbox::script("while true; do echo tick; sleep 0.05; done");
     sandbox.save();
-    let folder = sandbox.path("m");
-    fs::create_dir_all(&folder).unwrap();
+    let dir = sandbox.path("m");
+    fs::create_dir_all(&dir).unwrap();
     let config = serde_json::to_vec(&sandbox.monitor_config()).unwrap();
-    fs::write(folder.join("monitor.json"), config).unwrap();
+    fs::write(dir.join("monitor.json"), config).unwrap();
     // A shell plays the engine: it starts the monitor with pipes, gives the order, and is killed.
-    let script =
-        format!("(echo start; sleep 1000) | {RUNTIME} monitor {} | cat; sleep 1000", folder.display());
+    let script = format!("(echo start; sleep 1000) | {RUNTIME} monitor {} | cat; sleep 1000", dir.display());
     let mut engine = std::process::Command::new("/bin/busybox")
         .args(["setsid", "sh", "-c", &script])
         .stdout(Stdio::null())
@@ -161,8 +160,8 @@ fn the_engine_may_die_and_the_container_lives_on() {
     await_that("more ticks", || sandbox.log().len() > before + 3);
     assert_eq!(sandbox.state()["status"], "running");
     assert!(sandbox.output(&["kill", &sandbox.id, "KILL"]).status.success());
-    await_that("exit.json", || ExitStatus::read(&folder).unwrap().is_some());
-    let status = ExitStatus::read(&folder).unwrap().unwrap();
+    await_that("exit.json", || ExitStatus::read(&dir).unwrap().is_some());
+    let status = ExitStatus::read(&dir).unwrap().unwrap();
     assert_eq!((status.exit_code, status.signal), (137, Some(9)));
     await_that("clean-up", || leftovers(&sandbox).is_empty());
 }
@@ -187,11 +186,11 @@ fn output_is_there_to_be_read_after_the_end() {
     let sandbox = Sandbox::script("dd if=/dev/zero bs=1024 count=200 2>/dev/null; exit 5");
     let mut monitor = sandbox.monitor("m", &sandbox.monitor_config());
     monitor.created();
-    let mut reader = monitor.attach(Subscription::ALL.with(Subscription::PATIENT));
+    let mut reader = monitor.attach(Subscription::ALL.with(Subscription::BLOCKING));
     monitor.started();
-    await_that("exit.json", || ExitStatus::read(&monitor.folder).unwrap().is_some());
+    await_that("exit.json", || ExitStatus::read(&monitor.dir).unwrap().is_some());
     // Now it belongs to this client, and accepts nobody else.
-    await_that("a closed door", || UnixStream::connect(monitor.folder.join("attach.sock")).is_err());
+    await_that("a closed door", || UnixStream::connect(monitor.dir.join("attach.sock")).is_err());
     let (out, _, exit) = reader.rest();
     assert_eq!((out.len(), exit.unwrap().exit_code), (200 * 1024, 5));
     monitor.exit_status();
@@ -293,7 +292,7 @@ fn a_monitor_is_small_and_listens_for_root_only() {
     // The debug build is linked dynamically and has more private pages of libraries than the released one.
     assert!(kilobytes < 2048, "{kilobytes} kB");
     let mode = std::os::unix::fs::PermissionsExt::mode(
-        &fs::metadata(monitor.folder.join("attach.sock")).unwrap().permissions(),
+        &fs::metadata(monitor.dir.join("attach.sock")).unwrap().permissions(),
     );
     assert_eq!(mode & 0o777, 0o600);
     let score = fs::read_to_string(format!("/proc/{}/oom_score_adj", monitor.child.id())).unwrap();

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use crate::harness::{Limited, RUNTIME, Sandbox, leftovers, text};
+use crate::harness::{RUNTIME, Sandbox, WaitWithTimeout, leftovers, text};
 use gantry_runtime::{
     monitor::MonitorKind,
     oci::{IdMapping, Mount, Namespace, NamespaceKind},
@@ -253,8 +253,8 @@ fn add_user_namespace(sandbox: &mut Sandbox) {
     sandbox.linux().uid_mappings = map(0, 100_000, 65_536);
     sandbox.linux().gid_mappings = map(0, 100_000, 65_536);
     let rootfs = sandbox.rootfs();
-    for folder in rootfs.ancestors().take(3) {
-        fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).unwrap();
+    for dir in rootfs.ancestors().take(3) {
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
     }
     for name in ["", "dev", "proc", "sys", "tmp"] {
         chown(rootfs.join(name), Some(100_000), Some(100_000)).unwrap();
@@ -334,7 +334,7 @@ fn bind_mounts_are_locked_in_a_joined_user_namespace() {
     allow_mounting(&mut sandbox);
     add_user_namespace(&mut sandbox);
     let ids = vec![(0, 100_000, 65_536)];
-    let user = gantry_linux::userns::Shift { uids: ids.clone(), gids: ids }.namespace().unwrap();
+    let user = gantry_linux::userns::IdMap { uids: ids.clone(), gids: ids }.namespace().unwrap();
     let path = format!("/proc/{}/fd/{}", std::process::id(), user.as_raw_fd());
     sandbox.linux().namespaces.last_mut().unwrap().path = Some(path.into());
     sandbox.spec.mounts.push(mount("none", "../tree", "/t", "rbind"));

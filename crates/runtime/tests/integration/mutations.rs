@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Time for each target.
-const TIME: Duration = Duration::from_millis(700);
+const TIME_PER_TARGET: Duration = Duration::from_millis(700);
 
 /// xorshift64*.
 struct Random(u64);
@@ -28,7 +28,7 @@ impl Random {
 }
 
 /// Pieces that have a meaning for one of the readers.
-const PIECES: [&[u8]; 16] = [
+const DICTIONARY: [&[u8]; 16] = [
     b"null",
     b"-1",
     b"18446744073709551616",
@@ -55,7 +55,7 @@ fn changed(seed: &[u8], random: &mut Random) -> Vec<u8> {
             0 if !bytes.is_empty() => bytes[at] ^= 1 << random.below(8),
             1 => drop(bytes.drain(at..(at + random.below(20)).min(bytes.len()))),
             2 => {
-                let piece = PIECES[random.below(PIECES.len())];
+                let piece = DICTIONARY[random.below(DICTIONARY.len())];
                 bytes.splice(at..at, piece.iter().copied());
             }
             3 => {
@@ -70,9 +70,9 @@ fn changed(seed: &[u8], random: &mut Random) -> Vec<u8> {
 }
 
 fn seeds(target: &str) -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(target);
-    let mut paths: Vec<_> = fs::read_dir(&folder)
-        .unwrap_or_else(|error| panic!("{}: {error}", folder.display()))
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(target);
+    let mut paths: Vec<_> = fs::read_dir(&dir)
+        .unwrap_or_else(|error| panic!("{}: {error}", dir.display()))
         .map(|entry| entry.unwrap().path())
         .collect();
     paths.sort();
@@ -85,7 +85,7 @@ fn foreign_bytes_are_refused_or_keep_their_promises() {
         let seeds = seeds(name);
         let mut random = Random(0x6761_6e74_7279);
         seeds.iter().for_each(|seed| target(seed));
-        let end = Instant::now() + TIME;
+        let end = Instant::now() + TIME_PER_TARGET;
         let mut count = 0;
         while Instant::now() < end {
             let bytes = changed(&seeds[random.below(seeds.len())], &mut random);
@@ -94,6 +94,6 @@ fn foreign_bytes_are_refused_or_keep_their_promises() {
             }
             count += 1;
         }
-        assert!(count > 50, "{name}: only {count} in {TIME:?}");
+        assert!(count > 50, "{name}: only {count} in {TIME_PER_TARGET:?}");
     }
 }

@@ -65,8 +65,8 @@ fn map_ids(sandbox: &mut Sandbox) {
 /// Lets the users of a user namespace reach the root file system, and own it.
 fn give_rootfs(sandbox: &Sandbox) {
     let rootfs = sandbox.rootfs();
-    for folder in rootfs.ancestors().take(3) {
-        fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).unwrap();
+    for dir in rootfs.ancestors().take(3) {
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
     }
     for name in ["", "dev", "proc", "sys", "tmp"] {
         std::os::unix::fs::chown(rootfs.join(name), Some(100_000), Some(100_000)).unwrap();

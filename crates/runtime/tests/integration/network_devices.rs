@@ -5,7 +5,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use crate::harness::{Limited, RUNTIME, Sandbox, await_that, leftovers, text};
+use crate::harness::{RUNTIME, Sandbox, WaitWithTimeout, await_that, leftovers, text};
 use gantry_runtime::oci::{Hook, Hooks, Namespace, NamespaceKind, NetDevice};
 
 /// A network namespace that plays the host: the runtime is started in it.

@@ -7,7 +7,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::harness::{Limited, Sandbox, await_that, leftovers, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, leftovers, text};
 use gantry_runtime::oci::{IoPriority, MemoryPolicy, Personality, Rlimit, Scheduler};
 
 #[test]
@@ -176,7 +176,7 @@ fn readiness_is_passed_on_to_the_caller_and_nothing_else_is() {
     sandbox.save();
     let path = sandbox.path("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(harness::PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(harness::WAIT_TIMEOUT)).unwrap();
     let mut runtime = sandbox
         .command(&["run", "--detach", &sandbox.id])
         .env("NOTIFY_SOCKET", &path)

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use crate::harness::{Limited, Sandbox, await_that, copy_of_the_runtime, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, copy_of_the_runtime, text};
 use gantry_runtime::oci::{self, IdMapping, Memory, Mount, Namespace, NamespaceKind, NetDevice, TimeOffset};
 
 /// `nobody`, who owns nothing else and has no cgroup.
@@ -64,11 +64,11 @@ impl Rootless {
     fn failure(&self) -> String {
         let output = self.output(&["run", &self.sandbox.id]);
         assert!(!output.status.success(), "{}", text(&output.stdout));
-        assert!(!self.state_folder().exists(), "nothing is left");
+        assert!(!self.state_dir().exists(), "nothing is left");
         text(&output.stderr)
     }
 
-    fn state_folder(&self) -> PathBuf {
+    fn state_dir(&self) -> PathBuf {
         self.sandbox.path("xdg/gantry-runtime").join(&self.sandbox.id)
     }
 }
@@ -102,7 +102,7 @@ fn an_ordinary_user_runs_a_container() {
     assert!(out.ends_with("/bin/busybox\n"), "{out}");
     let made = fs::metadata(rootless.sandbox.rootfs().join("tmp/made")).unwrap();
     assert_eq!((made.uid(), made.gid()), (USER, USER));
-    assert!(!rootless.state_folder().exists());
+    assert!(!rootless.state_dir().exists());
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn all_commands_work_for_an_ordinary_user() {
     run(&["kill", &id, "KILL"]);
     await_that("the end", || state()["status"] == "stopped");
     run(&["delete", &id]);
-    assert!(!rootless.state_folder().exists());
+    assert!(!rootless.state_dir().exists());
 }
 
 #[test]

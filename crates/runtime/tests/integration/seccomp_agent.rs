@@ -12,7 +12,7 @@ use std::{
     sync::mpsc,
 };
 
-use crate::harness::{Limited, Sandbox, leftovers, text};
+use crate::harness::{Sandbox, WaitWithTimeout, leftovers, text};
 use gantry_runtime::{
     channel,
     oci::{Seccomp, SeccompAction, SyscallRule},
@@ -96,11 +96,11 @@ fn a_call_that_the_filter_asks_about_waits_for_the_agent_and_fails_when_it_goes(
         .stderr(std::process::Stdio::piped())
         .spawn()
         .unwrap();
-    let (_, listener) = hear.recv_timeout(harness::PATIENCE).unwrap();
+    let (_, listener) = hear.recv_timeout(harness::WAIT_TIMEOUT).unwrap();
     // The listener becomes readable when a call waits.
     let mut waits = [rustix::event::PollFd::new(&listener, rustix::event::PollFlags::IN)];
-    let patience = rustix::event::Timespec { tv_sec: 20, tv_nsec: 0 };
-    assert_eq!(rustix::event::poll(&mut waits, Some(&patience)).unwrap(), 1);
+    let timeout = rustix::event::Timespec { tv_sec: 20, tv_nsec: 0 };
+    assert_eq!(rustix::event::poll(&mut waits, Some(&timeout)).unwrap(), 1);
     assert!(runtime.try_wait().unwrap().is_none());
     drop(listener);
     let mut out = String::new();

@@ -191,7 +191,7 @@ fn argument_lists(profile: &Seccomp, random: &mut Random) -> Vec<[u64; 6]> {
 }
 
 /// A profile that is read rule by rule, as the specification and libseccomp's manual pages describe it.
-struct Reading<'p> {
+struct ReferenceModel<'p> {
     architecture: Architecture,
     default: u32,
     /// By number, the rules that differ from the default.
@@ -201,8 +201,8 @@ struct Reading<'p> {
     last: Option<u32>,
 }
 
-impl<'p> Reading<'p> {
-    fn new(profile: &'p Seccomp, architecture: Architecture) -> Reading<'p> {
+impl<'p> ReferenceModel<'p> {
+    fn new(profile: &'p Seccomp, architecture: Architecture) -> ReferenceModel<'p> {
         let default = code(profile.default_action, profile.default_errno_ret);
         let (mut rules, mut last) = (BTreeMap::<u32, Vec<_>>::new(), None);
         for rule in &profile.syscalls {
@@ -213,13 +213,15 @@ impl<'p> Reading<'p> {
                 }
             }
         }
-        Reading { architecture, default, rules, last }
+        ReferenceModel { architecture, default, rules, last }
     }
 
     /// None for numbers that are no call (a tracer skips a call with -1), and for calls of i386 that stand
     /// for others.
     fn answer(&self, call: &CallData) -> Option<u32> {
-        if self.architecture == Architecture::X86 && DOORS.contains(&call.number) || call.number == u32::MAX {
+        if self.architecture == Architecture::X86 && MULTIPLEXERS.contains(&call.number)
+            || call.number == u32::MAX
+        {
             return None;
         }
         let width = if self.architecture == Architecture::X86_64 { u64::MAX } else { 0xffff_ffff };
@@ -234,7 +236,7 @@ impl<'p> Reading<'p> {
     }
 
     fn has_conditions(&self, number: u32) -> bool {
-        let door = self.architecture == Architecture::X86 && DOORS.contains(&number);
+        let door = self.architecture == Architecture::X86 && MULTIPLEXERS.contains(&number);
         let args = |rules: &Vec<&SyscallRule>| rules.iter().any(|rule| !rule.args.is_empty());
         door || self.rules.get(&number).is_some_and(args)
     }
@@ -249,7 +251,7 @@ impl<'p> Reading<'p> {
 }
 
 /// socketcall and ipc of i386.
-const DOORS: [u32; 2] = [102, 117];
+const MULTIPLEXERS: [u32; 2] = [102, 117];
 
 fn holds(arg: &SyscallArg, call: &CallData, width: u64) -> bool {
     let (real, value) = (call.arguments[arg.index as usize] & width, arg.value & width);
@@ -291,7 +293,7 @@ fn compare(profile: &Seccomp, theirs: &[Instruction], random: &mut Random) {
     for (name, architecture, audit, bit) in ARCHITECTURES {
         let covered =
             architecture == Architecture::NATIVE || profile.architectures.iter().any(|one| one == name);
-        let reading = Reading::new(profile, architecture);
+        let reading = ReferenceModel::new(profile, architecture);
         // The kernel passes the 32 bit registers of i386 in this form.
         let mask = if architecture == Architecture::X86 { 0xffff_ffff } else { u64::MAX };
         for number in (bit..bit + 500).chain([bit + 0x3fff_ffff, bit | u32::MAX]) {

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::harness::{Limited, RUNTIME, Sandbox, copy_of_the_runtime, leftovers, text};
+use crate::harness::{RUNTIME, Sandbox, WaitWithTimeout, copy_of_the_runtime, leftovers, text};
 use gantry_runtime::oci::{self, Mount, Seccomp, SeccompAction, SyscallRule, defaults};
 
 fn bind(source: &str, destination: &str, options: &[&str]) -> Mount {
@@ -223,7 +223,7 @@ fn the_console_is_mounted_over_nothing_that_the_image_chose() {
 }
 
 #[test]
-fn the_working_folder_cannot_lead_out_through_a_descriptor() {
+fn the_working_directory_cannot_lead_out_through_a_descriptor() {
     // CVE-2024-21626.
     for number in 3..12 {
         let mut sandbox = Sandbox::script("pwd; ls -a ..");

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use crate::harness::{Limited, Sandbox, await_that, text};
+use crate::harness::{Sandbox, WaitWithTimeout, await_that, text};
 use gantry_linux::dbus::{Connection, Kind, Message, Value};
 
 /// A private bus, a stand-in for systemd on it, and the requests that this got.
@@ -91,9 +91,9 @@ fn serve(service: &mut Connection, calls: &Mutex<Vec<Message>>, slice: &str, res
             && let Some(Value::Array(_, pids)) = property(&call, "PIDs")
             && let [Value::U32(pid)] = pids[..]
         {
-            let folder = Path::new("/sys/fs/cgroup/unified").join(slice).join(&unit);
-            fs::create_dir_all(&folder).unwrap();
-            fs::write(folder.join("cgroup.procs"), pid.to_string()).unwrap();
+            let dir = Path::new("/sys/fs/cgroup/unified").join(slice).join(&unit);
+            fs::create_dir_all(&dir).unwrap();
+            fs::write(dir.join("cgroup.procs"), pid.to_string()).unwrap();
         }
         jobs += 1;
         let job = format!("/org/freedesktop/systemd1/job/{jobs}");

@@ -12,7 +12,7 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 /// What every call is told. Each key is one of git-config(1).
-const SETTINGS: &[(&str, &str)] = &[
+const GIT_CONFIG: &[(&str, &str)] = &[
     ("core.hooksPath", "/dev/null"),
     ("core.fsmonitor", "false"),
     ("credential.helper", ""),
@@ -36,9 +36,9 @@ const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=ac
 const SCRIPT: &str = "umask 022; exec 3<&0 </dev/null; (read -r _ <&3; kill -KILL 0) & \
                       git \"$@\" 3<&-; code=$?; kill $!; wait 2>/dev/null; exit $code";
 /// The file with the keys, in the builder's folder.
-const HOSTS: &str = "known_hosts";
+const KNOWN_HOSTS_FILE: &str = "known_hosts";
 /// Variables of the daemon that `git` needs to find programs and the way out.
-const KEPT: &[&str] = &[
+const INHERITED_ENV: &[&str] = &[
     "PATH",
     "http_proxy",
     "https_proxy",
@@ -50,20 +50,20 @@ const KEPT: &[&str] = &[
     "SSL_CERT_FILE",
 ];
 /// So much of an error message is shown.
-const SHOWN: usize = 1000;
+const MAX_ERROR_LEN: usize = 1000;
 
 /// Calls `git` with what a client gave for one remote.
 #[derive(Clone)]
-pub(super) struct Caller {
+pub(super) struct GitRunner {
     remote: String,
     env: Vec<(OsString, OsString)>,
 }
 
-impl Caller {
+impl GitRunner {
     /// Asks the client for what the remote may want.
-    pub async fn of(remote: &str, builder: &Builder, inputs: &dyn Inputs) -> Result<Caller> {
+    pub async fn for_remote(remote: &str, builder: &Builder, inputs: &dyn Inputs) -> Result<GitRunner> {
         let mut settings: Vec<(String, String)> =
-            SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            GIT_CONFIG.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mut env: Vec<(OsString, OsString)> = Vec::new();
         let (remote, login) = split_login(remote);
         if let Some((scheme, host)) = web_host(&remote) {
@@ -74,21 +74,21 @@ impl Caller {
         } else if let Some(socket) = inputs.agent("default").await? {
             env.push(("SSH_AUTH_SOCK".into(), socket.into()));
         }
-        let hosts = builder.inner.config.folder.join(HOSTS);
+        let hosts = builder.inner.config.dir.join(KNOWN_HOSTS_FILE);
         // ssh finds the keys of the daemon's account whatever HOME says. Those of the client's agent are still tried.
-        let keys = if inputs.permit().tenant().is_owner() { "" } else { " -o IdentityFile=none" };
+        let keys = if inputs.policy().tenant().is_owner() { "" } else { " -o IdentityFile=none" };
         env.push(("GIT_SSH_COMMAND".into(), format!("{SSH}'{}'{keys}", hosts.display()).into()));
         env.push(("GIT_CONFIG_COUNT".into(), settings.len().to_string().into()));
         for (number, (key, value)) in settings.into_iter().enumerate() {
             env.push((format!("GIT_CONFIG_KEY_{number}").into(), key.into()));
             env.push((format!("GIT_CONFIG_VALUE_{number}").into(), value.into()));
         }
-        env.extend(KEPT.iter().filter_map(|name| Some(((*name).into(), std::env::var_os(name)?))));
-        Ok(Caller { remote, env })
+        env.extend(INHERITED_ENV.iter().filter_map(|name| Some(((*name).into(), std::env::var_os(name)?))));
+        Ok(GitRunner { remote, env })
     }
 
     /// Runs `git` in a folder. Gives what it wrote.
-    pub async fn run(&self, folder: Option<&Path>, arguments: &[&str]) -> Result<String> {
+    pub async fn run(&self, dir: Option<&Path>, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "git"]).args(arguments).process_group(0);
         command.env_clear().envs(self.env.iter().cloned());
@@ -103,7 +103,7 @@ impl Caller {
             ("GIT_COMMITTER_NAME", "gantry"),
             ("GIT_COMMITTER_EMAIL", "gantry@localhost"),
         ];
-        command.envs(fixed).current_dir(folder.unwrap_or(Path::new("/")));
+        command.envs(fixed).current_dir(dir.unwrap_or(Path::new("/")));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let failed = |error| self.failed(&format!("run git: {error}"));
         let mut child = command.spawn().map_err(failed)?;
@@ -116,7 +116,7 @@ impl Caller {
             return Err(self.failed("this needs the program git, which is not installed on this node"));
         }
         let told = String::from_utf8_lossy(&output.stderr);
-        Err(self.failed(&told.trim().chars().take(SHOWN).collect::<String>()))
+        Err(self.failed(&told.trim().chars().take(MAX_ERROR_LEN).collect::<String>()))
     }
 
     /// The address without a login, which must not stand on a command line.
@@ -125,8 +125,8 @@ impl Caller {
     }
 
     /// An error about the remote.
-    pub fn failed(&self, why: &str) -> Error {
-        Cause::Git { remote: self.remote.clone(), why: why.to_owned() }.into()
+    pub fn failed(&self, reason: &str) -> Error {
+        Cause::Git { remote: self.remote.clone(), reason: reason.to_owned() }.into()
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 impl Contexts {
     /// Unpacks a tar archive in any compression. Blocks.
     pub fn unpack(&self, archive: impl Read) -> Result<Arc<Context>> {
-        let place = self.place("archive")?;
+        let place = self.create_context_dir("archive")?;
         let files = place.files();
         let root = Root::open(&files).map_err(|error| io("open", &files)(error.into()))?;
         // Who had the files on the client's side means nothing here.

@@ -3,13 +3,13 @@
 //! As long as all entries are those of the kept context, nothing is written. With the first that differs a new folder begins. It
 //! gets the unchanged files at the end, so a client that goes away leaves the kept context whole.
 
-use super::written::Written;
-use super::{Context, Contexts, Place, name_of, open_context, read_index};
+use super::writer::ContextWriter;
+use super::{Context, ContextDir, Contexts, name_of, open_context, read_index};
 use crate::error::{Result, io};
 use crate::files::attributes::Attributes;
 use crate::files::digest;
 use crate::files::index::{Index, Kind, Record, order, stamp};
-use crate::usage::note_use;
+use crate::usage::record_use;
 use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind as Sent};
@@ -26,32 +26,32 @@ use std::sync::Arc;
 
 /// A file that was written so shortly before it was sent is sent again next time. Clocks of file systems are coarse, and
 /// another project may have a file of the same size from the same moment.
-const UNSURE: SignedDuration = SignedDuration::from_secs(2);
+const RACY_MTIME_WINDOW: SignedDuration = SignedDuration::from_secs(2);
 /// So many files are compared by their content though they look the same. The client names a folder only by the last part of its
 /// path, so the kept files may be those of another project whose files have the same sizes and times.
-const CHECKED: usize = 64;
+const MAX_COMPARED_FILES: usize = 64;
 /// Larger files are not compared.
-const CHEAP: u64 = 64 * 1024;
+const MAX_COMPARED_FILE_SIZE: u64 = 64 * 1024;
 /// Smaller files are written at once when they are complete.
-const SMALL: usize = 64 * 1024;
+const SMALL_FILE_SIZE: usize = 64 * 1024;
 
 /// A context on its way in. Dropping it forgets all that came.
 #[derive(Debug)]
 pub struct Incoming {
     contexts: Contexts,
     key: String,
-    old: Option<Old>,
+    old: Option<PreviousContext>,
     /// So many entries are those of the kept context, without a gap.
     same: usize,
     begun: Timestamp,
-    checks: Checks,
-    fresh: Option<Fresh>,
+    checks: ContentChecks,
+    fresh: Option<NewContext>,
 }
 
 /// The context that is kept under the same key.
 #[derive(Debug)]
-struct Old {
-    place: Arc<Place>,
+struct PreviousContext {
+    context_dir: Arc<ContextDir>,
     index: Arc<Index>,
 }
 
@@ -79,16 +79,16 @@ impl File {
 
 /// Comparisons of kept files with those of the client.
 #[derive(Debug, Default)]
-struct Checks {
+struct ContentChecks {
     count: usize,
     have_failed: bool,
 }
 
-impl Checks {
+impl ContentChecks {
     /// Asks for the content of an entry that seems to be known.
-    fn of(&mut self, entry: &Entry, known: Option<Digest>) -> Option<File> {
-        let is_cheap = matches!(entry.kind, Sent::File(size) if size <= CHEAP);
-        if !is_cheap || self.count == CHECKED {
+    fn request_content(&mut self, entry: &Entry, known: Option<Digest>) -> Option<File> {
+        let is_cheap = matches!(entry.kind, Sent::File(size) if size <= MAX_COMPARED_FILE_SIZE);
+        if !is_cheap || self.count == MAX_COMPARED_FILES {
             return None;
         }
         self.count += 1;
@@ -97,7 +97,7 @@ impl Checks {
 }
 
 /// What a new folder needs of an entry.
-enum Taken {
+enum EntryNeed {
     /// Its content.
     Wanted(File),
     /// Nothing: the kept context has it, with this digest.
@@ -117,12 +117,12 @@ struct Content {
 
 impl Incoming {
     pub(super) fn new(contexts: Contexts, key: &str) -> Incoming {
-        let place = contexts.kept().get(&name_of(key)).cloned();
-        let old = place.and_then(|place| {
-            let index = read_index(&place);
+        let context_dir = contexts.kept().get(&name_of(key)).cloned();
+        let old = context_dir.and_then(|context_dir| {
+            let index = read_index(&context_dir);
             let index = index
                 .inspect_err(|error| tracing::warn!(error = error.whole(), "a kept context is not used"));
-            Some(Old { place, index: Arc::new(index.ok()?) })
+            Some(PreviousContext { context_dir, index: Arc::new(index.ok()?) })
         });
         Incoming {
             contexts,
@@ -130,7 +130,7 @@ impl Incoming {
             old,
             same: 0,
             begun: Timestamp::now(),
-            checks: Checks::default(),
+            checks: ContentChecks::default(),
             fresh: None,
         }
     }
@@ -143,14 +143,14 @@ impl Incoming {
             let old = self.old.as_ref().and_then(|old| old.index.get(self.same));
             if old.is_some_and(|old| old.stamp == stamp && old.path == entry.path.as_os_str().as_bytes()) {
                 self.same += 1;
-                return Ok(self.checks.of(&entry, old.map(|old| old.digest)));
+                return Ok(self.checks.request_content(&entry, old.map(|old| old.digest)));
             }
         }
         let taken = self.fresh().and_then(|fresh| fresh.take(&entry, stamp));
         match taken.map_err(std_io::Error::other)? {
-            Taken::Wanted(file) => Ok(Some(file)),
-            Taken::Known(digest) => Ok(self.checks.of(&entry, Some(digest))),
-            Taken::Complete => Ok(None),
+            EntryNeed::Wanted(file) => Ok(Some(file)),
+            EntryNeed::Known(digest) => Ok(self.checks.request_content(&entry, Some(digest))),
+            EntryNeed::Complete => Ok(None),
         }
     }
 
@@ -191,22 +191,22 @@ impl Incoming {
         if self.fresh.is_none()
             && let Some(old) = self.old.take_if(|old| old.index.len() == self.same)
         {
-            note_use(&old.place.folder)?;
-            return open_context(old.place, Some(old.index));
+            record_use(&old.context_dir.dir)?;
+            return open_context(old.context_dir, Some(old.index));
         }
         self.fresh()?;
         let Some(fresh) = self.fresh.take() else { return Err(io("receive", &self.key)(gone())) };
-        let place = Arc::clone(&fresh.place);
+        let place = Arc::clone(&fresh.context_dir);
         let may_take =
-            fresh.old.as_ref().is_some_and(|(old, _)| self.contexts.give_up(&self.key, &old.place));
+            fresh.old.as_ref().is_some_and(|(old, _)| self.contexts.give_up(&self.key, &old.context_dir));
         self.contexts.keep(&self.key, place, fresh.end(may_take)?)
     }
 
     /// The new folder, which begins with what came so far.
-    fn fresh(&mut self) -> Result<&mut Fresh> {
+    fn fresh(&mut self) -> Result<&mut NewContext> {
         if self.fresh.is_none() {
-            let place = self.contexts.place(&name_of(&self.key))?;
-            let mut fresh = Fresh::new(place, self.old.take(), self.begun - UNSURE)?;
+            let place = self.contexts.create_context_dir(&name_of(&self.key))?;
+            let mut fresh = NewContext::new(place, self.old.take(), self.begun - RACY_MTIME_WINDOW)?;
             for _ in 0..self.same {
                 fresh.repeat()?;
             }
@@ -222,11 +222,11 @@ fn gone() -> std_io::Error {
 
 /// A new folder.
 #[derive(Debug)]
-struct Fresh {
-    place: Arc<Place>,
-    files: Written,
+struct NewContext {
+    context_dir: Arc<ContextDir>,
+    files: ContextWriter,
     index: Index,
-    old: Option<(Old, Written)>,
+    old: Option<(PreviousContext, ContextWriter)>,
     /// The record of the old index that may be the next entry.
     next: usize,
     /// Unchanged entries, by their numbers in the new and in the old index.
@@ -239,13 +239,29 @@ struct Fresh {
     sure_until: Timestamp,
 }
 
-impl Fresh {
-    fn new(place: Arc<Place>, old: Option<Old>, sure_until: Timestamp) -> Result<Fresh> {
-        let open = |place: &Place| Written::open(&place.files()).map_err(io("open", place.files()));
-        let files = open(&place)?;
-        let old = old.map(|old| open(&old.place).map(|files| (old, files))).transpose()?;
+impl NewContext {
+    fn new(
+        context_dir: Arc<ContextDir>,
+        old: Option<PreviousContext>,
+        sure_until: Timestamp,
+    ) -> Result<NewContext> {
+        let open = |context_dir: &ContextDir| {
+            ContextWriter::open(&context_dir.files()).map_err(io("open", context_dir.files()))
+        };
+        let files = open(&context_dir)?;
+        let old = old.map(|old| open(&old.context_dir).map(|files| (old, files))).transpose()?;
         let (repeated, links, times) = Default::default();
-        Ok(Fresh { place, files, index: Index::new(), old, next: 0, repeated, links, times, sure_until })
+        Ok(NewContext {
+            context_dir,
+            files,
+            index: Index::new(),
+            old,
+            next: 0,
+            repeated,
+            links,
+            times,
+            sure_until,
+        })
     }
 
     /// Takes over the next record of the old context.
@@ -253,8 +269,8 @@ impl Fresh {
         let Some((old, files)) = &mut self.old else { return Ok(()) };
         let Some(record) = old.index.get(self.next) else { return Ok(()) };
         let path = Path::new(OsStr::from_bytes(record.path));
-        if record.kind == Kind::Folder {
-            let time = self.files.repeat_folder(files, path).map_err(io("take over folder", path))?;
+        if record.kind == Kind::Dir {
+            let time = self.files.repeat_dir(files, path).map_err(io("take over folder", path))?;
             self.times.push((path.to_owned(), time));
         }
         self.repeated.push((self.index.push(&record).map_err(io("list", path))?, self.next));
@@ -271,7 +287,7 @@ impl Fresh {
             let Some(record) = self.index.get(*new) else { continue };
             let path = Path::new(OsStr::from_bytes(record.path));
             match record.kind {
-                Kind::Folder if may_take => {
+                Kind::Dir if may_take => {
                     let count = self.index.count_below(*new);
                     // Numbers only rise. So if the last entry in the folder is at its place, then all are.
                     let is_same = count > 0
@@ -282,7 +298,7 @@ impl Fresh {
                         rest = &later[count..];
                     }
                 }
-                Kind::Folder | Kind::Nothing => {}
+                Kind::Dir | Kind::Nothing => {}
                 Kind::Other | Kind::HardLink => {
                     self.files.link(files, path).map_err(io("take over", path))?
                 }
@@ -308,32 +324,37 @@ impl Fresh {
         None
     }
 
-    fn take(&mut self, entry: &Entry, stamp: Digest) -> Result<Taken> {
+    fn take(&mut self, entry: &Entry, stamp: Digest) -> Result<EntryNeed> {
         if let Some(known) = self.known(entry, &stamp) {
-            return self.repeat().map(|()| Taken::Known(known));
+            return self.repeat().map(|()| EntryNeed::Known(known));
         }
         let path = &entry.path;
         let attributes = Attributes::sent(entry);
         let digest = known_digest(&entry.kind, &attributes);
         let is_sure = !matches!(entry.kind, Sent::File(_)) || entry.modified < self.sure_until;
-        let stamp = if is_sure { stamp } else { digest::NOTHING };
-        let record =
-            Record { kind: Kind::of(entry), size: 0, stamp, digest, path: path.as_os_str().as_bytes() };
+        let stamp = if is_sure { stamp } else { digest::ZERO_DIGEST };
+        let record = Record {
+            kind: Kind::from_entry(entry),
+            size: 0,
+            stamp,
+            digest,
+            path: path.as_os_str().as_bytes(),
+        };
         match &entry.kind {
             // Nobody can connect to a socket that was sent.
             Sent::Socket | Sent::File(_) => {}
             Sent::HardLink(first) => self.links.push((self.index.len(), first.clone())),
             Sent::Directory => {
                 let made =
-                    self.files.make_folder(path, attributes.clone()).map_err(io("create folder", path))?;
+                    self.files.make_dir(path, attributes.clone()).map_err(io("create folder", path))?;
                 self.times.push((path.clone(), made));
             }
             _ => self.files.make_node(entry).map_err(io("create", path))?,
         }
         let number = self.index.push(&record).map_err(io("list", path))?;
         Ok(match entry.kind {
-            Sent::File(_) => Taken::Wanted(File { number, attributes, content: None, known: None }),
-            _ => Taken::Complete,
+            Sent::File(_) => EntryNeed::Wanted(File { number, attributes, content: None, known: None }),
+            _ => EntryNeed::Complete,
         })
     }
 
@@ -345,7 +366,7 @@ impl Fresh {
         let content = file.content.get_or_insert_default();
         content.hasher.update(data);
         content.size += data.len() as u64;
-        if content.file.is_none() && content.buffer.len() + data.len() <= SMALL {
+        if content.file.is_none() && content.buffer.len() + data.len() <= SMALL_FILE_SIZE {
             content.buffer.extend_from_slice(data);
             return Ok(());
         }
@@ -405,6 +426,6 @@ fn known_digest(kind: &Sent, attributes: &Attributes) -> Digest {
         Sent::BlockDevice(major, minor) => of(FileType::BlockDevice, &device(major, minor)),
         Sent::CharacterDevice(major, minor) => of(FileType::CharacterDevice, &device(major, minor)),
         Sent::Fifo => of(FileType::Fifo, &device(&0, &0)),
-        Sent::File(_) | Sent::HardLink(_) | Sent::Socket => digest::NOTHING,
+        Sent::File(_) | Sent::HardLink(_) | Sent::Socket => digest::ZERO_DIGEST,
     }
 }

@@ -2,9 +2,9 @@
 
 use super::target::Target;
 use super::{Copier, CopyError, Result};
-use crate::files::attributes::{Attributes, Owner, modified, open_folder};
-use crate::files::tree::{Folder, Tree};
-use gantry_images::layer::{Decoder, Expanded};
+use crate::files::attributes::{Attributes, Owner, modified, open_dir};
+use crate::files::tree::{Tree, TreeDir};
+use gantry_images::layer::{Decoder, DecompressedReader};
 use gantry_images::tarball::TarReader;
 use gantry_images::unpack::{Limits, Options, Replace, Unpacked, Whiteouts, unpack_with};
 use gantry_linux::root::{Root, remove_tree_at};
@@ -16,7 +16,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 /// Where archives are unpacked, in the new layer. No image has such a name.
-const WORKPLACE: &str = ".gantry-unpacked";
+const STAGING_DIR: &str = ".gantry-unpacked";
 
 /// Whether a file is a tar archive in any compression. Its name does not matter. Afterwards the file is read from its beginning.
 pub fn is_archive(file: &File) -> io::Result<bool> {
@@ -27,7 +27,7 @@ pub fn is_archive(file: &File) -> io::Result<bool> {
     Ok(matches!(first, Ok(Ok(Some(_)))))
 }
 
-fn no_place<E: Into<io::Error>>(archive: &Path) -> impl FnOnce(E) -> CopyError {
+fn staging_error<E: Into<io::Error>>(archive: &Path) -> impl FnOnce(E) -> CopyError {
     CopyError::refused("make a folder to unpack", archive.to_owned())
 }
 
@@ -39,14 +39,14 @@ impl Copier<'_> {
         target.made()?;
         let layer = Target::at(self.image.find("/")?, &new)?;
         let top = layer.top()?;
-        let before = rustix::fs::fstat(top).map_err(no_place(path))?;
-        remove_tree_at(top, OsStr::new(WORKPLACE)).map_err(no_place(path))?;
-        rustix::fs::mkdirat(top, WORKPLACE, Mode::RWXU).map_err(no_place(path))?;
-        let folder = open_folder(top, OsStr::new(WORKPLACE)).map_err(no_place(path))?;
-        let root = folder.try_clone().map_err(no_place(path))?;
+        let before = rustix::fs::fstat(top).map_err(staging_error(path))?;
+        remove_tree_at(top, OsStr::new(STAGING_DIR)).map_err(staging_error(path))?;
+        rustix::fs::mkdirat(top, STAGING_DIR, Mode::RWXU).map_err(staging_error(path))?;
+        let dir = open_dir(top, OsStr::new(STAGING_DIR)).map_err(staging_error(path))?;
+        let root = dir.try_clone().map_err(staging_error(path))?;
         let unpacked = expand(file, path, Root::from_fd(root, self.target), self.new.owner)?;
-        Merge { unpacked: &unpacked, root: target.view() }.merge(Tree::of_open(folder).root(), &target)?;
-        remove_tree_at(top, OsStr::new(WORKPLACE)).map_err(no_place(path))?;
+        Merge { unpacked: &unpacked, root: target.view() }.merge(Tree::of_open(dir).root(), &target)?;
+        remove_tree_at(top, OsStr::new(STAGING_DIR)).map_err(staging_error(path))?;
         if target.view().path() != Path::new("/") {
             layer.set_time(modified(&before))?;
         }
@@ -58,7 +58,8 @@ impl Copier<'_> {
 /// whom the archive names.
 pub(crate) fn expand(archive: impl Read, path: &Path, into: Root, owner: Option<Owner>) -> Result<Unpacked> {
     let limits = Limits::default();
-    let plain = Expanded::new(archive, limits).map_err(CopyError::refused("read", path.to_owned()))?;
+    let plain =
+        DecompressedReader::new(archive, limits).map_err(CopyError::refused("read", path.to_owned()))?;
     let mut archive = TarReader::new(BufReader::with_capacity(256 * 1024, plain));
     let options =
         Options { limits, whiteouts: Whiteouts::Literal, replace: Replace::Any, owner, shift: None };
@@ -69,29 +70,29 @@ pub(crate) fn expand(archive: impl Read, path: &Path, into: Root, owner: Option<
 struct Merge<'a> {
     unpacked: &'a Unpacked,
     /// The target, which is `/` for the links that the archive goes through.
-    root: &'a Folder,
+    root: &'a TreeDir,
 }
 
 impl Merge<'_> {
     /// Moves what is in a folder of the archive to a folder of the image.
-    fn merge(&self, from: &Folder, into: &Rc<Target>) -> Result<()> {
+    fn merge(&self, from: &TreeDir, into: &Rc<Target>) -> Result<()> {
         for entry in from.list()? {
             let view = into.view();
             let old = view.look(&entry.name)?.map(|old| old.kind);
-            let is_folder = entry.kind == FileType::Directory;
+            let is_dir = entry.kind == FileType::Directory;
             let path = from.path_of(&entry.name);
             // The archive has files in this folder, but does not say what the folder is like.
             let is_implied =
-                is_folder && self.unpacked.implied.contains(path.strip_prefix("/").unwrap_or(&path));
+                is_dir && self.unpacked.implied.contains(path.strip_prefix("/").unwrap_or(&path));
             match old {
-                Some(FileType::Directory) if is_folder => {
-                    let folder = from.enter(&entry)?;
+                Some(FileType::Directory) if is_dir => {
+                    let dir = from.enter(&entry)?;
                     let below = into.child(&entry.name, Attributes::default())?;
                     below.made()?;
-                    self.merge(&folder, &below)?;
-                    if let Some(stat) = folder.own_stat()?.filter(|_| !is_implied) {
-                        let xattrs = folder.own_xattrs()?;
-                        below.describe(&Attributes { xattrs, ..Attributes::of(&stat) })?;
+                    self.merge(&dir, &below)?;
+                    if let Some(stat) = dir.own_stat()?.filter(|_| !is_implied) {
+                        let xattrs = dir.own_xattrs()?;
+                        below.describe(&Attributes { xattrs, ..Attributes::from_stat(&stat) })?;
                     }
                 }
                 Some(FileType::Symlink) if is_implied => {

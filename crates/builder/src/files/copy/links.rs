@@ -7,7 +7,7 @@
 //! - Nothing in `/etc` and `/var/spool` is a link, because cron, for one, ignores a table that has two names.
 //! - An image has links in one of its layers at most. So no inode appears at two places of an image.
 
-use crate::files::tree::{Entry, Folder, Origin, Tree, TreeError};
+use crate::files::tree::{Entry, Origin, Tree, TreeDir, TreeError};
 use rustix::fs::XattrFlags;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -15,19 +15,19 @@ use std::path::{Path, PathBuf};
 /// The attribute of a layer's own folder that says that there are links in it.
 fn mark() -> &'static str {
     // An engine without root borrows from overlayfs, whose attributes no container sees.
-    if gantry_linux::userns::is_hosts() { "trusted.gantry.links" } else { "user.overlay.gantry-links" }
+    if gantry_linux::userns::is_initial() { "trusted.gantry.links" } else { "user.overlay.gantry-links" }
 }
 
 /// So many files of a step are copied before links are made.
-const FEW: usize = 256;
+const LINK_COUNT_THRESHOLD: usize = 256;
 /// A file of this size is worth a link always.
-const LARGE: i64 = 16 << 20;
+const LINK_SIZE_THRESHOLD: i64 = 16 << 20;
 
 /// Decides where links are made.
 #[derive(Debug)]
 pub(super) struct Links {
     /// The folder of the new layer.
-    layer: Folder,
+    layer: TreeDir,
     /// A layer of the image has links.
     is_taken: bool,
     is_marked: bool,
@@ -84,7 +84,7 @@ impl Links {
     }
 
     /// Whether a file may become a link to its source.
-    pub fn may_link(&self, from: &Folder, entry: &Entry, target: &Path) -> bool {
+    pub fn may_link(&self, from: &TreeDir, entry: &Entry, target: &Path) -> bool {
         !self.is_taken
             && !self.copies.contains_key(&(self.device, entry.inode))
             && from.origin() != Origin::Foreign
@@ -95,12 +95,12 @@ impl Links {
 
     /// Whether so many files were copied that links are worth it.
     pub fn are_many(&self) -> bool {
-        self.copied >= FEW
+        self.copied >= LINK_COUNT_THRESHOLD
     }
 
     /// Whether a file of this size is worth a link.
     pub fn is_large(size: i64) -> bool {
-        size >= LARGE
+        size >= LINK_SIZE_THRESHOLD
     }
 
     /// Takes note of a link.
@@ -129,12 +129,12 @@ impl Links {
     }
 
     /// The folder of the new layer.
-    pub fn layer(&self) -> &Folder {
+    pub fn layer(&self) -> &TreeDir {
         &self.layer
     }
 }
 
 /// Whether programs look at the count of links here.
-fn counts_links(folder: &Path) -> bool {
-    folder.starts_with("/etc") || folder.starts_with("/var/spool")
+fn counts_links(dir: &Path) -> bool {
+    dir.starts_with("/etc") || dir.starts_with("/var/spool")
 }

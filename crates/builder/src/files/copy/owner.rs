@@ -4,7 +4,7 @@ use crate::files::attributes::Owner;
 use crate::files::tree::{Tree, TreeError};
 
 /// A longer file is no list of users or groups.
-const LONGEST: u64 = 10 << 20;
+const MAX_PASSWD_SIZE: u64 = 10 << 20;
 
 /// Reads `user[:group]`. A user's name brings its own group, and a number stands for the group of the same number. As in BuildKit, an
 /// unknown user and an empty group are root.
@@ -26,7 +26,7 @@ pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
 
 /// The third and the fourth field of the line that begins with this name.
 fn line(image: &Tree, file: &str, name: &str) -> Result<Option<[u32; 2]>, TreeError> {
-    let text = image.read(file, LONGEST)?.unwrap_or_default();
+    let text = image.read(file, MAX_PASSWD_SIZE)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let mut lines = text.lines().map(|line| line.trim().split(':').collect::<Vec<_>>());
     let found = lines.find(|fields| fields.len() > 2 && fields[0] == name);

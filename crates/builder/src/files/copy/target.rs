@@ -1,8 +1,8 @@
 //! A target is a folder of the image that files are put into. The new layer gets it as soon as something is.
 
 use super::{CopyError, Result};
-use crate::files::attributes::{Attributes, modified, open_folder, times};
-use crate::files::tree::{End, Entry, Folder, Place};
+use crate::files::attributes::{Attributes, modified, open_dir, times};
+use crate::files::tree::{Entry, PathEnd, ResolvedPath, TreeDir};
 use gantry_images::unpack::opaque_mark;
 use gantry_linux::root::FileTime;
 use rustix::fs::{AtFlags, FileType, Mode, XattrFlags};
@@ -21,37 +21,37 @@ pub(super) struct Target {
     above: Option<Rc<Target>>,
     name: OsString,
     /// What the image has of it, without a part in the new layer.
-    below: Folder,
+    below: TreeDir,
     /// The same with that part.
-    made: OnceCell<Folder>,
+    made: OnceCell<TreeDir>,
     /// What it looks like if it is new.
     new: Attributes,
 }
 
 impl Target {
     /// The folder at a place. The folders that are missing there become new ones.
-    pub fn at(place: Place, new: &Attributes) -> Result<Rc<Target>> {
-        let Place { folders, end } = place;
+    pub fn at(place: ResolvedPath, new: &Attributes) -> Result<Rc<Target>> {
+        let ResolvedPath { dirs, end } = place;
         let mut target: Option<Rc<Target>> = None;
-        for folder in folders {
-            let name = folder.path().file_name().unwrap_or_default().to_owned();
-            target = Some(Rc::new(Target::of(target, name, folder, new.clone())));
+        for dir in dirs {
+            let name = dir.path().file_name().unwrap_or_default().to_owned();
+            target = Some(Rc::new(Target::new(target, name, dir, new.clone())));
         }
-        let mut target = target.ok_or_else(|| CopyError::NotAFolder(PathBuf::new()))?;
+        let mut target = target.ok_or_else(|| CopyError::NotADir(PathBuf::new()))?;
         match end {
-            End::Folder => {}
-            End::File(entry) => return Err(CopyError::NotADirectory(target.below.path_of(&entry.name))),
-            End::Missing(names) => {
+            PathEnd::Dir => {}
+            PathEnd::File(entry) => return Err(CopyError::NotADirectory(target.below.path_of(&entry.name))),
+            PathEnd::Missing(names) => {
                 for name in names {
                     let below = target.view().missing(&name);
-                    target = Rc::new(Target::of(Some(target), name, below, new.clone()));
+                    target = Rc::new(Target::new(Some(target), name, below, new.clone()));
                 }
             }
         }
         Ok(target)
     }
 
-    fn of(above: Option<Rc<Target>>, name: OsString, below: Folder, new: Attributes) -> Target {
+    fn new(above: Option<Rc<Target>>, name: OsString, below: TreeDir, new: Attributes) -> Target {
         let made = OnceCell::new();
         if below.top().is_some() {
             let _ = made.set(below.clone());
@@ -67,14 +67,14 @@ impl Target {
         let view = self.view();
         let below = match view.look(name)? {
             Some(entry) if entry.kind == FileType::Directory => view.enter(&entry)?,
-            Some(_) => return Err(CopyError::NotAFolder(view.path_of(name))),
+            Some(_) => return Err(CopyError::NotADir(view.path_of(name))),
             None => view.missing(name),
         };
-        Ok(Rc::new(Target::of(Some(Rc::clone(self)), name.to_owned(), below, new)))
+        Ok(Rc::new(Target::new(Some(Rc::clone(self)), name.to_owned(), below, new)))
     }
 
     /// What the image has of it now.
-    pub fn view(&self) -> &Folder {
+    pub fn view(&self) -> &TreeDir {
         self.made.get().unwrap_or(&self.below)
     }
 
@@ -84,11 +84,11 @@ impl Target {
     }
 
     /// The folder with its part in the new layer, which is made if need be.
-    pub fn made(&self) -> Result<&Folder> {
+    pub fn made(&self) -> Result<&TreeDir> {
         if let Some(made) = self.made.get() {
             return Ok(made);
         }
-        let Some(above) = &self.above else { return Err(CopyError::NotAFolder(PathBuf::from("/"))) };
+        let Some(above) = &self.above else { return Err(CopyError::NotADir(PathBuf::from("/"))) };
         let parent = above.made()?;
         let made = if self.below.exists() { self.copy_up(parent) } else { self.make(parent) };
         let fd = made.map_err(|source| self.failed("create directory", source))?;
@@ -102,19 +102,19 @@ impl Target {
     }
 
     /// Makes the folder in the new layer look as it does below. That does not count as a change of the folder above.
-    fn copy_up(&self, parent: &Folder) -> io::Result<OwnedFd> {
+    fn copy_up(&self, parent: &TreeDir) -> io::Result<OwnedFd> {
         let Some(top) = parent.top() else { return Err(io::ErrorKind::NotFound.into()) };
         let before = rustix::fs::fstat(top)?;
         rustix::fs::mkdirat(top, &self.name, Mode::RWXU)?;
-        let fd = open_folder(top, &self.name)?;
+        let fd = open_dir(top, &self.name)?;
         let stat = self.below.own_stat().map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
         let xattrs = self.below.own_xattrs().map_err(io::Error::other)?;
-        Attributes { xattrs, ..Attributes::of(&stat) }.apply(&fd)?;
+        Attributes { xattrs, ..Attributes::from_stat(&stat) }.apply(&fd)?;
         rustix::fs::futimens(top, &times(modified(&before)))?;
         Ok(fd)
     }
 
-    fn make(&self, parent: &Folder) -> io::Result<OwnedFd> {
+    fn make(&self, parent: &TreeDir) -> io::Result<OwnedFd> {
         let Some(top) = parent.top() else { return Err(io::ErrorKind::NotFound.into()) };
         let is_hidden = match rustix::fs::mkdirat(top, &self.name, Mode::RWXU) {
             // Nothing was found, so this is a whiteout.
@@ -125,7 +125,7 @@ impl Target {
             }
             other => other.map(|()| false)?,
         };
-        let fd = open_folder(top, &self.name)?;
+        let fd = open_dir(top, &self.name)?;
         self.new.apply(&fd)?;
         if is_hidden {
             set_opaque(&fd)?;
@@ -137,10 +137,10 @@ impl Target {
     pub fn put<T>(
         &self,
         name: &OsStr,
-        act: &'static str,
+        operation: &'static str,
         create: impl Fn(BorrowedFd<'_>) -> rustix::io::Result<T>,
     ) -> Result<T> {
-        self.try_put(name, create)?.map_err(CopyError::refused(act, self.view().path_of(name)))
+        self.try_put(name, create)?.map_err(CopyError::refused(operation, self.view().path_of(name)))
     }
 
     /// As [`Target::put`], for a caller that knows what else to do if the kernel refuses.
@@ -166,7 +166,7 @@ impl Target {
         let view = self.view();
         match view.look(name)? {
             Some(entry) if entry.kind == FileType::Directory => {
-                Err(CopyError::FolderInTheWay(view.path_of(name)))
+                Err(CopyError::DirInTheWay(view.path_of(name)))
             }
             // What a lower layer has is hidden by a new file.
             Some(entry) if !view.is_on_top(&entry) => Ok(()),
@@ -178,7 +178,7 @@ impl Target {
     }
 
     /// Moves a file or a whole folder here, whatever has its name. The image must not have a folder where one is moved to.
-    pub fn move_here(&self, from: &Folder, entry: &Entry) -> Result<()> {
+    pub fn move_here(&self, from: &TreeDir, entry: &Entry) -> Result<()> {
         let (view, top, name) = (self.made()?, self.top()?, entry.name.as_os_str());
         let old = view.look(name)?.filter(|old| view.is_on_top(old));
         let replace = || -> io::Result<()> {
@@ -186,7 +186,7 @@ impl Target {
             rustix::fs::renameat(from.holder(entry), name, top, name)?;
             if entry.kind == FileType::Directory && old.is_some() {
                 // What was replaced may have hidden a folder of the layers below.
-                set_opaque(&open_folder(top, name)?)?;
+                set_opaque(&open_dir(top, name)?)?;
             }
             Ok(())
         };
@@ -205,8 +205,8 @@ impl Target {
         set.map_err(|errno| self.failed("change", errno.into()))
     }
 
-    fn failed(&self, act: &'static str, source: io::Error) -> CopyError {
-        CopyError::refused(act, self.below.path().to_owned())(source)
+    fn failed(&self, operation: &'static str, source: io::Error) -> CopyError {
+        CopyError::refused(operation, self.below.path().to_owned())(source)
     }
 }
 

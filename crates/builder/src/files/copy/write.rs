@@ -4,9 +4,9 @@ use super::links::Links;
 use super::target::Target;
 use super::{Access, CopyError, Result};
 use crate::files::attributes::{Attributes, NEW_FILE, Owner, times};
-use crate::files::crew::{Crew, How};
-use crate::files::selection::{Scope, Sieve, Verdict};
-use crate::files::tree::{Entry, Folder, Origin, Tree, xattrs};
+use crate::files::copy_pool::{CopyMethod, CopyPool};
+use crate::files::selection::{Scope, SelectionFilter, Verdict};
+use crate::files::tree::{Entry, Origin, Tree, TreeDir, xattrs};
 use gantry_dockerfile::Mode;
 use gantry_linux::root::FileTime;
 use rustix::fs::{AtFlags, FileType, Stat};
@@ -19,51 +19,57 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// Smaller files are read and written at once.
-const SMALL: usize = 64 * 1024;
+const SMALL_FILE_SIZE: usize = 64 * 1024;
 
 pub(super) struct Writer<'a> {
     access: Access<'a>,
     pub links: Links,
     buffer: Vec<u8>,
-    crew: Crew,
+    pool: CopyPool,
     /// Times of folders that get files from the crew. There may be more of them than a process can have open.
     times: Vec<(PathBuf, FileTime)>,
 }
 
 impl<'a> Writer<'a> {
     pub fn new(image: &Tree, owner: Option<Owner>, mode: Option<&'a Mode>) -> Result<Writer<'a>> {
-        let (crew, times) = Default::default();
-        Ok(Writer { access: (owner, mode), links: Links::new(image)?, buffer: vec![0; SMALL], crew, times })
+        let (pool, times) = Default::default();
+        Ok(Writer {
+            access: (owner, mode),
+            links: Links::new(image)?,
+            buffer: vec![0; SMALL_FILE_SIZE],
+            pool,
+            times,
+        })
     }
 
     /// Copies what is in a folder.
     pub fn fill(
         &mut self,
-        from: &Folder,
+        from: &TreeDir,
         target: &Rc<Target>,
-        sieve: &Sieve<'_>,
+        sieve: &SelectionFilter<'_>,
         scope: &Scope,
     ) -> Result<()> {
         for entry in from.list()? {
-            let is_folder = entry.kind == FileType::Directory;
-            match sieve.judge(scope, &entry.name, is_folder) {
+            let is_dir = entry.kind == FileType::Directory;
+            match sieve.classify(scope, &entry.name, is_dir) {
                 Verdict::Leave => {}
-                Verdict::Take(_) if !is_folder => match self.put(from, &entry, target, &entry.name) {
+                Verdict::Take(_) if !is_dir => match self.put(from, &entry, target, &entry.name) {
                     Err(CopyError::Tree(error)) if error.is_gone() => {}
                     other => other?,
                 },
                 Verdict::Take(scope) => {
-                    let folder = from.enter(&entry)?;
+                    let dir = from.enter(&entry)?;
                     let new = Attributes { mode: 0o700, ..Attributes::default() };
                     let below = target.child(&entry.name, new)?;
                     below.made()?;
-                    self.fill(&folder, &below, sieve, &scope)?;
-                    self.describe_folder(&below, self.look_of(&folder)?)?;
+                    self.fill(&dir, &below, sieve, &scope)?;
+                    self.describe_dir(&below, self.dir_attributes(&dir)?)?;
                 }
                 Verdict::Enter(scope) => {
-                    let folder = from.enter(&entry)?;
-                    let below = target.child(&entry.name, self.look_of(&folder)?)?;
-                    self.fill(&folder, &below, sieve, &scope)?;
+                    let dir = from.enter(&entry)?;
+                    let below = target.child(&entry.name, self.dir_attributes(&dir)?)?;
+                    self.fill(&dir, &below, sieve, &scope)?;
                 }
             }
         }
@@ -71,18 +77,18 @@ impl<'a> Writer<'a> {
     }
 
     /// Gives a folder its attributes. Each file that the crew still has to bring would change its time.
-    fn describe_folder(&mut self, folder: &Target, mut look: Attributes) -> Result<()> {
-        if self.crew.is_busy() {
-            let path = folder.view().path();
+    fn describe_dir(&mut self, dir: &Target, mut look: Attributes) -> Result<()> {
+        if self.pool.is_busy() {
+            let path = dir.view().path();
             self.times.extend(look.modified.take().map(|time| (path.to_owned(), time)));
         }
-        folder.describe(&look)
+        dir.describe(&look)
     }
 
     /// Waits until all files are there.
-    pub fn settle(&mut self) -> Result<()> {
-        let done = self.crew.done();
-        done.map_err(|(path, source)| CopyError::Refused { act: "link", path, source })?;
+    pub fn flush(&mut self) -> Result<()> {
+        let done = self.pool.done();
+        done.map_err(|(path, source)| CopyError::Refused { operation: "link", path, source })?;
         let Some(layer) = self.links.layer().top() else { return Ok(()) };
         for (path, time) in self.times.drain(..) {
             let inside = path.strip_prefix("/").unwrap_or(&path);
@@ -93,21 +99,21 @@ impl<'a> Writer<'a> {
     }
 
     /// What a copied folder looks like.
-    fn look_of(&self, folder: &Folder) -> Result<Attributes> {
-        let Some(stat) = folder.own_stat()? else {
+    fn dir_attributes(&self, dir: &TreeDir) -> Result<Attributes> {
+        let Some(stat) = dir.own_stat()? else {
             return Ok(Attributes { mode: 0o755, ..Attributes::default() });
         };
-        Ok(Attributes { xattrs: folder.own_xattrs()?, ..self.changed(&stat) })
+        Ok(Attributes { xattrs: dir.own_xattrs()?, ..self.changed(&stat) })
     }
 
     /// The attributes of a source after `--chown` and `--chmod`.
     pub fn changed(&self, stat: &Stat) -> Attributes {
         let (owner, mode) = self.access;
-        let mut attributes = Attributes::of(stat);
+        let mut attributes = Attributes::from_stat(stat);
         attributes.owner = owner.or(attributes.owner);
         if let Some(mode) = mode {
-            let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-            attributes.mode = mode.apply(attributes.mode, is_folder);
+            let is_dir = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+            attributes.mode = mode.apply(attributes.mode, is_dir);
         }
         attributes
     }
@@ -118,7 +124,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Copies something that is no folder.
-    pub fn put(&mut self, from: &Folder, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
+    pub fn put(&mut self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
         match entry.kind {
             FileType::RegularFile => self.put_file(from, entry, target, name),
             FileType::Symlink => {
@@ -140,17 +146,17 @@ impl<'a> Writer<'a> {
     }
 
     /// Gives the attributes of the source to something that must not be opened.
-    fn describe(&self, from: &Folder, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
+    fn describe(&self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
         let attributes = self.changed(&from.stat(entry)?);
         let applied = attributes.apply_at(target.top()?, name, entry.kind == FileType::Symlink);
         applied.map_err(CopyError::refused("change", target.view().path_of(name)))
     }
 
-    fn put_file(&mut self, from: &Folder, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
+    fn put_file(&mut self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
         let may_link = self.links.may_link(from, entry, target.view().path());
         let are_many = self.links.are_many();
         let is_plain = are_many && self.access == (None, None);
-        if is_plain && self.leave_to_crew(from, entry, target, name, may_link)? {
+        if is_plain && self.submit_to_pool(from, entry, target, name, may_link)? {
             return Ok(());
         }
         if is_plain && may_link && self.link(from, entry, target, name)? {
@@ -158,7 +164,7 @@ impl<'a> Writer<'a> {
         }
         let stat = from.stat(entry)?;
         let attributes = self.changed(&stat);
-        let stays = attributes.is_face_of(&stat) && (are_many || Links::is_large(stat.st_size));
+        let stays = attributes.has_same_owner_and_mode(&stat) && (are_many || Links::is_large(stat.st_size));
         if may_link && stays && self.link(from, entry, target, name)? {
             return Ok(());
         }
@@ -172,9 +178,9 @@ impl<'a> Writer<'a> {
     }
 
     /// Lets other threads bring a file that stays as it is, into a folder that this copy has made.
-    fn leave_to_crew(
+    fn submit_to_pool(
         &mut self,
-        from: &Folder,
+        from: &TreeDir,
         entry: &Entry,
         target: &Target,
         name: &OsStr,
@@ -182,12 +188,12 @@ impl<'a> Writer<'a> {
     ) -> Result<bool> {
         let Some(fresh) = target.fresh().filter(|_| name == entry.name) else { return Ok(false) };
         let how = match may_link {
-            true => How::Link,
+            true => CopyMethod::Link,
             // Whoever copies a file with several names must know the others.
             false if from.stat(entry)?.st_nlink > 1 => return Ok(false),
-            false => How::Copy((from.origin() == Origin::Foreign).then_some((0, 0))),
+            false => CopyMethod::Copy((from.origin() == Origin::Foreign).then_some((0, 0))),
         };
-        self.crew.bring(how, from.shared_holder(entry), (fresh, target.view().path()), name);
+        self.pool.submit(how, from.shared_holder(entry), (fresh, target.view().path()), name);
         if may_link {
             let noted = self.links.was_linked(entry);
             noted.map_err(CopyError::refused("mark the layer of", target.view().path_of(name)))?;
@@ -197,7 +203,7 @@ impl<'a> Writer<'a> {
 
     fn copy_file(
         &mut self,
-        from: &Folder,
+        from: &TreeDir,
         entry: &Entry,
         stat: &Stat,
         attributes: Attributes,
@@ -208,7 +214,7 @@ impl<'a> Writer<'a> {
         let xattrs = xattrs(content.as_fd());
         let xattrs = xattrs.map_err(from.refused("read extended attributes of", &entry.name))?;
         let attributes = Attributes { xattrs, ..attributes };
-        if usize::try_from(stat.st_size).is_ok_and(|size| size < SMALL) {
+        if usize::try_from(stat.st_size).is_ok_and(|size| size < SMALL_FILE_SIZE) {
             return self.write(target, name, &attributes, &mut content);
         }
         let file = self.create(target, name)?;
@@ -218,7 +224,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Makes a link to the source; tells whether that works here.
-    fn link(&mut self, from: &Folder, entry: &Entry, target: &Target, name: &OsStr) -> Result<bool> {
+    fn link(&mut self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<bool> {
         let (holder, none) = (from.holder(entry), AtFlags::empty());
         match target.try_put(name, |top| rustix::fs::linkat(holder, &entry.name, top, name, none))? {
             // Another file system, too many links already, or a file that nobody may change.

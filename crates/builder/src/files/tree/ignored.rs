@@ -2,20 +2,20 @@
 //!
 //! An ignored folder is still there if an exception brings back a file in it.
 
-use super::folder::{Entry, Folder};
+use super::dir::{Entry, TreeDir};
 use super::{Result, TreeError};
 use gantry_dockerfile::ignore;
 use rustix::fs::FileType;
 use std::path::Path;
 
-impl Folder {
+impl TreeDir {
     /// What the patterns say about a folder in this one.
-    pub(super) fn ignored_in(&self, path: &Path) -> ignore::Folder {
+    pub(super) fn ignored_in(&self, path: &Path) -> ignore::DirMatch {
         let patterns = &self.rules().ignored;
         if patterns.is_empty() {
-            return ignore::Folder::default();
+            return ignore::DirMatch::default();
         }
-        patterns.folder(self.ignored(), &relative(path))
+        patterns.dir(self.ignored(), &relative(path))
     }
 
     /// Whether something in this folder belongs to the tree.
@@ -29,11 +29,11 @@ impl Folder {
         if entry.kind != FileType::Directory {
             return Ok(!patterns.matches_in(self.ignored(), &path));
         }
-        let folder = patterns.folder(self.ignored(), &path);
-        if !folder.is_matched {
+        let dir = patterns.dir(self.ignored(), &path);
+        if !dir.is_matched {
             return Ok(true);
         }
-        if patterns.covers(&folder, &path) {
+        if patterns.covers(&dir, &path) {
             return Ok(false);
         }
         match self.enter(entry) {

@@ -9,10 +9,12 @@ pub mod engine;
 use engine::Node;
 use gantry_builder::error::Cause;
 use gantry_builder::files::contexts::{Context, Contexts, Incoming};
-use gantry_builder::files::tree::{End, Tree};
-use gantry_builder::{Builder, BuilderConfig, Built, Error, Fresh, Inputs, Journal, Request, Surroundings};
+use gantry_builder::files::tree::{PathEnd, Tree};
+use gantry_builder::{
+    Builder, BuilderConfig, BuiltImage, Error, Inputs, NoCache, ProgressWriter, Request, RunOptions,
+};
 use gantry_dockerfile::ignore::Patterns;
-use gantry_dockerfile::{Demand, Options, parse};
+use gantry_dockerfile::{Options, RequiredPaths, parse};
 use gantry_engine::BoxFuture;
 use gantry_images::{Registries, RegistryAuth};
 use gantry_model::build::{Entry, Event, Kind, Step};
@@ -25,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 /// A node with a builder.
-pub struct Lab {
+pub struct TestNode {
     pub node: Node,
     pub builder: Builder,
 }
@@ -33,12 +35,12 @@ pub struct Lab {
 /// Runs a test on its own node.
 pub fn on_lab<F, W>(test: F)
 where
-    F: FnOnce(Arc<Lab>) -> W + Send + 'static,
+    F: FnOnce(Arc<TestNode>) -> W + Send + 'static,
     W: Future<Output = ()>,
 {
     engine::on_node(|node| async move {
         let builder = open_builder(&node);
-        let lab = Arc::new(Lab { node, builder });
+        let lab = Arc::new(TestNode { node, builder });
         test(Arc::clone(&lab)).await;
         assert_eq!(lab.leftovers(), Vec::<String>::new());
         Arc::into_inner(lab).expect("the test has ended").node
@@ -47,30 +49,30 @@ where
 
 pub fn open_builder(node: &Node) -> Builder {
     let registries = Arc::new(Registries::default());
-    let config = BuilderConfig { folder: node.path().join("build"), registries };
+    let config = BuilderConfig { dir: node.path().join("build"), registries };
     Builder::open(config, node.engine.clone(), Arc::clone(&node.images)).expect("a builder")
 }
 
 /// What a client has and asks for.
 #[derive(Clone, Default)]
 pub struct Client {
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Named contexts.
     pub named: BTreeMap<String, PathBuf>,
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// Runs when a step asks for a secret: its key is made then, and its command has not begun.
     pub before_secret: Option<Arc<dyn Fn() + Send + Sync>>,
     pub agent: Option<PathBuf>,
-    pub fresh: Fresh,
+    pub fresh: NoCache,
     pub cache_from: Vec<gantry_builder::CacheSource>,
-    pub surroundings: Surroundings,
+    pub run_options: RunOptions,
     pub arguments: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     pub target: Option<String>,
     /// Named contexts that are images.
     pub images: BTreeMap<String, Reference>,
     /// Named contexts that are results of other builds.
-    pub results: BTreeMap<String, Arc<Built>>,
+    pub results: BTreeMap<String, Arc<BuiltImage>>,
     /// What the context leaves out, if the builder gets the open folder.
     pub ignored: Option<Patterns>,
 }
@@ -81,41 +83,41 @@ struct Session {
     contexts: Contexts,
 }
 
-fn told(error: std::io::Error) -> Error {
+fn client_error(error: std::io::Error) -> Error {
     Cause::Client(gantry_model::error::chain(&error)).into()
 }
 
 impl Inputs for Session {
-    fn permit(&self) -> &dyn gantry_builder::Permit {
+    fn policy(&self) -> &dyn gantry_builder::BuildPolicy {
         gantry_builder::Tenant::OWNER
     }
 
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
-        _: Demand,
-        journal: &'a Journal,
+        _: RequiredPaths,
+        progress: &'a ProgressWriter,
     ) -> BoxFuture<'a, Result<Arc<Context>, Error>> {
         Box::pin(async move {
-            let entry = journal.begin("[internal] load build context", name.unwrap_or_default());
-            let folder = name.map_or(&self.client.folder, |name| &self.client.named[name]);
+            let entry = progress.begin("[internal] load build context", name.unwrap_or_default());
+            let dir = name.map_or(&self.client.dir, |name| &self.client.named[name]);
             if let Some(ignored) = &self.client.ignored {
-                let open = std::fs::File::open(folder).map_err(told);
+                let open = std::fs::File::open(dir).map_err(client_error);
                 let ignored = if name.is_none() { ignored.clone() } else { Patterns::default() };
-                return entry.done(open.map(|folder| Context::of_host(folder.into(), ignored)));
+                return entry.done(open.map(|dir| Context::of_host(dir.into(), ignored)));
             }
-            let mut incoming = self.contexts.receive(&folder.to_string_lossy());
-            let sent = send(folder, &mut incoming).and_then(|_| incoming.done());
-            entry.done(sent.map_err(told))
+            let mut incoming = self.contexts.receive(&dir.to_string_lossy());
+            let sent = send(dir, &mut incoming).and_then(|_| incoming.done());
+            entry.done(sent.map_err(client_error))
         })
     }
 
-    fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<Built>>> {
+    fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<BuiltImage>>> {
         Box::pin(async move { self.client.results.get(name).cloned() })
     }
 
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Vec<u8>>, Error>> {
-        self.client.before_secret.iter().for_each(|act| act());
+        self.client.before_secret.iter().for_each(|operation| operation());
         Box::pin(async move { Ok(self.client.secrets.get(id).cloned()) })
     }
 
@@ -129,12 +131,12 @@ impl Inputs for Session {
 }
 
 /// Sends a folder as a client of BuildKit does. Gives the files whose content was wanted.
-pub fn send(folder: &Path, incoming: &mut Incoming) -> std::io::Result<Vec<PathBuf>> {
+pub fn send(dir: &Path, incoming: &mut Incoming) -> std::io::Result<Vec<PathBuf>> {
     let mut wanted = Vec::new();
     let mut ahead = vec![PathBuf::new()];
     let mut names = std::collections::HashMap::new();
     while let Some(path) = ahead.pop() {
-        let from = folder.join(&path);
+        let from = dir.join(&path);
         let meta = from.symlink_metadata()?;
         if !path.as_os_str().is_empty() {
             let first = names.entry(meta.ino()).or_insert_with(|| path.clone()).clone();
@@ -180,13 +182,13 @@ pub fn send(folder: &Path, incoming: &mut Incoming) -> std::io::Result<Vec<PathB
 
 /// A build that is over.
 pub struct Outcome {
-    pub result: Result<Built, Error>,
+    pub result: Result<BuiltImage, Error>,
     pub events: Vec<Event>,
 }
 
 impl Outcome {
     /// The image; fails with the build's error.
-    pub fn built(&self) -> &Built {
+    pub fn built(&self) -> &BuiltImage {
         match &self.result {
             Ok(built) => built,
             Err(error) => panic!("{}\n{}", error.whole(), self.output()),
@@ -230,26 +232,31 @@ impl Outcome {
     }
 }
 
-impl Lab {
+impl TestNode {
     /// A client with an empty folder.
     pub fn client(&self, name: &str) -> Client {
-        let folder = self.node.path().join("clients").join(name);
-        std::fs::create_dir_all(&folder).expect("a folder");
-        Client { folder, ..Client::default() }
+        let dir = self.node.path().join("clients").join(name);
+        std::fs::create_dir_all(&dir).expect("a folder");
+        Client { dir, ..Client::default() }
     }
 
     /// Builds a Dockerfile; `BASE` in it is the test image.
     pub async fn build(&self, client: &Client, dockerfile: &str) -> Outcome {
         let events = Arc::new(Mutex::new(Vec::new()));
         let taking = Arc::clone(&events);
-        let journal = Journal::new(move |event| taking.lock().unwrap().push(event));
-        let result = self.run(client, dockerfile, journal).await;
+        let progress = ProgressWriter::new(move |event| taking.lock().unwrap().push(event));
+        let result = self.run(client, dockerfile, progress).await;
         let events = events.lock().unwrap().clone();
         Outcome { result, events }
     }
 
     /// The same with a journal of the caller.
-    pub async fn run(&self, client: &Client, dockerfile: &str, journal: Journal) -> Result<Built, Error> {
+    pub async fn run(
+        &self,
+        client: &Client,
+        dockerfile: &str,
+        progress: ProgressWriter,
+    ) -> Result<BuiltImage, Error> {
         let text = dockerfile.replace("BASE", engine::IMAGE);
         let mut options = Options::new(Platform::host());
         options.build_args = client.arguments.clone();
@@ -267,16 +274,16 @@ impl Lab {
                 .iter()
                 .map(|(name, image)| (name.clone(), gantry_builder::NamedImage::Reference(image.clone())))
                 .collect(),
-            fresh: client.fresh.clone(),
+            no_cache: client.fresh.clone(),
             platform: None,
             cache_from: client.cache_from.clone(),
             has_cache: false,
             exports_all_stages: false,
             rewrites_times: false,
             pull: false,
-            surroundings: client.surroundings.clone(),
+            run_options: client.run_options.clone(),
         };
-        self.builder.prepare(request, self.session(client), journal).await?.run().await
+        self.builder.prepare(request, self.session(client), progress).await?.run().await
     }
 
     /// The client's side of a build.
@@ -285,25 +292,25 @@ impl Lab {
     }
 
     /// The files of an image.
-    pub fn tree(&self, built: &Built) -> Tree {
-        Tree::of_layers(&self.node.images.folders_of(&built.layers)).expect("layers")
+    pub fn tree(&self, built: &BuiltImage) -> Tree {
+        Tree::of_layers(&self.node.images.dirs_of(&built.layers)).expect("layers")
     }
 
     /// The text of a file in an image; none if there is no such file.
-    pub fn read(&self, built: &Built, path: &str) -> Option<String> {
+    pub fn read(&self, built: &BuiltImage, path: &str) -> Option<String> {
         let text = self.tree(built).read(path, 1 << 20).expect("a file");
         text.map(|text| String::from_utf8(text).expect("text"))
     }
 
-    pub fn has(&self, built: &Built, path: &str) -> bool {
-        matches!(self.tree(built).find(path).map(|place| place.end), Ok(End::Folder | End::File(_)))
+    pub fn has(&self, built: &BuiltImage, path: &str) -> bool {
+        matches!(self.tree(built).find(path).map(|place| place.end), Ok(PathEnd::Dir | PathEnd::File(_)))
     }
 
     /// What builds must not leave: mounts, drafts, processes' folders.
     pub fn leftovers(&self) -> Vec<String> {
         let mut left = Vec::new();
-        for folder in ["build/mounts", "images/tmp", "run/c"] {
-            for entry in std::fs::read_dir(self.node.path().join(folder)).into_iter().flatten().flatten() {
+        for dir in ["build/mounts", "images/tmp", "run/c"] {
+            for entry in std::fs::read_dir(self.node.path().join(dir)).into_iter().flatten().flatten() {
                 left.push(entry.path().display().to_string());
             }
         }

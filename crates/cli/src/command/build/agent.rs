@@ -10,19 +10,19 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 /// Adds the keys, says so, and ends the agent when the input ends. So it does not outlive this process, however that dies.
-const HOLD: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT TERM; ssh-add -q "$@" </dev/null && echo ready && read -r _"#;
+const AGENT_SCRIPT: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT TERM; ssh-add -q "$@" </dev/null && echo ready && read -r _"#;
 
 /// The agents of a build.
 #[derive(Default)]
 pub struct Agents {
     /// The absolute paths of their sockets, by id.
     pub sockets: BTreeMap<String, String>,
-    own: Vec<Own>,
+    own: Vec<SpawnedAgent>,
 }
 
 impl Agents {
     /// Reads `default`, `ID=SOCKET` and `ID=KEY[,KEY…]`.
-    pub fn of(texts: &[String], environment: Environment<'_>) -> Result<Agents> {
+    pub fn parse(texts: &[String], environment: Environment<'_>) -> Result<Agents> {
         let mut agents = Agents::default();
         for text in texts {
             let (id, paths) = text.split_once('=').unwrap_or((text, ""));
@@ -53,7 +53,7 @@ impl Agents {
                 Err(Error::invalid(format!("--ssh {text}: an id has one agent, or key files")))
             }
             keys => {
-                let own = Own::start(text, keys)?;
+                let own = SpawnedAgent::start(text, keys)?;
                 let socket = own.socket();
                 self.own.push(own);
                 Ok(socket)
@@ -63,21 +63,21 @@ impl Agents {
 }
 
 /// OpenSSH's agent with some keys. It asks for a passphrase at the terminal.
-struct Own {
+struct SpawnedAgent {
     holder: Child,
-    folder: TempDir,
+    dir: TempDir,
 }
 
-impl Own {
-    fn start(text: &str, keys: &[PathBuf]) -> Result<Own> {
-        let act = || Error::io(format!("--ssh {text}: run ssh-agent for the keys"));
-        let folder = tempfile::tempdir().map_err(act())?;
+impl SpawnedAgent {
+    fn start(text: &str, keys: &[PathBuf]) -> Result<SpawnedAgent> {
+        let operation = || Error::io(format!("--ssh {text}: run ssh-agent for the keys"));
+        let dir = tempfile::tempdir().map_err(operation())?;
         let mut command = Command::new("ssh-agent");
-        command.arg("-a").arg(folder.path().join("agent")).args(["sh", "-c", HOLD, "sh"]).args(keys);
-        let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(act())?;
-        let (mut own, mut line) = (Own { holder, folder }, String::new());
+        command.arg("-a").arg(dir.path().join("agent")).args(["sh", "-c", AGENT_SCRIPT, "sh"]).args(keys);
+        let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(operation())?;
+        let (mut own, mut line) = (SpawnedAgent { holder, dir }, String::new());
         if let Some(output) = own.holder.stdout.take() {
-            BufReader::new(output).read_line(&mut line).map_err(act())?;
+            BufReader::new(output).read_line(&mut line).map_err(operation())?;
         }
         match line.as_str() {
             "ready\n" => Ok(own),
@@ -87,11 +87,11 @@ impl Own {
     }
 
     fn socket(&self) -> PathBuf {
-        self.folder.path().join("agent")
+        self.dir.path().join("agent")
     }
 }
 
-impl Drop for Own {
+impl Drop for SpawnedAgent {
     fn drop(&mut self) {
         // This closes its input.
         let _ = self.holder.wait();
@@ -104,14 +104,14 @@ mod tests {
 
     #[test]
     fn an_agent_is_a_socket() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("agent");
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("agent");
         let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         let socket = socket.canonicalize().unwrap().to_string_lossy().into_owned();
         let with_agent = |name: &str| (name == "SSH_AUTH_SOCK").then(|| socket.clone());
-        let agents = Agents::of(&["default".to_owned(), format!("git={socket}")], &with_agent).unwrap();
+        let agents = Agents::parse(&["default".to_owned(), format!("git={socket}")], &with_agent).unwrap();
         assert_eq!(agents.sockets, ["default", "git"].map(|id| (id.to_owned(), socket.clone())).into());
-        let refused = |text: &str| Agents::of(&[text.to_owned()], &|_| None).err().unwrap().sentence();
+        let refused = |text: &str| Agents::parse(&[text.to_owned()], &|_| None).err().unwrap().sentence();
         assert!(refused("default").contains("SSH_AUTH_SOCK"));
         assert!(refused(&format!("a={socket},/etc/passwd")).contains("one agent, or key files"));
         assert_eq!(refused("a=/no/such"), "--ssh: find /no/such: No such file or directory");

@@ -1,29 +1,29 @@
 //! `--cache-from` and `--cache-to`: build caches in registries, in folders of this machine, or in the image itself.
 
-use super::direct::Folders;
+use super::direct::Dirs;
 use super::layout::{self, TAG, digest_in};
 use crate::error::{Error, Result};
 use crate::syntax;
-use gantry_api::build::{BuildOrder, Cache};
+use gantry_api::build::{BuildBody, Cache};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Adds the caches to an order. Folders are opened for the daemon.
-pub fn add(from: &[String], to: &[String], folders: &mut Folders, order: &mut BuildOrder) -> Result<()> {
+pub fn add(from: &[String], to: &[String], dirs: &mut Dirs, order: &mut BuildBody) -> Result<()> {
     let mut imports = Vec::new();
     for text in from {
         let mut cache = parse("--cache-from", text)?;
         if cache.kind == "local" {
-            let folder = place(&cache, "src", text)?;
+            let dir = local_dir(&cache, "src", text)?;
             // Without a cache there, the steps run. The next build may find one.
-            let Some(digest) = digest_in(&folder, cache.attributes.get("tag").map_or(TAG, String::as_str))
+            let Some(digest) = digest_in(&dir, cache.attributes.get("tag").map_or(TAG, String::as_str))
             else {
-                eprintln!("WARNING: --cache-from: there is no cache in {}", folder.display());
+                eprintln!("WARNING: --cache-from: there is no cache in {}", dir.display());
                 continue;
             };
             cache.attributes.entry("digest".to_owned()).or_insert(digest);
-            order.caches.insert(folder.display().to_string(), folders.open(&folder)?);
+            order.caches.insert(dir.display().to_string(), dirs.open(&dir)?);
         }
         imports.push(json!({"Type": cache.kind, "Attrs": cache.attributes}));
     }
@@ -33,10 +33,10 @@ pub fn add(from: &[String], to: &[String], folders: &mut Folders, order: &mut Bu
     for text in to {
         let cache = parse("--cache-to", text)?;
         if cache.kind == "local" {
-            let folder = place(&cache, "dest", text)?;
-            let made = std::fs::create_dir_all(&folder);
-            made.map_err(Error::io(format!("make the folder {}", folder.display())))?;
-            order.caches.insert(folder.display().to_string(), folders.open(&folder)?);
+            let dir = local_dir(&cache, "dest", text)?;
+            let made = std::fs::create_dir_all(&dir);
+            made.map_err(Error::io(format!("make the folder {}", dir.display())))?;
+            order.caches.insert(dir.display().to_string(), dirs.open(&dir)?);
         }
         order.cache_to.push(cache);
     }
@@ -47,10 +47,10 @@ pub fn add(from: &[String], to: &[String], folders: &mut Folders, order: &mut Bu
 pub fn finish(order: &[Cache], manifests: &BTreeMap<String, Value>) -> Result<()> {
     let listed = |cache: &Cache| Some((cache.clone(), manifests.get(cache.attributes.get("dest")?)?));
     for (cache, manifest) in order.iter().filter_map(listed) {
-        let folder = cache.attributes.get("dest").map(PathBuf::from).unwrap_or_default();
+        let dir = cache.attributes.get("dest").map(PathBuf::from).unwrap_or_default();
         let tag = cache.attributes.get("tag").map_or(TAG, String::as_str);
-        let added = layout::add(&folder, manifest, tag);
-        added.map_err(Error::io(format!("write the index of {}", folder.display())))?;
+        let added = layout::add(&dir, manifest, tag);
+        added.map_err(Error::io(format!("write the index of {}", dir.display())))?;
     }
     Ok(())
 }
@@ -74,7 +74,7 @@ fn parse(flag: &str, text: &str) -> Result<Cache> {
     Ok(Cache { kind, attributes })
 }
 
-fn place(cache: &Cache, attribute: &str, text: &str) -> Result<PathBuf> {
+fn local_dir(cache: &Cache, attribute: &str, text: &str) -> Result<PathBuf> {
     let given = cache.attributes.get(attribute).filter(|path| !path.is_empty());
     let missing = || Error::invalid(format!("invalid cache {text:?}: {attribute}= must name a folder"));
     given.map(PathBuf::from).ok_or_else(missing)
@@ -93,9 +93,9 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_has_one_cache_for_each_tag() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().display();
+    fn a_directory_has_one_cache_for_each_tag() {
+        let dir = tempfile::tempdir().unwrap();
+        let place = dir.path().display();
         let write = |tag: &str, digest: &str| {
             let cache = parse("--cache-to", &format!("type=local,dest={place}{tag}")).unwrap();
             let manifests = BTreeMap::from([(place.to_string(), json!({"digest": digest}))]);
@@ -104,7 +104,7 @@ mod tests {
         write("", "a");
         write(",tag=x", "b");
         write("", "c");
-        let found = |tag: &str| digest_in(folder.path(), tag);
+        let found = |tag: &str| digest_in(dir.path(), tag);
         assert_eq!([found(TAG), found("x"), found("y")], [Some("c".to_owned()), Some("b".to_owned()), None]);
     }
 }

@@ -1,20 +1,20 @@
 //! A build by a daemon that is not Gantry's: the classic `POST /build`.
 
-use super::Built;
+use super::BuildOutcome;
 use super::pack::{Selection, pack};
 use super::progress::Mode;
-use super::source::{Recipe, Source};
+use super::source::{LocalDockerfile, Source};
 use crate::client::frames::Documents;
 use crate::client::{Call, Query};
 use crate::command::image::push;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::pipe::pipe;
-use crate::progress::{Show, error_of, follow};
+use crate::progress::{ProgressOutput, error_of, follow};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use gantry_api::build::{BuildOrder, BuiltImage};
+use gantry_api::build::{BuildBody, BuiltImage};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_model::reference::Reference;
 use serde_json::{Map, Value, json};
@@ -26,11 +26,11 @@ use tokio::io::AsyncReadExt;
 /// The name of a Dockerfile that is not in the context.
 const DOCKERFILE: &str = ".dockerfile.gantry";
 /// Lines that a quiet build shows if it fails.
-const REPEATED: usize = 100;
+const FAILURE_TAIL_LINES: usize = 100;
 const ARCHIVE: &str = "application/x-tar";
 
 /// Sends an order and its files, and shows the answer until the image is there.
-pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Context) -> Result<Built> {
+pub async fn build(order: &BuildBody, source: Source, mode: Mode, context: &Context) -> Result<BuildOutcome> {
     refuse_what_needs_gantry(order)?;
     let asks = |name: &str| order.options.get(name).is_some_and(|value| !value.contains("inline-only=true"));
     for (is_used, flag) in [
@@ -60,22 +60,22 @@ pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Con
             let query = query.option("dockerfile", dockerfile);
             context.client.send(call.query(query).stream(content, ARCHIVE)).await?
         }
-        Source::Folder { context: folder, recipe } => {
-            let (dockerfile, selection) = select(folder.as_deref(), &recipe)?;
-            let (content, writer) = pipe(move |to| pack(folder.as_deref(), &selection, to));
+        Source::Dir { context: dir, recipe } => {
+            let (dockerfile, selection) = select(dir.as_deref(), &recipe)?;
+            let (content, writer) = pipe(move |to| pack(dir.as_deref(), &selection, to));
             let query = query.set("dockerfile", dockerfile);
             let answer = context.client.send(call.query(query).stream(content, ARCHIVE)).await;
             writer.end().await?;
             answer?
         }
     };
-    let id = told(Documents::new(answer.into_body()), mode).await?;
+    let id = follow_output(Documents::new(answer.into_body()), mode).await?;
     let names: Vec<String> = order.names.iter().filter(|name| order.pushes(name)).cloned().collect();
     let pushed = push_all(&names, mode, context).await?;
-    Ok(Built::Image(BuiltImage { id, others: Vec::new(), pushed, caches: BTreeMap::new() }))
+    Ok(BuildOutcome::Image(BuiltImage { id, others: Vec::new(), pushed, caches: BTreeMap::new() }))
 }
 
-fn refuse_what_needs_gantry(order: &BuildOrder) -> Result<()> {
+fn refuse_what_needs_gantry(order: &BuildBody) -> Result<()> {
     let named = order.options.keys().any(|name| name.starts_with("context:"));
     let filter = order.options.get("no-cache").is_some_and(|stages| !stages.is_empty());
     for (is_used, flag) in [
@@ -96,7 +96,7 @@ fn refuse_what_needs_gantry(order: &BuildOrder) -> Result<()> {
 }
 
 /// The options under the names of `POST /build`.
-fn query(order: &BuildOrder) -> Query {
+fn query(order: &BuildBody) -> Query {
     let option = |name: &str| order.options.get(name).filter(|value| !value.is_empty());
     let members = |family: &str| {
         let member =
@@ -138,10 +138,10 @@ fn ulimits(text: &str) -> String {
 }
 
 /// What is sent of a folder, and under which name the Dockerfile is in it.
-fn select(folder: Option<&Path>, recipe: &Recipe) -> Result<(String, Selection)> {
+fn select(dir: Option<&Path>, recipe: &LocalDockerfile) -> Result<(String, Selection)> {
     let ignored = Patterns::read(recipe.ignored.as_bytes());
     let ignored = ignored.map_err(|e| Error::invalid(format!("read .dockerignore: {e}")))?;
-    if let Some(name) = inside(folder, recipe.path.as_deref()) {
+    if let Some(name) = inside(dir, recipe.path.as_deref()) {
         let needed = vec![name.clone(), format!("{name}.dockerignore"), ".dockerignore".to_owned()];
         return Ok((name, Selection { ignored, needed, ..Selection::default() }));
     }
@@ -152,13 +152,13 @@ fn select(folder: Option<&Path>, recipe: &Recipe) -> Result<(String, Selection)>
 }
 
 /// The path of a file within a folder, if it is there.
-fn inside(folder: Option<&Path>, file: Option<&Path>) -> Option<String> {
-    let (folder, file) = (folder?.canonicalize().ok()?, file?.canonicalize().ok()?);
-    Some(file.strip_prefix(folder).ok()?.to_str()?.to_owned())
+fn inside(dir: Option<&Path>, file: Option<&Path>) -> Option<String> {
+    let (dir, file) = (dir?.canonicalize().ok()?, file?.canonicalize().ok()?);
+    Some(file.strip_prefix(dir).ok()?.to_str()?.to_owned())
 }
 
 /// Shows the lines of the answer. The result is the image's id.
-async fn told(mut lines: Documents, mode: Mode) -> Result<String> {
+async fn follow_output(mut lines: Documents, mode: Mode) -> Result<String> {
     let (mut id, mut unseen) = (None, VecDeque::new());
     while let Some(line) = lines.next().await? {
         if let Some(error) = error_of(&line) {
@@ -169,7 +169,7 @@ async fn told(mut lines: Documents, mode: Mode) -> Result<String> {
         match line.text("aux.ID") {
             "" if mode == Mode::Quiet => {
                 unseen.push_back(text.to_owned());
-                if unseen.len() > REPEATED {
+                if unseen.len() > FAILURE_TAIL_LINES {
                     unseen.pop_front();
                 }
             }
@@ -186,7 +186,7 @@ async fn push_all(names: &[String], mode: Mode, context: &Context) -> Result<Opt
         let reference = Reference::parse(name).map_err(|e| Error::invalid(e.to_string()))?;
         let call = push::call(context, &reference, Some(&reference.selector()), None)?;
         let lines = Documents::new(context.client.send(call).await?.into_body());
-        let show = if mode == Mode::Quiet { Show::Nothing } else { Show::Stderr };
+        let show = if mode == Mode::Quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr };
         follow(lines, show, |aux| digest = Some(aux.text("Digest").to_owned())).await?;
     }
     Ok(digest.filter(|digest| !digest.is_empty()))
@@ -199,11 +199,11 @@ mod tests {
 
     #[test]
     fn a_dockerfile_elsewhere_comes_along_and_stays_out_of_the_image() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("sub.d");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("sub.d");
         std::fs::write(&path, "FROM a").unwrap();
-        let recipe = Recipe { path: Some(path), text: "FROM a".into(), ignored: "x".into() };
-        let (name, selection) = select(Some(folder.path()), &recipe).unwrap();
+        let recipe = LocalDockerfile { path: Some(path), text: "FROM a".into(), ignored: "x".into() };
+        let (name, selection) = select(Some(dir.path()), &recipe).unwrap();
         assert_eq!((name.as_str(), selection.needed.len()), ("sub.d", 3));
         let (name, selection) = select(Some(Path::new("/proc")), &recipe).unwrap();
         assert_eq!(selection.added[&name], "FROM a");
@@ -212,10 +212,9 @@ mod tests {
 
     #[test]
     fn what_only_the_own_endpoint_can_do_is_refused_by_its_flag() {
-        let order =
-            BuildOrder { agents: BTreeMap::from([("a".into(), "b".into())]), ..BuildOrder::default() };
+        let order = BuildBody { agents: BTreeMap::from([("a".into(), "b".into())]), ..BuildBody::default() };
         assert!(refuse_what_needs_gantry(&order).unwrap_err().sentence().starts_with("--ssh needs"));
-        assert!(refuse_what_needs_gantry(&BuildOrder::default()).is_ok());
+        assert!(refuse_what_needs_gantry(&BuildBody::default()).is_ok());
     }
 
     #[test]

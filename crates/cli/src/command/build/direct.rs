@@ -1,17 +1,17 @@
 //! A build whose files the daemon reads where they are: `POST /gantry/build`, on the daemon's own machine. A
 //! daemon that can't or may not read them gets them as archives with the same order.
 
-use super::Built;
-use super::options::{Named, named_context};
+use super::BuildOutcome;
+use super::options::{NamedContext, named_context};
 use super::pack::{Selection, pack};
-use super::progress::{BETWEEN, Progress};
-use super::source::{Recipe, Source, ignored_in};
+use super::progress::{Progress, REDRAW_INTERVAL};
+use super::source::{LocalDockerfile, Source, ignored_in};
 use crate::client::Call;
 use crate::client::frames::Documents;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::pipe::{Writer, pipe};
-use gantry_api::build::{BuildOrder, Folder, News};
+use gantry_api::build::{BuildBody, BuildMessage, Dir};
 use gantry_dockerfile::ignore::Patterns;
 use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;
@@ -22,46 +22,46 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The daemon reads no longer order, and the Dockerfile is a part of it.
-const LARGEST: usize = 8 << 20;
+const MAX_REQUEST_SIZE: usize = 8 << 20;
 
 /// Folders that are open for the daemon, until the build has ended.
 #[derive(Default)]
-pub struct Folders {
+pub struct Dirs {
     open: Vec<OwnedFd>,
     /// Those of contexts with a name.
     named: BTreeMap<String, PathBuf>,
 }
 
-impl Folders {
+impl Dirs {
     /// Opens a folder. Who may not list it can't have it built either.
-    pub fn open(&mut self, path: &Path) -> Result<Folder> {
+    pub fn open(&mut self, path: &Path) -> Result<Dir> {
         let failed = |errno: rustix::io::Errno| Error::Io {
-            act: format!("open the build context {}", path.display()),
+            operation: format!("open the build context {}", path.display()),
             source: errno.into(),
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let folder = rustix::fs::open(path, flags, Mode::empty()).map_err(failed)?;
-        let stat = rustix::fs::fstat(&folder).map_err(failed)?;
+        let dir = rustix::fs::open(path, flags, Mode::empty()).map_err(failed)?;
+        let stat = rustix::fs::fstat(&dir).map_err(failed)?;
         let path = std::path::absolute(path).ok().and_then(|path| path.into_os_string().into_string().ok());
-        let known = Folder { descriptor: folder.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino, path };
-        self.open.push(folder);
+        let known = Dir { descriptor: dir.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino, path };
+        self.open.push(dir);
         Ok(known)
     }
 
     /// Adds the build context and the Dockerfile to an order. With `is_local`, the daemon sees the files of this machine.
-    pub fn add_source(&mut self, source: &Source, is_local: bool, order: &mut BuildOrder) -> Result<()> {
+    pub fn add_source(&mut self, source: &Source, is_local: bool, order: &mut BuildBody) -> Result<()> {
         order.sends_files = !is_local || matches!(source, Source::Archive { .. });
         if let Source::Remote { address, .. } | Source::RemoteFiles { address, .. } = source {
             order.options.insert("context".to_owned(), address.clone());
         }
-        if let Source::Folder { context: Some(folder), .. } = source {
-            order.context = Some(self.open(folder)?);
+        if let Source::Dir { context: Some(dir), .. } = source {
+            order.context = Some(self.open(dir)?);
         }
         let name = match source {
-            Source::Folder { recipe, .. } | Source::RemoteFiles { recipe, .. } => {
-                let Recipe { text, ignored, .. } = recipe;
-                if text.len() > LARGEST {
-                    let (name, limit) = (recipe.name(), LARGEST >> 20);
+            Source::Dir { recipe, .. } | Source::RemoteFiles { recipe, .. } => {
+                let LocalDockerfile { text, ignored, .. } = recipe;
+                if text.len() > MAX_REQUEST_SIZE {
+                    let (name, limit) = (recipe.name(), MAX_REQUEST_SIZE >> 20);
                     return Err(Error::invalid(format!(
                         "send {name}: a Dockerfile may have at most {limit} MiB"
                     )));
@@ -79,20 +79,20 @@ impl Folders {
     }
 
     /// Adds the contexts with a name to an order.
-    pub fn add_named(&mut self, contexts: &[String], order: &mut BuildOrder) -> Result<()> {
+    pub fn add_named(&mut self, contexts: &[String], order: &mut BuildBody) -> Result<()> {
         for text in contexts {
             match named_context(text)? {
-                (name, Named::Folder(path)) => {
+                (name, NamedContext::Dir(path)) => {
                     order.options.insert(format!("context:{name}"), format!("local:{name}"));
                     order.contexts.insert(name.clone(), self.open(&path)?);
                     self.named.insert(name, path);
                 }
-                (name, Named::Layout { folder, digest }) => {
+                (name, NamedContext::Layout { dir, digest }) => {
                     let id = format!("layout-{}", self.open.len());
                     order.options.insert(format!("context:{name}"), format!("oci-layout://{id}@{digest}"));
-                    order.caches.insert(id, self.open(&folder)?);
+                    order.caches.insert(id, self.open(&dir)?);
                 }
-                (name, Named::Elsewhere(address)) => {
+                (name, NamedContext::Elsewhere(address)) => {
                     order.options.insert(format!("context:{name}"), address);
                 }
             }
@@ -103,14 +103,14 @@ impl Folders {
 
 /// Sends an order, and shows what happens until there is a result; `None` if the daemon has no such endpoint, as Docker's.
 pub async fn build(
-    order: &BuildOrder,
-    (source, folders): (&Source, &Folders),
+    order: &BuildBody,
+    (source, dirs): (&Source, &Dirs),
     progress: &mut Progress,
     context: &Context,
-) -> Result<Option<Built>> {
+) -> Result<Option<BuildOutcome>> {
     let answer = match context.client.send_unversioned(Call::post("/gantry/build").json(order)).await {
         Err(Error::Daemon { status: 415, message, .. }) => {
-            let (archives, writer) = archives(order, source, folders, &message)?;
+            let (archives, writer) = archives(order, source, dirs, &message)?;
             let rest: Box<dyn AsyncRead + Send + Sync + Unpin> = match source {
                 Source::Archive { beginning, .. } => {
                     Box::new(Cursor::new(beginning.clone()).chain(tokio::io::stdin()))
@@ -131,26 +131,28 @@ pub async fn build(
         Err(Error::Daemon { message, .. }) => return Err(Error::Build(message)),
         answer => answer?,
     };
-    let last = follow(Documents::of(answer.into_body()), progress).await;
+    let last = follow(Documents::from_body(answer.into_body()), progress).await;
     progress.end();
     match last? {
-        Some(News::Image(image)) => Ok(Some(Built::Image(image))),
-        Some(News::Report(report)) => Ok(Some(Built::Report(report))),
-        Some(News::Failure { message, excerpt, .. }) => {
+        Some(BuildMessage::Image(image)) => Ok(Some(BuildOutcome::Image(image))),
+        Some(BuildMessage::Report(report)) => Ok(Some(BuildOutcome::Report(report))),
+        Some(BuildMessage::Failure { message, excerpt, .. }) => {
             progress.fail(&excerpt);
             Err(Error::Build(message))
         }
-        Some(News::Event(_)) | None => Err(Error::Build("the daemon has gone before the end".to_owned())),
+        Some(BuildMessage::Event(_)) | None => {
+            Err(Error::Build("the daemon has gone before the end".to_owned()))
+        }
     }
 }
 
 /// The order as a line, each named context behind its length, and the build context, unless that is an archive already.
-/// `why` is the daemon's reason to want them.
+/// `reason` is the daemon's reason to want them.
 fn archives(
-    order: &BuildOrder,
+    order: &BuildBody,
     source: &Source,
-    folders: &Folders,
-    why: &str,
+    dirs: &Dirs,
+    reason: &str,
 ) -> Result<(impl AsyncRead + Send + Sync + 'static + use<>, Writer)> {
     for (is_used, flag) in [
         (!order.agents.is_empty(), "--ssh"),
@@ -158,18 +160,18 @@ fn archives(
     ] {
         if is_used {
             return Err(Error::invalid(format!(
-                "{flag} does not work here: {why}. It works with docker buildx build"
+                "{flag} does not work here: {reason}. It works with docker buildx build"
             )));
         }
     }
     let ignored = Patterns::read(order.dockerignore.as_bytes());
     let ignored = ignored.map_err(|e| Error::invalid(format!("read .dockerignore: {e}")))?;
-    let folder = match source {
+    let dir = match source {
         Source::Archive { .. } => None,
-        Source::Folder { context, .. } => Some(context.clone()),
+        Source::Dir { context, .. } => Some(context.clone()),
         Source::Remote { .. } | Source::RemoteFiles { .. } => Some(None),
     };
-    let (order, named) = (order.clone(), folders.named.clone());
+    let (order, named) = (order.clone(), dirs.named.clone());
     Ok(pipe(move |to| {
         let failed = || Error::io("send the build context");
         serde_json::to_writer(&mut *to, &order).map_err(io::Error::from).map_err(failed())?;
@@ -179,9 +181,7 @@ fn archives(
             pack(Some(path), &Selection { ignored: ignored_in(path)?, ..Selection::default() }, &mut file)?;
             send_with_length(&mut file, to).map_err(failed())?;
         }
-        folder.map_or(Ok(()), |folder| {
-            pack(folder.as_deref(), &Selection { ignored, ..Selection::default() }, to)
-        })
+        dir.map_or(Ok(()), |dir| pack(dir.as_deref(), &Selection { ignored, ..Selection::default() }, to))
     }))
 }
 
@@ -192,8 +192,8 @@ fn send_with_length(file: &mut File, to: &mut dyn Write) -> io::Result<()> {
 }
 
 /// Shows events until something else comes, which is the last line; `None` if there is none.
-async fn follow(mut news: Documents<News>, progress: &mut Progress) -> Result<Option<News>> {
-    let mut ticks = tokio::time::interval(BETWEEN);
+async fn follow(mut news: Documents<BuildMessage>, progress: &mut Progress) -> Result<Option<BuildMessage>> {
+    let mut ticks = tokio::time::interval(REDRAW_INTERVAL);
     loop {
         let next = tokio::select! {
             next = news.next() => next?,
@@ -203,7 +203,7 @@ async fn follow(mut news: Documents<News>, progress: &mut Progress) -> Result<Op
             }
         };
         match next {
-            Some(News::Event(event)) => progress.take(&event),
+            Some(BuildMessage::Event(event)) => progress.take(&event),
             end => return Ok(end),
         }
     }

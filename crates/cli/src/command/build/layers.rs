@@ -24,13 +24,13 @@ pub trait Target {
 
 /// A part of a file.
 #[derive(Clone, Copy)]
-struct Part<'a> {
+struct FileRange<'a> {
     file: &'a File,
     from: u64,
     to: u64,
 }
 
-impl Read for Part<'_> {
+impl Read for FileRange<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let left = usize::try_from(self.to - self.from).unwrap_or(usize::MAX).min(buffer.len());
         let count = self.file.read_at(&mut buffer[..left], self.from)?;
@@ -42,7 +42,7 @@ impl Read for Part<'_> {
 /// An image in `manifest.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct ManifestEntry {
     layers: Vec<String>,
 }
 
@@ -55,15 +55,15 @@ pub fn merge(archive: &File, target: &mut impl Target) -> Result<()> {
             .copied()
             .ok_or_else(|| Error::Stream(format!("the image's archive has no {name}")))
     };
-    let images: Vec<Saved> = serde_json::from_reader(find("manifest.json")?).map_err(|source| {
-        Error::Answer { act: "read manifest.json of the image's archive".to_owned(), source }
+    let images: Vec<ManifestEntry> = serde_json::from_reader(find("manifest.json")?).map_err(|source| {
+        Error::Answer { operation: "read manifest.json of the image's archive".to_owned(), source }
     })?;
     let [image] = images.as_slice() else {
         return Err(Error::invalid(
             "only an image for one platform has its files in one place: choose one with --platform",
         ));
     };
-    let mut above = Above::default();
+    let mut above = UpperLayers::default();
     for name in image.layers.iter().rev() {
         let layer = find(name)?;
         let merged = Layer { content: layer, above: &above, own: Vec::new(), target }.merge();
@@ -74,51 +74,51 @@ pub fn merge(archive: &File, target: &mut impl Target) -> Result<()> {
 }
 
 /// Where the archive has its files.
-fn parts(mut file: &File) -> io::Result<HashMap<PathBuf, Part<'_>>> {
+fn parts(mut file: &File) -> io::Result<HashMap<PathBuf, FileRange<'_>>> {
     file.rewind()?;
     let mut parts = HashMap::new();
     for entry in tar::Archive::new(file).entries_with_seek()? {
         let entry = entry?;
         let from = entry.raw_file_position();
-        parts.insert(entry.path()?.into_owned(), Part { file, from, to: from + entry.size() });
+        parts.insert(entry.path()?.into_owned(), FileRange { file, from, to: from + entry.size() });
     }
     Ok(parts)
 }
 
 /// What the layers above have at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Has {
+enum PathKind {
     /// A folder that shows the content of the same folder below.
-    Folder,
+    Dir,
     /// Something else, or nothing: it hides all that is below.
     Other,
 }
 
 #[derive(Default)]
-struct Above(HashMap<PathBuf, Has>);
+struct UpperLayers(HashMap<PathBuf, PathKind>);
 
-impl Above {
-    fn add(&mut self, path: PathBuf, what: Has) {
+impl UpperLayers {
+    fn add(&mut self, path: PathBuf, what: PathKind) {
         let known = self.0.entry(path).or_insert(what);
         *known = what.max(*known);
     }
 
     fn hides(&self, path: &Path) -> bool {
         self.0.contains_key(path)
-            || path.ancestors().skip(1).any(|folder| self.0.get(folder) == Some(&Has::Other))
+            || path.ancestors().skip(1).any(|dir| self.0.get(dir) == Some(&PathKind::Other))
     }
 }
 
 struct Layer<'a, T> {
-    content: Part<'a>,
-    above: &'a Above,
+    content: FileRange<'a>,
+    above: &'a UpperLayers,
     /// What this layer has, which counts for those below it.
-    own: Vec<(PathBuf, Has)>,
+    own: Vec<(PathBuf, PathKind)>,
     target: &'a mut T,
 }
 
 impl<T: Target> Layer<'_, T> {
-    fn merge(mut self) -> io::Result<Vec<(PathBuf, Has)>> {
+    fn merge(mut self) -> io::Result<Vec<(PathBuf, PathKind)>> {
         let mut shown = HashSet::new();
         // Links whose first name is hidden by a layer above, by that name.
         let mut orphans: HashMap<PathBuf, Vec<PathBuf>> = HashMap::new();
@@ -129,7 +129,7 @@ impl<T: Target> Layer<'_, T> {
                 continue;
             }
             let kind = entry.header().entry_type();
-            let has = if kind.is_dir() { Has::Folder } else { Has::Other };
+            let has = if kind.is_dir() { PathKind::Dir } else { PathKind::Other };
             self.own.push((path.clone(), has));
             if self.above.hides(&path) {
                 continue;
@@ -153,13 +153,13 @@ impl<T: Target> Layer<'_, T> {
     /// Notes what a whiteout removes.
     fn is_mark(&mut self, path: &Path) -> bool {
         let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return false };
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let dir = path.parent().unwrap_or(Path::new(""));
         let hidden = match name.strip_prefix(WHITEOUT) {
-            _ if name == OPAQUE => folder.to_owned(),
-            Some(removed) => folder.join(removed),
+            _ if name == OPAQUE => dir.to_owned(),
+            Some(removed) => dir.join(removed),
             None => return false,
         };
-        self.own.push((hidden, Has::Other));
+        self.own.push((hidden, PathKind::Other));
         true
     }
 
@@ -197,7 +197,7 @@ fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// A layer without its compression.
-fn plain(layer: Part<'_>) -> io::Result<Box<dyn Read + '_>> {
+fn plain(layer: FileRange<'_>) -> io::Result<Box<dyn Read + '_>> {
     let mut magic = [0; 4];
     let count = layer.clone().read(&mut magic)?;
     Ok(match magic[..count] {
@@ -257,9 +257,9 @@ pub mod tests {
     }
 
     #[derive(Default)]
-    struct Seen(BTreeMap<String, String>);
+    struct RecordingTarget(BTreeMap<String, String>);
 
-    impl Target for Seen {
+    impl Target for RecordingTarget {
         fn put(
             &mut self,
             path: &Path,
@@ -279,7 +279,7 @@ pub mod tests {
     fn merged(layers: &[Vec<u8>]) -> Result<Vec<String>> {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&image(layers)).unwrap();
-        let mut seen = Seen::default();
+        let mut seen = RecordingTarget::default();
         merge(&file, &mut seen)?;
         Ok(seen.0.into_iter().map(|(path, text)| format!("{path} {text}").trim_end().to_owned()).collect())
     }
@@ -324,6 +324,8 @@ pub mod tests {
     fn an_archive_without_its_layers_is_refused() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&tarball(&[("x", "")])).unwrap();
-        assert!(merge(&file, &mut Seen::default()).unwrap_err().sentence().contains("manifest.json"));
+        assert!(
+            merge(&file, &mut RecordingTarget::default()).unwrap_err().sentence().contains("manifest.json")
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! OCI layouts on this machine: folders with blobs, and an index that names some of them. They hold images or build caches.
 
-use super::deliver::name_for_oci;
+use super::export::name_for_oci;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_model::digest::Digest;
 use serde_json::{Value, json};
 use std::io::{self, Read};
@@ -12,26 +12,26 @@ use std::path::{Path, PathBuf};
 pub const TAG: &str = "latest";
 const NAME: &str = "org.opencontainers.image.ref.name";
 
-fn entries(folder: &Path) -> Vec<Value> {
-    let text = std::fs::read(folder.join("index.json")).unwrap_or_default();
+fn entries(dir: &Path) -> Vec<Value> {
+    let text = std::fs::read(dir.join("index.json")).unwrap_or_default();
     serde_json::from_slice::<Value>(&text).unwrap_or_default().list("manifests").to_vec()
 }
 
 /// The digest of the entry with this tag.
-pub fn digest_in(folder: &Path, tag: &str) -> Option<String> {
-    let entry = entries(folder).into_iter().find(|entry| entry["annotations"][NAME] == tag)?;
+pub fn digest_in(dir: &Path, tag: &str) -> Option<String> {
+    let entry = entries(dir).into_iter().find(|entry| entry["annotations"][NAME] == tag)?;
     entry["digest"].as_str().map(str::to_owned)
 }
 
 /// Adds a descriptor to the index, in place of the one that had its tag.
-pub fn add(folder: &Path, descriptor: &Value, tag: &str) -> io::Result<()> {
-    let (mut entries, mut entry) = (entries(folder), descriptor.clone());
+pub fn add(dir: &Path, descriptor: &Value, tag: &str) -> io::Result<()> {
+    let (mut entries, mut entry) = (entries(dir), descriptor.clone());
     entries.retain(|entry| entry["annotations"][NAME] != tag);
     entry["annotations"][NAME] = tag.into();
     entries.push(entry);
     let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": entries});
-    std::fs::write(folder.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
-    replace(&folder.join("index.json"), &mut index.to_string().as_bytes())
+    std::fs::write(dir.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
+    replace(&dir.join("index.json"), &mut index.to_string().as_bytes())
 }
 
 /// Nobody finds half a file.
@@ -42,8 +42,8 @@ fn replace(path: &Path, content: &mut dyn Read) -> io::Result<()> {
 }
 
 /// Adds the image of an archive to a folder, under the tags of these names.
-pub fn write(archive: impl Read, names: &[String], folder: &Path) -> io::Result<()> {
-    let blobs = folder.join("blobs/sha256");
+pub fn write(archive: impl Read, names: &[String], dir: &Path) -> io::Result<()> {
+    let blobs = dir.join("blobs/sha256");
     std::fs::create_dir_all(&blobs)?;
     let mut index = Value::Null;
     for entry in tar::Archive::new(archive).entries()? {
@@ -59,7 +59,7 @@ pub fn write(archive: impl Read, names: &[String], folder: &Path) -> io::Result<
         return Err(io::Error::other("the daemon's archive is no OCI layout"));
     }
     name_for_oci(&mut index, names);
-    let add = |entry: &Value| add(folder, entry, entry["annotations"][NAME].as_str().unwrap_or(TAG));
+    let add = |entry: &Value| add(dir, entry, entry["annotations"][NAME].as_str().unwrap_or(TAG));
     index.list("manifests").iter().try_for_each(add)
 }
 
@@ -67,19 +67,19 @@ pub fn write(archive: impl Read, names: &[String], folder: &Path) -> io::Result<
 pub fn find(text: &str) -> Result<(PathBuf, String)> {
     let (place, digest) = text.rsplit_once('@').filter(|(_, digest)| Digest::parse(digest).is_ok()).unzip();
     let place = place.unwrap_or(text);
-    let (folder, tag) = place.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unzip();
-    let folder = PathBuf::from(folder.unwrap_or(place));
-    let only = || match entries(&folder).as_slice() {
+    let (dir, tag) = place.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unzip();
+    let dir = PathBuf::from(dir.unwrap_or(place));
+    let only = || match entries(&dir).as_slice() {
         [entry] if tag.is_none() => entry["digest"].as_str().map(str::to_owned),
         _ => None,
     };
-    let digest = digest.map(str::to_owned).or_else(|| digest_in(&folder, tag.unwrap_or(TAG))).or_else(only);
+    let digest = digest.map(str::to_owned).or_else(|| digest_in(&dir, tag.unwrap_or(TAG))).or_else(only);
     let missing = || {
-        let (index, tag) = (folder.join("index.json"), tag.unwrap_or(TAG));
+        let (index, tag) = (dir.join("index.json"), tag.unwrap_or(TAG));
         Error::invalid(format!("oci-layout://{text}: {} names no image with the tag {tag}", index.display()))
     };
     let digest = digest.ok_or_else(missing)?;
-    Ok((folder, digest))
+    Ok((dir, digest))
 }
 
 #[cfg(test)]
@@ -88,17 +88,17 @@ mod tests {
 
     #[test]
     fn an_image_is_found_by_tag_or_digest_or_as_the_only_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let [one, two] = [b"1", b"2"].map(|text| Digest::of(text).to_string());
+        let dir = tempfile::tempdir().unwrap();
+        let [one, two] = [b"1", b"2"].map(|text| Digest::from_content(text).to_string());
         let found =
-            |ending: &str| find(&format!("{}{ending}", folder.path().display())).ok().map(|found| found.1);
+            |ending: &str| find(&format!("{}{ending}", dir.path().display())).ok().map(|found| found.1);
         assert_eq!(found(""), None);
-        add(folder.path(), &json!({"digest": one}), "1.0").unwrap();
+        add(dir.path(), &json!({"digest": one}), "1.0").unwrap();
         assert_eq!((found(""), found(":2.0")), (Some(one.clone()), None));
-        add(folder.path(), &json!({"digest": two}), "2.0").unwrap();
+        add(dir.path(), &json!({"digest": two}), "2.0").unwrap();
         assert_eq!((found(""), found(":2.0")), (None, Some(two.clone())));
         assert_eq!(found(&format!(":1.0@{two}")), Some(two.clone()));
-        add(folder.path(), &json!({"digest": two}), "1.0").unwrap();
-        assert_eq!((found(":1.0"), entries(folder.path()).len()), (Some(two), 2));
+        add(dir.path(), &json!({"digest": two}), "1.0").unwrap();
+        assert_eq!((found(":1.0"), entries(dir.path()).len()), (Some(two), 2));
     }
 }

@@ -41,11 +41,11 @@ mod tests {
 
     #[test]
     fn a_helper_is_asked_only_about_registries_that_are_mentioned() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let text = r#"{"auths":{"https://index.docker.io/v1/":{"auth":"YTpi"},"x.io:5000":{"auth":"Yzpk"}},
             "credHelpers":{"y.io":"no-such-helper-here"}}"#;
-        std::fs::write(folder.path().join("config.json"), text).unwrap();
-        let config = ConfigFile::read(folder.path()).unwrap();
+        std::fs::write(dir.path().join("config.json"), text).unwrap();
+        let config = ConfigFile::read(dir.path()).unwrap();
         let logins = logins(&config, &["FROM z.io/a"]);
         let users: Vec<_> =
             logins.iter().map(|(name, login)| (name.as_str(), login.username.as_str())).collect();

@@ -146,37 +146,37 @@ fn extra_host(text: &str) -> Result<String> {
 
 /// A context with a name (`--build-context`).
 #[derive(Debug, PartialEq)]
-pub enum Named {
+pub enum NamedContext {
     /// A folder of this machine.
-    Folder(PathBuf),
+    Dir(PathBuf),
     /// An image or an address, which the daemon knows.
     Elsewhere(String),
     /// An image in a folder of this machine.
     Layout {
         /// The folder.
-        folder: PathBuf,
+        dir: PathBuf,
         /// The digest of its manifest or index.
         digest: String,
     },
 }
 
 /// Reads `NAME=FOLDER`, `NAME=docker-image://IMAGE`, `NAME=oci-layout://FOLDER` or `NAME=URL`.
-pub fn named_context(text: &str) -> Result<(String, Named)> {
-    const ELSEWHERE: [&str; 5] = ["docker-image://", "https://", "http://", "git://", "ssh://"];
-    let bad = |why: &str| Error::invalid(format!("invalid --build-context {text:?}: {why}"));
+pub fn named_context(text: &str) -> Result<(String, NamedContext)> {
+    const REMOTE_PREFIXES: [&str; 5] = ["docker-image://", "https://", "http://", "git://", "ssh://"];
+    let bad = |reason: &str| Error::invalid(format!("invalid --build-context {text:?}: {reason}"));
     let (name, value) = text.split_once('=').ok_or_else(|| bad("expected NAME=VALUE"))?;
     // The name may be that of an image, which it replaces.
     let reference = Reference::parse(&name.to_lowercase()).map_err(|e| bad(&e.to_string()))?;
     let familiar = reference.familiar();
     let name = familiar.strip_suffix(":latest").unwrap_or(&familiar).to_owned();
-    if ELSEWHERE.iter().any(|scheme| value.starts_with(scheme)) {
-        return Ok((name, Named::Elsewhere(value.to_owned())));
+    if REMOTE_PREFIXES.iter().any(|scheme| value.starts_with(scheme)) {
+        return Ok((name, NamedContext::Elsewhere(value.to_owned())));
     }
     if let Some(place) = value.strip_prefix("oci-layout://") {
-        let (folder, digest) = super::layout::find(place)?;
-        return Ok((name, Named::Layout { folder, digest }));
+        let (dir, digest) = super::layout::find(place)?;
+        return Ok((name, NamedContext::Layout { dir, digest }));
     }
-    Ok((name, Named::Folder(value.into())))
+    Ok((name, NamedContext::Dir(value.into())))
 }
 
 #[cfg(test)]
@@ -240,13 +240,13 @@ ulimit=nofile=5:5
     }
 
     #[test]
-    fn named_contexts_are_folders_or_known_to_the_daemon() {
+    fn named_contexts_are_directories_or_known_to_the_daemon() {
         let read = |text: &str| named_context(text).unwrap();
-        assert_eq!(read("Docs=../docs"), ("docs".to_owned(), Named::Folder("../docs".into())));
+        assert_eq!(read("Docs=../docs"), ("docs".to_owned(), NamedContext::Dir("../docs".into())));
         let image = "docker-image://alpine:3";
         assert_eq!(
             read(&format!("alpine:latest={image}")),
-            ("alpine".to_owned(), Named::Elsewhere(image.to_owned()))
+            ("alpine".to_owned(), NamedContext::Elsewhere(image.to_owned()))
         );
         assert!(named_context("x").is_err() && named_context("x=oci-layout://y").is_err());
     }

@@ -24,7 +24,7 @@ pub struct Outputs {
 #[derive(Debug, PartialEq)]
 pub struct Output {
     /// In which form.
-    pub form: Form,
+    pub form: ExportFormat,
     /// Where; `None` for standard output.
     pub path: Option<PathBuf>,
     /// The whole names of the image in there.
@@ -33,7 +33,7 @@ pub struct Output {
 
 /// The form of an image outside the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum ExportFormat {
     /// An archive that `load` reads. It is an OCI layout, too.
     Image,
     /// The same as a folder.
@@ -41,20 +41,20 @@ pub enum Form {
     /// An archive with the image's files.
     Archive,
     /// A folder with the image's files.
-    Folder,
+    Dir,
 }
 
-impl Form {
+impl ExportFormat {
     /// Whether it is the image itself, and not only its files.
     pub fn is_image(self) -> bool {
-        matches!(self, Form::Image | Form::Layout)
+        matches!(self, ExportFormat::Image | ExportFormat::Layout)
     }
 }
 
 impl Outputs {
     /// Reads the flags. Without any, the daemon keeps the image. Each output has the tags, and its own names.
     pub fn parse(outputs: &[String], tags: &[String], push: bool, load: bool) -> Result<Outputs> {
-        let tags = tags.iter().map(|tag| whole(tag)).collect::<Result<Vec<_>>>()?;
+        let tags = tags.iter().map(|tag| full_name(tag)).collect::<Result<Vec<_>>>()?;
         let mut all = Outputs::default();
         for text in outputs {
             all.add(text, tags.clone(), push)?;
@@ -94,13 +94,13 @@ impl Outputs {
 
     /// With `pushes_all` (`--push`), an image that the daemon keeps is pushed, as with buildx.
     fn add(&mut self, text: &str, mut names: Vec<String>, pushes_all: bool) -> Result<()> {
-        let bad = |why: &str| Error::invalid(format!("invalid output {text:?}: {why}"));
+        let bad = |reason: &str| Error::invalid(format!("invalid output {text:?}: {reason}"));
         let fields = syntax::fields(text)?;
         // The short form names only the place.
         if let [place] = fields.as_slice()
             && !place.starts_with("type=")
         {
-            let form = if place == "-" { Form::Archive } else { Form::Folder };
+            let form = if place == "-" { ExportFormat::Archive } else { ExportFormat::Dir };
             self.files.push(Output { form, path: (place != "-").then(|| place.into()), names });
             return Ok(());
         }
@@ -110,7 +110,7 @@ impl Outputs {
                 Some(("type", value)) => value.clone_into(&mut kind),
                 Some(("dest", value)) => place = Some(value.to_owned()),
                 Some(("name", value)) => {
-                    add_new(&mut names, &value.split(',').map(whole).collect::<Result<Vec<_>>>()?)
+                    add_new(&mut names, &value.split(',').map(full_name).collect::<Result<Vec<_>>>()?)
                 }
                 Some(("push", value)) => push = syntax::boolean("push", value)?,
                 Some(("rewrite-timestamp", value)) => {
@@ -132,16 +132,16 @@ impl Outputs {
             }
         }
         let form = match (kind.as_str(), &place) {
-            ("docker" | "oci", Some(place)) if !is_packed && place != "-" => Form::Layout,
+            ("docker" | "oci", Some(place)) if !is_packed && place != "-" => ExportFormat::Layout,
             ("docker" | "oci", _) if !is_packed => {
                 return Err(bad("with tar=false, dest= must name a folder"));
             }
             ("image" | "registry", None) | ("docker", None) => {
                 return self.keep(names, push || pushes_all || kind == "registry");
             }
-            ("docker" | "oci", _) => Form::Image,
-            ("tar", _) => Form::Archive,
-            ("local", Some(place)) if place != "-" => Form::Folder,
+            ("docker" | "oci", _) => ExportFormat::Image,
+            ("tar", _) => ExportFormat::Archive,
+            ("local", Some(place)) if place != "-" => ExportFormat::Dir,
             ("local", _) => return Err(bad("dest= must name a folder")),
             // The result stays in the cache. It also becomes an image without a name, which takes no room of its own.
             ("cacheonly", None) => return Ok(()),
@@ -158,7 +158,7 @@ impl Outputs {
 }
 
 /// The whole name of an image: `docker.io/library/a:latest`.
-fn whole(name: &str) -> Result<String> {
+fn full_name(name: &str) -> Result<String> {
     match Reference::parse(name) {
         Ok(reference) => Ok(reference.with_default_tag().to_string()),
         Err(error) => Err(Error::invalid(format!("invalid name {name:?} for an image: {error}"))),
@@ -190,12 +190,12 @@ mod tests {
         };
         assert_eq!(parse(&[]).unwrap(), kept);
         assert_eq!(parse(&["type=docker"]).unwrap(), kept);
-        assert_eq!(parse(&["out"]).unwrap(), files(Form::Folder, Some("out")));
-        assert_eq!(parse(&["-"]).unwrap(), files(Form::Archive, None));
-        assert_eq!(parse(&["type=local,dest=out"]).unwrap(), files(Form::Folder, Some("out")));
-        assert_eq!(parse(&["type=tar,dest=a.tar"]).unwrap(), files(Form::Archive, Some("a.tar")));
-        assert_eq!(parse(&["type=oci"]).unwrap(), files(Form::Image, None));
-        assert_eq!(parse(&["type=docker,dest=a"]).unwrap(), files(Form::Image, Some("a")));
+        assert_eq!(parse(&["out"]).unwrap(), files(ExportFormat::Dir, Some("out")));
+        assert_eq!(parse(&["-"]).unwrap(), files(ExportFormat::Archive, None));
+        assert_eq!(parse(&["type=local,dest=out"]).unwrap(), files(ExportFormat::Dir, Some("out")));
+        assert_eq!(parse(&["type=tar,dest=a.tar"]).unwrap(), files(ExportFormat::Archive, Some("a.tar")));
+        assert_eq!(parse(&["type=oci"]).unwrap(), files(ExportFormat::Image, None));
+        assert_eq!(parse(&["type=docker,dest=a"]).unwrap(), files(ExportFormat::Image, Some("a")));
         let names = vec!["docker.io/library/a:latest".to_owned(), "x.io/b:2".to_owned()];
         let pushed = Outputs { names: names.clone(), pushed: names, ..kept };
         assert_eq!(parse(&["type=image,\"name=a,x.io/b:2\",push=true"]).unwrap(), pushed);

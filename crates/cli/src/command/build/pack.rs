@@ -1,7 +1,7 @@
 //! The build context as an archive, for daemons that can't read the folder: without what `.dockerignore` leaves out.
 
 use crate::error::{Error, Result};
-use gantry_dockerfile::ignore::{Folder, Patterns};
+use gantry_dockerfile::ignore::{DirMatch, Patterns};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
@@ -21,11 +21,11 @@ pub struct Selection {
 }
 
 /// Writes the files of a folder as an archive. They belong to root there, as in an image.
-pub fn pack(folder: Option<&Path>, selection: &Selection, to: &mut dyn Write) -> Result<()> {
-    let root = folder.unwrap_or(Path::new(""));
+pub fn pack(dir: Option<&Path>, selection: &Selection, to: &mut dyn Write) -> Result<()> {
+    let root = dir.unwrap_or(Path::new(""));
     let mut packer = Packer { root, selection, archive: Builder::new(to), links: HashMap::new() };
-    if folder.is_some() {
-        packer.folder("", &Folder::default())?;
+    if dir.is_some() {
+        packer.dir("", &DirMatch::default())?;
     }
     for (name, text) in &selection.added {
         let mut header = header(0o644, EntryType::Regular);
@@ -46,7 +46,7 @@ struct Packer<'a> {
 
 impl Packer<'_> {
     /// Adds what is in a folder. `inside` is its path in the context, with a slash at its end.
-    fn folder(&mut self, inside: &str, patterns: &Folder) -> Result<()> {
+    fn dir(&mut self, inside: &str, patterns: &DirMatch) -> Result<()> {
         let path = self.root.join(inside);
         let failed = || Error::io(format!("list {}", path.display()));
         let entries = std::fs::read_dir(&path).map_err(failed())?;
@@ -65,22 +65,22 @@ impl Packer<'_> {
         Ok(())
     }
 
-    fn entry(&mut self, name: &str, above: &Folder) -> Result<()> {
+    fn entry(&mut self, name: &str, above: &DirMatch) -> Result<()> {
         if self.selection.added.contains_key(name) {
             return Ok(());
         }
         let path = self.root.join(name);
-        let act = || format!("send {}", path.display());
-        let metadata = path.symlink_metadata().map_err(Error::io(act()))?;
+        let operation = || format!("send {}", path.display());
+        let metadata = path.symlink_metadata().map_err(Error::io(operation()))?;
         let ignored = &self.selection.ignored;
         if !metadata.is_dir() {
             let is_needed = self.selection.needed.iter().any(|needed| needed == name);
             if is_needed || !ignored.matches_in(above, name) {
-                self.file(name, &path, &metadata).map_err(Error::io(act()))?;
+                self.file(name, &path, &metadata).map_err(Error::io(operation()))?;
             }
             return Ok(());
         }
-        let patterns = ignored.folder(above, name);
+        let patterns = ignored.dir(above, name);
         let inside = format!("{name}/");
         let is_needed = self.selection.needed.iter().any(|needed| needed.starts_with(&inside));
         if ignored.covers(&patterns, name) && !is_needed {
@@ -88,9 +88,9 @@ impl Packer<'_> {
         }
         if !patterns.is_matched {
             let mut header = header_of(&metadata, EntryType::Directory);
-            self.archive.append_data(&mut header, &inside, io::empty()).map_err(Error::io(act()))?;
+            self.archive.append_data(&mut header, &inside, io::empty()).map_err(Error::io(operation()))?;
         }
-        self.folder(&inside, &patterns)
+        self.dir(&inside, &patterns)
     }
 
     fn file(&mut self, name: &str, path: &Path, metadata: &Metadata) -> io::Result<()> {
@@ -153,9 +153,9 @@ mod tests {
     use super::*;
 
     /// The names in the archive of a folder, with the text of small files and the targets of links.
-    fn packed(folder: &Path, selection: &Selection) -> Vec<String> {
+    fn packed(dir: &Path, selection: &Selection) -> Vec<String> {
         let mut bytes = Vec::new();
-        pack(Some(folder), selection, &mut bytes).unwrap();
+        pack(Some(dir), selection, &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());
         let name = |entry: io::Result<tar::Entry<'_, &[u8]>>| {
             let mut entry = entry.unwrap();
@@ -175,8 +175,8 @@ mod tests {
 
     #[test]
     fn ignored_files_stay_at_home_unless_the_daemon_needs_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
         for (name, text) in
             [("a/keep", "1"), ("a/lost", "2"), ("b/c/Dockerfile", "3"), ("b/d", "4"), ("e", "5")]
         {
@@ -193,20 +193,20 @@ mod tests {
         std::fs::write(at(".dockerignore"), "other").unwrap();
         std::fs::write(at("x.log"), "log").unwrap();
         assert_eq!(
-            packed(folder.path(), &selection),
+            packed(dir.path(), &selection),
             ["a/keep 1", "b/c/Dockerfile 3", "e 5", "f -> e", "g -> /e", ".dockerignore x"]
         );
-        let all = packed(folder.path(), &Selection::default());
+        let all = packed(dir.path(), &Selection::default());
         assert_eq!(all[..3], [".dockerignore other", "a/", "a/keep 1"]);
     }
 
     #[test]
     fn long_names_survive() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let name = "n".repeat(200);
-        std::fs::create_dir(folder.path().join(&name)).unwrap();
-        std::fs::write(folder.path().join(&name).join(&name), "x").unwrap();
-        let names = packed(folder.path(), &Selection::default());
+        std::fs::create_dir(dir.path().join(&name)).unwrap();
+        std::fs::write(dir.path().join(&name).join(&name), "x").unwrap();
+        let names = packed(dir.path(), &Selection::default());
         assert_eq!(names, [format!("{name}/"), format!("{name}/{name} x")]);
     }
 }

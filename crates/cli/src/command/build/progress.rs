@@ -1,10 +1,10 @@
 //! The progress of a build on standard error: plain lines, a picture on a terminal, or JSON.
 
+#[cfg(test)]
+mod fixtures;
 mod plain;
 mod record;
 mod screen;
-#[cfg(test)]
-mod script;
 mod status;
 
 use crate::error::{Error, Result};
@@ -12,17 +12,17 @@ use crate::terminal;
 use gantry_model::build::Event;
 use jiff::{SignedDuration, Timestamp};
 use plain::Plain;
-use record::{Known, Record, shown};
-use screen::{Extent, Painter, Size, picture};
+use record::{Record, StepState, shown};
+use screen::{Extent, Renderer, Size, picture};
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write, stderr};
 
 /// Time between two pictures.
-pub const BETWEEN: std::time::Duration = std::time::Duration::from_millis(100);
+pub const REDRAW_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 /// Lines of a failed step that plain progress repeats. The others show all that they have, because nobody has seen it.
-const REPEATED: usize = 10;
+const FAILURE_TAIL_LINES: usize = 10;
 /// The size of a terminal that does not tell it.
-const USUAL: Size = Size { rows: 24, columns: 80 };
+const DEFAULT_SIZE: Size = Size { rows: 24, columns: 80 };
 
 /// What `--progress` asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub struct Progress {
 
 enum View {
     Plain(Plain),
-    Picture { painter: Painter, drawn: Timestamp },
+    Picture { painter: Renderer, drawn: Timestamp },
     Json,
     Quiet,
 }
@@ -80,7 +80,7 @@ impl Progress {
             }
             Mode::Auto | Mode::Picture if is_terminal => {
                 let is_coloured = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-                View::Picture { painter: Painter::new(is_coloured), drawn: Timestamp::UNIX_EPOCH }
+                View::Picture { painter: Renderer::new(is_coloured), drawn: Timestamp::UNIX_EPOCH }
             }
             Mode::Auto | Mode::Plain | Mode::Picture => View::Plain(Plain::default()),
             Mode::Json => View::Json,
@@ -96,7 +96,7 @@ impl Progress {
         match &mut self.view {
             View::Plain(plain) => {
                 let lines: Vec<String> = lines.iter().map(ToString::to_string).collect();
-                write(&plain.tell(&self.record, event, &lines, now));
+                write(&plain.render(&self.record, event, &lines, now));
             }
             View::Picture { .. } => self.draw(now, Extent::Screen),
             View::Json => write(&status::line(event, now)),
@@ -116,13 +116,14 @@ impl Progress {
 
     fn draw(&mut self, now: Timestamp, extent: Extent) {
         let View::Picture { painter, drawn } = &mut self.view else { return };
-        let is_early = now.duration_since(*drawn) < SignedDuration::try_from(BETWEEN).unwrap_or_default();
+        let is_early =
+            now.duration_since(*drawn) < SignedDuration::try_from(REDRAW_INTERVAL).unwrap_or_default();
         if extent == Extent::Screen && is_early {
             return;
         }
         *drawn = now;
         let size = terminal::size_of(&stderr())
-            .map_or(USUAL, |(rows, columns)| Size { rows: rows.into(), columns: columns.into() });
+            .map_or(DEFAULT_SIZE, |(rows, columns)| Size { rows: rows.into(), columns: columns.into() });
         write(&painter.paint(&picture(&self.record, self.begun, now, size, extent), size.columns));
     }
 
@@ -139,7 +140,7 @@ impl Progress {
         if matches!(self.view, View::Json) {
             return;
         }
-        let count = if matches!(self.view, View::Plain(_)) { REPEATED } else { usize::MAX };
+        let count = if matches!(self.view, View::Plain(_)) { FAILURE_TAIL_LINES } else { usize::MAX };
         let failed = self.record.begun().filter(|known| known.failure().is_some());
         let tails: String = failed.map(|known| tail(known, count)).collect();
         write(&(tails + excerpt));
@@ -171,7 +172,7 @@ fn warnings(record: &Record) -> String {
 }
 
 /// The last lines of a failed step.
-fn tail(known: &Known, count: usize) -> String {
+fn tail(known: &StepState, count: usize) -> String {
     let mut text = format!("------\n > {}:\n", shown(&known.step.name));
     for line in known.lines.iter().skip(known.lines.len().saturating_sub(count)) {
         let _ = writeln!(text, "{line}");
@@ -182,7 +183,7 @@ fn tail(known: &Known, count: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use script::{failed, output, started};
+    use fixtures::{failed, output, started};
 
     #[test]
     fn a_failed_step_repeats_its_last_lines() {

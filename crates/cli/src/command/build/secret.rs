@@ -8,7 +8,7 @@ use gantry_api::build::SecretValue;
 use std::path::Path;
 
 /// The longest secret that BuildKit takes.
-const LONGEST: u64 = 500 << 10;
+const MAX_SECRET_SIZE: u64 = 500 << 10;
 
 /// The client's environment.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -49,12 +49,15 @@ pub fn secret(text: &str, environment: Environment<'_>) -> Result<(String, Secre
 }
 
 fn read(id: &str, path: &Path) -> Result<Vec<u8>> {
-    let act = || format!("read secret {id} from {}", path.display());
-    let size = path.metadata().map_err(Error::io(act()))?.len();
-    if size > LONGEST {
-        return Err(Error::invalid(format!("{}: it has {size} bytes, and {LONGEST} are allowed", act())));
+    let operation = || format!("read secret {id} from {}", path.display());
+    let size = path.metadata().map_err(Error::io(operation()))?.len();
+    if size > MAX_SECRET_SIZE {
+        return Err(Error::invalid(format!(
+            "{}: it has {size} bytes, and {MAX_SECRET_SIZE} are allowed",
+            operation()
+        )));
     }
-    std::fs::read(path).map_err(Error::io(act()))
+    std::fs::read(path).map_err(Error::io(operation()))
 }
 
 #[cfg(test)]

@@ -6,19 +6,19 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Enough to recognise an archive: the header of its first file.
-const BEGINNING: usize = 512;
+const SNIFF_LEN: usize = 512;
 /// How the addresses of archives and git repositories begin.
-const REMOTE: [&str; 6] = ["http://", "https://", "git://", "ssh://", "git@", "github.com/"];
+const REMOTE_PREFIXES: [&str; 6] = ["http://", "https://", "git://", "ssh://", "git@", "github.com/"];
 
 /// What `PATH | URL | -` and `--file` name.
 #[derive(Debug, PartialEq)]
 pub enum Source {
     /// A folder of this machine, or no files at all.
-    Folder {
+    Dir {
         /// The folder.
         context: Option<PathBuf>,
         /// The Dockerfile, which may be elsewhere.
-        recipe: Recipe,
+        recipe: LocalDockerfile,
     },
     /// An archive on standard input.
     Archive {
@@ -39,13 +39,13 @@ pub enum Source {
         /// Its address.
         address: String,
         /// The Dockerfile.
-        recipe: Recipe,
+        recipe: LocalDockerfile,
     },
 }
 
 /// A Dockerfile that was read here.
 #[derive(Debug, Default, PartialEq)]
-pub struct Recipe {
+pub struct LocalDockerfile {
     /// Its path; `None` for standard input.
     pub path: Option<PathBuf>,
     /// Its text.
@@ -62,17 +62,20 @@ impl Source {
         }
         let dockerfile = file.map(str::to_owned);
         if Path::new(context).is_dir() {
-            let recipe = Recipe::find(Path::new(context), file, input)?;
-            return Ok(Source::Folder { context: Some(context.into()), recipe });
+            let recipe = LocalDockerfile::find(Path::new(context), file, input)?;
+            return Ok(Source::Dir { context: Some(context.into()), recipe });
         }
-        if !REMOTE.iter().any(|beginning| context.starts_with(beginning)) {
-            let act = format!("open the build context {context}");
+        if !REMOTE_PREFIXES.iter().any(|beginning| context.starts_with(beginning)) {
+            let operation = format!("open the build context {context}");
             let source =
                 Path::new(context).metadata().err().unwrap_or_else(|| io::ErrorKind::NotADirectory.into());
-            return Err(Error::Io { act, source });
+            return Err(Error::Io { operation, source });
         }
         if file == Some("-") {
-            return Ok(Source::RemoteFiles { address: context.to_owned(), recipe: Recipe::of_input(input)? });
+            return Ok(Source::RemoteFiles {
+                address: context.to_owned(),
+                recipe: LocalDockerfile::of_input(input)?,
+            });
         }
         Ok(Source::Remote { address: context.to_owned(), dockerfile })
     }
@@ -84,7 +87,7 @@ fn from_input(file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
         return Err(Error::invalid("standard input can't be both the build context and the Dockerfile"));
     }
     let mut beginning = Vec::new();
-    let read = input.take(BEGINNING as u64).read_to_end(&mut beginning);
+    let read = input.take(SNIFF_LEN as u64).read_to_end(&mut beginning);
     read.map_err(Error::io("read standard input"))?;
     if beginning.is_empty() {
         return Err(Error::invalid("standard input is empty: expected a Dockerfile or an archive"));
@@ -97,7 +100,7 @@ fn from_input(file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
     }
     input.read_to_end(&mut beginning).map_err(Error::io("read the Dockerfile from standard input"))?;
     let text = String::from_utf8_lossy(&beginning).into_owned();
-    Ok(Source::Folder { context: None, recipe: Recipe { text, ..Recipe::default() } })
+    Ok(Source::Dir { context: None, recipe: LocalDockerfile { text, ..LocalDockerfile::default() } })
 }
 
 /// Whether a file that begins so is an archive, as it is or compressed.
@@ -111,14 +114,17 @@ fn is_archive(beginning: &[u8]) -> bool {
             .is_ok_and(|mut entries| matches!(entries.next(), Some(Ok(_))))
 }
 
-impl Recipe {
-    fn of_input(input: &mut dyn Read) -> Result<Recipe> {
+impl LocalDockerfile {
+    fn of_input(input: &mut dyn Read) -> Result<LocalDockerfile> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes).map_err(Error::io("read the Dockerfile from standard input"))?;
-        Ok(Recipe { text: String::from_utf8_lossy(&bytes).into_owned(), ..Recipe::default() })
+        Ok(LocalDockerfile {
+            text: String::from_utf8_lossy(&bytes).into_owned(),
+            ..LocalDockerfile::default()
+        })
     }
 
-    fn find(context: &Path, file: Option<&str>, input: &mut dyn Read) -> Result<Recipe> {
+    fn find(context: &Path, file: Option<&str>, input: &mut dyn Read) -> Result<LocalDockerfile> {
         let ignored = |own: Option<PathBuf>| {
             let own = own.map(|path| read(&path)).transpose()?.flatten();
             match own {
@@ -127,7 +133,7 @@ impl Recipe {
             }
         };
         if file == Some("-") {
-            return Ok(Recipe { ignored: ignored(None)?, ..Recipe::of_input(input)? });
+            return Ok(LocalDockerfile { ignored: ignored(None)?, ..LocalDockerfile::of_input(input)? });
         }
         let candidates = match file {
             Some(file) => vec![PathBuf::from(file)],
@@ -137,11 +143,18 @@ impl Recipe {
             if let Some(text) = read(path)? {
                 let mut own = path.clone().into_os_string();
                 own.push(".dockerignore");
-                return Ok(Recipe { path: Some(path.clone()), text, ignored: ignored(Some(own.into()))? });
+                return Ok(LocalDockerfile {
+                    path: Some(path.clone()),
+                    text,
+                    ignored: ignored(Some(own.into()))?,
+                });
             }
         }
-        let act = format!("read the Dockerfile {}", candidates[0].display());
-        Err(Error::Io { act, source: io::Error::from_raw_os_error(rustix::io::Errno::NOENT.raw_os_error()) })
+        let operation = format!("read the Dockerfile {}", candidates[0].display());
+        Err(Error::Io {
+            operation,
+            source: io::Error::from_raw_os_error(rustix::io::Errno::NOENT.raw_os_error()),
+        })
     }
 
     /// What messages call it.
@@ -156,7 +169,7 @@ fn read(path: &Path) -> Result<Option<String>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(Error::Io { act: format!("read {}", path.display()), source }),
+        Err(source) => Err(Error::Io { operation: format!("read {}", path.display()), source }),
     }
 }
 
@@ -178,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_has_its_dockerfile_unless_another_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
-        let context = folder.path().to_str().unwrap();
+    fn a_directory_has_its_dockerfile_unless_another_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        let context = dir.path().to_str().unwrap();
         let find = |file: Option<&str>| match Source::find(context, file, &mut &b"FROM input"[..]).unwrap() {
-            Source::Folder { recipe, .. } => (recipe.name(), recipe.text, recipe.ignored),
+            Source::Dir { recipe, .. } => (recipe.name(), recipe.text, recipe.ignored),
             other => panic!("{other:?}"),
         };
         let of = |texts: [&str; 3]| texts.map(str::to_owned).into();
@@ -202,16 +215,16 @@ mod tests {
     #[test]
     fn standard_input_is_a_dockerfile_or_an_archive() {
         let text = "FROM a\n".repeat(200);
-        let recipe = Recipe { text: text.clone(), ..Recipe::default() };
+        let recipe = LocalDockerfile { text: text.clone(), ..LocalDockerfile::default() };
         let found = Source::find("-", None, &mut text.as_bytes()).unwrap();
-        assert_eq!(found, Source::Folder { context: None, recipe });
+        assert_eq!(found, Source::Dir { context: None, recipe });
         let mut builder = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
         header.set_size(1);
         builder.append_data(&mut header, "Dockerfile", &b"x"[..]).unwrap();
         let archive = builder.into_inner().unwrap();
         let found = Source::find("-", Some("a/b"), &mut archive.as_slice()).unwrap();
-        let beginning = archive[..BEGINNING].to_vec();
+        let beginning = archive[..SNIFF_LEN].to_vec();
         assert_eq!(found, Source::Archive { beginning, dockerfile: Some("a/b".to_owned()) });
         assert!(refused("-", Some("x"), text.as_bytes()).contains("names another one"));
         assert!(refused("-", Some("-"), b"x").contains("both"));
@@ -219,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_left_to_the_daemon_and_other_names_must_be_folders() {
+    fn addresses_are_left_to_the_daemon_and_other_names_must_be_directories() {
         let address = "https://github.com/a/b.git#main".to_owned();
         let found = Source::find(&address, None, &mut io::empty()).unwrap();
         assert_eq!(found, Source::Remote { address, dockerfile: None });

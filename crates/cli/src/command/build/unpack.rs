@@ -12,20 +12,20 @@ use tar::{Entry, EntryType};
 pub struct Unpacker<'a> {
     root: &'a Root,
     /// Modes and times of folders. They are set at the end, because files still come into the folders until then.
-    folders: Vec<(PathBuf, u32, FileTime)>,
+    dirs: Vec<(PathBuf, u32, FileTime)>,
 }
 
 impl Unpacker<'_> {
     /// Writes into this folder.
     pub fn new(root: &Root) -> Unpacker<'_> {
-        Unpacker { root, folders: Vec::new() }
+        Unpacker { root, dirs: Vec::new() }
     }
 
     /// Gives the folders their modes and times.
     pub fn finish(mut self) -> io::Result<()> {
         // A folder comes after what is in it.
-        self.folders.sort_by(|(a, ..), (b, ..)| b.cmp(a));
-        for (path, mode, time) in self.folders {
+        self.dirs.sort_by(|(a, ..), (b, ..)| b.cmp(a));
+        for (path, mode, time) in self.dirs {
             self.root.chmod(&path, mode)?;
             self.root.set_times(&path, Links::Keep, (time, time))?;
         }
@@ -52,7 +52,7 @@ impl Target for Unpacker<'_> {
         let kind = header.entry_type();
         if kind.is_dir() {
             self.root.mkdir_all(path, 0o755)?;
-            self.folders.push((path.to_owned(), mode, time));
+            self.dirs.push((path.to_owned(), mode, time));
             return Ok(());
         }
         self.make_way(path)?;
@@ -86,25 +86,25 @@ mod tests {
     use std::io::Write;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-    fn unpack(folder: &Path, layers: &[Vec<u8>]) -> Result<(), String> {
+    fn unpack(dir: &Path, layers: &[Vec<u8>]) -> Result<(), String> {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&image(layers)).unwrap();
-        let root = Root::open(folder).unwrap();
+        let root = Root::open(dir).unwrap();
         let mut unpacker = Unpacker::new(&root);
         merge(&file, &mut unpacker).map_err(|e| e.sentence())?;
         unpacker.finish().map_err(|e| e.to_string())
     }
 
     #[test]
-    fn files_come_into_the_folder_and_others_stay() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+    fn files_come_into_the_directory_and_others_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
         std::fs::write(at("mine"), "mine").unwrap();
         std::fs::write(at("app"), "old").unwrap();
         let lower = tarball(&[("d/", ""), ("d/f", "1")]);
         let upper =
             tarball(&[("d/", ""), ("d/g", "2"), ("d/h -> d/g", ""), ("app", "new"), (".wh.mine", "")]);
-        unpack(folder.path(), &[lower, upper]).unwrap();
+        unpack(dir.path(), &[lower, upper]).unwrap();
         let read = |name: &str| std::fs::read_to_string(at(name)).unwrap();
         assert_eq!([read("mine"), read("app"), read("d/f"), read("d/h")], ["mine", "new", "1", "2"]);
         let metadata = at("d").metadata().unwrap();
@@ -114,12 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_image_can_not_leave_the_folder() {
+    fn a_hostile_image_can_not_leave_the_directory() {
         let outside = tempfile::tempdir().unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink(outside.path(), folder.path().join("way")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(outside.path(), dir.path().join("way")).unwrap();
         // Beneath the folder, the link leads to a place that does not exist.
-        assert!(unpack(folder.path(), &[tarball(&[("way/file", "x")])]).is_err());
+        assert!(unpack(dir.path(), &[tarball(&[("way/file", "x")])]).is_err());
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
 
         let mut bad = tarball(&[("aa/file", "x")]);
@@ -131,6 +131,6 @@ mod tests {
             .map(|(at, b)| if (148..156).contains(&at) { 32 } else { u32::from(*b) })
             .sum();
         bad[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-        assert!(unpack(folder.path(), &[bad]).unwrap_err().contains("leaves its folder"));
+        assert!(unpack(dir.path(), &[bad]).unwrap_err().contains("leaves its folder"));
     }
 }

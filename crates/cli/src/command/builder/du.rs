@@ -4,8 +4,8 @@ use crate::client::{Call, Query};
 use crate::command::system::df;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{self, Shape};
+use crate::json::JsonPath;
+use crate::table::{self, ListOptions};
 use crate::units;
 use clap::Args;
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new().set("type", "build-cache");
     let usage: Value = context.client.json(Call::get("/system/df").query(query)).await?;
-    df::build_cache(&usage).print(&Shape { format: arguments.format.as_deref(), quiet: false })?;
+    df::build_cache(&usage).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     if arguments.format.is_none() {
         table::out(&totals(usage.list("BuildCache")));
     }

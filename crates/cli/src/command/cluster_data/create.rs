@@ -4,7 +4,7 @@ use crate::client::Call;
 use crate::command::cluster_data::Data;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
 use gantry_model::secret::DataSpec;

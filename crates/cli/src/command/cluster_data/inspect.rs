@@ -1,17 +1,17 @@
 //! `gantry secret inspect` and `gantry config inspect`
 
 use crate::command::cluster_data::Data;
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::{table, units};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 /// Prints secrets or configs as JSON, or in words with `--pretty`.
-pub async fn run(arguments: Typed, data: Data, context: &Context) -> Result<()> {
+pub async fn run(arguments: KindArgs, data: Data, context: &Context) -> Result<()> {
     let kind = match data {
         Data::Secret => Kind::Secret,
         Data::Config => Kind::Config,

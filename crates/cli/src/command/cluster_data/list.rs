@@ -4,8 +4,8 @@ use crate::client::{Call, Query};
 use crate::command::cluster_data::Data;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use jiff::Timestamp;
@@ -46,5 +46,5 @@ pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<
             ("Labels", item.labels("Spec.Labels")),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }

@@ -18,7 +18,7 @@ pub struct Arguments {
 /// Removes each.
 pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<()> {
     each(&arguments.names, async |name| {
-        context.client.act(Call::delete(format!("{}/{}", data.path(), segment(name)))).await?;
+        context.client.execute(Call::delete(format!("{}/{}", data.path(), segment(name)))).await?;
         Ok(Some(name.to_owned()))
     })
     .await

@@ -1,12 +1,12 @@
 //! A change of a service: whether the files want another one than there is, and the request that makes it.
 
 use super::deployment::needs_text;
-use super::grace;
+use super::grace_period;
 use crate::client::{Call, Query, segment};
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::{LABEL_HASH, LABEL_NEEDS};
 use gantry_model::digest::Digest;
@@ -17,13 +17,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The label with the folder of a project, which `docker compose ls` shows.
-const LABEL_FOLDER: &str = "com.docker.compose.project.working_dir";
+const LABEL_DIR: &str = "com.docker.compose.project.working_dir";
 /// The label with its files.
 pub const LABEL_FILES: &str = "com.docker.compose.project.config_files";
 
 /// What a wanted object is, in a few letters.
 fn digest(wanted: &impl Serialize) -> String {
-    Digest::of(&serde_json::to_vec(wanted).unwrap_or_default()).hex()
+    Digest::from_content(&serde_json::to_vec(wanted).unwrap_or_default()).hex()
 }
 
 /// Writes into a specification what it is, so that a later `up` sees whether it has changed.
@@ -31,8 +31,8 @@ pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
     let digest = digest(spec);
     let files = project.files.join(",");
     let needs = project.services.get(key).map(needs_text).unwrap_or_default();
-    let folder = project.folder.clone();
-    let labels = [(LABEL_HASH, digest), (LABEL_FOLDER, folder), (LABEL_FILES, files), (LABEL_NEEDS, needs)];
+    let dir = project.dir.clone();
+    let labels = [(LABEL_HASH, digest), (LABEL_DIR, dir), (LABEL_FILES, files), (LABEL_NEEDS, needs)];
     spec.labels.extend(labels.map(|(name, value)| (name.to_owned(), value)));
 }
 
@@ -55,7 +55,7 @@ pub async fn send(
     let read = |known| Ok::<_, Error>((known, update::read_spec(known)?));
     let mut old = known.map(read).transpose()?;
     if let Some((known, _)) = old.take_if(|(_, old)| is_other_mode(old, &spec)) {
-        context.client.act(Call::delete(format!("/services/{}", segment(known.text("ID"))))).await?;
+        context.client.execute(Call::delete(format!("/services/{}", segment(known.text("ID"))))).await?;
     }
     let Some((known, old)) = old else {
         let call = Call::post("/services/create").json(&spec).header_option("X-Registry-Auth", auth);
@@ -70,7 +70,7 @@ pub async fn send(
     if is_same(&old, &spec) && !is_forced {
         return Ok(false);
     }
-    grace::give(known.text("ID"), grace, context).await?;
+    grace_period::give(known.text("ID"), grace, context).await?;
     // The counter is not in the files, and a smaller one would replace all containers.
     spec.task_template.force_update = old.task_template.force_update + u64::from(is_forced);
     let query = Query::new().set("version", known.int("Version.Index"));
@@ -87,17 +87,19 @@ pub fn is_other_mode(old: &ServiceSpec, wanted: &ServiceSpec) -> bool {
 pub fn is_same(old: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     old.labels.get(LABEL_HASH) == wanted.labels.get(LABEL_HASH)
         && (old.mode, old.is_stopped()) == (wanted.mode, wanted.is_stopped())
-        && essence(&as_asked(old, wanted)) == essence(wanted)
+        && normalized_container(&as_asked(old, wanted)) == normalized_container(wanted)
 }
 
 /// A specification without the labels that the daemon has added for the rights of a client (docs/rights.md).
 pub fn as_asked(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
-    const SAME: &str = "gantry.same";
+    const LABEL_SAME: &str = "gantry.same";
     type Labels = BTreeMap<String, String>;
     let strip = |labels: &mut Labels, asked: &Labels, also: &Labels| {
-        let named = labels.get(SAME).cloned().unwrap_or_default();
+        let named = labels.get(LABEL_SAME).cloned().unwrap_or_default();
         let is_added = |key: &String, value: &String| {
-            key.starts_with(SAME) || named.split(',').any(|one| one == key) || also.get(key) == Some(value)
+            key.starts_with(LABEL_SAME)
+                || named.split(',').any(|one| one == key)
+                || also.get(key) == Some(value)
         };
         labels.retain(|key, value| asked.contains_key(key) || !is_added(key, value));
     };
@@ -120,7 +122,7 @@ pub fn as_asked(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
 }
 
 /// The container as the files give it. Somebody may have changed it since, by `docker service update`.
-pub fn essence(spec: &ServiceSpec) -> ContainerSpec {
+pub fn normalized_container(spec: &ServiceSpec) -> ContainerSpec {
     let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
     // The managers know these.
     container.pull_auth = None;

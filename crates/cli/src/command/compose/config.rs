@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Args, ValueEnum};
-use gantry_compose::{Loaded, Project, Request, Skip, Variables, load, raw};
+use gantry_compose::{LoadedProject, Project, Request, Skip, Variables, load, raw};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -105,7 +105,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let raw = remote::with_copies(|here| raw(&request, here), context).await?;
         if format == Format::Json { raw.to_json() } else { raw.to_yaml() }
     } else {
-        let Loaded { mut project, unset } = remote::with_copies(|here| load(&request, here), context).await?;
+        let LoadedProject { mut project, unset } =
+            remote::with_copies(|here| load(&request, here), context).await?;
         warn(&unset);
         if arguments.resolve_image_digests || arguments.lock_image_digests {
             digests::pin(&mut project, context).await?;
@@ -113,7 +114,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         if arguments.lock_image_digests {
             project = digests::alone(&project);
         }
-        list.of(&project, format)?
+        list.render(&project, format)?
     };
     match output {
         _ if quiet => Ok(()),
@@ -127,7 +128,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 
 impl List {
     /// The chosen list; without a choice the whole application.
-    fn of(&self, project: &Project, format: Format) -> Result<String> {
+    fn render(&self, project: &Project, format: Format) -> Result<String> {
         if let Some(services) = &self.hash {
             return hashes(project, services);
         }

@@ -4,7 +4,7 @@ use super::{Files, project};
 use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE, service_name};
 use serde_json::Value;
 

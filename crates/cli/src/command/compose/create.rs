@@ -1,7 +1,7 @@
 //! `gantry compose create`: makes everything that an application needs, but runs no container. `gantry compose start` does.
 
 use super::deployment::Deployment;
-use super::rollout::{self, Course};
+use super::rollout::{self, RolloutOptions};
 use super::stop::take_containers;
 use crate::context::Context;
 use crate::error::Result;
@@ -28,7 +28,7 @@ pub fn without_containers(services: &mut BTreeMap<String, ServiceSpec>) {
 pub async fn create(
     name: &str,
     services: &BTreeMap<String, ServiceSpec>,
-    course: &Course,
+    course: &RolloutOptions,
     context: &Context,
 ) -> Result<()> {
     let deployment = Deployment::at_once(services.keys().cloned());

@@ -1,9 +1,9 @@
 //! The order in which the services of an application are made: each one after those that it needs. Pure.
 
-use super::seen::Seen;
+use super::service_status::ServiceStatus;
 use gantry_compose::Service;
 use gantry_compose::application::LABEL_NEEDS;
-use gantry_compose::model::{Condition, Dependency, Need};
+use gantry_compose::model::{Condition, Dependency, Requirement};
 use gantry_model::service::ServiceSpec;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ pub struct Failure {
     /// The service that failed.
     pub service: String,
     /// Why.
-    pub why: String,
+    pub reason: String,
     /// The task whose output may say more.
     pub task: String,
 }
@@ -66,7 +66,7 @@ impl Deployment {
                 needs: on.clone().map(|(name, on)| (name.clone(), until(on))).collect(),
                 optional: on
                     .clone()
-                    .filter(|(_, on)| on.required == Need::Optional)
+                    .filter(|(_, on)| on.required == Requirement::Optional)
                     .map(|(name, _)| name.clone())
                     .collect(),
                 checked: on
@@ -128,7 +128,7 @@ impl Deployment {
     }
 
     /// The services whose turn it is. They count as sent.
-    pub fn next(&mut self, seen: &BTreeMap<String, Seen>) -> Vec<String> {
+    pub fn next(&mut self, seen: &BTreeMap<String, ServiceStatus>) -> Vec<String> {
         let is_met = |name: &String, condition: &Condition| {
             let is_sent = self.services.get(name).is_some_and(|step| step.is_sent);
             is_sent && seen.get(name).is_some_and(|seen| meets(seen, *condition))
@@ -158,7 +158,7 @@ impl Deployment {
     }
 
     /// What a service waits for before its turn.
-    pub fn waits_for(&self, name: &str, seen: &BTreeMap<String, Seen>) -> Vec<&str> {
+    pub fn waits_for(&self, name: &str, seen: &BTreeMap<String, ServiceStatus>) -> Vec<&str> {
         let Some(step) = self.services.get(name).filter(|step| !step.is_sent) else { return Vec::new() };
         let missing =
             step.needs.iter().filter(|(name, on)| !seen.get(*name).is_some_and(|seen| meets(seen, **on)));
@@ -166,19 +166,19 @@ impl Deployment {
     }
 
     /// Whether there is nothing to wait for any more: all services run, have failed, or need one that has failed.
-    pub fn is_over(&self, seen: &BTreeMap<String, Seen>) -> bool {
-        let is_settled = |name: &String| seen.get(name).is_some_and(Seen::is_settled);
+    pub fn is_over(&self, seen: &BTreeMap<String, ServiceStatus>) -> bool {
+        let is_settled = |name: &String| seen.get(name).is_some_and(ServiceStatus::is_settled);
         let lost = self.lost(seen);
         self.services.iter().all(|(name, step)| lost.contains(name) || (step.is_sent && is_settled(name)))
     }
 
     /// The services that have failed for good.
-    pub fn failures(&self, seen: &BTreeMap<String, Seen>) -> Vec<Failure> {
+    pub fn failures(&self, seen: &BTreeMap<String, ServiceStatus>) -> Vec<Failure> {
         let sent = self.services.iter().filter(|(_, step)| step.is_sent);
         let failure = |(name, _): (&String, &Step)| {
             let Some(state) = seen.get(name) else {
-                let why = "somebody has removed it".to_owned();
-                return Some(Failure { service: name.clone(), why, task: String::new() });
+                let reason = "somebody has removed it".to_owned();
+                return Some(Failure { service: name.clone(), reason, task: String::new() });
             };
             let ended = || {
                 let mut waiting =
@@ -189,7 +189,7 @@ impl Deployment {
             };
             Some(Failure {
                 service: name.clone(),
-                why: state.failure().or_else(ended)?,
+                reason: state.failure().or_else(ended)?,
                 task: state.task.clone(),
             })
         };
@@ -197,7 +197,7 @@ impl Deployment {
     }
 
     /// The services that have failed, and those that wait for one of them in vain.
-    fn lost(&self, seen: &BTreeMap<String, Seen>) -> BTreeSet<String> {
+    fn lost(&self, seen: &BTreeMap<String, ServiceStatus>) -> BTreeSet<String> {
         let mut lost: BTreeSet<String> =
             self.failures(seen).into_iter().map(|failure| failure.service).collect();
         loop {
@@ -221,7 +221,7 @@ impl Deployment {
 }
 
 /// Whether a service is as far as another one needs it.
-fn meets(seen: &Seen, condition: Condition) -> bool {
+fn meets(seen: &ServiceStatus, condition: Condition) -> bool {
     match condition {
         Condition::Started => seen.started + seen.ended >= seen.wanted,
         Condition::Healthy => seen.is_settled(),
@@ -237,7 +237,7 @@ mod tests {
     fn service(needs: &[(&str, Condition)]) -> Service {
         let on = |condition: &Condition| Dependency {
             condition: *condition,
-            required: Need::Required,
+            required: Requirement::Required,
             ..Dependency::default()
         };
         let depends_on = needs.iter().map(|(name, condition)| ((*name).to_owned(), on(condition))).collect();
@@ -262,8 +262,8 @@ mod tests {
         Deployment::new(&services)
     }
 
-    fn seen(name: &str, started: usize, running: usize, ended: usize) -> (String, Seen) {
-        (name.to_owned(), Seen { wanted: 1, started, running, ended, ..Seen::default() })
+    fn seen(name: &str, started: usize, running: usize, ended: usize) -> (String, ServiceStatus) {
+        (name.to_owned(), ServiceStatus { wanted: 1, started, running, ended, ..ServiceStatus::default() })
     }
 
     #[test]
@@ -308,7 +308,7 @@ mod tests {
         shop.next(&BTreeMap::new());
         let known = BTreeMap::from([seen("db", 0, 0, 1)]);
         assert!(shop.next(&known).is_empty() && shop.is_over(&known));
-        assert_eq!(shop.failures(&known)[0].why, "it has ended, and migrate waits until it is healthy");
+        assert_eq!(shop.failures(&known)[0].reason, "it has ended, and migrate waits until it is healthy");
     }
 
     #[test]
@@ -327,7 +327,12 @@ mod tests {
         services.insert("after".to_owned(), service(&[("job", Condition::Completed)]));
         let mut all = Deployment::new(&services);
         assert_eq!(all.next(&BTreeMap::new()), ["db", "job"]);
-        let broken = Seen { wanted: 1, is_over: true, why: "exit 1".to_owned(), ..Seen::default() };
+        let broken = ServiceStatus {
+            wanted: 1,
+            is_over: true,
+            reason: "exit 1".to_owned(),
+            ..ServiceStatus::default()
+        };
         let mut known = BTreeMap::from([seen("db", 1, 0, 0), ("job".to_owned(), broken)]);
         assert!(!all.is_over(&known), "the database is still starting");
         known.extend([seen("db", 1, 1, 0)]);
@@ -335,18 +340,18 @@ mod tests {
         known.extend([seen("web", 1, 1, 0)]);
         assert!(all.is_over(&known));
         let failures = all.failures(&known);
-        assert_eq!((failures[0].service.as_str(), failures[0].why.as_str()), ("job", "exit 1"));
+        assert_eq!((failures[0].service.as_str(), failures[0].reason.as_str()), ("job", "exit 1"));
         assert_eq!((failures.len(), all.left_out()), (1, vec!["after"]));
     }
 
     #[test]
     fn a_service_goes_on_without_what_it_only_likes_to_have() {
         let mut web = service(&[("cache", Condition::Healthy)]);
-        web.depends_on.values_mut().for_each(|on| on.required = Need::Optional);
+        web.depends_on.values_mut().for_each(|on| on.required = Requirement::Optional);
         let services = BTreeMap::from([("cache".to_owned(), service(&[])), ("web".to_owned(), web)]);
         let mut all = Deployment::new(&services);
         assert_eq!(all.next(&BTreeMap::new()), ["cache"]);
-        let broken = Seen { wanted: 1, is_over: true, ..Seen::default() };
+        let broken = ServiceStatus { wanted: 1, is_over: true, ..ServiceStatus::default() };
         let known = BTreeMap::from([("cache".to_owned(), broken)]);
         assert!(!all.is_over(&known));
         assert_eq!(all.next(&known), ["web"]);

@@ -3,7 +3,7 @@
 use crate::client::{Call, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::{Project, Service};
 use gantry_model::reference::Reference;
 use serde_json::Value;

@@ -3,12 +3,12 @@
 use super::containers::Nodes;
 use super::report::Report;
 use super::rm::{self, Volumes};
-use super::{Files, grace, images, preview, project, provider, tidy};
+use super::{Files, grace_period, images, preview, project, provider, resources};
 use crate::client::{Call, Query, image_path, segment};
 use crate::command::fault;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::Project;
 use gantry_compose::application::LABEL_PROJECT;
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// Who runs a container as a task says so here.
 const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 /// How often the managers are asked whether the containers are gone.
-const INTERVAL: Duration = Duration::from_millis(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(60);
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -59,7 +59,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let mut report = Report::new(is_quiet);
     let info: Value = context.client.get("/info").await?;
-    let _turn = project::turn(&name, !arguments.no_wait_for_others, context).await?;
+    let _turn = project::lock(&name, !arguments.no_wait_for_others, context).await?;
     let services = match project::services(&name, context).await {
         // This node never ran an application, or has left its swarm since.
         Err(Error::Daemon { status: 503, .. }) if info.text("Swarm.LocalNodeState") == "inactive" => {
@@ -79,14 +79,14 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         arguments.services.is_empty() || arguments.services.iter().any(|key| key == project::key(service))
     };
     for service in services.iter().filter(is_meant) {
-        grace::give(service.text("ID"), arguments.timeout, context).await?;
+        grace_period::give(service.text("ID"), arguments.timeout, context).await?;
     }
     if !arguments.services.is_empty() {
         return some(&name, project, &arguments, &mut report, context).await;
     }
     fault::follow_file(&name, &[], is_quiet, context).await?;
     for service in &services {
-        context.client.act(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
+        context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
         report.say(project::key(service), "stopping", false);
     }
     remove_singles(&name, context).await?;
@@ -94,8 +94,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     for service in &services {
         report.say(project::key(service), "removed", true);
     }
-    tidy::remove_networks(&name, context).await?;
-    tidy::forget_data(&name, context).await?;
+    resources::remove_networks(&name, context).await?;
+    resources::forget_data(&name, context).await?;
     if arguments.volumes {
         remove_volumes(&name, &info, &mut report, context).await?;
     }
@@ -128,7 +128,7 @@ async fn remove_images(project: &Project, all: bool, report: &mut Report, contex
     let names: BTreeSet<String> = services.map(|(key, _)| images::name(project, key)).collect();
     for node in Nodes::all(context).await? {
         for name in &names {
-            match node.client.act(Call::delete(format!("/images/{}", image_path(name)))).await {
+            match node.client.execute(Call::delete(format!("/images/{}", image_path(name)))).await {
                 Err(error) if error.is_not_found() => {}
                 Err(error @ Error::Daemon { status: 409, .. }) => {
                     eprintln!("image {name} stays: {}", error.sentence());
@@ -151,7 +151,7 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
     let singles: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
     for single in singles.list("") {
         let call = Call::delete(format!("/containers/{}", segment(single.text("Id"))));
-        match context.client.act(call.query(Query::new().flag("force", true).flag("v", true))).await {
+        match context.client.execute(call.query(Query::new().flag("force", true).flag("v", true))).await {
             // It has removed itself meanwhile.
             Err(error) if error.is_not_found() => {}
             removed => removed?,
@@ -171,7 +171,7 @@ pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()
         if left.list("").is_empty() {
             return Ok(());
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -210,7 +210,7 @@ pub async fn remove_volumes_of(
     let volumes: Value = node.client.json(Call::get("/volumes").query(query)).await?;
     for name in volumes.list("Volumes").iter().map(|volume| volume.text("Name")).filter(|name| is_meant(name))
     {
-        node.client.act(Call::delete(format!("/volumes/{}", segment(name)))).await?;
+        node.client.execute(Call::delete(format!("/volumes/{}", segment(name)))).await?;
         report.say(&format!("volume {name}"), "removed", true);
     }
     Ok(())

@@ -5,7 +5,7 @@ use super::{Files, project};
 use crate::command::system::events::{follow, query, sentence, time};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use futures_util::future::try_join_all;

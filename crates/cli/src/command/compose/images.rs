@@ -1,13 +1,13 @@
 //! The images of a project: built, pulled or already there.
 
-use super::build_words::words;
+use super::build_args::words;
 use crate::client::frames::{self, Documents};
 use crate::client::{Call, image_path};
 use crate::command::{build, image::pull, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
-use crate::progress::{self, Show};
+use crate::json::JsonPath;
+use crate::progress::{self, ProgressOutput};
 use gantry_compose::application::{Facts, Image};
 use gantry_compose::model::{MountKind, PullPolicy};
 use gantry_compose::{Project, Service};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// When images are built and pulled, if the command line says so.
 #[derive(Debug, Clone, Default)]
-pub struct Wishes {
+pub struct ImageOptions {
     /// Build images that are there already.
     pub build: bool,
     /// Build nothing.
@@ -35,7 +35,7 @@ pub struct Wishes {
     pub quiet_build: bool,
 }
 
-impl Wishes {
+impl ImageOptions {
     fn hides_pulls(&self) -> bool {
         self.quiet || self.quiet_pull
     }
@@ -69,7 +69,11 @@ pub fn name(project: &Project, service: &str) -> String {
 }
 
 /// Finds the images of all services. Afterwards this node has each of them.
-pub async fn find(project: &Project, wishes: &Wishes, context: &Context) -> Result<BTreeMap<String, Image>> {
+pub async fn find(
+    project: &Project,
+    options: &ImageOptions,
+    context: &Context,
+) -> Result<BTreeMap<String, Image>> {
     let mut images = BTreeMap::new();
     let mut ready: BTreeMap<String, Value> = BTreeMap::new();
     for key in order(project) {
@@ -82,7 +86,7 @@ pub async fn find(project: &Project, wishes: &Wishes, context: &Context) -> Resu
             return Err(Error::invalid(format!("services.{key}: it has neither an image nor a build")));
         }
         if !ready.contains_key(&name) {
-            let found = one(project, &key, service, &name, wishes, context).await?;
+            let found = one(project, &key, service, &name, options, context).await?;
             ready.insert(name.clone(), found);
         }
         if let Some(found) = ready.get(&name) {
@@ -105,14 +109,14 @@ pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
 /// Finds those images, by their names. They are pulled only if they are missing, because a service may have built them.
 pub async fn find_mounted(
     project: &Project,
-    wishes: &Wishes,
+    options: &ImageOptions,
     context: &Context,
 ) -> Result<BTreeMap<String, Image>> {
     let mut images = BTreeMap::new();
     for (name, key) in mounted(project) {
-        let policy = wishes.pull.clone().or_else(|| project.services.get(key)?.when_pulled());
-        let wishes = Wishes { pull: policy.filter(|policy| *policy == PullPolicy::Never), ..*wishes };
-        let found = one(project, key, &Service::default(), name, &wishes, context).await?;
+        let policy = options.pull.clone().or_else(|| project.services.get(key)?.when_pulled());
+        let options = ImageOptions { pull: policy.filter(|policy| *policy == PullPolicy::Never), ..*options };
+        let found = one(project, key, &Service::default(), name, &options, context).await?;
         images.insert(name.clone(), to_mount(name, &found, context)?);
     }
     Ok(images)
@@ -135,14 +139,14 @@ pub async fn present(
 ) -> Result<BTreeMap<String, &'static str>> {
     let mut missing = BTreeMap::new();
     for name in mounted(project).into_keys() {
-        match look(name, context).await? {
+        match inspect_image(name, context).await? {
             Some(found) => drop(facts.mounted.insert(name.clone(), to_mount(name, &found, context)?)),
             None => drop(missing.insert(name.clone(), "pull  ")),
         }
     }
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let name = name(project, key);
-        match look(&name, context).await? {
+        match inspect_image(&name, context).await? {
             Some(found) => drop(facts.images.insert(key.clone(), image(&name, &found))),
             None if service.build.is_some() => drop(missing.insert(name, "build ")),
             None => drop(missing.insert(name, "pull  ")),
@@ -176,7 +180,7 @@ pub fn order(project: &Project) -> Vec<String> {
     order
 }
 
-async fn look(name: &str, context: &Context) -> Result<Option<Value>> {
+async fn inspect_image(name: &str, context: &Context) -> Result<Option<Value>> {
     match context.client.get(format!("/images/{}/json", image_path(name))).await {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_missing_image() => Ok(None),
@@ -186,7 +190,7 @@ async fn look(name: &str, context: &Context) -> Result<Option<Value>> {
 
 /// Whether this node has an image.
 pub async fn is_here(name: &str, context: &Context) -> bool {
-    matches!(look(name, context).await, Ok(Some(_)))
+    matches!(inspect_image(name, context).await, Ok(Some(_)))
 }
 
 async fn one(
@@ -194,20 +198,21 @@ async fn one(
     key: &str,
     service: &Service,
     name: &str,
-    wishes: &Wishes,
+    options: &ImageOptions,
     context: &Context,
 ) -> Result<Value> {
-    let here = look(name, context).await?;
-    let policy = wishes.pull.clone().or_else(|| service.when_pulled());
-    if service.build.is_some() && !wishes.no_build {
-        let wanted = wishes.build || policy == Some(PullPolicy::Build);
+    let here = inspect_image(name, context).await?;
+    let policy = options.pull.clone().or_else(|| service.when_pulled());
+    if service.build.is_some() && !options.no_build {
+        let wanted = options.build || policy == Some(PullPolicy::Build);
         if let Some(found) = here.filter(|_| !wanted) {
             return Ok(found);
         }
-        if !wanted && let Some(found) = fetch(name, &service.platform, wishes.hides_pulls(), context).await? {
+        if !wanted && let Some(found) = fetch(name, &service.platform, options.hides_pulls(), context).await?
+        {
             return Ok(found);
         }
-        build(project, key, wishes.hides_builds(), &[], context).await?;
+        build(project, key, options.hides_builds(), &[], context).await?;
     } else {
         let is_due = match (&policy, &here) {
             (Some(PullPolicy::Never), _) => false,
@@ -218,21 +223,21 @@ async fn one(
         if let Some(found) = here.filter(|_| !is_due) {
             return Ok(found);
         }
-        let place = project.places.prefix(&format!("services.{key}.image"));
+        let place = project.locations.prefix(&format!("services.{key}.image"));
         let key = format!("{place}services.{key}");
         if !is_due {
-            let why = "is not on this node, and pull_policy says never to pull it";
-            return Err(Error::invalid(format!("{key}: image {name} {why}")));
+            let reason = "is not on this node, and pull_policy says never to pull it";
+            return Err(Error::invalid(format!("{key}: image {name} {reason}")));
         }
         if policy != Some(PullPolicy::Always)
-            && let Some(found) = fetch(name, &service.platform, wishes.hides_pulls(), context).await?
+            && let Some(found) = fetch(name, &service.platform, options.hides_pulls(), context).await?
         {
             return Ok(found);
         }
-        let pulled = pull(name, &service.platform, wishes.hides_pulls(), context).await;
+        let pulled = pull(name, &service.platform, options.hides_pulls(), context).await;
         pulled.map_err(|error| error.about(&format!("{key}: pull {name}")))?;
     }
-    look(name, context).await?.ok_or_else(|| Error::Stream(format!("image {name} is gone again")))
+    inspect_image(name, context).await?.ok_or_else(|| Error::Stream(format!("image {name} is gone again")))
 }
 
 /// The other managers' nodes.
@@ -248,7 +253,7 @@ async fn others(context: &Context) -> Vec<Context> {
 }
 
 /// The manager's node that has an image: this one, or another.
-pub async fn holder(image: &str, context: &Context) -> Option<Context> {
+pub async fn node_with_image(image: &str, context: &Context) -> Option<Context> {
     if is_here(image, context).await {
         return Some(context.clone());
     }
@@ -264,7 +269,7 @@ pub async fn holder(image: &str, context: &Context) -> Option<Context> {
 async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<Option<Value>> {
     for there in others(context).await {
         // A node that can't be reached need not keep the others from helping.
-        let Ok(Some(found)) = look(name, &there).await else { continue };
+        let Ok(Some(found)) = inspect_image(name, &there).await else { continue };
         let known = image(name, &found);
         if known.id.is_empty() {
             // A registry has it.
@@ -278,8 +283,8 @@ async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Re
         let archive = frames::reader(archive);
         let call = Call::post("/images/load").stream(archive, "application/x-tar");
         let documents = Documents::new(context.client.send(call).await?.into_body());
-        progress::follow(documents, Show::Nothing, |_| {}).await?;
-        return look(name, context).await;
+        progress::follow(documents, ProgressOutput::Nothing, |_| {}).await?;
+        return inspect_image(name, context).await;
     }
     Ok(None)
 }
@@ -303,7 +308,8 @@ pub async fn pull(name: &str, platform: &str, quiet: bool, context: &Context) ->
     let platform = Some(platform).filter(|text| !text.is_empty());
     let call: Call = pull::call(context, name, platform)?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, if quiet { Show::Nothing } else { Show::Stderr }, |_| {}).await
+    progress::follow(documents, if quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr }, |_| {})
+        .await
 }
 
 fn is_older(found: &Value, age: Duration) -> bool {

@@ -5,8 +5,8 @@ use super::project::key;
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use clap::Args;
 use gantry_compose::application::LABEL_STACK;
 use serde_json::Value;
@@ -71,5 +71,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("ConfigFiles", files.unwrap_or_default().to_owned()),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }

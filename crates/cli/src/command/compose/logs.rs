@@ -8,7 +8,7 @@ use crate::command::service::converge::is_current;
 use crate::command::service::logs::Lines;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -18,7 +18,7 @@ use std::io;
 use std::time::Duration;
 
 /// How often new containers are looked for.
-const INTERVAL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -105,7 +105,7 @@ pub async fn until<T>(
         tokio::select! {
             Some(ended) = followed.next() => ended?,
             ended = &mut end, if result.is_none() => result = Some(ended?),
-            () = tokio::time::sleep(INTERVAL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         all = match writers(name, arguments, context).await {
             // Nothing writes any more.

@@ -21,7 +21,7 @@ struct Status {
 /// A model that is there.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Known {
+struct LocalModel {
     tags: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     })?;
     let plugin = Plugin { program, project };
     let Status { endpoint } = plugin.ask(&["status", "--json"]).await?;
-    let known: Vec<Known> = plugin.ask(&["ls", "--json"]).await?;
+    let known: Vec<LocalModel> = plugin.ask(&["ls", "--json"]).await?;
     for (key, model) in &project.models {
         if !known.iter().any(|known| known.tags.contains(&model.model)) {
             if !is_quiet {
@@ -86,20 +86,21 @@ impl Plugin<'_> {
         command.args(words).envs(&self.project.variables).stdin(Stdio::null()).kill_on_drop(true);
         // With this variable it would expect to be called by `docker`.
         command.env_remove("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND");
-        let act = format!("docker model {}", words.join(" "));
-        let output = command.output().await.map_err(Error::io(act.clone()))?;
+        let operation = format!("docker model {}", words.join(" "));
+        let output = command.output().await.map_err(Error::io(operation.clone()))?;
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let why = String::from_utf8_lossy(&output.stderr);
-        let why = if why.trim().is_empty() { output.status.to_string() } else { why.trim().to_owned() };
-        Err(Error::Stream(format!("{act}: {why}")))
+        let reason = String::from_utf8_lossy(&output.stderr);
+        let reason =
+            if reason.trim().is_empty() { output.status.to_string() } else { reason.trim().to_owned() };
+        Err(Error::Stream(format!("{operation}: {reason}")))
     }
 
     /// Runs the plug-in, and reads its answer.
     async fn ask<T: DeserializeOwned>(&self, words: &[&str]) -> Result<T> {
         let answer = self.call(words).await?;
-        let act = format!("docker model {}", words.join(" "));
-        serde_json::from_slice(&answer).map_err(|source| Error::Answer { act, source })
+        let operation = format!("docker model {}", words.join(" "));
+        serde_json::from_slice(&answer).map_err(|source| Error::Answer { operation, source })
     }
 }

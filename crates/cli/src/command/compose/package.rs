@@ -4,9 +4,9 @@
 //! The file is an archive of `docker save` with more entries at its beginning, below `application/`. So `docker load` takes
 //! the images from it, too. Secrets and `.env` are not in it: whoever installs the application gives the values.
 
-use super::here::Here;
-use super::images::Wishes;
-use super::{Files, images, one, project, up};
+use super::images::ImageOptions;
+use super::local_host::LocalHost;
+use super::{Files, images, project, single_container, up};
 use crate::client::{Call, Query, frames};
 use crate::command::image::{load, save, with_tag};
 use crate::command::parse;
@@ -16,7 +16,7 @@ use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
 use gantry_compose::model::MountKind;
-use gantry_compose::{Host, Project, Unreadable, Variables};
+use gantry_compose::{Host, Project, ReadError, Variables};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read, Write};
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 
 /// The folder of the application's files in the archive.
-const FOLDER: &str = "application";
+const DIR: &str = "application";
 /// The file with the application's name there.
 const NAME: &str = ".gantry-name";
 
@@ -63,7 +63,7 @@ pub struct Install {
     file: PathBuf,
     /// Folder for the application's files [default: its name]
     #[arg(value_name = "FOLDER")]
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
 }
 
 /// Remembers which files make a project.
@@ -71,27 +71,27 @@ pub struct Install {
 struct Recorder(RefCell<BTreeSet<String>>);
 
 impl Host for Recorder {
-    fn read(&self, path: &str) -> Result<Vec<u8>, Unreadable> {
-        let read = Here::default().read(path)?;
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
+        let read = LocalHost::default().read(path)?;
         self.0.borrow_mut().insert(path.to_owned());
         Ok(read)
     }
 
     fn variables(&self) -> Variables {
-        Here::default().variables()
+        LocalHost::default().variables()
     }
 }
 
 /// Writes the application into one file.
 pub async fn export(arguments: Export, files: Files, context: &Context) -> Result<()> {
     if let Some(service) = &arguments.service {
-        return one::export(service, arguments.index, arguments.output, files, context).await;
+        return single_container::export(service, arguments.index, arguments.output, files, context).await;
     }
     let recorder = Recorder::default();
     let project = gantry_compose::load(&files.request(Vec::new())?, &recorder)?.project;
-    let wishes = Wishes { quiet: arguments.quiet, ..Wishes::default() };
-    images::find(&project, &wishes, context).await?;
-    let mounted = images::find_mounted(&project, &wishes, context).await?.into_keys();
+    let options = ImageOptions { quiet: arguments.quiet, ..ImageOptions::default() };
+    images::find(&project, &options, context).await?;
+    let mounted = images::find_mounted(&project, &options, context).await?.into_keys();
     let output = arguments.output.unwrap_or_else(|| PathBuf::from(format!("{}.tar", project.name)));
     let mut packed = Vec::new();
     pack(&project, &recorder.0.into_inner(), &mut packed)?;
@@ -113,7 +113,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
 
 /// The files of the application as the beginning of an archive, without its end.
 fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<()> {
-    let folder = Path::new(&project.folder);
+    let dir = Path::new(&project.dir);
     let mut archive = tar::Builder::new(&mut *to);
     archive.mode(tar::HeaderMode::Deterministic);
     let name = project.name.as_bytes();
@@ -121,20 +121,20 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     header.set_size(name.len() as u64);
     header.set_mode(0o644);
     archive
-        .append_data(&mut header, format!("{FOLDER}/{NAME}"), name)
+        .append_data(&mut header, format!("{DIR}/{NAME}"), name)
         .map_err(Error::io("pack the application"))?;
     let configs = project.configs.values().map(|config| config.file.clone()).filter(|file| !file.is_empty());
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let mounts = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| mount.source.clone());
     let secrets = project.secrets.values().map(|secret| PathBuf::from(&secret.file));
-    let hidden: Vec<PathBuf> = secrets.chain([folder.join(".env")]).flat_map(std::fs::canonicalize).collect();
+    let hidden: Vec<PathBuf> = secrets.chain([dir.join(".env")]).flat_map(std::fs::canonicalize).collect();
     let all: BTreeSet<String> = read.iter().cloned().chain(configs).chain(mounts).collect();
     for path in &all {
-        let Ok(inside) = Path::new(path).strip_prefix(folder) else {
+        let Ok(inside) = Path::new(path).strip_prefix(dir) else {
             eprintln!("WARNING: {path} is outside the application's folder, and stays here");
             continue;
         };
-        let added = add(&mut archive, Path::new(path), &Path::new(FOLDER).join(inside), &hidden);
+        let added = add(&mut archive, Path::new(path), &Path::new(DIR).join(inside), &hidden);
         added.map_err(Error::io(format!("pack {path}")))?;
     }
     archive.finish().map_err(Error::io("pack the application"))?;
@@ -175,11 +175,11 @@ fn add(
 pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let path = &arguments.file;
     let open = || std::fs::File::open(path).map_err(Error::io(format!("open {}", path.display())));
-    let unpacked = unpack(open()?, arguments.folder.as_deref(), path)?;
-    let Unpacked { name, partial, .. } = &unpacked;
+    let unpacked = unpack(open()?, arguments.dir.as_deref(), path)?;
+    let StagedPackage { name, partial, .. } = &unpacked;
     remember(partial.path(), name, &arguments.set)?;
     // What is missing is said before anything is kept.
-    let read = project::read(Files::of_folder(partial.path(), name.clone()), Vec::new(), context).await;
+    let read = project::read(Files::of_dir(partial.path(), name.clone()), Vec::new(), context).await;
     let project = read.map_err(|error| match error {
         Error::Compose(_) => {
             Error::Stream(format!("{}\nGive variables with --set NAME=VALUE", error.sentence()))
@@ -193,14 +193,14 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
         loaded = load::run(parse(words)?, context) => loaded?,
         error = interrupted() => return Err(error),
     }
-    let (name, folder) = unpacked.keep()?;
+    let (name, dir) = unpacked.keep()?;
     let advice = (!missing.is_empty()).then(|| {
-        let (folder, missing) = (folder.display(), missing.join("\n  "));
-        format!("{name} is unpacked, but has no secrets yet. Write these files with their folders, then run `gantry up` in {folder}:\n  {missing}")
+        let (dir, missing) = (dir.display(), missing.join("\n  "));
+        format!("{name} is unpacked, but has no secrets yet. Write these files with their folders, then run `gantry up` in {dir}:\n  {missing}")
     });
     if arguments.no_up {
         advice.iter().filter(|_| !arguments.quiet).for_each(|advice| eprintln!("{advice}"));
-        table::line(&folder.display().to_string());
+        table::line(&dir.display().to_string());
         return Ok(());
     }
     if let Some(advice) = advice {
@@ -208,24 +208,24 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     }
     let mut words = vec!["--no-build".to_owned(), "--pull=missing".to_owned()];
     words.extend(arguments.quiet.then(|| "--quiet".to_owned()));
-    up::run(parse(words)?, Files::of_folder(&folder, name), context).await
+    up::run(parse(words)?, Files::of_dir(&dir, name), context).await
 }
 
 /// An application whose files are beside their folder until everything is there.
-struct Unpacked {
+struct StagedPackage {
     name: String,
-    folder: PathBuf,
+    dir: PathBuf,
     partial: TempDir,
 }
 
-impl Unpacked {
+impl StagedPackage {
     /// The files of secrets that are not there, as they will be called, each with its key.
     fn missing_secrets(&self, project: &Project) -> Vec<String> {
         let secrets =
             project.secrets.iter().filter(|(_, secret)| !secret.external && !secret.file.is_empty());
         let files = secrets.map(|(key, secret)| (key, Path::new(&secret.file)));
         let shown = |(key, file): (&String, &Path)| {
-            let file = self.folder.join(file.strip_prefix(self.partial.path()).unwrap_or(file));
+            let file = self.dir.join(file.strip_prefix(self.partial.path()).unwrap_or(file));
             format!("{} (secret {key})", file.display())
         };
         files.filter(|(_, file)| !file.exists()).map(shown).collect()
@@ -234,21 +234,20 @@ impl Unpacked {
     /// Puts the files into their folder.
     fn keep(self) -> Result<(String, PathBuf)> {
         let partial = self.partial.keep();
-        std::fs::rename(&partial, &self.folder)
-            .map_err(Error::io(format!("make {}", self.folder.display())))?;
-        Ok((self.name, self.folder))
+        std::fs::rename(&partial, &self.dir).map_err(Error::io(format!("make {}", self.dir.display())))?;
+        Ok((self.name, self.dir))
     }
 }
 
 /// Unpacks the application's files. Paths that lead out of their folder are refused.
-fn unpack(file: impl Read, folder: Option<&Path>, shown: &Path) -> Result<Unpacked> {
+fn unpack(file: impl Read, dir: Option<&Path>, shown: &Path) -> Result<StagedPackage> {
     let failed = || Error::io(format!("unpack {}", shown.display()));
     let mut archive = tar::Archive::new(file);
     let (mut name, mut target) = (String::new(), None);
     for entry in archive.entries().map_err(failed())? {
         let mut entry = entry.map_err(failed())?;
         let path = entry.path().map_err(failed())?.into_owned();
-        let Ok(inside) = path.strip_prefix(FOLDER) else { break };
+        let Ok(inside) = path.strip_prefix(DIR) else { break };
         if inside == Path::new(NAME) {
             entry.read_to_string(&mut name).map_err(failed())?;
             let is_name =
@@ -259,7 +258,7 @@ fn unpack(file: impl Read, folder: Option<&Path>, shown: &Path) -> Result<Unpack
                     shown.display()
                 )));
             }
-            let place = std::path::absolute(folder.unwrap_or(Path::new(&name))).map_err(failed())?;
+            let place = std::path::absolute(dir.unwrap_or(Path::new(&name))).map_err(failed())?;
             if std::fs::read_dir(&place).is_ok_and(|mut entries| entries.next().is_some()) {
                 let advice = "run `gantry up` in it, or name another folder after the file";
                 return Err(Error::invalid(format!("{} is not empty: {advice}", place.display())));
@@ -291,12 +290,12 @@ fn unpack(file: impl Read, folder: Option<&Path>, shown: &Path) -> Result<Unpack
     }
     let nothing =
         || Error::Stream(format!("{} is not an application that `export` has written", shown.display()));
-    let (folder, partial) = target.ok_or_else(nothing)?;
-    Ok(Unpacked { name, folder, partial })
+    let (dir, partial) = target.ok_or_else(nothing)?;
+    Ok(StagedPackage { name, dir, partial })
 }
 
 /// Keeps the application's name and the given values, so that the next `gantry up` has them, too.
-fn remember(folder: &Path, application: &str, values: &[String]) -> Result<()> {
+fn remember(dir: &Path, application: &str, values: &[String]) -> Result<()> {
     let mut text = String::new();
     for value in values {
         let (name, value) = value
@@ -313,7 +312,7 @@ fn remember(folder: &Path, application: &str, values: &[String]) -> Result<()> {
     }
     // The folder may have another name, and the images that were built carry this one.
     text.push_str(&format!("COMPOSE_PROJECT_NAME={application}\n"));
-    let path = folder.join(".env");
+    let path = dir.join(".env");
     let mut options = std::fs::OpenOptions::new();
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = options.write(true).create(true).truncate(true).open(&path);
@@ -326,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_files_below_the_folder_are_written() {
+    fn only_files_below_the_directory_are_written() {
         let mut archive = tar::Builder::new(Vec::new());
         let mut add = |name: &str, text: &str| {
             let mut header = tar::Header::new_gnu();
@@ -341,15 +340,15 @@ mod tests {
         add("application/compose.yaml", "services: {}");
         add("application/../../evil", "x");
         let bytes = archive.into_inner().unwrap();
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let refused = |target: &Path| match unpack(bytes.as_slice(), Some(target), Path::new("f")) {
             Err(error) => error.sentence(),
             Ok(_) => panic!("it was unpacked"),
         };
-        let why = refused(&folder.path().join("a"));
-        assert!(why.contains("leaves its folder"), "{why}");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is left");
-        std::fs::write(folder.path().join("b"), "").unwrap();
-        assert!(refused(folder.path()).contains("is not empty"));
+        let reason = refused(&dir.path().join("a"));
+        assert!(reason.contains("leaves its folder"), "{reason}");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left");
+        std::fs::write(dir.path().join("b"), "").unwrap();
+        assert!(refused(dir.path()).contains("is not empty"));
     }
 }

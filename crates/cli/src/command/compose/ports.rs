@@ -5,7 +5,7 @@ use crate::client::{Call, Query, segment};
 use crate::command::service::update::{self, read_spec};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::application::LABEL_HASH;
 use gantry_model::service::{EndpointMode, PortConfig, PublishMode, ServiceSpec};
 use serde_json::Value;
@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// So long ports may take to become free: a container that has one of its node must end first. Then the managers say what is wrong.
-const LONGEST: Duration = Duration::from_secs(60);
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often they are asked meanwhile.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether two ports can't both be published. One of a range meets none: any other would do.
 fn meet(one: &PortConfig, other: &PortConfig) -> bool {
@@ -106,8 +106,11 @@ impl Moves {
             write(spec, context).await?;
         }
         let begun = Instant::now();
-        while !self.gives.is_empty() && self.are_held(name, context).await? && begun.elapsed() < LONGEST {
-            tokio::time::sleep(PAUSE).await;
+        while !self.gives.is_empty()
+            && self.are_held(name, context).await?
+            && begun.elapsed() < PORT_RELEASE_TIMEOUT
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         for spec in &self.takes {
             write(spec, context).await?;
@@ -190,7 +193,7 @@ fn bracketed(host: &str) -> String {
 }
 
 /// Says where the services of an application answer.
-pub async fn tell(name: &str, context: &Context) -> Result<()> {
+pub async fn report_addresses(name: &str, context: &Context) -> Result<()> {
     let (services, host) = tokio::try_join!(project::services(name, context), host(context))?;
     for service in &services {
         if let Some(text) = addresses(&read_all(service.list("Endpoint.Ports")).collect::<Vec<_>>(), &host) {
@@ -203,7 +206,7 @@ pub async fn tell(name: &str, context: &Context) -> Result<()> {
 /// The addresses of some ports in a few words.
 fn addresses(ports: &[PortConfig], host: &str) -> Option<String> {
     /// A file may publish thousands.
-    const NAMED: usize = 4;
+    const MAX_LISTED_PORTS: usize = 4;
     let address = |port: &PortConfig| {
         let own = port.host_ip.filter(|address| !address.is_unspecified());
         let host = own.map_or_else(|| host.to_owned(), |address| bracketed(&address.to_string()));
@@ -216,8 +219,10 @@ fn addresses(ports: &[PortConfig], host: &str) -> Option<String> {
     let all: Vec<String> = ports.iter().filter(|port| port.published_port != 0).map(address).collect();
     match all.len() {
         0 => None,
-        1..=NAMED => Some(all.join(", ")),
-        count => Some(format!("{} and {} more", all[..NAMED].join(", "), count - NAMED)),
+        1..=MAX_LISTED_PORTS => Some(all.join(", ")),
+        count => {
+            Some(format!("{} and {} more", all[..MAX_LISTED_PORTS].join(", "), count - MAX_LISTED_PORTS))
+        }
     }
 }
 

@@ -1,17 +1,17 @@
 //! `--dry-run` of `gantry up` and `gantry down`: says what would change, and changes nothing.
 
-use super::change::{essence, is_same, mark, mark_network};
+use super::change::{is_same, mark, mark_network, normalized_container};
 use super::containers::Nodes;
 use super::deployment::Deployment;
+use super::dry_run::dry_run_deploy;
 use super::project::{self, key};
-use super::rehearsal::rehearse;
-use super::rollout::Course;
-use super::{images, provider, tidy};
+use super::rollout::RolloutOptions;
+use super::{images, provider, resources};
 use crate::client::{Call, Query, segment};
 use crate::command::service::update::read_spec;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, LABEL_HASH, LABEL_PROJECT, application, data_name};
 use gantry_model::service::ServiceSpec;
@@ -19,13 +19,13 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// So many changes of a service are named.
-const NAMED: usize = 12;
+const MAX_LISTED_CHANGES: usize = 12;
 
 /// Prints a line for each thing that `up` would make, change or leave alone. Fails if `up` would be refused. `narrow`
 /// leaves out what it would not touch of the services that there are.
 pub async fn run(
     project: &mut Project,
-    course: &Course,
+    course: &RolloutOptions,
     removes_orphans: bool,
     narrow: impl Fn(&mut Application, &[Value]),
     context: &Context,
@@ -51,17 +51,18 @@ pub async fn run(
         unnamed.for_each(|container| container.image = images::name(project, key));
         mark(key, spec, project);
     }
-    let removed = tidy::lost(project, &services, removes_orphans);
+    let removed = resources::lost(project, &services, removes_orphans);
     project::check_free(&project.name, context).await?;
-    tidy::check_external(project, context).await?;
+    resources::check_external(project, context).await?;
     wanted.networks.iter_mut().for_each(mark_network);
     narrow(&mut wanted, &services);
-    rehearse(&wanted, &Deployment::new(&project.services), &services, &removed, course, context).await?;
+    dry_run_deploy(&wanted, &Deployment::new(&project.services), &services, &removed, course, context)
+        .await?;
     for (name, what) in &missing {
         println!("{what} image {name}");
     }
     provided.iter().for_each(|key| println!("call   the provider of {key}"));
-    things(&wanted, context).await;
+    report_new_resources(&wanted, context).await;
     let old: BTreeMap<&str, &Value> = services.iter().map(|service| (key(service), service)).collect();
     for (key, spec) in &wanted.services {
         let Some(known) = old.get(key.as_str()) else {
@@ -123,7 +124,7 @@ pub async fn down(name: &str, services: &[String], with_volumes: bool, context: 
 }
 
 /// Networks, secrets and configs that are not there yet.
-async fn things(wanted: &Application, context: &Context) {
+async fn report_new_resources(wanted: &Application, context: &Context) {
     let networks = wanted.networks.iter().map(|network| ("networks", &network.name));
     let secrets = wanted.secrets.iter().map(|data| ("secrets", &data.name));
     let configs = wanted.configs.iter().map(|data| ("configs", &data.name));
@@ -143,7 +144,7 @@ async fn things(wanted: &Application, context: &Context) {
 fn changes(old: &ServiceSpec, new: &ServiceSpec) -> BTreeSet<String> {
     let document = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
-        spec.task_template.container_spec = Some(essence(&spec));
+        spec.task_template.container_spec = Some(normalized_container(&spec));
         spec.task_template.force_update = 0;
         spec.labels.remove(LABEL_HASH);
         // The managers write their own words there.
@@ -175,11 +176,11 @@ fn compare(old: &Value, new: &Value, path: &str, found: &mut BTreeSet<String>) {
 }
 
 fn shown(changes: &BTreeSet<String>, is_built: bool) -> String {
-    let mut names: Vec<&str> = changes.iter().map(String::as_str).take(NAMED).collect();
+    let mut names: Vec<&str> = changes.iter().map(String::as_str).take(MAX_LISTED_CHANGES).collect();
     if is_built && !names.contains(&"Image") {
         names.insert(0, "Image");
     }
-    let more = changes.len().saturating_sub(NAMED);
+    let more = changes.len().saturating_sub(MAX_LISTED_CHANGES);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!("{}{more}", names.join(", "))
 }

@@ -4,7 +4,7 @@ use super::{Files, remote};
 use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
@@ -41,7 +41,7 @@ pub async fn named(files: Files, context: &Context) -> Result<(String, Option<Pr
 }
 
 /// So many files and folders may be in the folder of a secret or config.
-const MOST_FILES: usize = 500;
+const MAX_FILES: usize = 500;
 
 /// The files of secrets and configs, also those in folders, and those with filters of system calls. What can't be read is
 /// missing, and told later with its key.
@@ -69,9 +69,9 @@ fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
                 found.insert(path, host_file(content, &metadata));
             }
             seen += 1;
-            if seen + waiting.len() > MOST_FILES {
+            if seen + waiting.len() > MAX_FILES {
                 return Err(Error::invalid(format!(
-                    "{file} has more than {MOST_FILES} files: mount it as a volume"
+                    "{file} has more than {MAX_FILES} files: mount it as a volume"
                 )));
             }
         }
@@ -82,8 +82,8 @@ fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
 /// The sources of mounts that are not on this machine. Mostly they are misspelt.
 fn missing(project: &Project) -> BTreeSet<String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
-    let folders = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| &mount.source);
-    folders.filter(|path| !std::path::Path::new(path).exists()).cloned().collect()
+    let dirs = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| &mount.source);
+    dirs.filter(|path| !std::path::Path::new(path).exists()).cloned().collect()
 }
 
 fn host_file(content: Vec<u8>, of: &Metadata) -> HostFile {
@@ -95,16 +95,16 @@ const CREDENTIALS: (&str, &str) = ("docker-config", "/run/secrets/docker");
 
 /// Gives the user's credentials to services that use the API, because whoever pulls images needs them.
 pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
-    let (key, folder) = CREDENTIALS;
+    let (key, dir) = CREDENTIALS;
     let users: Vec<&mut Service> =
         project.services.values_mut().filter(|service| service.use_api_socket).collect();
     if users.is_empty() {
         return Ok(());
     }
     for service in users {
-        let target = format!("{folder}/config.json");
+        let target = format!("{dir}/config.json");
         service.secrets.push(FileMount { source: key.to_owned(), target, ..FileMount::default() });
-        service.environment.entry("DOCKER_CONFIG".to_owned()).or_insert_with(|| Some(folder.to_owned()));
+        service.environment.entry("DOCKER_CONFIG".to_owned()).or_insert_with(|| Some(dir.to_owned()));
     }
     let value = Unprinted(Some(context.config()?.whole()?.to_string()));
     let name = format!("{}_{key}", project.name);
@@ -179,7 +179,7 @@ pub async fn check_free(name: &str, context: &Context) -> Result<()> {
 /// Makes this node a cluster of its own if it is in none. No port is opened.
 pub async fn ensure_cluster(context: &Context) -> Result<()> {
     let call = Call::post("/swarm/init").json(&json!({"GantryAlone": true}));
-    match context.client.act(call).await {
+    match context.client.execute(call).await {
         // A worker or a locked manager says why it can't take services when it is asked for them.
         Err(Error::Daemon { status: 503, .. }) => Ok(()),
         other => other,
@@ -204,33 +204,33 @@ pub fn key(service: &Value) -> &str {
 }
 
 /// The right to change an application, until it is dropped.
-pub struct Turn {
+pub struct ApplicationLock {
     _connection: Box<dyn std::any::Any + Send>,
 }
 
 /// After this time a client is told that it waits, or asks again.
-const PAUSE: Duration = Duration::from_millis(300);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// How many times a leader is looked for.
-const ELECTION: u32 = 30;
+const MAX_LEADER_ATTEMPTS: u32 = 30;
 
 /// Waits until nobody else changes the application, or fails if somebody does.
-pub async fn turn(name: &str, waits: bool, context: &Context) -> Result<Turn> {
+pub async fn lock(name: &str, waits: bool, context: &Context) -> Result<ApplicationLock> {
     let path = format!("/gantry/applications/{}/lock", crate::client::segment(name));
     let call = || Call::post(path.clone()).query(Query::new().flag("wait", waits));
     let (mut is_told, mut tries) = (false, 0);
     loop {
         tries += 1;
-        let mut answer = match judge(context).await.client.send_unversioned(call()).await {
+        let mut answer = match leader(context).await.client.send_unversioned(call()).await {
             // Another client's daemon, such as dockerd, has no such locks.
-            Err(error) if error.is_not_found() => return Ok(Turn { _connection: Box::new(()) }),
+            Err(error) if error.is_not_found() => return Ok(ApplicationLock { _connection: Box::new(()) }),
             // The managers may just be electing a leader.
-            Err(Error::Daemon { status: 503, .. }) if tries < ELECTION => {
-                tokio::time::sleep(PAUSE).await;
+            Err(Error::Daemon { status: 503, .. }) if tries < MAX_LEADER_ATTEMPTS => {
+                tokio::time::sleep(LOCK_RETRY_DELAY).await;
                 continue;
             }
             other => other?.into_body(),
         };
-        let mut line = tokio::time::timeout(PAUSE, answer.frame()).await;
+        let mut line = tokio::time::timeout(LOCK_RETRY_DELAY, answer.frame()).await;
         if line.is_err() {
             if !std::mem::replace(&mut is_told, true) {
                 eprintln!("waiting until somebody else has changed {name}");
@@ -238,16 +238,16 @@ pub async fn turn(name: &str, waits: bool, context: &Context) -> Result<Turn> {
             line = Ok(answer.frame().await);
         }
         if let Ok(Some(Ok(_))) = line {
-            return Ok(Turn { _connection: Box::new(answer) });
+            return Ok(ApplicationLock { _connection: Box::new(answer) });
         }
         // The leader has gone meanwhile. The next one decides.
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(LOCK_RETRY_DELAY).await;
     }
 }
 
 /// The node that knows who changes an application. On a cluster it is the leader, so that the clients of all managers
 /// ask the same one.
-async fn judge(context: &Context) -> Context {
+async fn leader(context: &Context) -> Context {
     let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
     let leads = |node: &&Value| node.at("ManagerStatus.Leader") == &Value::Bool(true);
     match nodes.list("") {
@@ -275,7 +275,7 @@ pub fn mention_jobs(services: &[Value], command: &str) {
 }
 
 /// The last lines that a task has written.
-pub async fn last_words(task: &str, context: &Context) -> Result<String> {
+pub async fn log_tail(task: &str, context: &Context) -> Result<String> {
     let query = Query::new().set("stdout", 1).set("stderr", 1).set("tail", 20);
     let call = Call::get(format!("/tasks/{}/logs", crate::client::segment(task))).query(query);
     let reader = frames::reader(context.client.send(call).await?);

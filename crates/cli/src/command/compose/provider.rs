@@ -2,7 +2,7 @@
 //! (<https://github.com/docker/compose/blob/main/docs/extension.md>).
 
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::model::{Provider, Service};
 use serde::Deserialize;
@@ -34,13 +34,13 @@ struct Line {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Metadata {
-    up: Act,
-    down: Act,
+    up: CommandMetadata,
+    down: CommandMetadata,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Act {
+struct CommandMetadata {
     parameters: Vec<Parameter>,
 }
 
@@ -117,7 +117,7 @@ async fn call(
     name: &str,
     provider: &Provider,
     project: &Project,
-    act: &str,
+    operation: &str,
     is_quiet: bool,
 ) -> Result<BTreeMap<String, String>> {
     let program = program(name, provider, project)?;
@@ -133,7 +133,7 @@ async fn call(
         .filter(|said| said.status.success())
         .and_then(|said| serde_json::from_slice(&said.stdout).ok());
     let known =
-        metadata.map(|all| if act == "up" { all.up } else { all.down }.parameters).unwrap_or_default();
+        metadata.map(|all| if operation == "up" { all.up } else { all.down }.parameters).unwrap_or_default();
     if let Some(missing) =
         known.iter().find(|known| known.required && !provider.options.contains_key(&known.name))
     {
@@ -144,9 +144,10 @@ async fn call(
     let options = provider.options.iter().filter(|(option, _)| is_known(option));
     let options =
         options.flat_map(|(option, values)| values.iter().map(move |value| format!("--{option}={value}")));
-    let words = ["--project-name", &project.name, act].map(str::to_owned);
-    let failed =
-        |why: String| Error::Stream(format!("{} could not do {act} for {name}: {why}", provider.kind));
+    let words = ["--project-name", &project.name, operation].map(str::to_owned);
+    let failed = |reason: String| {
+        Error::Stream(format!("{} could not do {operation} for {name}: {reason}", provider.kind))
+    };
     let mut child = start(words.into_iter().chain(options).chain([name.to_owned()]).collect())
         .spawn()
         .map_err(|error| failed(error.to_string()))?;
@@ -171,10 +172,10 @@ async fn call(
 fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf> {
     let (kind, path) = (&provider.kind, std::env::var_os("PATH").unwrap_or_default());
     let programs =
-        || std::env::split_paths(&path).map(|folder| folder.join(kind)).find(|program| program.is_file());
+        || std::env::split_paths(&path).map(|dir| dir.join(kind)).find(|program| program.is_file());
     plugin(kind).or_else(programs).ok_or_else(|| {
         let key = format!("services.{name}.provider.type");
-        let place = project.places.prefix(&key);
+        let place = project.locations.prefix(&key);
         Error::invalid(format!("{place}{key}: there is no program {kind:?}, and no plug-in docker-{kind}"))
     })
 }
@@ -183,6 +184,6 @@ fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf
 pub fn plugin(name: &str) -> Option<PathBuf> {
     let own = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
     let own = own.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".docker")));
-    let folders = own.map(|folder| folder.join("cli-plugins")).into_iter().chain(PLUGINS.map(PathBuf::from));
-    folders.map(|folder| folder.join(format!("docker-{name}"))).find(|program| program.is_file())
+    let dirs = own.map(|dir| dir.join("cli-plugins")).into_iter().chain(PLUGINS.map(PathBuf::from));
+    dirs.map(|dir| dir.join(format!("docker-{name}"))).find(|program| program.is_file())
 }

@@ -6,8 +6,8 @@ use crate::client::{Call, Query};
 use crate::command::container::ps::row;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
-use crate::table::{self, List, Shape};
+use crate::json::JsonPath;
+use crate::table::{self, List, ListOptions};
 use clap::{ArgAction, Args};
 use futures_util::future::join_all;
 use gantry_api::container::ContainerSummary;
@@ -97,7 +97,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         rows.retain(|row| row.iter().any(|(field, text)| *field == "ID" && !text.is_empty()));
     }
     list(rows, containers.hosts.len() > 1)
-        .print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+        .print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 type Row = Vec<(&'static str, String)>;

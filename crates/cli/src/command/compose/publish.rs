@@ -1,7 +1,7 @@
 //! `gantry compose publish`: stores the Compose file of an application in a registry, as docker compose does. `-f oci://NAME`
 //! uses it on any machine. Its variables stay variables.
 
-use super::refusal::refuse;
+use super::unsupported::refuse;
 use super::{Files, digests, project, pull, remote};
 use crate::client::{Call, Query};
 use crate::command::{parse, prompt};
@@ -17,7 +17,7 @@ use gantry_compose::{Portable, Project, portable};
 use std::collections::BTreeMap;
 
 /// What the artifact is.
-const KIND: &str = "application/vnd.docker.compose.project";
+const ARTIFACT_TYPE: &str = "application/vnd.docker.compose.project";
 /// The configuration's type for registries that know no artifacts.
 const OLD_CONFIG: &str = "application/vnd.docker.compose.config.empty.v1+json";
 
@@ -49,9 +49,9 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     refuse(&[(arguments.app, "--app", export)])?;
     let mut project = project::read(files.clone(), Vec::new(), context).await?;
     check_variables(&project, arguments.with_env)?;
-    let folders = own_folders(&project);
-    if !folders.is_empty() && !arguments.yes {
-        eprintln!("These folders of this machine are mounted, but not published: {}", folders.join(", "));
+    let dirs = own_dirs(&project);
+    if !dirs.is_empty() && !arguments.yes {
+        eprintln!("These folders of this machine are mounted, but not published: {}", dirs.join(", "));
         if !prompt::confirmed("Publish all the same?")? {
             return Ok(());
         }
@@ -66,8 +66,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let made = remote::with_copies(|here| portable(&request, &images, here), context).await?;
     pull::push(parse(Vec::new())?, files, context).await?;
     let config = (arguments.oci_version == "1.0").then(|| OLD_CONFIG.to_owned());
-    let artifact =
-        Artifact { kind: KIND.to_owned(), config, documents: documents(made), ..Artifact::default() };
+    let artifact = Artifact {
+        kind: ARTIFACT_TYPE.to_owned(),
+        config,
+        documents: documents(made),
+        ..Artifact::default()
+    };
     let call = Call::post("/gantry/artifacts").query(Query::new().set("name", &arguments.name));
     let call = call.header_option("X-Registry-Auth", context.config()?.header_for(&arguments.name)?);
     let pushed: Artifact = context.client.json_unversioned(call.json(&artifact)).await?;
@@ -89,7 +93,7 @@ fn check_variables(project: &Project, may_have: bool) -> Result<()> {
 }
 
 /// Folders and files of this machine that containers use.
-fn own_folders(project: &Project) -> Vec<String> {
+fn own_dirs(project: &Project) -> Vec<String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| mount.source.clone()).collect()
 }

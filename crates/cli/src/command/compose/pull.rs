@@ -1,6 +1,6 @@
 //! `gantry compose pull`, `push` and `build`: the images of an application, without running it.
 
-use super::refusal::refuse;
+use super::unsupported::refuse;
 use super::{Files, images, project};
 use crate::command::image::push;
 use crate::command::parse;
@@ -130,14 +130,14 @@ async fn chosen(
 /// Does something with all images. What fails is told.
 async fn all<I>(
     images: impl Iterator<Item = I>,
-    act: impl AsyncFn(I) -> Result<(), String>,
+    operation: impl AsyncFn(I) -> Result<(), String>,
     may_fail: bool,
 ) -> Result<()> {
     let mut failed = 0;
     for image in images {
-        if let Err(why) = act(image).await {
+        if let Err(reason) = operation(image).await {
             failed += 1;
-            eprintln!("{why}");
+            eprintln!("{reason}");
         }
     }
     if failed == 0 || may_fail { Ok(()) } else { Err(Error::Several(failed)) }

@@ -3,15 +3,15 @@
 
 use super::change::is_same;
 use super::deployment::Deployment;
-use super::rehearsal::rehearse;
-use super::rollout::{self, Course};
-use super::{Files, images, ports, project, tidy};
+use super::dry_run::dry_run_deploy;
+use super::rollout::{self, RolloutOptions};
+use super::{Files, images, ports, project, resources};
 use crate::client::{Call, Query, image_path, segment};
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use crate::units;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +20,7 @@ use gantry_compose::application::{Application, LABEL_STACK, data_name};
 use gantry_model::reference::Reference;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
-use gantry_rights::api::Verdict;
+use gantry_rbac::api::AccessReview;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The label with the number of a release.
 const LABEL_RELEASE: &str = "gantry.release";
 /// So many releases are kept.
-const KEPT: usize = 10;
+const MAX_RELEASES: usize = 10;
 
 /// Where the source of a release came from.
 #[derive(Debug, Clone, Default)]
@@ -144,8 +144,8 @@ pub async fn record(
     for (tag, image) in release.images() {
         let (repository, tag) = tag.rsplit_once(':').unwrap_or((&tag, "latest"));
         let query = Query::new().set("repo", repository).set("tag", tag);
-        match images::holder(image, context).await {
-            Some(there) if is_foreign(image, &there).await => {}
+        match images::node_with_image(image, context).await {
+            Some(there) if is_shared_image(image, &there).await => {}
             Some(there) => there.client.post(format!("/images/{}/tag", image_path(image)), query).await?,
             None => eprintln!(
                 "WARNING: no manager has the image {repository} any more, so it may not be there for a return to this release"
@@ -160,20 +160,20 @@ pub async fn record(
         data: DataSpec::encoded(&text),
         ..DataSpec::default()
     };
-    context.client.act(Call::post("/configs/create").json(&config)).await?;
+    context.client.execute(Call::post("/configs/create").json(&config)).await?;
     releases.push(release);
-    for old in releases.iter().rev().skip(KEPT) {
+    for old in releases.iter().rev().skip(MAX_RELEASES) {
         forget(name, old, context).await?;
     }
     Ok(number)
 }
 
 /// Whether an image is one that all teams of its node share. A limited client may run it, but give it no name.
-async fn is_foreign(image: &str, context: &Context) -> bool {
+async fn is_shared_image(image: &str, context: &Context) -> bool {
     let query = Query::new().set("verb", "update").set("kind", "image").set("name", image);
     context
         .client
-        .json::<Verdict>(Call::get("/gantry/can-i").query(query))
+        .json::<AccessReview>(Call::get("/gantry/can-i").query(query))
         .await
         .is_ok_and(|verdict| !verdict.allowed)
 }
@@ -181,11 +181,11 @@ async fn is_foreign(image: &str, context: &Context) -> bool {
 /// Removes a release, and the names by which its images were kept.
 pub async fn forget(name: &str, release: &Release, context: &Context) -> Result<()> {
     let config = segment(&config_name(name, release.number));
-    let removed = context.client.act(Call::delete(format!("/configs/{config}"))).await;
+    let removed = context.client.execute(Call::delete(format!("/configs/{config}"))).await;
     for (tag, _) in release.images() {
-        if let Some(there) = images::holder(&tag, context).await {
+        if let Some(there) = images::node_with_image(&tag, context).await {
             // Somebody may have removed it.
-            let _gone = there.client.act(Call::delete(format!("/images/{}", image_path(&tag)))).await;
+            let _gone = there.client.execute(Call::delete(format!("/images/{}", image_path(&tag)))).await;
         }
     }
     removed
@@ -193,7 +193,7 @@ pub async fn forget(name: &str, release: &Release, context: &Context) -> Result<
 
 /// Arguments of `gantry releases`.
 #[derive(Debug, Args)]
-pub struct Show {
+pub struct ListArgs {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
     #[arg(long)]
     format: Option<String>,
@@ -203,7 +203,7 @@ pub struct Show {
 }
 
 /// Lists the releases, the newest first.
-pub async fn show(arguments: Show, files: Files, context: &Context) -> Result<()> {
+pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let columns =
         [("RELEASE", "Number"), ("CREATED", "Created"), ("SOURCE", "Source"), ("SERVICES", "Services")];
@@ -220,12 +220,12 @@ pub async fn show(arguments: Show, files: Files, context: &Context) -> Result<()
             ("Services", services.join(", ")),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 /// Arguments of `gantry rollback`.
 #[derive(Debug, Args)]
-pub struct Back {
+pub struct RollbackArgs {
     /// Show nothing but errors
     #[arg(short, long)]
     quiet: bool,
@@ -268,9 +268,9 @@ fn in_the_way(release: &Release, running: &[Value]) -> Vec<String> {
 }
 
 /// Makes an application what it was at a release. That becomes a new release.
-pub async fn back(arguments: Back, files: Files, context: &Context) -> Result<()> {
+pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
-    let _turn = project::turn(&name, true, context).await?;
+    let _turn = project::lock(&name, true, context).await?;
     let releases = all(&name, context).await?;
     let chosen = match arguments.number {
         Some(number) => releases.iter().find(|release| release.number == number),
@@ -290,20 +290,20 @@ pub async fn back(arguments: Back, files: Files, context: &Context) -> Result<()
             arguments.number.map_or("earlier release".to_owned(), |number| format!("release {number}"));
         return Err(Error::Stream(format!("the application {name} has no {wanted}: there are {known}")));
     };
-    let course = Course { is_quiet: arguments.quiet, ..Course::default() };
+    let course = RolloutOptions { is_quiet: arguments.quiet, ..RolloutOptions::default() };
     let deployment = Deployment::again(&chosen.services);
     let running = project::services(&name, context).await?;
     let removed = in_the_way(chosen, &running);
     let application = Application { services: chosen.services.clone(), ..Application::default() };
-    let moves = rehearse(&application, &deployment, &running, &removed, &course, context).await?;
+    let moves = dry_run_deploy(&application, &deployment, &running, &removed, &course, context).await?;
     moves.make(&name, context).await?;
-    tidy::remove_services(&removed, context).await?;
+    resources::remove_services(&removed, context).await?;
     if !arguments.quiet {
         eprintln!("{name} goes back to release {}", chosen.number);
     }
     let changed = rollout::deploy(&name, deployment, &chosen.services, &course, context).await?;
     let known: BTreeSet<String> = chosen.services.values().map(|spec| spec.name.clone()).collect();
-    tidy::remove_others(&name, &known, context).await?;
+    resources::remove_others(&name, &known, context).await?;
     let origin =
         Origin { text: format!("release {}: {}", chosen.number, chosen.origin), has_made_file: false };
     let number = record(&name, &chosen.services, &origin, context).await?;
@@ -313,9 +313,9 @@ pub async fn back(arguments: Back, files: Files, context: &Context) -> Result<()
         let again =
             if number == chosen.number { String::new() } else { format!(", the same as {}", chosen.number) };
         eprintln!("{name} runs as release {number}{again}: {}", rollout::summary(&changed, &running, &gone));
-        ports::tell(&name, context).await?;
+        ports::report_addresses(&name, context).await?;
     }
-    tidy::forget_old_data(&name, context).await
+    resources::forget_old_data(&name, context).await
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! In a registry, an application is an artifact as `docker compose publish` makes it: a layer for each Compose file, and one for
 //! each file that they extend or read variables from.
 
-use super::here::Here;
+use super::local_host::LocalHost;
 use crate::client::{Call, Query};
 use crate::command::deploy::{self, Source};
 use crate::context::Context;
@@ -28,23 +28,23 @@ pub const ENV_NAME: &str = "com.docker.compose.envfile";
 /// The annotation of files that are only extended.
 const EXTENDED: &str = "com.docker.compose.extends";
 /// The file into which all others are written that count together.
-const WHOLE: &str = "compose.yaml";
+const MERGED_FILE: &str = "compose.yaml";
 /// So many files of a project may be elsewhere.
-const MOST: usize = 50;
+const MAX_REMOTE_FILES: usize = 50;
 
 /// Reads a project. Files that are elsewhere are copied when the project names them.
 pub async fn with_copies<T>(
-    read: impl Fn(&Here) -> Result<T, gantry_compose::Error>,
+    read: impl Fn(&LocalHost) -> Result<T, gantry_compose::Error>,
     context: &Context,
 ) -> Result<T> {
-    let mut here = Here::default();
+    let mut here = LocalHost::default();
     loop {
         let error = match read(&here) {
             Ok(read) => return Ok(read),
             Err(error) => error,
         };
         match &error.cause {
-            Cause::Remote(address) if here.copies.len() < MOST => {
+            Cause::Remote(address) if here.copies.len() < MAX_REMOTE_FILES => {
                 let copied = copy(address, context).await;
                 let copied = copied.map_err(|error| error.about(&format!("get {address}")))?;
                 here.copies.insert(address.clone(), copied);
@@ -59,11 +59,11 @@ pub async fn with_copies<T>(
 
 async fn copy(address: &str, context: &Context) -> Result<String> {
     let Some(name) = address.strip_prefix("oci://") else {
-        let name: String = Digest::of(address.as_bytes()).hex().chars().take(16).collect();
+        let name: String = Digest::from_content(address.as_bytes()).hex().chars().take(16).collect();
         let is_short = address.starts_with("github.com/");
         let address = if is_short { format!("https://{address}") } else { address.to_owned() };
         let source = Source::find(&address, Some(&name))?;
-        let file = deploy::compose_file(&source.folder)
+        let file = deploy::compose_file(&source.dir)
             .ok_or_else(|| Error::invalid("the repository has no compose.yaml there"))?;
         return Ok(file.display().to_string());
     };
@@ -71,12 +71,12 @@ async fn copy(address: &str, context: &Context) -> Result<String> {
     let call = call.header_option("X-Registry-Auth", context.config()?.header_for(name)?);
     let found: Artifact = context.client.json_unversioned(call).await?;
     let digest = Digest::parse(&found.digest).map_err(|error| Error::Stream(error.to_string()))?;
-    let folder = deploy::sources().join(digest.hex());
-    std::fs::create_dir_all(&folder).map_err(Error::io(format!("make {}", folder.display())))?;
+    let dir = deploy::sources().join(digest.hex());
+    std::fs::create_dir_all(&dir).map_err(Error::io(format!("make {}", dir.display())))?;
     for (name, text) in files(found.documents)? {
-        write(folder.join(name), &text)?;
+        write(dir.join(name), &text)?;
     }
-    Ok(folder.join(WHOLE).display().to_string())
+    Ok(dir.join(MERGED_FILE).display().to_string())
 }
 
 /// The files of an artifact. Those that count together become the documents of one, in their order.
@@ -99,14 +99,14 @@ fn files(documents: Vec<Document>) -> Result<BTreeMap<String, Vec<u8>>> {
         };
         // A registry can say anything.
         let is_plain =
-            |name: &&String| !name.contains('/') && !matches!(name.as_str(), "" | "." | ".." | WHOLE);
+            |name: &&String| !name.contains('/') && !matches!(name.as_str(), "" | "." | ".." | MERGED_FILE);
         let name = name.filter(is_plain).ok_or_else(|| Error::invalid("a file in it has no proper name"))?;
         files.insert(name.clone(), text);
     }
     if whole.is_empty() {
         return Err(Error::invalid("there is no Compose file in it"));
     }
-    files.insert(WHOLE.to_owned(), whole);
+    files.insert(MERGED_FILE.to_owned(), whole);
     Ok(files)
 }
 
@@ -115,11 +115,11 @@ fn write(path: PathBuf, text: &[u8]) -> Result<()> {
     if std::fs::read(&path).is_ok_and(|known| known == text) {
         return Ok(());
     }
-    let act = || format!("write {}", path.display());
-    let folder = path.parent().unwrap_or(&path);
-    let mut file = tempfile::NamedTempFile::new_in(folder).map_err(Error::io(act()))?;
-    std::io::Write::write_all(&mut file, text).map_err(Error::io(act()))?;
-    file.persist(&path).map_err(|error| Error::io(act())(error.error)).map(drop)
+    let operation = || format!("write {}", path.display());
+    let dir = path.parent().unwrap_or(&path);
+    let mut file = tempfile::NamedTempFile::new_in(dir).map_err(Error::io(operation()))?;
+    std::io::Write::write_all(&mut file, text).map_err(Error::io(operation()))?;
+    file.persist(&path).map_err(|error| Error::io(operation())(error.error)).map(drop)
 }
 
 #[cfg(test)]
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn no_file_can_leave_its_folder() {
+    fn no_file_can_leave_its_directory() {
         for name in ["../x.env", "/etc/passwd", "..", "compose.yaml"] {
             let found =
                 files(vec![document(COMPOSE_FILE, &[], "a: 1"), document(ENV_FILE, &[(ENV_NAME, name)], "")]);

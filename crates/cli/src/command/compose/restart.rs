@@ -1,13 +1,13 @@
 //! `gantry compose restart`: replaces the containers of services, one after the other, as an update does.
 
 use super::deployment::restarts_with;
-use super::stop::{Which, give_containers};
-use super::{Files, grace, project, rollout};
+use super::stop::{ServiceSelection, give_containers};
+use super::{Files, grace_period, project, rollout};
 use crate::client::Query;
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::LABEL_NEEDS;
 use serde_json::Value;
@@ -23,14 +23,14 @@ pub struct Arguments {
     #[arg(long)]
     no_deps: bool,
     #[command(flatten)]
-    which: Which,
+    which: ServiceSelection,
 }
 
 /// Replaces the containers.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.which.quiet || files.is_quiet();
     let name = project::name(files, context).await?;
-    let _turn = project::turn(&name, true, context).await?;
+    let _turn = project::lock(&name, true, context).await?;
     let wanted = &arguments.which.services;
     let mut chosen = project::chosen(&name, wanted, context).await?;
     // Those that have done their work are run again only if somebody asks for them.
@@ -49,7 +49,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let mut spec = update::read_spec(service)?;
         give_containers(service, &mut spec);
         spec.task_template.force_update += 1;
-        grace::give(service.text("ID"), arguments.timeout, context).await?;
+        grace_period::give(service.text("ID"), arguments.timeout, context).await?;
         let query = Query::new().set("version", service.int("Version.Index")).set("registryAuthFrom", "spec");
         update::send(service.text("ID"), &spec, query, None, context).await?;
     }

@@ -3,13 +3,13 @@
 
 use super::containers::Nodes;
 use super::report::Report;
-use super::{Files, down, grace, project};
+use super::{Files, down, grace_period, project};
 use crate::client::{Call, segment};
 use crate::command::prompt;
 use crate::command::service::{converge::is_transient, update::read_spec};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::Project;
 use gantry_compose::application::{LABEL_SERVICE, is_nameless_volume};
@@ -34,18 +34,18 @@ pub struct Arguments {
 }
 
 /// The states of a task that has ended.
-const ENDED: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
+const TERMINAL_STATES: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
 
 /// Removes the services.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = files.is_quiet();
     let name = project::name(files, context).await?;
-    let _turn = project::turn(&name, true, context).await?;
+    let _turn = project::lock(&name, true, context).await?;
     let mut chosen = project::chosen(&name, &arguments.services, context).await?;
     if !arguments.stop {
         let tasks: Value =
             context.client.json(Call::get("/tasks").query(project::of_application(&name)?)).await?;
-        let goes_on = |task: &&Value| !ENDED.contains(&task.text("Status.State"));
+        let goes_on = |task: &&Value| !TERMINAL_STATES.contains(&task.text("Status.State"));
         let busy: Vec<&str> =
             tasks.list("").iter().filter(goes_on).map(|task| task.text("ServiceID")).collect();
         // A job has no container between its runs.
@@ -87,7 +87,7 @@ pub async fn remove(
     context: &Context,
 ) -> Result<()> {
     for service in chosen {
-        context.client.act(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
+        context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
         report.say(project::key(service), "stopping", false);
     }
     let mut lonely: BTreeSet<&str> = chosen.iter().flat_map(named_volumes).collect();
@@ -130,7 +130,7 @@ pub async fn remove_nameless(project: &Project, grace: Option<i64>, context: &Co
     };
     services.retain(|service| project.services.contains_key(project::key(service)) && has_nameless(service));
     for service in &services {
-        grace::give(service.text("ID"), grace, context).await?;
+        grace_period::give(service.text("ID"), grace, context).await?;
     }
     remove(&project.name, &services, Volumes::Nameless, &mut Report::new(true), context).await
 }

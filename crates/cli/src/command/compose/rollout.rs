@@ -4,30 +4,30 @@ use super::change::send;
 use super::deployment::{Deployment, Failure};
 use super::project::{self, key};
 use super::report::Report;
-use super::seen::Seen;
+use super::service_status::ServiceStatus;
 use crate::client::Call;
 use crate::command::service::converge;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
-use gantry_compose::{Places, Project};
+use crate::json::JsonPath;
+use gantry_compose::{Locations, Project};
 use gantry_model::service::ServiceSpec;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A container that no node can run for so long will not run soon.
-const HOMELESS: Duration = Duration::from_secs(10);
+const UNSCHEDULABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// So long everything must run before it counts as running.
-const PROOF: Duration = Duration::from_millis(150);
+const STABLE_PERIOD: Duration = Duration::from_millis(150);
 /// After this time without a result, more is said about what takes so long.
-const LONG: Duration = Duration::from_secs(2);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 /// The managers are asked ever less often, the longer it takes: first after the shorter of these times.
-const INTERVALS: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(200)];
+const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(200)];
 
 /// How a deployment goes.
 #[derive(Debug, Default)]
-pub struct Course {
+pub struct RolloutOptions {
     /// Services that are replaced even if they have not changed.
     pub forced: BTreeSet<String>,
     /// Whether nothing is shown but errors.
@@ -39,22 +39,26 @@ pub struct Course {
     /// Services that were changed before.
     pub changed: BTreeSet<String>,
     /// Where the services stand in files, if there are any.
-    pub places: Places,
+    pub locations: Locations,
     /// The names of the networks in those files, by their keys.
     pub networks: BTreeMap<String, String>,
 }
 
-impl Course {
+impl RolloutOptions {
     /// The usual course for a project.
-    pub fn of(project: &Project) -> Course {
+    pub fn for_project(project: &Project) -> RolloutOptions {
         let networks = project.networks.iter().map(|(key, network)| (key.clone(), network.name.clone()));
-        Course { places: project.places.clone(), networks: networks.collect(), ..Course::default() }
+        RolloutOptions {
+            locations: project.locations.clone(),
+            networks: networks.collect(),
+            ..RolloutOptions::default()
+        }
     }
 
     /// Says what a refusal of the daemon is about: the line of the file, if there is one.
     pub fn locate(&self, service: &str, error: Error) -> Error {
-        let key = self.places.subject(service, &error.sentence());
-        match self.places.find(&key) {
+        let key = self.locations.key_for_message(service, &error.sentence());
+        match self.locations.find(&key) {
             Some(place) => error.about(&format!("{place}: {key}")),
             None => error.about(&format!("service {service}")),
         }
@@ -64,7 +68,7 @@ impl Course {
     pub fn locate_network(&self, name: &str, error: Error) -> Error {
         let key =
             self.networks.iter().find(|(_, known)| *known == name).map(|(key, _)| format!("networks.{key}"));
-        match key.and_then(|key| Some((self.places.find(&key)?, key))) {
+        match key.and_then(|key| Some((self.locations.find(&key)?, key))) {
             Some((place, key)) => error.about(&format!("{place}: {key}")),
             None => error.about(&format!("network {name}")),
         }
@@ -74,7 +78,7 @@ impl Course {
 /// Waits until services run that were changed already.
 pub async fn wait(name: &str, changed: BTreeSet<String>, is_quiet: bool, context: &Context) -> Result<()> {
     let deployment = Deployment::at_once(changed.iter().cloned());
-    let course = Course { is_quiet, changed, ..Course::default() };
+    let course = RolloutOptions { is_quiet, changed, ..RolloutOptions::default() };
     deploy(name, deployment, &BTreeMap::new(), &course, context).await.map(drop)
 }
 
@@ -83,7 +87,7 @@ pub async fn deploy(
     name: &str,
     mut deployment: Deployment,
     wanted: &BTreeMap<String, ServiceSpec>,
-    course: &Course,
+    course: &RolloutOptions,
     context: &Context,
 ) -> Result<BTreeSet<String>> {
     let mut report = Report::new(course.is_quiet);
@@ -96,18 +100,18 @@ pub async fn deploy(
         for host in down.values() {
             report.say(host, "is down: its containers start when it is back", true);
         }
-        let mut seen = look(&services, &down, name, context).await?;
+        let mut seen = poll_statuses(&services, &down, name, context).await?;
         // How an earlier update ended does not matter any more.
         seen.iter_mut()
             .filter(|(name, _)| !changed.contains(*name))
             .for_each(|(_, state)| state.verdict = None);
-        homeless.retain(|name, _| seen.get(name).is_some_and(Seen::is_homeless));
-        for (name, state) in seen.iter_mut().filter(|(_, state)| state.is_homeless()) {
-            if homeless.entry(name.clone()).or_insert_with(Instant::now).elapsed() > HOMELESS {
+        homeless.retain(|name, _| seen.get(name).is_some_and(ServiceStatus::is_unschedulable));
+        for (name, state) in seen.iter_mut().filter(|(_, state)| state.is_unschedulable()) {
+            if homeless.entry(name.clone()).or_insert_with(Instant::now).elapsed() > UNSCHEDULABLE_TIMEOUT {
                 state.give_up_without_nodes();
             }
         }
-        tell(&deployment, &seen, begun.elapsed() > LONG, &mut report);
+        report_progress(&deployment, &seen, begun.elapsed() > SLOW_THRESHOLD, &mut report);
         if deployment.is_over(&seen) {
             let failures = deployment.failures(&seen);
             if !failures.is_empty() {
@@ -119,7 +123,7 @@ pub async fn deploy(
                 return Ok(changed);
             }
             // A program that can't work usually ends at once. Updates watch their containers themselves.
-            let (_, known) = tokio::join!(tokio::time::sleep(PROOF), converge::settled(context));
+            let (_, known) = tokio::join!(tokio::time::sleep(STABLE_PERIOD), converge::settled(context));
             known?;
             is_proved = true;
             continue;
@@ -138,13 +142,13 @@ pub async fn deploy(
             }
         }
         if course.limit.is_some_and(|limit| begun.elapsed().as_secs() >= limit) {
-            let late = wanted.keys().filter(|name| !seen.get(*name).is_some_and(Seen::is_settled));
+            let late = wanted.keys().filter(|name| !seen.get(*name).is_some_and(ServiceStatus::is_settled));
             let late: Vec<&str> = late.map(String::as_str).collect();
             return Err(Error::Stream(format!("not everything runs in time: {}", late.join(", "))));
         }
         is_proved = false;
         if due.is_empty() {
-            let [shortest, longest] = INTERVALS;
+            let [shortest, longest] = POLL_INTERVALS;
             tokio::time::sleep((begun.elapsed() / 10).clamp(shortest, longest)).await;
         }
     }
@@ -165,12 +169,12 @@ fn is_everywhere(service: &Value) -> bool {
 }
 
 /// The state of all services of an application, by their keys. Nobody waits for containers on nodes that are down.
-async fn look(
+async fn poll_statuses(
     services: &[Value],
     down: &BTreeMap<String, String>,
     name: &str,
     context: &Context,
-) -> Result<BTreeMap<String, Seen>> {
+) -> Result<BTreeMap<String, ServiceStatus>> {
     if services.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -179,12 +183,17 @@ async fn look(
         let is_lost = |task: &Value| is_everywhere(service) && down.contains_key(task.text("NodeID"));
         let own = tasks.list("").iter().filter(|task| task.text("ServiceID") == service.text("ID"));
         let own = own.filter(|task| !is_lost(task));
-        Seen::of(service, &own.collect::<Vec<_>>())
+        ServiceStatus::new(service, &own.collect::<Vec<_>>())
     };
     Ok(services.iter().map(|service| (key(service).to_owned(), of(service))).collect())
 }
 
-fn tell(deployment: &Deployment, seen: &BTreeMap<String, Seen>, is_long: bool, report: &mut Report) {
+fn report_progress(
+    deployment: &Deployment,
+    seen: &BTreeMap<String, ServiceStatus>,
+    is_long: bool,
+    report: &mut Report,
+) {
     let unsent = deployment.left_out();
     for name in deployment.services() {
         let waits = deployment.waits_for(name, seen);
@@ -209,22 +218,22 @@ fn tell(deployment: &Deployment, seen: &BTreeMap<String, Seen>, is_long: bool, r
 async fn explain(
     failures: Vec<Failure>,
     deployment: &Deployment,
-    seen: &BTreeMap<String, Seen>,
+    seen: &BTreeMap<String, ServiceStatus>,
     changed: &BTreeSet<String>,
-    course: &Course,
+    course: &RolloutOptions,
     context: &Context,
 ) -> Error {
     let failed: BTreeSet<String> = failures.iter().map(|failure| failure.service.clone()).collect();
     let mut reasons = Vec::new();
-    for Failure { service, why, task } in failures {
-        if let Ok(words) = project::last_words(&task, context).await
+    for Failure { service, reason, task } in failures {
+        if let Ok(words) = project::log_tail(&task, context).await
             && !words.trim().is_empty()
         {
             words.lines().for_each(|line| eprintln!("{service} | {line}"));
         }
-        let why = if why.is_empty() { "it does not run" } else { &why };
-        let place = course.places.prefix(&course.places.subject(&service, why));
-        reasons.push(format!("{place}service {service}: {why}"));
+        let reason = if reason.is_empty() { "it does not run" } else { &reason };
+        let place = course.locations.prefix(&course.locations.key_for_message(&service, reason));
+        reasons.push(format!("{place}service {service}: {reason}"));
     }
     let runs = |name: &&str| seen.get(*name).is_some_and(|state| state.running > 0);
     let (old, missing): (Vec<&str>, Vec<&str>) = deployment.left_out().into_iter().partition(runs);
@@ -248,12 +257,12 @@ async fn explain(
 /// What a deployment has done, in a few words. `before` are the services that it has found, and `removed` the names of some.
 pub fn summary(changed: &BTreeSet<String>, before: &[Value], removed: &[String]) -> String {
     /// More services are counted.
-    const NAMED: usize = 5;
+    const MAX_LISTED_SERVICES: usize = 5;
     let was_there = |name: &&str| before.iter().any(|service| key(service) == *name);
     let (updated, created): (Vec<&str>, Vec<&str>) = changed.iter().map(String::as_str).partition(was_there);
     let told = |(what, names): (&str, Vec<&str>)| match names.len() {
         0 => None,
-        1..=NAMED => Some(format!("{what} {}", names.join(", "))),
+        1..=MAX_LISTED_SERVICES => Some(format!("{what} {}", names.join(", "))),
         count => Some(format!("{what} {count} services")),
     };
     let gone = before.iter().filter(|service| removed.iter().any(|name| name == service.text("Spec.Name")));

@@ -1,7 +1,7 @@
 //! `gantry compose run`: runs a command in a new container that is like those of a service.
 
-use super::images::{self, Wishes};
-use super::{Files, project, tidy, up};
+use super::images::{self, ImageOptions};
+use super::{Files, project, resources, up};
 use crate::client::{Call, Query};
 use crate::command::container::settings::Settings;
 use crate::command::container::{path, run};
@@ -103,7 +103,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let is_quiet = arguments.quiet || files.is_quiet();
     let mut project = project::read(files.clone(), vec![service.clone()], context).await?;
     if arguments.remove_orphans {
-        tidy::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
+        resources::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
     }
     let needs: Vec<String> = project
         .services
@@ -116,7 +116,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     // What provides other services says how they are reached.
     project.services.retain(|name, other| name == service || other.provider.is_some());
-    let wishes = Wishes {
+    let options = ImageOptions {
         build: arguments.build,
         no_build: false,
         pull: images::policy(arguments.pull.as_deref())?,
@@ -124,7 +124,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         quiet_pull: arguments.quiet_pull,
         quiet_build: arguments.quiet_build,
     };
-    let mut application = up::prepare(&mut project, &wishes, context).await?;
+    let mut application = up::prepare(&mut project, &options, context).await?;
     let spec = application.services.remove(service).unwrap_or_default();
     let is_interactive =
         !arguments.detach && !arguments.no_tty && stdin_is_terminal() && stdout_is_terminal();

@@ -21,7 +21,7 @@ pub struct Arguments {
 /// Scales the services, and waits until they have so many containers.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
-    let _turn = project::turn(&name, true, context).await?;
+    let _turn = project::lock(&name, true, context).await?;
     let scale = |text: &String| match text.split_once('=') {
         Some((service, count)) => format!("{}={count}", service_name(&name, service)),
         None => text.clone(),

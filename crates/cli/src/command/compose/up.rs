@@ -7,15 +7,15 @@
 use super::change::{mark, mark_network};
 use super::create::{create, without_containers};
 use super::deployment::Deployment;
-use super::images::{self, Wishes};
+use super::dry_run::dry_run_deploy;
+use super::exit_condition::ExitCondition;
+use super::images::{self, ImageOptions};
 use super::output::Output;
 use super::project::{self, key};
-use super::rehearsal::rehearse;
 use super::releases::{self, Origin};
-use super::rollout::{Course, deploy, summary};
+use super::rollout::{RolloutOptions, deploy, summary};
 use super::stop::give_containers;
-use super::until::Until;
-use super::{Files, models, ports, preview, provider, refusal::refuse, rm, tidy, watch};
+use super::{Files, models, ports, preview, provider, resources, rm, unsupported::refuse, watch};
 use crate::command::service::update::read_spec;
 use crate::command::{fault, parse};
 use crate::context::Context;
@@ -102,7 +102,7 @@ pub struct Arguments {
     #[command(flatten)]
     output: Output,
     #[command(flatten)]
-    until: Until,
+    until: ExitCondition,
     /// Say what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -117,7 +117,7 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
     let mut project = project::read(files.clone(), arguments.services.clone(), context).await?;
-    let origin = Origin { text: project.folder.clone(), has_made_file: false };
+    let origin = Origin { text: project.dir.clone(), has_made_file: false };
     let (until, output) = (std::mem::take(&mut arguments.until), std::mem::take(&mut arguments.output));
     let shown = output.services(&project)?;
     if !until.is_never() && !arguments.dry_run {
@@ -149,7 +149,7 @@ pub async fn deploy_source(files: Files, quiet: bool, origin: Origin, context: &
     if origin.has_made_file {
         // The file is gone soon.
         project.files.clear();
-        project.folder.clone_from(&origin.text);
+        project.dir.clone_from(&origin.text);
     }
     run_project(parse(words)?, project, origin, context).await
 }
@@ -178,16 +178,16 @@ async fn run_project(
     }
     scale(&mut project, &arguments.scale)?;
     if arguments.dry_run {
-        let course = arguments.course(&project);
+        let course = arguments.rollout_options(&project);
         let narrow =
             |application: &mut Application, known: &[Value]| arguments.narrow(application, &course, known);
         return preview::run(&mut project, &course, arguments.remove_orphans, narrow, context).await;
     }
-    let _turn = project::turn(&project.name, !arguments.no_wait_for_others, context).await?;
-    let draft = Draft::of(&mut project, &arguments.wishes()?, context).await?;
-    let course = arguments.course(&project);
+    let _turn = project::lock(&project.name, !arguments.no_wait_for_others, context).await?;
+    let draft = DeployInputs::gather(&mut project, &arguments.image_options()?, context).await?;
+    let course = arguments.rollout_options(&project);
     let known = project::services(&project.name, context).await?;
-    let removed = tidy::lost(&project, &known, arguments.remove_orphans);
+    let removed = resources::lost(&project, &known, arguments.remove_orphans);
     let wanted = |project: &Project| {
         let mut application = draft.application(project)?;
         application.services.iter_mut().for_each(|(key, spec)| mark(key, spec, project));
@@ -197,19 +197,19 @@ async fn run_project(
     let mut application = wanted(&*provider::as_before(&project, &known)?)?;
     warn(&application, arguments.quiet);
     let deployment = Deployment::new(&project.services);
-    let moves = rehearse(&application, &deployment, &known, &removed, &course, context).await?;
+    let moves = dry_run_deploy(&application, &deployment, &known, &removed, &course, context).await?;
     // From here on, things change.
     if project.services.values().any(|service| service.provider.is_some()) {
         provider::provide(&mut project, arguments.quiet).await?;
         application = wanted(&project)?;
     }
-    tidy::make(&application, context).await?;
+    resources::make(&application, context).await?;
     if arguments.renew_anon_volumes {
         rm::remove_nameless(&project, arguments.timeout, context).await?;
     }
     let work = async {
         moves.make(&project.name, context).await?;
-        tidy::remove_services(&removed, context).await?;
+        resources::remove_services(&removed, context).await?;
         let services = &application.services;
         match arguments.no_start {
             true => create(&project.name, services, &course, context).await.map(|()| BTreeSet::new()),
@@ -235,7 +235,7 @@ async fn run_project(
         fault::follow_file(&project.name, &application.faults, arguments.quiet, context).await?;
     }
     if !changed.is_empty() {
-        tidy::forget_old_data(&project.name, context).await?;
+        resources::forget_old_data(&project.name, context).await?;
     }
     if arguments.quiet {
         return Ok(());
@@ -243,33 +243,37 @@ async fn run_project(
     let release = release.map(|number| format!(" as release {number}")).unwrap_or_default();
     eprintln!("{} runs{release}: {}", project.name, summary(&changed, &known, &removed));
     // `gantry deploy` prints a URL.
-    if origin.has_made_file { Ok(()) } else { ports::tell(&project.name, context).await }
+    if origin.has_made_file { Ok(()) } else { ports::report_addresses(&project.name, context).await }
 }
 
 /// All that is known of a project before anything of it is made.
-struct Draft {
+struct DeployInputs {
     facts: Facts,
     /// The config for the key of its secrets, if there is none yet.
     key: Option<DataSpec>,
 }
 
-impl Draft {
+impl DeployInputs {
     /// Asks the daemon, and gets the images.
-    async fn of(project: &mut Project, wishes: &Wishes, context: &Context) -> Result<Draft> {
+    async fn gather(
+        project: &mut Project,
+        options: &ImageOptions,
+        context: &Context,
+    ) -> Result<DeployInputs> {
         project::add_credentials(project, context)?;
         let (mut facts, mut key) = (project::facts(project, context).await?, None);
         // What can't work is said before an image is pulled.
         application(project, &facts)?;
-        models::provide(project, wishes.quiet).await?;
-        facts.images = images::find(project, wishes, context).await?;
-        facts.mounted = images::find_mounted(project, wishes, context).await?;
+        models::provide(project, options.quiet).await?;
+        facts.images = images::find(project, options, context).await?;
+        facts.mounted = images::find_mounted(project, options, context).await?;
         project::check_free(&project.name, context).await?;
         project::ensure_cluster(context).await?;
         if project.secrets.values().any(|secret| !secret.external) {
-            (facts.key, key) = tidy::key(&project.name, context).await?;
+            (facts.key, key) = resources::key(&project.name, context).await?;
         }
-        tidy::check_external(project, context).await?;
-        Ok(Draft { facts, key })
+        resources::check_external(project, context).await?;
+        Ok(DeployInputs { facts, key })
     }
 
     fn application(&self, project: &Project) -> Result<Application> {
@@ -287,19 +291,23 @@ fn warn(application: &Application, is_quiet: bool) {
 }
 
 /// Makes everything that the services of a project need.
-pub async fn prepare(project: &mut Project, wishes: &Wishes, context: &Context) -> Result<Application> {
-    let draft = Draft::of(project, wishes, context).await?;
-    provider::provide(project, wishes.quiet).await?;
+pub async fn prepare(
+    project: &mut Project,
+    options: &ImageOptions,
+    context: &Context,
+) -> Result<Application> {
+    let draft = DeployInputs::gather(project, options, context).await?;
+    provider::provide(project, options.quiet).await?;
     let application = draft.application(project)?;
-    warn(&application, wishes.quiet);
-    tidy::check_networks(&application, &Course::of(project), context).await?;
-    tidy::make(&application, context).await?;
+    warn(&application, options.quiet);
+    resources::check_networks(&application, &RolloutOptions::for_project(project), context).await?;
+    resources::make(&application, context).await?;
     Ok(application)
 }
 
 impl Arguments {
     /// Leaves out the services that are to stay as they are, and the containers that are not to run.
-    fn narrow(&self, application: &mut Application, course: &Course, known: &[Value]) {
+    fn narrow(&self, application: &mut Application, course: &RolloutOptions, known: &[Value]) {
         if self.no_recreate || self.no_start {
             application.services.retain(|name, spec| {
                 let old = known.iter().find(|one| key(one) == name).filter(|_| !course.forced.contains(name));
@@ -319,22 +327,22 @@ impl Arguments {
         }
     }
 
-    fn course(&self, project: &Project) -> Course {
+    fn rollout_options(&self, project: &Project) -> RolloutOptions {
         let is_forced = |key: &&String| match self.services.contains(key) || self.services.is_empty() {
             true => self.force_recreate,
             false => self.always_recreate_deps,
         };
-        Course {
+        RolloutOptions {
             forced: project.services.keys().filter(is_forced).cloned().collect(),
             is_quiet: self.quiet,
             limit: self.wait_timeout,
             grace: self.timeout,
-            ..Course::of(project)
+            ..RolloutOptions::for_project(project)
         }
     }
 
-    fn wishes(&self) -> Result<Wishes> {
-        Ok(Wishes {
+    fn image_options(&self) -> Result<ImageOptions> {
+        Ok(ImageOptions {
             build: self.build,
             no_build: self.no_build,
             pull: images::policy(self.pull.as_deref())?,

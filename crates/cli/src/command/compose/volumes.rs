@@ -5,7 +5,7 @@ use super::{Files, project};
 use crate::command::volume::list;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::LABEL_PROJECT;
 

@@ -6,7 +6,7 @@ use crate::client::{Call, segment};
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
@@ -31,7 +31,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let mut status = 0;
     let mut ends = ends(newest(&name, &arguments.services, context).await?);
     while let Some(ended) = ends.next().await {
-        let End { id, code, .. } = ended?;
+        let ContainerExit { id, code, .. } = ended?;
         table::line(&format!("container {id:?} exited with status code {code}"));
         status = code;
     }
@@ -42,7 +42,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 }
 
 /// A container, and how it has ended or will end.
-pub struct End {
+pub struct ContainerExit {
     /// The key of its service.
     pub service: String,
     /// Its id.
@@ -55,7 +55,7 @@ pub struct End {
 }
 
 /// The newest container of each slot of services.
-pub async fn newest(name: &str, services: &[String], context: &Context) -> Result<Vec<End>> {
+pub async fn newest(name: &str, services: &[String], context: &Context) -> Result<Vec<ContainerExit>> {
     let chosen = project::chosen(name, services, context).await?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
     let mut newest: BTreeMap<(&str, i64, &str), &Value> = BTreeMap::new();
@@ -74,7 +74,7 @@ pub async fn newest(name: &str, services: &[String], context: &Context) -> Resul
         return Err(Error::invalid(format!("no container of {name} runs")));
     }
     let nodes = Nodes::read(context).await?;
-    let end = |((service, ..), task): (&(&str, i64, &str), &&Value)| End {
+    let end = |((service, ..), task): (&(&str, i64, &str), &&Value)| ContainerExit {
         service: (*service).to_owned(),
         id: id(task),
         code: task.int("Status.ContainerStatus.ExitCode"),
@@ -85,15 +85,15 @@ pub async fn newest(name: &str, services: &[String], context: &Context) -> Resul
 }
 
 /// The ends of containers, as they come.
-pub fn ends(of: Vec<End>) -> impl Stream<Item = Result<End>> + Unpin {
+pub fn ends(of: Vec<ContainerExit>) -> impl Stream<Item = Result<ContainerExit>> + Unpin {
     of.into_iter().map(end).collect::<FuturesUnordered<_>>()
 }
 
-async fn end(known: End) -> Result<End> {
+async fn end(known: ContainerExit) -> Result<ContainerExit> {
     let call = Call::post(format!("/containers/{}/wait", segment(&known.id)));
     match known.node.client.json::<WaitResponse>(call).await {
         // Its node has removed it. The managers know how it ended.
         Err(error) if error.is_not_found() => Ok(known),
-        ended => Ok(End { code: ended?.status_code, ..known }),
+        ended => Ok(ContainerExit { code: ended?.status_code, ..known }),
     }
 }

@@ -11,7 +11,7 @@ use crate::client::{Call, image_path};
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::terminal::interrupted;
 use clap::{ArgAction, Args};
 use gantry_compose::model::Action;
@@ -21,9 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The time between two looks.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A look may take this part of the time.
-const SHARE: u32 = 10;
+const SCAN_TIME_DIVISOR: u32 = 10;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -78,18 +78,18 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
     for rule in &mut rules {
         let all = rule.begin();
         if rule.initial_sync {
-            sync::carry(&project.name, rule, &all, context).await?;
+            sync::sync_changes(&project.name, rule, &all, context).await?;
         }
     }
     let paths: BTreeSet<&str> = rules.iter().map(|rule| rule.path.as_str()).collect();
     eprintln!("watching {}", paths.into_iter().collect::<Vec<_>>().join(", "));
-    let mut built = Built(arguments.prune.then(BTreeMap::new));
+    let mut built = BuiltImages(arguments.prune.then(BTreeMap::new));
     loop {
         let begun = Instant::now();
         let changed: Vec<(usize, Changes)> = rules
             .iter_mut()
             .enumerate()
-            .map(|(number, rule)| (number, rule.look()))
+            .map(|(number, rule)| (number, rule.poll()))
             .filter(|(_, changes)| !changes.is_empty())
             .collect();
         let looked = begun.elapsed();
@@ -104,20 +104,20 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
                 rebuilt.insert(rule.service.clone());
             }
             // A file that can't be built is saved again soon.
-            if let Err(error) = act(rule, &changes, &project.name, &files, context).await {
+            if let Err(error) = apply_rule(rule, &changes, &project.name, &files, context).await {
                 eprintln!("{}: {}", rule.service, error.sentence());
             } else if rule.action == Action::Rebuild {
                 built.replace(&rule.service, &images::name(&project, &rule.service), context).await;
             }
         }
-        tokio::time::sleep(PAUSE.max(looked * SHARE)).await;
+        tokio::time::sleep(POLL_INTERVAL.max(looked * SCAN_TIME_DIVISOR)).await;
     }
 }
 
 /// The image that this command has built last for each service, unless old ones are kept.
-struct Built(Option<BTreeMap<String, String>>);
+struct BuiltImages(Option<BTreeMap<String, String>>);
 
-impl Built {
+impl BuiltImages {
     /// Removes the image before this one. What `up` has built stays, because it may belong to a release.
     async fn replace(&mut self, service: &str, image: &str, context: &Context) {
         let Some(built) = &mut self.0 else { return };
@@ -125,24 +125,30 @@ impl Built {
         let id = known.unwrap_or_default().text("Id").to_owned();
         let Some(old) = built.insert(service.to_owned(), id.clone()).filter(|old| *old != id) else { return };
         // Another name or a container may still need it. It is only a matter of space.
-        let _removed = context.client.act(Call::delete(format!("/images/{}", image_path(&old)))).await;
+        let _removed = context.client.execute(Call::delete(format!("/images/{}", image_path(&old)))).await;
     }
 }
 
-async fn act(rule: &Rule, changes: &Changes, project: &str, files: &Files, context: &Context) -> Result<()> {
+async fn apply_rule(
+    rule: &Rule,
+    changes: &Changes,
+    project: &str,
+    files: &Files,
+    context: &Context,
+) -> Result<()> {
     match rule.action {
         Action::Rebuild => {
             let words = ["--build", "--no-deps", "--quiet", &rule.service].map(str::to_owned).to_vec();
             up::run(parse(words)?, files.clone(), context).await
         }
         Action::Restart => sync::restart(project, rule, context).await,
-        Action::Sync => sync::carry(project, rule, changes, context).await,
+        Action::Sync => sync::sync_changes(project, rule, changes, context).await,
         Action::SyncRestart => {
-            sync::carry(project, rule, changes, context).await?;
+            sync::sync_changes(project, rule, changes, context).await?;
             sync::restart(project, rule, context).await
         }
         Action::SyncExec => {
-            sync::carry(project, rule, changes, context).await?;
+            sync::sync_changes(project, rule, changes, context).await?;
             sync::execute(project, rule, context).await
         }
     }

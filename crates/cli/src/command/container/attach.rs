@@ -4,7 +4,7 @@ use crate::client::{Call, Query};
 use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::session::{self, Ended, Streams};
+use crate::session::{self, SessionEnd, Streams};
 use clap::Args;
 use gantry_api::container::{ContainerInspect, WaitResponse};
 
@@ -65,7 +65,7 @@ pub async fn attach(options: Options, name: &str, context: &Context) -> Result<(
     let hijacked = client.hijack(Call::post(path(&id, "/attach")).query(query)).await?;
     let _signals = (options.sig_proxy && !tty).then(|| session::proxy_signals(client.clone(), id.clone()));
     let _sizes = tty.then(|| session::follow_size(client.clone(), path(&id, "/resize")));
-    if session::run(hijacked, &streams).await? == Ended::Detached {
+    if session::run(hijacked, &streams).await? == SessionEnd::Detached {
         eprintln!("read escape sequence");
         return Ok(());
     }

@@ -4,7 +4,7 @@ use crate::client::{Call, Query, frames};
 use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use base64::Engine as _;
 use clap::Args;
 use http::Method;
@@ -125,16 +125,13 @@ fn unpack(
     target: &Path,
     ownership: bool,
 ) -> Result<u64> {
-    let fail = |act: &str| Error::io(format!("{act} {}", target.display()));
-    let into_folder = target.is_dir();
-    if !into_folder
-        && target.as_os_str().to_string_lossy().ends_with('/')
-        && !target.exists()
-        && !contents_only
+    let fail = |operation: &str| Error::io(format!("{operation} {}", target.display()));
+    let into_dir = target.is_dir();
+    if !into_dir && target.as_os_str().to_string_lossy().ends_with('/') && !target.exists() && !contents_only
     {
         return Err(Error::invalid(format!("the destination folder {} does not exist", target.display())));
     }
-    let parent = if into_folder {
+    let parent = if into_dir {
         target.to_owned()
     } else {
         match target.parent() {
@@ -142,7 +139,7 @@ fn unpack(
             _ => PathBuf::from("."),
         }
     };
-    let renamed = if into_folder {
+    let renamed = if into_dir {
         name.to_owned()
     } else {
         target.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default()
@@ -159,13 +156,13 @@ fn unpack(
             Error::Stream(format!("the archive has the path {shown:?}, which leaves its folder: refused"))
         };
         let rest = below_first(&inside).ok_or_else(escape)?;
-        let base = if contents_only && into_folder { PathBuf::new() } else { PathBuf::from(&renamed) };
+        let base = if contents_only && into_dir { PathBuf::new() } else { PathBuf::from(&renamed) };
         let place = base.join(rest);
         if place.as_os_str().is_empty() {
             continue;
         }
         bytes += write_entry(&root, &place, &mut entry, ownership).map_err(|source| Error::Io {
-            act: format!("write {}", parent.join(&place).display()),
+            operation: format!("write {}", parent.join(&place).display()),
             source,
         })?;
     }
@@ -186,9 +183,9 @@ fn below_first(inside: &Path) -> Option<PathBuf> {
 }
 
 /// Counts what goes through it.
-struct Counted<W>(W, u64);
+struct CountingWriter<W>(W, u64);
 
-impl<W: io::Write> io::Write for Counted<W> {
+impl<W: io::Write> io::Write for CountingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = self.0.write(bytes)?;
         self.1 += count as u64;
@@ -270,10 +267,10 @@ async fn copy_in(
     if from == "-" {
         let query = query.set("path", &to).set("noOverwriteDirNonDir", "true");
         let call = Call::new(Method::PUT, path(container, "/archive")).query(query);
-        return context.client.act(call.stream(tokio::io::stdin(), "application/x-tar")).await;
+        return context.client.execute(call.stream(tokio::io::stdin(), "application/x-tar")).await;
     }
     let destination = stat(container, &to, context).await;
-    let is_folder = match &destination {
+    let is_dir = match &destination {
         Ok(found) => found.int("mode") & MODE_DIR != 0 || found.int("mode") & MODE_SYMLINK != 0,
         Err(error) if error.is_not_found() => false,
         Err(_) => return destination.map(drop),
@@ -285,7 +282,7 @@ async fn copy_in(
     if destination.is_err() && to.ends_with('/') && !metadata.is_dir() {
         return Err(Error::invalid(format!("destination directory {container}:{to} must exist")));
     }
-    let (folder, name) = if is_folder {
+    let (dir, name) = if is_dir {
         (to.clone(), if contents_only { String::new() } else { source_name })
     } else {
         let trimmed = to.trim_end_matches('/');
@@ -293,12 +290,12 @@ async fn copy_in(
         (format!("{parent}/"), name.to_owned())
     };
     let call = Call::new(Method::PUT, path(container, "/archive"))
-        .query(query.set("path", &folder).set("noOverwriteDirNonDir", "true"));
+        .query(query.set("path", &dir).set("noOverwriteDirNonDir", "true"));
     let (reader, writer) = tokio::io::duplex(256 * 1024);
     let follow = arguments.follow_link;
     let packing =
         gantry_task::spawn_blocking(move || pack(SyncIoBridge::new(writer), &source, &name, follow));
-    let sent = context.client.act(call.stream(reader, "application/x-tar")).await;
+    let sent = context.client.execute(call.stream(reader, "application/x-tar")).await;
     let packed = packing.await.map_err(|e| Error::Stream(e.to_string()))?;
     sent?;
     let count = packed?;
@@ -310,20 +307,21 @@ async fn copy_in(
 
 /// Packs a file or folder of the host under `name`.
 fn pack(to: impl io::Write, source: &Path, name: &str, follow: bool) -> Result<u64> {
-    let act = || format!("pack {}", source.display());
-    let mut builder = tar::Builder::new(Counted(to, 0));
+    let operation = || format!("pack {}", source.display());
+    let mut builder = tar::Builder::new(CountingWriter(to, 0));
     // With -L, a link that the user names is followed. Links inside a folder stay links.
     builder.follow_symlinks(false);
-    let resolved = if follow { source.canonicalize().map_err(Error::io(act()))? } else { source.to_owned() };
-    let metadata = std::fs::symlink_metadata(&resolved).map_err(Error::io(act()))?;
+    let resolved =
+        if follow { source.canonicalize().map_err(Error::io(operation()))? } else { source.to_owned() };
+    let metadata = std::fs::symlink_metadata(&resolved).map_err(Error::io(operation()))?;
     if metadata.is_dir() {
         let inside = if name.is_empty() { "." } else { name };
-        builder.append_dir_all(inside, &resolved).map_err(Error::io(act()))?;
+        builder.append_dir_all(inside, &resolved).map_err(Error::io(operation()))?;
     } else {
-        builder.append_path_with_name(&resolved, name).map_err(Error::io(act()))?;
+        builder.append_path_with_name(&resolved, name).map_err(Error::io(operation()))?;
     }
-    let mut counted = builder.into_inner().map_err(Error::io(act()))?;
-    io::Write::flush(&mut counted).map_err(Error::io(act()))?;
+    let mut counted = builder.into_inner().map_err(Error::io(operation()))?;
+    io::Write::flush(&mut counted).map_err(Error::io(operation()))?;
     Ok(counted.1)
 }
 
@@ -355,8 +353,8 @@ mod tests {
     #[test]
     fn a_file_gets_the_name_of_the_target_and_no_set_user_id_bit() {
         use std::os::unix::fs::PermissionsExt;
-        let folder = tempfile::tempdir().unwrap();
-        let target = folder.path().join("new");
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("new");
         unpack(&archive(&[("old", "text")])[..], "old", false, &target, false).unwrap();
         assert_eq!(std::fs::read_to_string(&target).unwrap(), "text");
         assert_eq!(std::fs::metadata(&target).unwrap().permissions().mode() & 0o7777, 0o755);
@@ -372,14 +370,14 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_cannot_leave_its_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        let inside = folder.path().join("in");
+    fn an_archive_cannot_leave_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let inside = dir.path().join("in");
         std::fs::create_dir(&inside).unwrap();
         assert!(unpack(&archive(&[("a/../../x", "evil")])[..], "a", false, &inside, false).is_err());
-        std::os::unix::fs::symlink(folder.path(), inside.join("a")).unwrap();
+        std::os::unix::fs::symlink(dir.path(), inside.join("a")).unwrap();
         // The link is absolute. Beneath the root it leads nowhere, and never to the real folder.
         let _ = unpack(&archive(&[("a/x", "evil")])[..], "a", false, &inside, false);
-        assert!(!folder.path().join("x").exists());
+        assert!(!dir.path().join("x").exists());
     }
 }

@@ -5,7 +5,7 @@ use crate::command::container::settings::{CreateRequest, Settings};
 use crate::command::image::pull;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::Show;
+use crate::progress::ProgressOutput;
 use crate::table;
 use clap::Args;
 use gantry_api::container::CreateResponse;
@@ -75,7 +75,7 @@ pub async fn create(settings: &Settings, request: &CreateRequest, context: &Cont
 fn reserve_id_file(path: &std::path::Path) -> Result<()> {
     std::fs::OpenOptions::new().write(true).create_new(true).open(path).map(drop).map_err(|source| {
         Error::Io {
-            act: format!(
+            operation: format!(
                 "container ID file {}: make sure the other container isn't running, or delete the file",
                 path.display()
             ),
@@ -87,6 +87,6 @@ fn reserve_id_file(path: &std::path::Path) -> Result<()> {
 async fn pull_for_run(settings: &Settings, context: &Context) -> Result<()> {
     let call = pull::call(context, settings.image(), settings.platform.as_deref())?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
-    let show = if settings.quiet { Show::Nothing } else { Show::Stderr };
+    let show = if settings.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr };
     crate::progress::follow(documents, show, |_| {}).await
 }

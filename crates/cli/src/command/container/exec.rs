@@ -4,7 +4,7 @@ use crate::client::{Call, segment};
 use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::session::{self, Ended, Streams};
+use crate::session::{self, SessionEnd, Streams};
 use crate::syntax::environment;
 use clap::Args;
 use gantry_api::container::IdResponse;
@@ -62,7 +62,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let start = ExecStartBody { detach: arguments.detach, tty: arguments.tty, console_size };
     let call = Call::post(format!("/exec/{id}/start")).json(&start);
     if arguments.detach {
-        return client.act(call).await.map_err(start_status);
+        return client.execute(call).await.map_err(start_status);
     }
     let streams = Streams {
         tty: arguments.tty,
@@ -77,7 +77,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if let Some(task) = sizes {
         task.abort();
     }
-    if ended == Ended::Detached {
+    if ended == SessionEnd::Detached {
         eprintln!("read escape sequence");
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List, Shape};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_api::container::{ContainerSummary, Port};
@@ -51,7 +51,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let containers: Vec<ContainerSummary> =
         context.client.json(Call::get("/containers/json").query(query)).await?;
     list(&containers, &arguments, size, Timestamp::now())
-        .print(&Shape { format: format.as_deref(), quiet: arguments.quiet })
+        .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
 }
 
 fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now: Timestamp) -> List {

@@ -32,7 +32,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             .flag("force", arguments.force)
             .flag("link", arguments.link)
             .flag("v", arguments.volumes);
-        match context.client.act(Call::delete(path(name, "")).query(query)).await {
+        match context.client.execute(Call::delete(path(name, "")).query(query)).await {
             Err(error) if arguments.force && error.is_not_found() => {
                 eprintln!("{}", error.sentence());
                 Ok(None)

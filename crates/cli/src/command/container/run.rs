@@ -5,7 +5,7 @@ use crate::command::container::settings::Settings;
 use crate::command::container::{create, path};
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
-use crate::session::{self, Ended, Streams};
+use crate::session::{self, SessionEnd, Streams};
 use crate::table;
 use clap::Args;
 use gantry_api::container::WaitResponse;
@@ -76,7 +76,7 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     if let Some(task) = sizes {
         task.abort();
     }
-    if ended == Ended::Detached {
+    if ended == SessionEnd::Detached {
         eprintln!("read escape sequence");
         return Ok(());
     }
@@ -105,13 +105,13 @@ pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHand
     // The head of the answer says that the daemon is watching. The body comes with the exit.
     let response = context.client.send(call).await?;
     Ok(gantry_task::spawn(async move {
-        let act = "wait for the container".to_owned();
+        let operation = "wait for the container".to_owned();
         let body = response
             .into_body()
             .collect()
             .await
-            .map_err(|source| Error::Http { act: act.clone(), source })?;
-        serde_json::from_slice(&body.to_bytes()).map_err(|source| Error::Answer { act, source })
+            .map_err(|source| Error::Http { operation: operation.clone(), source })?;
+        serde_json::from_slice(&body.to_bytes()).map_err(|source| Error::Answer { operation, source })
     }))
 }
 

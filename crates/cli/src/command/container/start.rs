@@ -5,7 +5,7 @@ use crate::command::container::{path, run as run_command};
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::{Error, Result, start_status};
-use crate::session::{self, Ended, Streams};
+use crate::session::{self, SessionEnd, Streams};
 use clap::Args;
 use gantry_api::container::ContainerInspect;
 
@@ -54,7 +54,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let waiter = run_command::wait(&id, container.host_config.auto_remove, context).await?;
     client.post(path(&id, "/start"), Query::new()).await.map_err(start_status)?;
     let _sizes = tty.then(|| session::follow_size(client.clone(), path(&id, "/resize")));
-    if session::run(hijacked, &streams).await? == Ended::Detached {
+    if session::run(hijacked, &streams).await? == SessionEnd::Detached {
         eprintln!("read escape sequence");
         return Ok(());
     }

@@ -4,11 +4,11 @@ use crate::client::{Call, Client, Query, frames::Documents};
 use crate::command::container::path;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{self, List, Shape};
+use crate::json::JsonPath;
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
-use gantry_model::class::ClassUse;
+use gantry_model::qos_class::QosClassUsage;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ pub struct View {
     no_trunc: bool,
 }
 
-type Latest = Arc<Mutex<BTreeMap<String, Value>>>;
+type LatestSamples = Arc<Mutex<BTreeMap<String, Value>>>;
 
 /// Shows the containers' use of resources, once or repeatedly.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
@@ -73,9 +73,10 @@ pub async fn show(
             let query = Query::new().set("stream", 0);
             samples.push(client.json(Call::get(path(name, "/stats")).query(query)).await?);
         }
-        return list(samples.iter(), view.no_trunc).print(&Shape { format: format.as_deref(), quiet: false });
+        return list(samples.iter(), view.no_trunc)
+            .print(&ListOptions { format: format.as_deref(), quiet: false });
     }
-    let latest: Latest = Arc::default();
+    let latest: LatestSamples = Arc::default();
     let mut followers = tokio::task::JoinSet::new();
     for (client, name) in containers {
         followers.spawn(follow(client, name, latest.clone()));
@@ -85,7 +86,7 @@ pub async fn show(
         tick.tick().await;
         let samples = latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let text = list(samples.values(), view.no_trunc)
-            .render(&Shape { format: format.as_deref(), quiet: false })?;
+            .render(&ListOptions { format: format.as_deref(), quiet: false })?;
         // Moves to the top, erases the rest of each old line, and then the rest of the screen.
         let frame = text.replace('\n', "\x1b[K\n");
         let clear = crate::terminal::stdout_is_terminal();
@@ -96,7 +97,7 @@ pub async fn show(
     }
 }
 
-async fn follow(client: Arc<Client>, name: String, latest: Latest) -> Result<()> {
+async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Result<()> {
     let response = client.send(Call::get(path(&name, "/stats")).query(Query::new().set("stream", 1))).await?;
     let mut documents = Documents::new(response.into_body());
     while let Some(sample) = documents.next().await? {
@@ -107,8 +108,8 @@ async fn follow(client: Arc<Client>, name: String, latest: Latest) -> Result<()>
 }
 
 /// What a container uses beside what its quality class says; `None` if it has none.
-pub fn class_use(sample: &Value) -> Option<ClassUse> {
-    ClassUse::deserialize(sample.get("gantry_class")?).ok()
+pub fn qos_class_use(sample: &Value) -> Option<QosClassUsage> {
+    QosClassUsage::deserialize(sample.get("gantry_class")?).ok()
 }
 
 /// The columns of classes are there only if a container has one.
@@ -123,21 +124,21 @@ fn list<'a>(samples: impl Iterator<Item = &'a Value> + Clone, whole: bool) -> Li
         ("BLOCK I/O", "BlockIO"),
         ("PIDS", "PIDs"),
     ];
-    let has_classes = samples.clone().any(|sample| class_use(sample).is_some());
-    let columns = [&usual[..], if has_classes { &CLASS_COLUMNS } else { &[] }].concat();
+    let has_classes = samples.clone().any(|sample| qos_class_use(sample).is_some());
+    let columns = [&usual[..], if has_classes { &QOS_CLASS_COLUMNS } else { &[] }].concat();
     let mut list = List::new(&columns, "ID").with_fields(&[("CONTAINER", "Container")]);
     for sample in samples {
-        let of_class = has_classes.then(|| class_fields(class_use(sample)));
+        let of_class = has_classes.then(|| qos_class_fields(qos_class_use(sample)));
         list.push(row(sample, whole).into_iter().chain(of_class.into_iter().flatten()));
     }
     list
 }
 
-/// The columns of [`class_fields`].
-pub const CLASS_COLUMNS: [(&str, &str); 2] = [("CLASS", "Class"), ("USED (PROMISED)", "ClassUse")];
+/// The columns of [`qos_class_fields`].
+pub const QOS_CLASS_COLUMNS: [(&str, &str); 2] = [("CLASS", "Class"), ("USED (PROMISED)", "ClassUse")];
 
 /// The name of a class, and the use of it.
-pub fn class_fields(used: Option<ClassUse>) -> [(&'static str, String); 2] {
+pub fn qos_class_fields(used: Option<QosClassUsage>) -> [(&'static str, String); 2] {
     let used = used.unwrap_or_default();
     [("ClassUse", used.to_string()), ("Class", used.class.name)]
 }

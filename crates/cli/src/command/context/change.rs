@@ -1,7 +1,7 @@
 //! `gantry context create` and `update`
 
-use crate::endpoint::Choice;
-use crate::endpoint::store::{Entry, Material};
+use crate::endpoint::EndpointOptions;
+use crate::endpoint::store::{Entry, TlsFiles};
 use crate::error::{Error, Result};
 use crate::host::{Host, TlsFlags};
 use clap::Args;
@@ -34,7 +34,7 @@ pub struct Create {
 }
 
 /// Adds a context.
-pub fn create(Create { from, settings }: &Create, choice: &Choice) -> Result<()> {
+pub fn create(Create { from, settings }: &Create, choice: &EndpointOptions) -> Result<()> {
     let mut entry = match settings.docker.is_empty() {
         true => choice.entry(&from.clone().unwrap_or_else(|| choice.current()))?,
         false => Entry::new(&settings.context),
@@ -47,7 +47,7 @@ pub fn create(Create { from, settings }: &Create, choice: &Choice) -> Result<()>
 }
 
 /// Changes a context. `--docker` replaces all that it knew about the daemon.
-pub fn update(settings: &Update, choice: &Choice) -> Result<()> {
+pub fn update(settings: &Update, choice: &EndpointOptions) -> Result<()> {
     let mut entry = choice.store().read(&settings.context)?;
     settings.apply(&mut entry, choice)?;
     choice.store().write(&entry)?;
@@ -56,7 +56,7 @@ pub fn update(settings: &Update, choice: &Choice) -> Result<()> {
 }
 
 impl Update {
-    fn apply(&self, entry: &mut Entry, choice: &Choice) -> Result<()> {
+    fn apply(&self, entry: &mut Entry, choice: &EndpointOptions) -> Result<()> {
         if let Some(text) = &self.description {
             entry.describe(text);
         }
@@ -81,7 +81,7 @@ impl Update {
         if file("cert").is_some() != file("key").is_some() {
             return Err(Error::invalid("--docker needs both cert=FILE and key=FILE, or neither"));
         }
-        entry.point_at(address, skips, &Material { ca: file("ca"), identity: file("cert").zip(file("key")) })
+        entry.point_at(address, skips, &TlsFiles { ca: file("ca"), identity: file("cert").zip(file("key")) })
     }
 }
 

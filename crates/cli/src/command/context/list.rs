@@ -1,9 +1,9 @@
 //! `gantry context ls` and `inspect`
 
 use crate::command::inspect::render;
-use crate::endpoint::{Choice, DEFAULT};
+use crate::endpoint::{DEFAULT, EndpointOptions};
 use crate::error::Result;
-use crate::table::{self, List, Shape};
+use crate::table::{self, List, ListOptions};
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub struct Inspect {
 }
 
 /// Lists the contexts. The current one is there even if it does not exist.
-pub fn run(arguments: &Arguments, choice: &Choice) -> Result<()> {
+pub fn run(arguments: &Arguments, choice: &EndpointOptions) -> Result<()> {
     let about_default = "Current DOCKER_HOST based configuration".to_owned();
     let mut all =
         BTreeMap::from([(DEFAULT.to_owned(), [about_default, choice.default_address(), String::new()])]);
@@ -65,26 +65,26 @@ pub fn run(arguments: &Arguments, choice: &Choice) -> Result<()> {
         ];
         list.push_object(fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect());
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 /// Prints contexts, and the names of their files.
-pub fn inspect(mut arguments: Inspect, choice: &Choice) -> Result<()> {
+pub fn inspect(mut arguments: Inspect, choice: &EndpointOptions) -> Result<()> {
     if arguments.contexts.is_empty() {
         arguments.contexts.push(choice.current());
     }
     let store = choice.store();
     let describe = |name: &String| {
         let entry = choice.entry(name)?;
-        let place = |folder: PathBuf| {
-            if name == DEFAULT { "<IN MEMORY>".to_owned() } else { folder.display().to_string() }
+        let place = |dir: PathBuf| {
+            if name == DEFAULT { "<IN MEMORY>".to_owned() } else { dir.display().to_string() }
         };
         let files =
             entry.files.iter().map(|(endpoint, files)| (endpoint.clone(), files.keys().cloned().collect()));
         let mut whole = json!(entry);
         whole["TLSMaterial"] = files.collect::<Map<String, Value>>().into();
         whole["Storage"] =
-            json!({"MetadataPath": place(store.meta_folder(name)), "TLSPath": place(store.tls_folder(name))});
+            json!({"MetadataPath": place(store.meta_dir(name)), "TLSPath": place(store.tls_dir(name))});
         Ok(whole)
     };
     let found: Vec<Value> = arguments.contexts.iter().map(describe).collect::<Result<_>>()?;

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::Command;
 
 /// Makes the repository, or brings its hook up to date.
-pub fn prepare(folder: &str, arguments: &Arguments, context: &Context) -> Result<()> {
-    let path = std::path::absolute(folder).map_err(Error::io(format!("make the repository {folder}")))?;
+pub fn prepare(dir: &str, arguments: &Arguments, context: &Context) -> Result<()> {
+    let path = std::path::absolute(dir).map_err(Error::io(format!("make the repository {dir}")))?;
     let name = arguments.name.clone().unwrap_or_else(|| name_of(&path));
     if name.is_empty() {
         return Err(Error::invalid("the application needs a name: add --name"));
@@ -20,14 +20,15 @@ pub fn prepare(folder: &str, arguments: &Arguments, context: &Context) -> Result
     said_by(Command::new("git").args(["init", "--quiet", "--bare", "--"]).arg(&path))?;
     let program = std::env::current_exe().map_err(Error::io("find this program"))?;
     let hook = path.join("hooks/post-receive");
-    let act = || format!("write {}", hook.display());
+    let operation = || format!("write {}", hook.display());
     let mut words = vec!["--name".to_owned(), name];
     words.extend(arguments.publish.iter().map(|port| format!("--publish={port}")));
     words.extend(arguments.env.iter().map(|variable| format!("--env={variable}")));
     words.extend((arguments.replicas != 1).then(|| format!("--replicas={}", arguments.replicas)));
     std::fs::write(&hook, script(&program, &context.client.host().to_string(), &words, &path))
-        .map_err(Error::io(act()))?;
-    std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(0o755)).map_err(Error::io(act()))?;
+        .map_err(Error::io(operation()))?;
+    std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(0o755))
+        .map_err(Error::io(operation()))?;
     table::line(&format!("git remote add gantry {}", path.display()));
     table::line("git push gantry HEAD");
     Ok(())

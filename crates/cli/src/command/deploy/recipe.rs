@@ -39,8 +39,8 @@ impl Tree<'_> {
     }
 
     /// The names in a folder, sorted.
-    pub fn list(&self, folder: &str) -> Vec<String> {
-        let entries = std::fs::read_dir(self.0.join(folder)).into_iter().flatten().flatten();
+    pub fn list(&self, dir: &str) -> Vec<String> {
+        let entries = std::fs::read_dir(self.0.join(dir)).into_iter().flatten().flatten();
         let mut names: Vec<String> =
             entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         names.sort();
@@ -57,8 +57,8 @@ impl Tree<'_> {
 
 impl Recipe {
     /// Finds the recipe of a source.
-    pub fn find(folder: &Path) -> Result<Recipe> {
-        let tree = Tree(folder);
+    pub fn find(dir: &Path) -> Result<Recipe> {
+        let tree = Tree(dir);
         for name in ["Dockerfile", "dockerfile"] {
             if tree.has(name) {
                 let dockerfile = tree.read(name);
@@ -71,26 +71,26 @@ impl Recipe {
                 });
             }
         }
-        languages::recognise(&tree).ok_or_else(|| Error::Stream(unknown(folder)))
+        languages::recognise(&tree).ok_or_else(|| Error::Stream(unknown(dir)))
     }
 
     /// Those of `.env` and `.git` that get into the image, because the source's own Dockerfile copies the whole folder.
-    pub fn copied_secrets(&self, folder: &Path) -> Vec<&'static str> {
-        let tree = Tree(folder);
+    pub fn copied_secrets(&self, dir: &Path) -> Vec<&'static str> {
+        let tree = Tree(dir);
         let list = ["Dockerfile.dockerignore", ".dockerignore"].into_iter().find(|name| tree.has(name));
         let ignored = list.and_then(|name| Patterns::read(tree.read(name).as_bytes()).ok());
         let is_copied = |name: &&str| {
             self.is_own
                 && tree.has(name)
                 && !ignored.as_ref().is_some_and(|ignored| ignored.matches(name))
-                && self.dockerfile.lines().any(|line| copies_with_folder(line, name))
+                && self.dockerfile.lines().any(|line| copies_with_dir(line, name))
         };
         [".env", ".git"].into_iter().filter(is_copied).collect()
     }
 }
 
 /// Whether a line of a Dockerfile copies the whole context, and does not leave this name out.
-fn copies_with_folder(line: &str, name: &str) -> bool {
+fn copies_with_dir(line: &str, name: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [instruction, sources @ .., _target] = words.as_slice() else { return false };
     let spares =
@@ -119,8 +119,8 @@ const SCRIPTS: [(&str, &str, &str); 5] = [
 ];
 
 /// What was looked for, and ten lines that would do. If the source has a script, they run it.
-fn unknown(folder: &Path) -> String {
-    let tree = Tree(folder);
+fn unknown(dir: &Path) -> String {
+    let tree = Tree(dir);
     let files = tree.list(".");
     let script = SCRIPTS.iter().find_map(|(ending, package, program)| {
         let scripts = || files.iter().filter(|name| name.ends_with(ending));
@@ -144,8 +144,8 @@ Put these lines into a file named Dockerfile there, and fit them to your program
   EXPOSE {PORT}
   # How it starts. It must stay in the foreground, and listen on 0.0.0.0:$PORT.
   CMD {}",
-        folder.display(),
-        languages::LOOKED_FOR.join("\n  "),
+        dir.display(),
+        languages::MARKER_FILES.join("\n  "),
         tree.procfile().unwrap_or(command)
     )
 }
@@ -156,13 +156,13 @@ mod tests {
 
     /// A recipe for these files.
     fn found(files: &[(&str, &str)]) -> Result<Recipe> {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        Recipe::find(folder.path())
+        Recipe::find(dir.path())
     }
 
     #[test]
@@ -175,18 +175,15 @@ mod tests {
             ("COPY --from=build . .", "", &[]),
             ("COPY page .", "", &[]),
         ] {
-            let folder = tempfile::tempdir().unwrap();
+            let dir = tempfile::tempdir().unwrap();
             for (name, text) in [("Dockerfile", line), (".dockerignore", ignored), (".env", "A=1")] {
-                std::fs::write(folder.path().join(name), text).unwrap();
+                std::fs::write(dir.path().join(name), text).unwrap();
             }
-            assert_eq!(Recipe::find(folder.path()).unwrap().copied_secrets(folder.path()), copied, "{line}");
+            assert_eq!(Recipe::find(dir.path()).unwrap().copied_secrets(dir.path()), copied, "{line}");
         }
-        let folder = tempfile::tempdir().unwrap();
-        ["index.php", ".env"].iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
-        assert!(
-            Recipe::find(folder.path()).unwrap().copied_secrets(folder.path()).is_empty(),
-            "ours leave it out"
-        );
+        let dir = tempfile::tempdir().unwrap();
+        ["index.php", ".env"].iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
+        assert!(Recipe::find(dir.path()).unwrap().copied_secrets(dir.path()).is_empty(), "ours leave it out");
     }
 
     #[test]

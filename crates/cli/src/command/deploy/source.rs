@@ -9,7 +9,7 @@ use std::process::Command;
 #[derive(Debug)]
 pub struct Source {
     /// Its folder.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// Name of the application.
     pub name: String,
     /// Where it comes from, for the list of releases.
@@ -25,8 +25,8 @@ fn is_remote(text: &str) -> bool {
 impl Source {
     /// Finds a folder, or clones a repository.
     pub fn find(text: &str, name: Option<&str>) -> Result<Source> {
-        let given = |folder: &Path| {
-            let name = name.map_or_else(|| name_of(folder), str::to_owned);
+        let given = |dir: &Path| {
+            let name = name.map_or_else(|| name_of(dir), str::to_owned);
             if name.is_empty() {
                 Err(Error::invalid("the application needs a name: add --name"))
             } else {
@@ -37,30 +37,29 @@ impl Source {
             let (url, rest) = text.split_once('#').unwrap_or((text, ""));
             let (branch, below) = rest.split_once(':').unwrap_or((rest, ""));
             let name = given(Path::new(url))?;
-            let folder = clone(url, branch, &name)?;
+            let dir = clone(url, branch, &name)?;
             let commit =
-                said_by(Command::new("git").arg("-C").arg(&folder).args(["rev-parse", "--short", "HEAD"]))?;
+                said_by(Command::new("git").arg("-C").arg(&dir).args(["rev-parse", "--short", "HEAD"]))?;
             let origin = format!("{url}@{commit}");
-            return Ok(Source { folder: inside(&folder, below)?, name, origin });
+            return Ok(Source { dir: inside(&dir, below)?, name, origin });
         }
-        let folder = std::fs::canonicalize(text).map_err(Error::io(format!("open the source {text}")))?;
-        if !folder.is_dir() {
+        let dir = std::fs::canonicalize(text).map_err(Error::io(format!("open the source {text}")))?;
+        if !dir.is_dir() {
             return Err(Error::invalid(format!("{text} is no folder")));
         }
-        let commit =
-            said_by(Command::new("git").arg("-C").arg(&folder).args(["rev-parse", "--short", "HEAD"]));
-        let shown = folder.display();
+        let commit = said_by(Command::new("git").arg("-C").arg(&dir).args(["rev-parse", "--short", "HEAD"]));
+        let shown = dir.display();
         let origin = commit.map_or_else(|_| shown.to_string(), |commit| format!("{shown}@{commit}"));
-        Ok(Source { name: given(&folder)?, folder, origin })
+        Ok(Source { name: given(&dir)?, dir, origin })
     }
 }
 
 /// A folder of the repository. It can't lead out of it.
-fn inside(folder: &Path, below: &str) -> Result<PathBuf> {
-    let folder = std::fs::canonicalize(folder).map_err(Error::io("open the clone"))?;
-    let found = std::fs::canonicalize(folder.join(below.trim_start_matches('/')));
+fn inside(dir: &Path, below: &str) -> Result<PathBuf> {
+    let dir = std::fs::canonicalize(dir).map_err(Error::io("open the clone"))?;
+    let found = std::fs::canonicalize(dir.join(below.trim_start_matches('/')));
     let found = found.map_err(Error::io(format!("open the folder {below} of the repository")))?;
-    if found.starts_with(&folder) {
+    if found.starts_with(&dir) {
         Ok(found)
     } else {
         Err(Error::invalid(format!("the folder {below} is not in the repository")))
@@ -77,9 +76,9 @@ pub fn sources() -> PathBuf {
 /// Clones a repository beside the last clone, and puts it in its place.
 fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     let all = sources();
-    let act = || format!("make a folder for the source in {}", all.display());
-    std::fs::create_dir_all(&all).map_err(Error::io(act()))?;
-    let fresh = tempfile::tempdir_in(&all).map_err(Error::io(act()))?;
+    let operation = || format!("make a folder for the source in {}", all.display());
+    std::fs::create_dir_all(&all).map_err(Error::io(operation()))?;
+    let fresh = tempfile::tempdir_in(&all).map_err(Error::io(operation()))?;
     let mut command = Command::new("git");
     command.args(["clone", "--quiet", "--depth", "1", "--recurse-submodules", "--shallow-submodules"]);
     if !branch.is_empty() {

@@ -7,12 +7,12 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use gantry_model::fault::{FaultSpec, Happening, KEYS, Report, Settings};
+use gantry_model::fault::{FaultEvent, FaultSpec, KEYS, Report, Settings};
 use std::time::Duration;
 
 /// How long the first victims may take to show in the record, and how often it is read.
-const PATIENCE: Duration = Duration::from_secs(3);
-const STEP: Duration = Duration::from_millis(200);
+const FIRST_INJECTION_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -91,29 +91,29 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.wait {
         return game_day::play(&[spec], query, None, context).await;
     }
-    context.client.act(Call::post(FAULTS).query(query).json(&spec)).await?;
+    context.client.execute(Call::post(FAULTS).query(query).json(&spec)).await?;
     table::line(&spec.name);
     if !arguments.detach && policy.schedule.after.is_zero() {
         // The fault is there, whatever becomes of this. It may have cut off a node that has a part of the record.
-        let _ = tokio::time::timeout(PATIENCE, tell_begin(&spec.name, context)).await;
+        let _ = tokio::time::timeout(FIRST_INJECTION_TIMEOUT, report_start(&spec.name, context)).await;
     }
     Ok(())
 }
 
 /// Says whom a new fault hits, or why nobody.
-async fn tell_begin(name: &str, context: &Context) -> Result<()> {
+async fn report_start(name: &str, context: &Context) -> Result<()> {
     loop {
         let Report { mut entries, .. } = context.client.get(path(name, "/report")).await?;
         entries.retain(|entry| {
             matches!(
                 entry.what,
-                Happening::Began { .. } | Happening::Failed { .. } | Happening::HeldBack { .. }
+                FaultEvent::Began { .. } | FaultEvent::Failed { .. } | FaultEvent::HeldBack { .. }
             )
         });
         if !entries.is_empty() {
             entries.iter().filter_map(report::line).for_each(|line| eprintln!("{}", line[2]));
             return Ok(());
         }
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -8,18 +8,18 @@ use crate::error::{Error, Result};
 use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
-use gantry_model::fault::{Entry, FaultSpec, Happening, Report, Settings};
+use gantry_model::fault::{Entry, FaultEvent, FaultSpec, Report, Settings};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How often the record is read.
-const STEP: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the last requests of probes may take. A leader that has died never says that they are counted.
-const CLOSING: Duration = Duration::from_secs(35);
+const PROBE_DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
 /// A fault may cut off the manager that this client talks to. It has to be back so long after the last end.
-const ABSENCE: Duration = Duration::from_secs(60);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -53,7 +53,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new().flag("replace", true);
     // Nothing begins unless all can.
     for spec in &faults {
-        context.client.act(Call::post(FAULTS).query(query.clone().flag("check", true)).json(spec)).await?;
+        context
+            .client
+            .execute(Call::post(FAULTS).query(query.clone().flag("check", true)).json(spec))
+            .await?;
     }
     if arguments.check {
         faults.iter().for_each(|spec| table::line(&spec.name));
@@ -64,7 +67,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 fn read(file: &Path) -> Result<Vec<FaultSpec>> {
     let text = std::fs::read_to_string(file).map_err(Error::io(format!("read {}", file.display())))?;
-    let wrong = |why: String| Error::invalid(format!("{}: {why}", file.display()));
+    let wrong = |reason: String| Error::invalid(format!("{}: {reason}", file.display()));
     let day: GameDay = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     if day.faults.is_empty() {
         return Err(wrong("it has no fault".to_owned()));
@@ -90,7 +93,7 @@ pub async fn play(faults: &[FaultSpec], query: Query, format: Option<&str>, cont
         for spec in faults {
             // An interruption may come while the answer is on its way.
             made.push(spec.name.clone());
-            let created = context.client.act(Call::post(FAULTS).query(query.clone()).json(spec)).await;
+            let created = context.client.execute(Call::post(FAULTS).query(query.clone()).json(spec)).await;
             created.inspect_err(|_| drop(made.pop()))?;
         }
         follow(faults, context).await
@@ -119,7 +122,7 @@ async fn follow(faults: &[FaultSpec], context: &Context) -> Result<Vec<Report>> 
     let names: Vec<String> = faults.iter().map(|spec| spec.name.clone()).collect();
     let longest =
         faults.iter().filter_map(|spec| spec.policy().ok()).map(|policy| policy.schedule.whole()).max();
-    let give_up = Instant::now() + longest.unwrap_or_default() + ABSENCE;
+    let give_up = Instant::now() + longest.unwrap_or_default() + RECONNECT_TIMEOUT;
     let (mut shown, mut over_since) = (Vec::<(String, Entry)>::new(), None);
     loop {
         match report::fetch(&names, context).await {
@@ -127,11 +130,11 @@ async fn follow(faults: &[FaultSpec], context: &Context) -> Result<Vec<Report>> 
                 show(&reports, &mut shown);
                 let is_whole = |report: &Report| {
                     report.warnings.is_empty()
-                        && report.entries.iter().any(|entry| entry.what == Happening::Closed)
+                        && report.entries.iter().any(|entry| entry.what == FaultEvent::Closed)
                 };
                 if reports.iter().all(|report| report.fault.state.is_over())
                     && (reports.iter().all(is_whole)
-                        || over_since.get_or_insert_with(Instant::now).elapsed() > CLOSING)
+                        || over_since.get_or_insert_with(Instant::now).elapsed() > PROBE_DRAIN_TIMEOUT)
                 {
                     return Ok(reports);
                 }
@@ -139,7 +142,7 @@ async fn follow(faults: &[FaultSpec], context: &Context) -> Result<Vec<Report>> 
             Err(error) if error.is_not_found() || Instant::now() > give_up => return Err(error),
             Err(_) => {}
         }
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -4,7 +4,7 @@ use super::{FAULTS, warn};
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List, Shape};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_model::duration;
@@ -66,19 +66,19 @@ pub async fn faults(arguments: Arguments, context: &Context) -> Result<()> {
             ("Name", spec.name),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Lasting {
+struct ActiveInjections {
     injections: Vec<Injection>,
     warnings: Vec<String>,
 }
 
 /// Lists injections.
 pub async fn injections(arguments: Injections, context: &Context) -> Result<()> {
-    let Lasting { mut injections, warnings } = context.client.get("/gantry/injections").await?;
+    let ActiveInjections { mut injections, warnings } = context.client.get("/gantry/injections").await?;
     warn(&warnings);
     injections.retain(|one| arguments.names.is_empty() || arguments.names.contains(&one.name));
     injections
@@ -103,12 +103,12 @@ pub async fn injections(arguments: Injections, context: &Context) -> Result<()> 
             ("End", end),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 /// What a fault does.
 pub fn effect(settings: &Settings) -> String {
-    Policy::of(settings).map(|policy| policy.effect.to_string()).unwrap_or_default()
+    Policy::from_settings(settings).map(|policy| policy.effect.to_string()).unwrap_or_default()
 }
 
 /// Whom it hits, and on which path.

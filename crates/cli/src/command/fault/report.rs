@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
 use gantry_model::duration;
-use gantry_model::fault::{Entry, Happening, Report, Tally};
+use gantry_model::fault::{Entry, FaultEvent, Report, RequestCounts};
 use std::time::Duration;
 
 /// Arguments.
@@ -64,7 +64,7 @@ fn text(report: &Report, lines: &[Vec<String>]) -> String {
         [] if state.is_over() => {
             "DONE: it has no expectation (max-failed, max-answer-time, recovery)\n".to_owned()
         }
-        unmet => unmet.iter().map(|why| format!("FAILED: {why}\n")).collect(),
+        unmet => unmet.iter().map(|reason| format!("FAILED: {reason}\n")).collect(),
     };
     let requests = report.requests.iter().flat_map(|row| {
         let phases = [("in rounds", &row.in_rounds), ("otherwise", &row.otherwise)];
@@ -94,7 +94,7 @@ fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     if all.len() > 1 { table::align(&all) } else { String::new() }
 }
 
-fn requests(subject: &str, when: &str, tally: &Tally) -> Vec<String> {
+fn requests(subject: &str, when: &str, tally: &RequestCounts) -> Vec<String> {
     vec![
         subject.to_owned(),
         when.to_owned(),
@@ -116,17 +116,17 @@ fn seconds(seconds: f64) -> String {
 /// Time, node and sentence of an entry that people want to read.
 pub fn line(entry: &Entry) -> Option<Vec<String>> {
     let sentence = match &entry.what {
-        Happening::Began { round, victim, detail } => format!("round {round}: {victim} gets {detail}"),
-        Happening::Ended { victim, detail } => format!("{victim} is released: {detail}"),
-        Happening::Failed { victim, detail } => format!("the fault fails on {victim}: {detail}"),
-        Happening::HeldBack { round, detail } => format!("round {round} is held back: {detail}"),
-        Happening::Watching => format!("{} leads, and counts health and requests from now on", entry.node),
-        Happening::ProbeFailed { subject, detail } => format!("a request to {subject} fails: {detail}"),
-        Happening::Stopped => "the fault is stopped".to_owned(),
-        Happening::Health { subject, healthy, desired } => {
+        FaultEvent::Began { round, victim, detail } => format!("round {round}: {victim} gets {detail}"),
+        FaultEvent::Ended { victim, detail } => format!("{victim} is released: {detail}"),
+        FaultEvent::Failed { victim, detail } => format!("the fault fails on {victim}: {detail}"),
+        FaultEvent::HeldBack { round, detail } => format!("round {round} is held back: {detail}"),
+        FaultEvent::Watching => format!("{} leads, and counts health and requests from now on", entry.node),
+        FaultEvent::ProbeFailed { subject, detail } => format!("a request to {subject} fails: {detail}"),
+        FaultEvent::Stopped => "the fault is stopped".to_owned(),
+        FaultEvent::Health { subject, healthy, desired } => {
             format!("{subject}: {healthy} of {desired} healthy")
         }
-        Happening::Closed | Happening::Requests { .. } => return None,
+        FaultEvent::Closed | FaultEvent::Requests { .. } => return None,
     };
     Some(vec![format!("{:.1}", entry.time), entry.node.clone(), sentence])
 }

@@ -3,7 +3,7 @@
 use crate::client::image_path;
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{List, Shape};
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_api::image::HistoryEntry;
@@ -57,5 +57,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Tags", layer.tags.unwrap_or_default().join(",")),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }

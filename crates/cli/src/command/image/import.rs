@@ -3,7 +3,7 @@
 use crate::client::{Call, Query, frames::Documents};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::{self, Show};
+use crate::progress::{self, ProgressOutput};
 use clap::Args;
 use gantry_model::reference::Reference;
 
@@ -51,5 +51,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
     };
     let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, Show::Stdout, |_| {}).await
+    progress::follow(documents, ProgressOutput::Stdout, |_| {}).await
 }

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{List, Shape};
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_api::image::{ImageManifest, ImageSummary, ManifestSize};
@@ -46,11 +46,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Query::new().flag("all", arguments.all).flag("manifests", arguments.tree).filters(&filters)?;
     let images: Vec<ImageSummary> = context.client.json(Call::get("/images/json").query(query)).await?;
     if arguments.tree {
-        return tree(&images, arguments.no_trunc).print(&Shape { format: None, quiet: false });
+        return tree(&images, arguments.no_trunc).print(&ListOptions { format: None, quiet: false });
     }
     let format = context.format(arguments.format.as_deref(), "imagesFormat")?;
     list(&images, &arguments, Timestamp::now())
-        .print(&Shape { format: format.as_deref(), quiet: arguments.quiet })
+        .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
 }
 
 fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List {

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query, frames::Documents};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::{self, Show};
+use crate::progress::{self, ProgressOutput};
 use crate::table;
 use clap::Args;
 use gantry_model::reference::Reference;
@@ -44,7 +44,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         call = all_tags(context, &whole, arguments.platform.as_deref())?;
     }
     let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, if arguments.quiet { Show::Nothing } else { Show::Stdout }, |_| {}).await?;
+    progress::follow(
+        documents,
+        if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout },
+        |_| {},
+    )
+    .await?;
     table::line(&whole.to_string());
     Ok(())
 }

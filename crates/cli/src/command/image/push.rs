@@ -4,7 +4,7 @@ use crate::auth;
 use crate::client::{Call, Query, frames::Documents, image_path};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::{self, Show};
+use crate::progress::{self, ProgressOutput};
 use crate::table;
 use base64::Engine as _;
 use clap::Args;
@@ -45,7 +45,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let call = call(context, &reference, tag.as_deref(), arguments.platform.as_deref())?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
-    progress::follow(documents, if arguments.quiet { Show::Nothing } else { Show::Stdout }, |_| {}).await?;
+    progress::follow(
+        documents,
+        if arguments.quiet { ProgressOutput::Nothing } else { ProgressOutput::Stdout },
+        |_| {},
+    )
+    .await?;
     if arguments.quiet {
         table::line(&reference.to_string());
     }

@@ -53,7 +53,7 @@ pub async fn write_out(mut reader: impl AsyncRead + Unpin, output: Option<&Path>
 
 /// Writes an archive to a file that appears whole or not at all, with this mode less the umask.
 pub async fn write_with_mode(mut reader: impl AsyncRead + Unpin, path: &Path, mode: u32) -> Result<()> {
-    let act = format!("write the archive to {}", path.display());
+    let operation = format!("write the archive to {}", path.display());
     // A device or a pipe is written directly. A file is replaced.
     let special = std::fs::metadata(path).is_ok_and(|m| !m.is_file());
     let target = if special { path.to_owned() } else { partial_name(path) };
@@ -62,7 +62,7 @@ pub async fn write_with_mode(mut reader: impl AsyncRead + Unpin, path: &Path, mo
     }
     // What is left of it goes when this function ends, also if the caller stops waiting.
     let partial = if special { None } else { Some(tempfile::TempPath::try_from_path(&target)) };
-    let _partial = partial.transpose().map_err(Error::io(act.clone()))?;
+    let _partial = partial.transpose().map_err(Error::io(operation.clone()))?;
     let copied: io::Result<()> = async {
         let mut file = tokio::fs::File::options()
             .write(true)
@@ -80,14 +80,14 @@ pub async fn write_with_mode(mut reader: impl AsyncRead + Unpin, path: &Path, mo
         Ok(())
     }
     .await;
-    copied.map_err(Error::io(act))
+    copied.map_err(Error::io(operation))
 }
 
 /// Removes what killed processes have left of this file.
 fn forget_partial(path: &Path) {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let other = entry.file_name();
         let process =
             other.to_str().and_then(|other| other.strip_prefix(&format!(".{name}."))?.parse::<u32>().ok());

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_api::signature::Verified;
+use gantry_api::signature::VerifiedImage;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -27,7 +27,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let call =
         Call::get("/gantry/signatures").query(Query::new().set("name", &image).option("platform", platform));
     let call = call.header_option("X-Registry-Auth", context.config()?.header_for(&image)?);
-    let verified: Verified = context.client.json(call).await?;
+    let verified: VerifiedImage = context.client.json(call).await?;
     if format.is_some() {
         table::line(&serde_json::json!(verified).to_string());
         return Ok(());

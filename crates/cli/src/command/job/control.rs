@@ -53,7 +53,7 @@ pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
     let remove = async |name: &str| {
         context
             .client
-            .act(Call::delete(path(name, "")).query(Query::new().flag("force", arguments.force)))
+            .execute(Call::delete(path(name, "")).query(Query::new().flag("force", arguments.force)))
             .await?;
         Ok::<_, Error>(Some(name.to_owned()))
     };

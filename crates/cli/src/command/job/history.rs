@@ -5,8 +5,8 @@ use crate::client::{Call, Query};
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{Column, List, Shape};
+use crate::json::JsonPath;
+use crate::table::{Column, List, ListOptions};
 use clap::Args;
 use gantry_model::job::{Attempt, Run, Shard};
 use std::collections::BTreeSet;
@@ -74,7 +74,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             zone,
         )
     };
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 fn runs(columns: &[Column], runs: Vec<Run>, zone: &str) -> List {

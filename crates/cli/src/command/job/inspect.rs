@@ -1,25 +1,25 @@
 //! `gantry job inspect`
 
 use super::{list, local};
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::service::inspect::{Lines, container, placement, resources};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use gantry_model::duration;
-use gantry_model::job::{Job, Resident};
+use gantry_model::job::{Job, ResidentTrigger};
 use serde::Deserialize;
 
 /// Prints jobs as JSON, or in words with `--pretty`.
-pub async fn run(arguments: Typed, context: &Context) -> Result<()> {
+pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     if !arguments.pretty {
         return inspect::typed(arguments, Kind::Job, context).await;
     }
     for name in &arguments.names {
         let read = inspect::object(Kind::Job, name, false, context).await?;
         let job = Job::deserialize(&read)
-            .map_err(|source| Error::Answer { act: format!("read job {name}"), source })?;
+            .map_err(|source| Error::Answer { operation: format!("read job {name}"), source })?;
         let (mut lines, task) = (settings(&job), read.at("Spec.TaskTemplate"));
         placement(&mut lines, task.at("Placement"));
         container(&mut lines, task.at("ContainerSpec"));
@@ -34,7 +34,7 @@ fn settings(job: &Job) -> Lines {
     lines.add("ID", job.id.as_str());
     lines.add("Name", &job.name);
     lines.add("State", job.state.as_str());
-    lines.add("Trouble", list::trouble(job));
+    lines.add("Trouble", list::problem(job));
     lines.add("When", list::when(spec));
     lines.add(" Zone", &spec.zone);
     lines.add(" Last run", list::last(job));
@@ -55,8 +55,8 @@ fn settings(job: &Job) -> Lines {
     lines.add(" Failover", spec.failover.to_string());
     lines.add(" Singleton", spec.singleton.to_string());
     match &spec.resident {
-        Some(Resident::Stdin) => lines.add("Resident", "stdin"),
-        Some(Resident::Http { port, path }) => lines.add("Resident", format!("http:{port}{path}")),
+        Some(ResidentTrigger::Stdin) => lines.add("Resident", "stdin"),
+        Some(ResidentTrigger::Http { port, path }) => lines.add("Resident", format!("http:{port}{path}")),
         None => {}
     }
     lines.add("History", format!("{} runs, for {}", spec.keep, duration::format(spec.keep_for)));

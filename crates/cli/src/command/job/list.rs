@@ -4,7 +4,7 @@ use super::local;
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{List, Shape};
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_model::job::{Condition, Dependency, Job, JobSpec};
@@ -46,10 +46,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("State", job.state.to_string()),
             ("Last", last(job)),
             ("Next", local(job.next, &job.settings.zone)),
-            ("Trouble", trouble(job)),
+            ("Trouble", problem(job)),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
 /// What starts the runs of a job.
@@ -73,6 +73,6 @@ pub fn last(job: &Job) -> String {
 }
 
 /// What is wrong with it.
-pub fn trouble(job: &Job) -> String {
+pub fn problem(job: &Job) -> String {
     job.trouble.as_ref().map(|trouble| format!("{}: {}", trouble.kind, trouble.detail)).unwrap_or_default()
 }

@@ -5,8 +5,8 @@ use crate::client::{Call, Query};
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use jiff::Timestamp;
@@ -56,7 +56,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     for time in &times {
         list.push(["Local", "At", "Note"].map(|field| (field, time.text(field).to_owned())));
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: false })?;
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     if times.len() < arguments.count {
         eprintln!("no {}time will come", if times.is_empty() { "" } else { "later " });
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How often a run is looked at.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -94,7 +94,7 @@ async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
         if !runs.iter().any(|next| next.state == RunState::Blocked && next.reason.is_empty()) {
             return Ok(runs);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -113,7 +113,7 @@ pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
             said = before;
         }
         before = now.reason;
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

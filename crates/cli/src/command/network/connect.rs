@@ -53,5 +53,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     };
     let body = json!({"Container": arguments.container, "EndpointConfig": option.endpoint()});
     let path = format!("/networks/{}/connect", segment(&arguments.network));
-    context.client.act(Call::post(path).json(&body)).await
+    context.client.execute(Call::post(path).json(&body)).await
 }

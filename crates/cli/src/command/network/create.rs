@@ -72,7 +72,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let spec = spec(&arguments)?;
     let mut body = serde_json::to_value(&spec)
-        .map_err(|source| Error::Answer { act: "write the request".into(), source })?;
+        .map_err(|source| Error::Answer { operation: "write the request".into(), source })?;
     body["CheckDuplicate"] = serde_json::Value::Bool(true);
     let answer: NetworkCreateResponse =
         context.client.json(Call::post("/networks/create").json(&body)).await?;

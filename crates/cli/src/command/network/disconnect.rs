@@ -22,5 +22,5 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let body = json!({"Container": arguments.container, "Force": arguments.force});
     let path = format!("/networks/{}/disconnect", segment(&arguments.network));
-    context.client.act(Call::post(path).json(&body)).await
+    context.client.execute(Call::post(path).json(&body)).await
 }

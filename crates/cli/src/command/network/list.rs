@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List, Shape};
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_api::network::NetworkInspect;
@@ -53,5 +53,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("CreatedAt", units::precise_stamp(&network.created)),
         ]);
     }
-    list.print(&Shape { format: format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
 }

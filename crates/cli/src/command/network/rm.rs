@@ -20,7 +20,7 @@ pub struct Arguments {
 /// Removes each network.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.networks, async |name| {
-        match context.client.act(Call::delete(format!("/networks/{}", segment(name)))).await {
+        match context.client.execute(Call::delete(format!("/networks/{}", segment(name)))).await {
             Err(error) if arguments.force && error.is_not_found() => Ok(None),
             result => result.map(|_| Some(name.to_owned())),
         }

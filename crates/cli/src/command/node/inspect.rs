@@ -1,16 +1,16 @@
 //! `gantry node inspect`
 
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::node::list::{availability, capital};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use crate::units;
 use serde_json::Value;
 
 /// Prints nodes as JSON, or in words with `--pretty`.
-pub async fn run(arguments: Typed, context: &Context) -> Result<()> {
+pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     if !arguments.pretty {
         return inspect::typed(arguments, Kind::Node, context).await;
     }

@@ -3,8 +3,8 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use clap::Args;
 use serde_json::Value;
 
@@ -29,7 +29,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let info: Value = context.client.get("/info").await?;
     let format = context.format(arguments.format.as_deref(), "nodesFormat")?;
     list(&nodes, info.text("Swarm.NodeID"))
-        .print(&Shape { format: format.as_deref(), quiet: arguments.quiet })?;
+        .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })?;
     if format.is_none() && !arguments.quiet {
         for node in nodes.list("") {
             for path in node.list("GantryPaths") {
@@ -116,7 +116,7 @@ mod tests {
         let nodes = json!([{"ID": "b", "Description": {"Hostname": "n2"}, "Status": {"State": "down"}, "Spec": {"Availability": "active"}},
             {"ID": "a", "Description": {"Hostname": "n1"}, "Status": {"State": "ready"}, "Spec": {"Availability": "drain"},
              "ManagerStatus": {"Leader": true, "Reachability": "reachable"}}]);
-        let text = list(&nodes, "a").render(&Shape::default()).unwrap();
+        let text = list(&nodes, "a").render(&ListOptions::default()).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("a *       n1         Ready     Drain          Leader"), "{text}");
         assert!(lines[2].starts_with("b         n2         Down      Active"), "{text}");

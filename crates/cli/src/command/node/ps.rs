@@ -4,7 +4,7 @@ use crate::command::inspect::{Kind, object};
 use crate::command::service::tasks;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use clap::Args;
 
 /// Arguments.

@@ -21,7 +21,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.nodes, async |name| {
         let query = Query::new().flag("force", arguments.force);
-        context.client.act(Call::delete(format!("/nodes/{}", segment(name))).query(query)).await?;
+        context.client.execute(Call::delete(format!("/nodes/{}", segment(name))).query(query)).await?;
         Ok(Some(name.to_owned()))
     })
     .await

@@ -4,7 +4,7 @@ use crate::client::{Call, Query, segment};
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
 use gantry_model::node::{Availability, NodeRole, NodeSpec};
@@ -67,12 +67,16 @@ fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {
 }
 
 /// Reads a node's specification, changes it, and writes it back with the version that was read.
-pub async fn change(node: &str, context: &Context, act: impl Fn(&mut NodeSpec) -> Result<()>) -> Result<()> {
+pub async fn change(
+    node: &str,
+    context: &Context,
+    operation: impl Fn(&mut NodeSpec) -> Result<()>,
+) -> Result<()> {
     let current = object(Kind::Node, node, false, context).await?;
     let mut spec: NodeSpec = serde_json::from_value(current.at("Spec").clone())
-        .map_err(|source| Error::Answer { act: format!("read the node {node}"), source })?;
-    act(&mut spec)?;
+        .map_err(|source| Error::Answer { operation: format!("read the node {node}"), source })?;
+    operation(&mut spec)?;
     let query = Query::new().set("version", current.int("Version.Index"));
     let path = format!("/nodes/{}/update", segment(current.text("ID")));
-    context.client.act(Call::post(path).query(query).json(&spec)).await
+    context.client.execute(Call::post(path).query(query).json(&spec)).await
 }

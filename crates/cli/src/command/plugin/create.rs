@@ -19,26 +19,26 @@ pub struct Arguments {
     plugin: String,
     /// Folder with config.json and rootfs
     #[arg(value_name = "PLUGIN-DATA-DIR")]
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// Sends the folder.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let Arguments { plugin, folder, .. } = arguments;
-    for path in ["config.json", "rootfs"].map(|name| folder.join(name)) {
+    let Arguments { plugin, dir, .. } = arguments;
+    for path in ["config.json", "rootfs"].map(|name| dir.join(name)) {
         path.metadata().map_err(Error::io(format!("read {}", path.display())))?;
     }
     let (archive, writer) =
-        pipe(move |to| pack(&folder, to).map_err(Error::io(format!("pack {}", folder.display()))));
+        pipe(move |to| pack(&dir, to).map_err(Error::io(format!("pack {}", dir.display()))));
     let call = Call::post("/plugins/create").query(Query::new().set("name", &plugin));
-    let sent = context.client.act(call.stream(archive, "application/x-tar")).await;
+    let sent = context.client.execute(call.stream(archive, "application/x-tar")).await;
     writer.end().await.and(sent).map(|()| table::line(&plugin))
 }
 
-fn pack(folder: &Path, to: &mut dyn Write) -> io::Result<()> {
+fn pack(dir: &Path, to: &mut dyn Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(to);
-    archive.append_path_with_name(folder.join("config.json"), "config.json")?;
+    archive.append_path_with_name(dir.join("config.json"), "config.json")?;
     archive.follow_symlinks(false);
-    archive.append_dir_all("rootfs", folder.join("rootfs").canonicalize()?)?;
+    archive.append_dir_all("rootfs", dir.join("rootfs").canonicalize()?)?;
     archive.finish()
 }

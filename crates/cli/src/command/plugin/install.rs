@@ -5,7 +5,7 @@ use crate::client::{Call, Query};
 use crate::command::prompt::confirmed;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use gantry_model::reference::Reference;
@@ -62,7 +62,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     };
     if let Err(error) = set_up.await {
         // The first error says what is wrong.
-        let _ = context.client.act(Call::delete(path(&name, ""))).await;
+        let _ = context.client.execute(Call::delete(path(&name, ""))).await;
         return Err(error);
     }
     table::line(&format!("Installed plugin {}", arguments.plugin));

@@ -3,13 +3,13 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use clap::Args;
 use serde_json::Value;
 
 /// So many characters of a description are shown.
-const DESCRIPTION: usize = 45;
+const MAX_DESCRIPTION_LEN: usize = 45;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -40,8 +40,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             plugin.text("Config.Description").chars().filter(|it| !it.is_control()).collect();
         if !arguments.no_trunc {
             id = id.chars().take(12).collect();
-            if description.chars().count() > DESCRIPTION {
-                description = description.chars().take(DESCRIPTION - 1).chain(['…']).collect();
+            if description.chars().count() > MAX_DESCRIPTION_LEN {
+                description = description.chars().take(MAX_DESCRIPTION_LEN - 1).chain(['…']).collect();
             }
         }
         list.push([
@@ -53,5 +53,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         ]);
     }
     let format = context.format(arguments.format.as_deref(), "pluginsFormat")?;
-    list.print(&Shape { format: format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
 }

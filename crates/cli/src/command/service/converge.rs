@@ -4,7 +4,7 @@ use crate::client::{Call, Query, segment};
 use crate::command::node::list::availability;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::Value;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How often the managers are asked.
-const INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long tasks must keep running if the service does not specify it.
 const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 /// More bars than this are only counted.
@@ -73,7 +73,7 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         }
         let progress = read(&service, context).await?;
         view.show(&progress);
-        let update = Update::of(&service);
+        let update = Update::from_service(&service);
         if let Some(message) = update.failure() {
             view.finish();
             return Err(Error::Stream(message));
@@ -90,7 +90,7 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         } else {
             stable_since = None;
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -115,7 +115,7 @@ enum Update {
 }
 
 impl Update {
-    fn of(service: &Value) -> Update {
+    fn from_service(service: &Value) -> Update {
         let message = service.text("UpdateStatus.Message").to_owned();
         match service.text("UpdateStatus.State") {
             "updating" | "rollback_started" => Update::Running,
@@ -405,7 +405,7 @@ mod tests {
     #[test]
     fn a_paused_update_is_a_failure() {
         let service = json!({"UpdateStatus": {"State": "paused", "Message": "task x failed"}});
-        assert_eq!(Update::of(&service).failure().unwrap(), "service update paused: task x failed");
-        assert!(Update::of(&json!({"UpdateStatus": {"State": "rollback_started"}})).running());
+        assert_eq!(Update::from_service(&service).failure().unwrap(), "service update paused: task x failed");
+        assert!(Update::from_service(&json!({"UpdateStatus": {"State": "rollback_started"}})).running());
     }
 }

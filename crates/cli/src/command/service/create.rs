@@ -4,7 +4,7 @@ use crate::client::Call;
 use crate::command::service::{converge, files, resolve, settings::Settings};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::syntax::{self, device, environment, mount, network, port};
 use crate::table;
 use clap::Args;

@@ -80,7 +80,7 @@ pub async fn run_in(arguments: Arguments, container: Container) -> Result<()> {
     words.extend(switches.iter().filter(|(_, is_on)| *is_on).map(|(word, _)| (*word).to_owned()));
     words.extend(arguments.env.iter().map(|variable| format!("--env={variable}")));
     words.extend(arguments.user.iter().map(|user| format!("--user={user}")));
-    words.extend(arguments.workdir.iter().map(|folder| format!("--workdir={folder}")));
+    words.extend(arguments.workdir.iter().map(|dir| format!("--workdir={dir}")));
     words.push(container.id.clone());
     words.extend_from_slice(command);
     exec::run(crate::command::parse(words)?, &container.node).await

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::syntax::fields;
 use gantry_model::id::{ConfigId, SecretId};
 use gantry_model::service::{ConfigReference, FileTarget, SecretReference};

@@ -3,8 +3,8 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -43,5 +43,5 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Trouble", row.text("Trouble").to_owned()),
         ]);
     }
-    list.print(&Shape { format: arguments.format.as_deref(), quiet: false })
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })
 }

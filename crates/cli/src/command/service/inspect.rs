@@ -1,17 +1,17 @@
 //! `gantry service inspect`
 
-use crate::command::inspect::{self, Kind, Typed};
+use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::service::list;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use crate::units;
 use serde_json::Value;
 use std::time::Duration;
 
 /// Prints services as JSON, or in words with `--pretty`.
-pub async fn run(arguments: Typed, context: &Context) -> Result<()> {
+pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     if !arguments.pretty {
         return inspect::typed(arguments, Kind::Service, context).await;
     }

@@ -3,8 +3,8 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use serde_json::Value;
@@ -51,7 +51,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("Ports", ports(service.list("Endpoint.Ports"))),
         ]);
     }
-    list.print(&Shape { format: format.as_deref(), quiet: arguments.quiet })
+    list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
 }
 
 /// The word of a service's mode.

@@ -5,7 +5,7 @@ use crate::command::inspect::{Kind, object};
 use crate::command::service::tasks::Names;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
 use serde_json::Value;
@@ -122,7 +122,7 @@ impl Labels {
         })
     }
 
-    fn of(&self, task_id: &str, node_id: &str) -> String {
+    fn get(&self, task_id: &str, node_id: &str) -> String {
         let mut known = self.by_task.lock().unwrap_or_else(PoisonError::into_inner);
         let label = known.entry(task_id.to_owned()).or_insert_with(|| {
             let name = self.tasks.get(task_id).map(|task| self.names.task(task)).unwrap_or_default();
@@ -143,7 +143,7 @@ impl Labels {
         let (details, message) = rest.split_once(' ').unwrap_or((rest, ""));
         let pairs: Vec<(&str, &str)> = details.split(',').filter_map(|pair| pair.split_once('=')).collect();
         let get = |key: &str| pairs.iter().find(|(k, _)| *k == key).map_or("", |(_, v)| *v);
-        let label = self.of(get("com.docker.swarm.task.id"), get("com.docker.swarm.node.id"));
+        let label = self.get(get("com.docker.swarm.task.id"), get("com.docker.swarm.node.id"));
         let own: Vec<String> = pairs
             .iter()
             .filter(|(key, _)| self.details && !key.starts_with("com.docker.swarm."))

@@ -4,7 +4,7 @@ use crate::client::{Call, image_path};
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use gantry_model::digest::Digest;
 use gantry_model::job::is_job;
 use gantry_model::node::NodePlatform;

@@ -17,7 +17,7 @@ pub struct Arguments {
 /// Removes each service.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.services, async |name| {
-        context.client.act(Call::delete(format!("/services/{}", segment(name)))).await?;
+        context.client.execute(Call::delete(format!("/services/{}", segment(name)))).await?;
         Ok(Some(name.to_owned()))
     })
     .await

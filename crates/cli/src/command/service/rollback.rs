@@ -6,7 +6,7 @@ use crate::command::service::converge;
 use crate::command::service::update::{read_spec, send};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 

@@ -9,7 +9,7 @@ use gantry_model::container::HealthConfig;
 use gantry_model::service::{
     ContainerSpec, LogDriver, ServiceMode, ServiceSpec, TaskResources, TaskRestartPolicy, UpdateConfig,
 };
-use gantry_model::words::UnknownWord;
+use gantry_model::string_enum::UnknownVariant;
 use std::str::FromStr;
 
 /// Flags of `service create` and `service update`.
@@ -176,11 +176,11 @@ fn duration(text: &Option<String>) -> Result<Option<i64>> {
 }
 
 /// One of the API's words; `None` if the flag is not given.
-fn word<T: FromStr<Err = UnknownWord>>(text: &Option<String>) -> Result<Option<T>> {
+fn word<T: FromStr<Err = UnknownVariant>>(text: &Option<String>) -> Result<Option<T>> {
     text.as_deref()
         .map(str::parse)
         .transpose()
-        .map_err(|unknown: UnknownWord| Error::invalid(unknown.to_string()))
+        .map_err(|unknown: UnknownVariant| Error::invalid(unknown.to_string()))
 }
 
 impl Settings {

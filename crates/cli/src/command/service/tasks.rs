@@ -7,12 +7,12 @@ use crate::command::node::list::capital;
 use crate::command::service::list::image;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{List, Shape};
+use crate::json::JsonPath;
+use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use gantry_model::class::{Class, ClassUse};
+use gantry_model::qos_class::{QosClass, QosClassUsage};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
@@ -116,35 +116,47 @@ pub async fn print_with(
     let format = context.format(view.format.as_deref(), "tasksFormat")?;
     // Ids alone are input for other commands, which need them in full.
     let whole = view.no_trunc || (view.quiet && format.is_none());
-    let uses = if view.quiet { HashMap::new() } else { class_uses(&tasks, context).await };
+    let uses = if view.quiet { HashMap::new() } else { qos_class_uses(&tasks, context).await };
     list(&tasks, &names, &uses, whole, Timestamp::now())
-        .print(&Shape { format: format.as_deref(), quiet: view.quiet })
+        .print(&ListOptions { format: format.as_deref(), quiet: view.quiet })
 }
 
 /// What the tasks with a quality class use of it, by their ids. Their nodes measure that for a second.
-async fn class_uses(tasks: &Value, context: &Context) -> HashMap<String, ClassUse> {
+async fn qos_class_uses(tasks: &Value, context: &Context) -> HashMap<String, QosClassUsage> {
     /// So many are measured at a time, and a node may take so long.
-    const ASKED: (usize, Duration) = (64, Duration::from_secs(5));
+    const STATS_CONCURRENCY_AND_TIMEOUT: (usize, Duration) = (64, Duration::from_secs(5));
     let with_class = tasks
         .list("")
         .iter()
-        .filter_map(|task| Some((task, Class::deserialize(task.at("Spec.GantryClass")).ok()?)));
-    let ask = async |(task, class): (&Value, Class)| {
+        .filter_map(|task| Some((task, QosClass::deserialize(task.at("Spec.GantryClass")).ok()?)));
+    let ask = async |(task, class): (&Value, QosClass)| {
         let call = Call::get(container::path(task.text("Status.ContainerStatus.ContainerID"), "/stats"));
         let (node, call) =
             (context.client.on_node(task.text("NodeID")), call.query(Query::new().set("stream", 0)));
         let sample = match task.text("Status.State") {
-            "running" => tokio::time::timeout(ASKED.1, node.json(call)).await.ok().and_then(Result::ok),
+            "running" => tokio::time::timeout(STATS_CONCURRENCY_AND_TIMEOUT.1, node.json(call))
+                .await
+                .ok()
+                .and_then(Result::ok),
             _ => None,
         };
         // Without a measurement only the name is shown.
-        let named = ClassUse { class: Class { name: class.name, ..Class::default() }, ..ClassUse::default() };
-        (task.text("ID").to_owned(), sample.as_ref().and_then(stats::class_use).unwrap_or(named))
+        let named = QosClassUsage {
+            class: QosClass { name: class.name, ..QosClass::default() },
+            ..QosClassUsage::default()
+        };
+        (task.text("ID").to_owned(), sample.as_ref().and_then(stats::qos_class_use).unwrap_or(named))
     };
-    stream::iter(with_class).map(ask).buffer_unordered(ASKED.0).collect().await
+    stream::iter(with_class).map(ask).buffer_unordered(STATS_CONCURRENCY_AND_TIMEOUT.0).collect().await
 }
 
-fn list(tasks: &Value, names: &Names, uses: &HashMap<String, ClassUse>, whole: bool, now: Timestamp) -> List {
+fn list(
+    tasks: &Value,
+    names: &Names,
+    uses: &HashMap<String, QosClassUsage>,
+    whole: bool,
+    now: Timestamp,
+) -> List {
     let usual = [
         ("ID", "ID"),
         ("NAME", "_indented"),
@@ -155,7 +167,7 @@ fn list(tasks: &Value, names: &Names, uses: &HashMap<String, ClassUse>, whole: b
         ("ERROR", "Error"),
         ("PORTS", "Ports"),
     ];
-    let columns = [&usual[..], if uses.is_empty() { &[] } else { &stats::CLASS_COLUMNS }].concat();
+    let columns = [&usual[..], if uses.is_empty() { &[] } else { &stats::QOS_CLASS_COLUMNS }].concat();
     let mut list = List::new(&columns, "ID").with_fields(&[("NAME", "Name")]);
     let mut sorted: Vec<&Value> = tasks.list("").iter().collect();
     // The newest task of a slot comes first, and its history below it.
@@ -168,7 +180,8 @@ fn list(tasks: &Value, names: &Names, uses: &HashMap<String, ClassUse>, whole: b
         let name = names.task(task);
         let indented = if name == previous { format!(" \\_ {name}") } else { name.clone() };
         previous.clone_from(&name);
-        let of_class = (!uses.is_empty()).then(|| stats::class_fields(uses.get(task.text("ID")).cloned()));
+        let of_class =
+            (!uses.is_empty()).then(|| stats::qos_class_fields(uses.get(task.text("ID")).cloned()));
         list.push(
             row(task, names, (name, indented), whole, now).into_iter().chain(of_class.into_iter().flatten()),
         );
@@ -233,7 +246,7 @@ mod tests {
         ]);
         let names = Names { services: [("s".to_owned(), "web".to_owned())].into(), ..Names::default() };
         let now = "2024-01-01T00:02:00Z".parse().unwrap();
-        let text = list(&tasks, &names, &HashMap::new(), false, now).render(&Shape::default()).unwrap();
+        let text = list(&tasks, &names, &HashMap::new(), false, now).render(&ListOptions::default()).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("new       web.1"), "{text}");
         assert!(lines[1].contains("Running 2 minutes ago"), "{text}");

@@ -6,7 +6,7 @@ use crate::command::service::create::{attachment, host_line, preference, reserve
 use crate::command::service::{converge, files, resolve, settings::Settings};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::syntax::{self, device, environment, mount, port};
 use crate::table;
 use clap::Args;
@@ -200,7 +200,7 @@ pub async fn update(
 /// The specification of a service as it was read.
 pub fn read_spec(service: &serde_json::Value) -> Result<ServiceSpec> {
     serde_json::from_value(service.at("Spec").clone())
-        .map_err(|source| Error::Answer { act: "read the service's specification".into(), source })
+        .map_err(|source| Error::Answer { operation: "read the service's specification".into(), source })
 }
 
 /// Writes a specification back.

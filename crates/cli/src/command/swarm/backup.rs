@@ -1,11 +1,11 @@
 //! `gantry swarm backup`
 
-use super::store::KEEP_THE_KEY;
-use crate::backup_place::BackupPlace;
+use super::store::STORE_KEY_HINT;
+use crate::backup_location::BackupLocation;
 use crate::client::{Call, frames};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use clap::Args;
 use serde_json::Value;
 
@@ -21,7 +21,7 @@ pub struct Arguments {
 
 /// Saves the cluster's state.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let (place, client) = (BackupPlace::parse(&arguments.destination)?, &context.client);
+    let (place, client) = (BackupLocation::parse(&arguments.destination)?, &context.client);
     place.write(frames::reader(client.send(Call::get("/gantry/store/backup")).await?)).await?;
     let store: Value = client.get("/gantry/store").await?;
     if !store.at("Managers").as_array().into_iter().flatten().any(|manager| manager.flag("Leader")) {
@@ -30,7 +30,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         );
     }
     if !arguments.quiet {
-        eprintln!("The backup is sealed. {KEEP_THE_KEY} it.");
+        eprintln!("The backup is sealed. {STORE_KEY_HINT} it.");
     }
     Ok(())
 }

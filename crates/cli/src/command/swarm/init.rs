@@ -3,10 +3,10 @@
 use crate::client::Call;
 use crate::command::swarm::join_token;
 use crate::command::swarm::settings::Settings;
-use crate::command::swarm::store::{Access, KEEP_THE_KEY};
+use crate::command::swarm::store::{Access, STORE_KEY_HINT};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use gantry_model::swarm::SwarmSpec;
@@ -77,7 +77,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         "To add a manager to this swarm, run 'gantry swarm join-token manager' and follow the instructions.\n",
     );
     if is_etcd {
-        table::line(&format!("{KEEP_THE_KEY} the state in etcd.\n"));
+        table::line(&format!("{STORE_KEY_HINT} the state in etcd.\n"));
     }
     if spec.encryption_config.auto_lock_managers {
         let key: Value = context.client.get("/swarm/unlockkey").await?;

@@ -3,7 +3,7 @@
 use crate::client::Call;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         "RemoteAddrs": [arguments.remote],
         "Availability": arguments.availability,
     });
-    context.client.act(Call::post("/swarm/join").json(&body)).await?;
+    context.client.execute(Call::post("/swarm/join").json(&body)).await?;
     let info: Value = context.client.get("/info").await?;
     let role = if info.flag("Swarm.ControlAvailable") { "manager" } else { "worker" };
     table::line(&format!("This node joined a swarm as a {role}."));

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::Value;
@@ -33,7 +33,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         let swarm: Value = context.client.get("/swarm").await?;
         let flag = if role == "worker" { "rotateWorkerToken" } else { "rotateManagerToken" };
         let query = Query::new().set("version", swarm.int("Version.Index")).set(flag, "true");
-        context.client.act(Call::post("/swarm/update").query(query).json(swarm.at("Spec"))).await?;
+        context.client.execute(Call::post("/swarm/update").query(query).json(swarm.at("Spec"))).await?;
         if !arguments.quiet {
             table::line(&format!("Successfully rotated {role} join token.\n"));
         }

@@ -5,7 +5,7 @@ use crate::client::Call;
 use crate::command::prompt;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::{Value, json};
@@ -19,12 +19,12 @@ pub struct Arguments {
     #[command(flatten)]
     access: Access,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
 }
 
 /// Whether to go on after the plan.
 #[derive(Debug, Args)]
-pub struct Consent {
+pub struct Confirmation {
     /// Only say what would happen, and what may be lost
     #[arg(long)]
     dry_run: bool,
@@ -33,7 +33,7 @@ pub struct Consent {
     force: bool,
 }
 
-impl Consent {
+impl Confirmation {
     /// Shows the plan of a repair or a restore, asks, and carries it out. `call` gets whether it is only for the plan.
     pub async fn carry_out(&self, context: &Context, done: &str, call: impl Fn(bool) -> Call) -> Result<()> {
         let plan: Value = context.client.json(call(true)).await?;
@@ -46,7 +46,7 @@ impl Consent {
         if !self.force && !prompt::confirmed("Are you sure you want to continue?")? {
             return Err(Error::invalid("nothing was changed; --force goes on without a question"));
         }
-        context.client.act(call(false)).await.map_err(in_doubt)?;
+        context.client.execute(call(false)).await.map_err(in_doubt)?;
         table::line(&format!("\nThe swarm is {done}. This manager leads it."));
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! `gantry swarm restore`
 
-use super::repair::Consent;
+use super::repair::Confirmation;
 use super::store::{Access, text_of};
-use crate::backup_place::BackupPlace;
+use crate::backup_location::BackupLocation;
 use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -35,7 +35,7 @@ pub struct Arguments {
     #[arg(long, default_value = "0.0.0.0:2377")]
     listen_addr: String,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
 }
 
 /// Lets a cluster go on with the state of a backup.
@@ -68,7 +68,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// The whole backup. It is sent twice: for the plan, and for the restore.
 async fn read(source: &str) -> Result<Vec<u8>> {
-    let (place, mut backup) = (BackupPlace::parse(source)?, Vec::new());
+    let (place, mut backup) = (BackupLocation::parse(source)?, Vec::new());
     place
         .read()
         .await?

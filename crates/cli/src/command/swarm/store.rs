@@ -3,7 +3,7 @@
 use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -89,12 +89,12 @@ impl Access {
 /// A daemon that dies before its answer may have changed the store, or not.
 pub fn in_doubt(error: Error) -> Error {
     let Error::Http { source, .. } = error else { return error };
-    let act = "the outcome is not known, and `gantry swarm store inspect` says which store the swarm has: the daemon did not answer";
-    Error::Http { act: act.into(), source }
+    let operation = "the outcome is not known, and `gantry swarm store inspect` says which store the swarm has: the daemon did not answer";
+    Error::Http { operation: operation.into(), source }
 }
 
 /// Tells people to keep the store key.
-pub const KEEP_THE_KEY: &str = "Keep the output of `gantry swarm store key` in a password manager. If all managers are lost,\n\
+pub const STORE_KEY_HINT: &str = "Keep the output of `gantry swarm store key` in a password manager. If all managers are lost,\n\
 nothing else opens";
 
 impl Store {
@@ -125,7 +125,7 @@ impl Store {
                 table::line("The state has moved. Every manager has read it back and found it the same.\n");
                 show(&now);
                 if !now.text("Prefix").is_empty() {
-                    table::line(&format!("\n{KEEP_THE_KEY} the state in etcd."));
+                    table::line(&format!("\n{STORE_KEY_HINT} the state in etcd."));
                 }
             }
         }

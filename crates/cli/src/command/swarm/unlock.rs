@@ -14,5 +14,5 @@ pub struct Arguments {}
 /// Asks for the unlock key, and unlocks a locked manager.
 pub async fn run(_: Arguments, context: &Context) -> Result<()> {
     let key = prompt::secret("Please enter unlock key: ")?;
-    context.client.act(Call::post("/swarm/unlock").json(&json!({"UnlockKey": key.trim()}))).await
+    context.client.execute(Call::post("/swarm/unlock").json(&json!({"UnlockKey": key.trim()}))).await
 }

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::Value;
@@ -28,7 +28,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
         let query =
             Query::new().set("version", swarm.int("Version.Index")).set("rotateManagerUnlockKey", "true");
-        context.client.act(Call::post("/swarm/update").query(query).json(swarm.at("Spec"))).await?;
+        context.client.execute(Call::post("/swarm/update").query(query).json(swarm.at("Spec"))).await?;
         if !arguments.quiet {
             table::line("Successfully rotated manager unlock key.\n");
         }

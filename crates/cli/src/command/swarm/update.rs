@@ -4,7 +4,7 @@ use crate::client::{Call, Query};
 use crate::command::swarm::settings::Settings;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use gantry_model::swarm::SwarmSpec;
@@ -21,13 +21,13 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let swarm: Value = context.client.get("/swarm").await?;
     let mut spec: SwarmSpec = serde_json::from_value(swarm.at("Spec").clone())
-        .map_err(|source| Error::Answer { act: "read the swarm's specification".into(), source })?;
+        .map_err(|source| Error::Answer { operation: "read the swarm's specification".into(), source })?;
     let was_locked = spec.encryption_config.auto_lock_managers;
     if !arguments.settings.apply(&mut spec)? {
         return Err(Error::invalid("you must provide one or more flags when using this command"));
     }
     let query = Query::new().set("version", swarm.int("Version.Index"));
-    context.client.act(Call::post("/swarm/update").query(query).json(&spec)).await?;
+    context.client.execute(Call::post("/swarm/update").query(query).json(&spec)).await?;
     table::line("Swarm updated.");
     if spec.encryption_config.auto_lock_managers && !was_locked {
         let key: Value = context.client.get("/swarm/unlockkey").await?;

@@ -4,8 +4,8 @@ use super::gc;
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{self, List, Shape};
+use crate::json::JsonPath;
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use jiff::Timestamp;
@@ -26,28 +26,28 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let usage = context.client.json(Call::get("/system/df").query(Query::new())).await?;
     if !arguments.verbose || arguments.format.is_some() {
-        summary(&usage).print(&Shape { format: arguments.format.as_deref(), quiet: false })?;
+        summary(&usage).print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     } else {
         table::out("Images space usage:\n\n");
-        images(&usage).print(&Shape::default())?;
+        images(&usage).print(&ListOptions::default())?;
         table::out("\nContainers space usage:\n\n");
-        containers(&usage).print(&Shape::default())?;
+        containers(&usage).print(&ListOptions::default())?;
         table::out("\nLocal Volumes space usage:\n\n");
-        volumes(&usage).print(&Shape::default())?;
+        volumes(&usage).print(&ListOptions::default())?;
         table::out("\nBuild cache usage:\n\n");
-        build_cache(&usage).print(&Shape::default())?;
+        build_cache(&usage).print(&ListOptions::default())?;
     }
-    if arguments.format.is_none() { fates(context).await } else { Ok(()) }
+    if arguments.format.is_none() { print_gc_plan(context).await } else { Ok(()) }
 }
 
 /// Prints what could go, what stays, and why. Docker's daemon does not tell.
-async fn fates(context: &Context) -> Result<()> {
+async fn print_gc_plan(context: &Context) -> Result<()> {
     let Ok(report) = context.client.get::<Value>(gc::PATH).await else { return Ok(()) };
     table::line(&format!("\n{}", gc::disk(&report)));
     let summary = gc::summary(&report);
     if !summary.is_empty() {
         table::line("");
-        summary.print(&Shape::default())?;
+        summary.print(&ListOptions::default())?;
     }
     Ok(())
 }
@@ -236,7 +236,7 @@ mod tests {
     fn the_summary_counts_what_is_in_use() {
         let usage = json!({"LayersSize": 1000, "Images": [{"Containers": 1, "Size": 400}, {"Containers": 0, "Size": 600}],
             "Containers": [{"State": "running", "SizeRw": 10}, {"State": "exited", "SizeRw": 30}], "Volumes": null});
-        let text = summary(&usage).render(&Shape::default()).unwrap();
+        let text = summary(&usage).render(&ListOptions::default()).unwrap();
         assert!(text.contains("Images          2         1         1kB       600B (60%)"), "{text}");
         assert!(text.contains("30B (75%)"), "{text}");
     }

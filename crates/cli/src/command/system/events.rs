@@ -3,7 +3,7 @@
 use crate::client::{Call, Query, frames::Documents};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use crate::template::Template;
 use crate::units;

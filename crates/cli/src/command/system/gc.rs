@@ -3,8 +3,8 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
-use crate::table::{self, List, Shape};
+use crate::json::JsonPath;
+use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// The daemon's endpoint.
 pub const PATH: &str = "/gantry/collection";
 /// The fates, in the order in which they are shown.
-const FATES: [&str; 3] = ["goes", "could go", "stays"];
+const DISPOSITIONS: [&str; 3] = ["goes", "could go", "stays"];
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -42,10 +42,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         report.list("Things").iter().filter(|thing| arguments.explain || thing.text("Fate") == "goes");
     let list = each(shown, if is_forecast { "goes" } else { "removed" });
     if arguments.format.is_some() {
-        return list.print(&Shape { format: arguments.format.as_deref(), quiet: false });
+        return list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false });
     }
     if !list.is_empty() {
-        list.print(&Shape::default())?;
+        list.print(&ListOptions::default())?;
         table::line("");
     }
     let verb = if is_forecast { "Would reclaim" } else { "Reclaimed" };
@@ -100,16 +100,17 @@ pub fn summary(report: &Value) -> List {
         (*count, *size) = (*count + 1, *size + thing.int("Size"));
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|((fate, ..), (_, size))| (FATES.iter().position(|known| known == fate), -size));
+    groups
+        .sort_by_key(|((fate, ..), (_, size))| (DISPOSITIONS.iter().position(|known| known == fate), -size));
     let columns = [("FATE", "Fate"), ("TYPE", "Type"), ("COUNT", "Count"), ("SIZE", "Size"), ("WHY", "Why")];
     let mut list = List::new(&columns, "Type");
-    for ((fate, kind, why), (count, size)) in groups {
+    for ((fate, kind, reason), (count, size)) in groups {
         list.push([
             ("Fate", fate.to_owned()),
             ("Type", kind.to_owned()),
             ("Count", count.to_string()),
             ("Size", units::size(size)),
-            ("Why", why.to_owned()),
+            ("Why", reason.to_owned()),
         ]);
     }
     list
@@ -139,14 +140,14 @@ mod tests {
 
     #[test]
     fn the_summary_has_a_line_for_each_reason() {
-        let thing = |fate: &str, why: &str, size: i64| json!({"Kind": "image", "Fate": fate, "Why": why, "Size": size});
+        let thing = |fate: &str, reason: &str, size: i64| json!({"Kind": "image", "Fate": fate, "Why": reason, "Size": size});
         let things = [
             thing("stays", "a", 1),
             thing("stays", "b", 2),
             thing("stays", "b", 3),
             thing("could go", "c", 1),
         ];
-        let shape = Shape { format: Some("{{.Fate}} {{.Count}} {{.Size}} {{.Why}}"), quiet: false };
+        let shape = ListOptions { format: Some("{{.Fate}} {{.Count}} {{.Size}} {{.Why}}"), quiet: false };
         let text = summary(&json!({"Things": things})).render(&shape).unwrap();
         assert_eq!(text, "could go 1 1B c\nstays 2 5B b\nstays 1 1B a\n");
     }

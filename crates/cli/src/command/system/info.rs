@@ -3,7 +3,7 @@
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use crate::units;
 use clap::Args;
@@ -25,7 +25,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if let Value::Object(fields) = &mut whole {
             // Each plug-in is a program to start, and scripts ask for single fields all the time.
             let is_wanted = format == "json" || format.contains("ClientInfo") || format.contains("json .}");
-            let plugins = if is_wanted { crate::plugin::all(&context.config_folder) } else { Vec::new() };
+            let plugins = if is_wanted { crate::plugin::all(&context.config_dir) } else { Vec::new() };
             let client = serde_json::json!({"Version": env!("CARGO_PKG_VERSION"), "Context": context.name, "Plugins": plugins});
             fields.insert("ClientInfo".to_owned(), client);
         }

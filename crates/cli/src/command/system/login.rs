@@ -1,11 +1,11 @@
 //! `gantry login`
 
-use crate::auth::{self, Credentials, Kept};
+use crate::auth::{self, CredentialLocation, Credentials};
 use crate::client::Call;
-use crate::command::{prompt, rights};
+use crate::command::{prompt, rbac};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::Value;
@@ -37,10 +37,10 @@ pub struct Arguments {
 /// Checks credentials with the registry, then stores them.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if let Some(provider) = &arguments.provider {
-        return rights::browser::log_in(provider, context).await;
+        return rbac::browser::log_in(provider, context).await;
     }
     if arguments.cluster {
-        return rights::login::with_password(arguments.username, arguments.password_stdin, context).await;
+        return rbac::login::with_password(arguments.username, arguments.password_stdin, context).await;
     }
     let server = auth::server_key(arguments.server.as_deref().unwrap_or_default().trim_end_matches('/'));
     let mut config = context.config()?;
@@ -63,7 +63,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     } else {
         Credentials { token, password: String::new(), ..credentials }
     };
-    if let Kept::File(path) = config.store(&server, &keep)? {
+    if let CredentialLocation::File(path) = config.store(&server, &keep)? {
         eprintln!(
             "WARNING! Your credentials are stored unencrypted in '{}' (readable by you alone).",
             path.display()

@@ -20,7 +20,7 @@ pub struct Arguments {
 /// Forgets the credentials of a registry.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.cluster {
-        return crate::command::rights::login::out(context).await;
+        return crate::command::rbac::login::out(context).await;
     }
     let server = auth::server_key(arguments.server.as_deref().unwrap_or_default().trim_end_matches('/'));
     let known = context.config()?.forget(&server)?;

@@ -4,7 +4,7 @@ use crate::client::API_VERSION;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
+use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! `gantry volume backup`
 
-use crate::backup_place::BackupPlace;
+use crate::backup_location::BackupLocation;
 use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::Result;
@@ -19,7 +19,7 @@ pub struct Arguments {
 
 /// Writes the backup of a volume, whole or not at all.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let (name, place) = (&arguments.volume, BackupPlace::parse(&arguments.destination)?);
+    let (name, place) = (&arguments.volume, BackupLocation::parse(&arguments.destination)?);
     let filters = Query::new().filters(&[format!("volume={name}"), "status=running".to_owned()])?;
     let running: Vec<serde_json::Value> =
         context.client.json(Call::get("/containers/json").query(filters)).await?;

@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::table::{self, List, Shape};
+use crate::table::{self, List, ListOptions};
 use clap::Args;
 use gantry_api::volume::{VolumeInfo, VolumeList};
 
@@ -69,5 +69,5 @@ pub fn print(
             ("Status", "N/A".to_owned()),
         ]);
     }
-    list.print(&Shape { format: format.as_deref(), quiet })
+    list.print(&ListOptions { format: format.as_deref(), quiet })
 }

@@ -1,6 +1,6 @@
 //! `gantry volume restore`
 
-use crate::backup_place::BackupPlace;
+use crate::backup_location::BackupLocation;
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
@@ -24,13 +24,13 @@ pub struct Arguments {
 
 /// Gives a volume the content of a backup, and prints its name.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let backup = BackupPlace::parse(&arguments.source)?.read().await?;
+    let backup = BackupLocation::parse(&arguments.source)?.read().await?;
     let call = |check| {
         let query = Query::new().set("name", &arguments.volume).flag("force", arguments.force);
         Call::post("/gantry/volumes/restore").query(query.flag("check", check))
     };
     // The daemon refuses before the first byte is sent, if it can.
-    context.client.act(call(true)).await?;
+    context.client.execute(call(true)).await?;
     let restored: VolumeInfo = context.client.json(call(false).stream(backup, "application/zstd")).await?;
     table::line(&restored.name);
     Ok(())

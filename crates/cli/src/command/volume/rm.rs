@@ -21,7 +21,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.volumes, async |name| {
         let query = Query::new().flag("force", arguments.force);
-        context.client.act(Call::delete(format!("/volumes/{}", segment(name))).query(query)).await?;
+        context.client.execute(Call::delete(format!("/volumes/{}", segment(name))).query(query)).await?;
         Ok(Some(name.to_owned()))
     })
     .await

@@ -6,10 +6,10 @@ use crate::config::RemoteManager;
 use crate::error::{Error, Result};
 use crate::etcd::Tree;
 use crate::manager::Manager;
-use crate::manager::standing::Standing;
+use crate::manager::store_status::StoreStatus;
 use crate::store::key::StoreKey;
-use crate::store::shelf::Description;
 use crate::store::spec::StoreSpec;
+use crate::store::store_dir::Description;
 use futures_util::StreamExt;
 use gantry_planner::State;
 use serde::Deserialize;
@@ -25,8 +25,8 @@ pub struct RepairRequest {
 }
 
 /// Who answers, this manager included, and who does not.
-struct Roll {
-    present: Vec<(RemoteManager, Standing)>,
+struct ManagerProbe {
+    present: Vec<(RemoteManager, StoreStatus)>,
     absent: Vec<RemoteManager>,
 }
 
@@ -37,15 +37,15 @@ impl Cluster {
         let (node, manager) = (self.inside()?, self.any_manager()?);
         let present = manager.store.description();
         // An election may be going on.
-        drop(manager.store.wait_leader(manager.store.patience()).await);
-        let roll = Roll::call(&manager).await;
+        drop(manager.store.wait_leader(manager.store.leader_timeout()).await);
+        let roll = ManagerProbe::run(&manager).await;
         roll.check(&manager)?;
         let mut state = manager.store.newest();
         let place = match &request.store {
             None => present.clone(),
             Some(spec) => {
                 let known = present.etcd.as_ref().map(|access| Ok(access.key.clone()));
-                Description::asked(spec, known.unwrap_or_else(|| StoreKey::of(&state))?)?
+                Description::asked(spec, known.unwrap_or_else(|| StoreKey::from_state(&state))?)?
             }
         };
         place.check().await.map_err(|error| {
@@ -74,13 +74,13 @@ impl Cluster {
 async fn newer_in_etcd(manager: &Manager, place: &Description) -> Option<State> {
     let tree = Tree::new(place.etcd.as_ref()?, manager.store.description().generation).ok()?;
     let replica = tree.load().await.ok()?;
-    (replica.mark.index > manager.store.knowledge().index).then(|| State::clone(&replica.state))
+    (replica.mark.index > manager.store.log_progress().index).then(|| State::clone(&replica.state))
 }
 
-impl Roll {
-    async fn call(manager: &Manager) -> Self {
+impl ManagerProbe {
+    async fn run(manager: &Manager) -> Self {
         let mut roll = Self { present: Vec::new(), absent: Vec::new() };
-        let mut answers: Vec<_> = manager.standings(manager.fellows()).collect().await;
+        let mut answers: Vec<_> = manager.store_statuses(manager.peers()).collect().await;
         answers.sort_by_key(|(other, _)| manager.name_of(other));
         for (other, standing) in answers {
             match standing {
@@ -94,7 +94,7 @@ impl Roll {
     /// Refuses a repair that is not needed, or that would lose more here than elsewhere.
     fn check(&self, manager: &Manager) -> Result<()> {
         let generation = manager.store.description().generation;
-        let works = |it: &Standing| it.leads && it.trouble.is_none() && it.store.generation >= generation;
+        let works = |it: &StoreStatus| it.leads && it.trouble.is_none() && it.store.generation >= generation;
         if let Some((leader, _)) = self.present.iter().find(|(_, it)| works(it)) {
             return Err(Error::precondition(format!(
                 "the swarm needs no repair: manager {} leads it. `gantry swarm store inspect` shows each manager",
@@ -107,9 +107,9 @@ impl Roll {
                 manager.name_of(&leader)
             )));
         }
-        let rank = |it: &Standing| (it.store.generation, it.knowledge.term, it.knowledge.index);
+        let rank = |it: &StoreStatus| (it.store.generation, it.knowledge.term, it.knowledge.index);
         match self.present.iter().max_by_key(|(_, it)| rank(it)) {
-            Some((other, best)) if rank(best) > rank(&manager.standing()) => {
+            Some((other, best)) if rank(best) > rank(&manager.store_status()) => {
                 Err(Error::precondition(format!(
                     "manager {} knows later changes than this one: run the repair there",
                     manager.name_of(other)

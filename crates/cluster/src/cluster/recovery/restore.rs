@@ -1,16 +1,16 @@
 //! A restore: the cluster goes on with the state of a backup, or with that in an etcd whose managers are all lost.
 
-use super::{Backup, FOLLOWS, Recovery, absent, seconds, summary};
+use super::{Backup, REJOIN_HINT, Recovery, absent, seconds, summary};
 use crate::cluster::lifecycle::{Addresses, first_identity, wait_joined};
-use crate::cluster::{Cluster, Slot};
+use crate::cluster::{Cluster, Membership};
 use crate::error::{Error, Result};
 use crate::etcd::{Access, Tree};
 use crate::identity::ca::Authority;
 use crate::manager::identity::new_node;
 use crate::node::Node;
 use crate::store::key::StoreKey;
-use crate::store::shelf::Description;
 use crate::store::spec::StoreSpec;
+use crate::store::store_dir::Description;
 use crate::store::{Seed, blocking, moved_to};
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
@@ -21,8 +21,9 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 /// So many names are told in one sentence.
-const NAMES: usize = 10;
-const LOSS: &str = "All later changes are lost, their tasks are stopped, and jobs may run again.";
+const MAX_LISTED_NAMES: usize = 10;
+const DATA_LOSS_WARNING: &str =
+    "All later changes are lost, their tasks are stopped, and jobs may run again.";
 
 /// The request to restore a cluster.
 #[derive(Clone, Default, Deserialize)]
@@ -48,8 +49,8 @@ impl Cluster {
     /// Takes a manager's cluster back to a backup, or makes a node outside a cluster the manager of the one in the backup.
     pub async fn restore(&self, request: RestoreRequest, backup: Vec<u8>) -> Result<Recovery> {
         let _changing = self.shared.changing.lock().await;
-        match self.slot() {
-            Slot::Outside => self.restore_anew(request, backup).await,
+        match self.membership() {
+            Membership::Outside => self.restore_anew(request, backup).await,
             _ => self.restore_in_place(self.inside()?, request, backup).await,
         }
     }
@@ -118,15 +119,15 @@ impl Cluster {
         let mut notes = vec![format!("{source} has {}.", summary(&state))];
         let may_lose = is_outdated || request.from.is_none();
         notes.push(match (&request.from, is_outdated) {
-            (None, _) => LOSS.to_owned(),
-            (_, true) => format!("The swarm has gone on in another store since then. {LOSS}"),
+            (None, _) => DATA_LOSS_WARNING.to_owned(),
+            (_, true) => format!("The swarm has gone on in another store since then. {DATA_LOSS_WARNING}"),
             _ => {
                 "Nothing is lost, unless the swarm was repaired into another store while this etcd was away."
                     .into()
             }
         });
         let hostname = self.shared.config.executor.describe().await.hostname;
-        let (id, place_notes) = take_a_place(&mut state, &addresses.advertise, &hostname)?;
+        let (id, place_notes) = choose_node_id(&mut state, &addresses.advertise, &hostname)?;
         notes.extend(place_notes);
         let recovery = Recovery { url: place.url().to_owned(), may_lose, notes };
         if !request.dry_run {
@@ -158,18 +159,18 @@ impl Cluster {
             self.shared.config.timing.certificate_validity,
         )?;
         let settings = addresses.settings(&identity);
-        let vault = self.begin(&settings, &identity).await?;
+        let keystore = self.begin(&settings, &identity).await?;
         let seed = Seed::next(state, settings.as_only_member(), 0);
         let (store, layout) = (place.with(&seed), self.shared.layout.clone());
         let entered = async {
-            let (shelf, present) = (layout.shelf(&vault), store.clone());
-            shelf.found(&store, &seed).await?;
+            let (store_dir, present) = (layout.store_dir(&keystore), store.clone());
+            store_dir.bootstrap(&store, &seed).await?;
             let (layout, saved) = (layout.clone(), settings.clone());
-            blocking(move || shelf.switch(&present).and_then(|()| layout.save(&saved))).await?;
-            self.start_unlocked(settings, vault).await
+            blocking(move || store_dir.switch(&present).and_then(|()| layout.save(&saved))).await?;
+            self.start_unlocked(settings, keystore).await
         };
         if let Err(error) = entered.await {
-            store.uproot().await;
+            store.remove_shared().await;
             blocking(move || layout.wipe()).await?;
             return Err(error);
         }
@@ -217,7 +218,9 @@ async fn abandoned(access: &Access) -> Result<Option<Tree>> {
 }
 
 fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
-    state.apply(state.index(), Timestamp::now(), changes).map_err(|e| Error::trouble("adapt the backup", &e))
+    state
+        .apply(state.index(), Timestamp::now(), changes)
+        .map_err(|e| Error::from_cause("adapt the backup", &e))
 }
 
 /// Gives an old state the present nodes and secrets of the cluster. A node that was removed must not be let in again.
@@ -257,9 +260,12 @@ fn compare<T: Keyed>(
         let mut names: Vec<&str> =
             table.iter().filter(|it| is_meant(it)).map(|it| describe(it).0.as_str()).collect();
         names.sort_unstable();
-        let more =
-            names.len().checked_sub(NAMES).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-        names.truncate(NAMES);
+        let more = names
+            .len()
+            .checked_sub(MAX_LISTED_NAMES)
+            .filter(|more| *more > 0)
+            .map(|more| format!(" and {more} more"));
+        names.truncate(MAX_LISTED_NAMES);
         (!names.is_empty())
             .then(|| format!("{kind} that {verb}: {}{}.", names.join(", "), more.unwrap_or_default()))
     };
@@ -275,7 +281,7 @@ fn compare<T: Keyed>(
 
 /// Chooses who this node is in the state, and says what becomes of the others. They trust a manager only under the id that they
 /// know for its address.
-fn take_a_place(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, Vec<String>)> {
+fn choose_node_id(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, Vec<String>)> {
     let managers = state.nodes().sorted().into_iter().filter(|node| node.spec.role == NodeRole::Manager);
     let managers: Vec<node::Node> = managers.map(|node| node::Node::clone(node)).collect();
     let addr = |node: &node::Node| node.manager_status.as_ref().map(|status| status.addr.clone());
@@ -284,7 +290,7 @@ fn take_a_place(state: &mut State, advertise: &str, hostname: &str) -> Result<(N
         let place = format!("This node takes the place of manager {name}. The other nodes find it.");
         let others = managers.iter().filter(|node| node.id != own.id).map(|node| {
             let name = &node.description.hostname;
-            format!("Manager {name} is not asked. If it runs or comes back, {FOLLOWS}")
+            format!("Manager {name} is not asked. If it runs or comes back, {REJOIN_HINT}")
         });
         return Ok((own.id.clone(), [place].into_iter().chain(others).collect()));
     }

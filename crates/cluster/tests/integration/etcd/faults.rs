@@ -2,7 +2,7 @@
 
 use super::{all_have, config, configs, refuses, three_on, undisturbed, write, written};
 use crate::lab::etcd::MEMBERS;
-use crate::lab::{LONG, Machine, Store, new_etcd, service, spec_of, until, wait_for};
+use crate::lab::{Machine, Store, WAIT_TIMEOUT, new_etcd, service, spec_of, until, wait_for};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_cluster::{LocalNodeState, RepairRequest, StoreSpec, Timing};
@@ -45,7 +45,7 @@ async fn without_a_majority_of_etcd_reads_and_containers_go_on() {
     assert!(configs(&machines[2]).await.contains(&before), "a manager that starts now answers from its copy");
     wait_for(|| etcd.revive());
     all_have(&machines, [before]).await;
-    until("no manager complains", LONG, || async {
+    until("no manager complains", WAIT_TIMEOUT, || async {
         machines.iter().all(|it| it.cluster.info().error.is_empty())
     })
     .await;
@@ -61,7 +61,7 @@ async fn one_manager_is_enough_and_needs_no_disk() {
         machine.stop().await;
     }
     for name in three.stores().into_iter().filter(|name| name != "store.json") {
-        std::fs::remove_dir_all(three.folder.path().join(name)).expect("remove its copy");
+        std::fs::remove_dir_all(three.dir.path().join(name)).expect("remove its copy");
     }
     three.start().await;
     all_have(&[three], [before]).await;
@@ -89,7 +89,7 @@ async fn a_full_quota_is_told_and_passes() {
         etcd.ctl(&["defrag"]);
         etcd.ctl(&["alarm", "disarm"]);
     });
-    until("the complaint ends without a write", LONG, || async {
+    until("the complaint ends without a write", WAIT_TIMEOUT, || async {
         machines[0].cluster.info().error.is_empty()
     })
     .await;
@@ -101,7 +101,7 @@ async fn a_full_quota_is_told_and_passes() {
 async fn the_log_stays_short_and_a_compacted_history_is_no_loss() {
     let mut one =
         Machine::with("one", Timing { snapshot_every: 10, snapshot_bytes: 1 << 20, ..Timing::fast() }).await;
-    one.found(Store::Etcd).await;
+    one.bootstrap(Store::Etcd).await;
     let etcd = one.etcd.get().expect("its etcd").clone();
     let mut two = Machine::manager("two", &one).await;
     two.stop().await;
@@ -115,7 +115,7 @@ async fn the_log_stays_short_and_a_compacted_history_is_no_loss() {
         names.push(name.to_owned());
     }
     let first = wait_for(|| etcd.keys()).into_iter().rfind(|key| key.contains("/log/")).unwrap_or_default();
-    until("a snapshot replaces the log", LONG * 3, || async {
+    until("a snapshot replaces the log", WAIT_TIMEOUT * 3, || async {
         let name = written(&one).await;
         one.cluster.create_config(large(&format!("{name}-large"))).await.ok();
         one.cluster.remove_config(&format!("{name}-large")).await.ok();
@@ -147,11 +147,11 @@ async fn an_etcd_from_yesterday_is_not_believed() {
     wait_for(|| etcd.restore());
     // The copy of a large state is written rarely. The manager notices without it.
     for name in machines[0].stores() {
-        drop(std::fs::remove_file(machines[0].folder.path().join(name).join("copy")));
+        drop(std::fs::remove_file(machines[0].dir.path().join(name).join("copy")));
     }
     machines[0].start().await;
     refuses(&machines[0], "as after a restore from a backup").await;
-    until("it halts the others", LONG, || async {
+    until("it halts the others", WAIT_TIMEOUT, || async {
         wait_for(|| etcd.keys()).iter().any(|key| key.ends_with("/halt"))
     })
     .await;
@@ -170,7 +170,7 @@ async fn an_etcd_from_yesterday_is_not_believed() {
 async fn etcd_holds_nothing_readable_and_what_is_changed_there_is_noticed() {
     let etcd = new_etcd(&[]);
     let mut one = Machine::new("one").await;
-    one.found_on(spec_of(&etcd)).await.expect("init");
+    one.bootstrap_on(spec_of(&etcd)).await.expect("init");
     let data = STANDARD.encode("a secret that is long enough");
     one.cluster
         .create_secret(DataSpec { data: data.clone(), ..config("the-password") })
@@ -179,7 +179,7 @@ async fn etcd_holds_nothing_readable_and_what_is_changed_there_is_noticed() {
     one.stop().await;
     let mut seen = wait_for(|| etcd.ctl(&["get", "--prefix", ""]));
     for name in one.stores() {
-        let path = one.folder.path().join(name);
+        let path = one.dir.path().join(name);
         seen.extend(std::fs::read(path.join("copy")).or_else(|_| std::fs::read(&path)).expect("a file"));
         drop(std::fs::remove_dir_all(path));
     }
@@ -212,7 +212,7 @@ async fn a_store_that_can_not_be_used_makes_no_swarm() {
     let user = |password: &str| StoreSpec { user: "swarm".into(), password: password.into(), ..good.clone() };
     let refused = async |(store, words): (StoreSpec, &str)| {
         let machine = Machine::new("one").await;
-        let error = machine.found_on(store).await.expect_err(words);
+        let error = machine.bootstrap_on(store).await.expect_err(words);
         assert!(error.message.contains(words) && !error.message.contains("hush"), "{words}: {error}");
         assert_eq!(machine.cluster.info().local_node_state, LocalNodeState::Inactive);
     };

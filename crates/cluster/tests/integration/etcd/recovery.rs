@@ -2,7 +2,7 @@
 
 use super::{all_have, configs, refuses, three_on, undisturbed, write, written};
 use crate::lab::etcd::MEMBERS;
-use crate::lab::{LONG, Machine, Store, new_etcd, service, spec_of, until};
+use crate::lab::{Machine, Store, WAIT_TIMEOUT, new_etcd, service, spec_of, until};
 use gantry_cluster::{LocalNodeState, Recovery, RepairRequest, RestoreRequest, StoreSpec};
 use gantry_model::node::Reachability;
 
@@ -29,7 +29,7 @@ async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     let before = written(&machines[2]).await;
     machines[0].stop().await;
     machines[1].stop().await;
-    until("the leader is missed", LONG, || async { write(&machines[2]).await.is_err() }).await;
+    until("the leader is missed", WAIT_TIMEOUT, || async { write(&machines[2]).await.is_err() }).await;
     let plan =
         machines[2].cluster.repair(RepairRequest { dry_run: true, store: None }).await.expect("a plan");
     assert!(plan.may_lose);
@@ -43,7 +43,7 @@ async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     write(&machines[2]).await.expect_err("a plan changes nothing");
     assert_eq!(machines[2].cluster.repair(RepairRequest::default()).await, Ok(plan));
     let after = write(&machines[2]).await.expect("the next write");
-    until("the absent managers are shown as such", LONG, || async {
+    until("the absent managers are shown as such", WAIT_TIMEOUT, || async {
         let statuses = machines[2].cluster.known_nodes().into_iter().filter_map(|node| node.manager_status);
         statuses.filter(|status| status.reachability == Some(Reachability::Unreachable)).count() == 2
     })
@@ -52,8 +52,10 @@ async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     // These two are a majority of the old store.
     machines[0].start().await;
     machines[1].start().await;
-    until("they are members again", LONG, || async { machines[2].cluster.info().remote_managers.len() == 3 })
-        .await;
+    until("they are members again", WAIT_TIMEOUT, || async {
+        machines[2].cluster.info().remote_managers.len() == 3
+    })
+    .await;
     all_have(&machines, [before, after]).await;
 }
 
@@ -91,10 +93,13 @@ async fn goes_back_to_a_backup(store: StoreSpec) {
     says(&restored, &format!("Configs that are removed: {lost}."));
     // The old leader may still be there, but what it acknowledges now would be lost.
     let next = write(&machines[0]).await;
-    until("all are members", LONG, || async { machines[2].cluster.info().remote_managers.len() == 3 }).await;
+    until("all are members", WAIT_TIMEOUT, || async {
+        machines[2].cluster.info().remote_managers.len() == 3
+    })
+    .await;
     all_have(&machines, next.into_iter().chain([kept])).await;
     assert!(!configs(&machines[0]).await.contains(&lost));
-    until("the three tasks of web run, and no other", LONG * 2, || async {
+    until("the three tasks of web run, and no other", WAIT_TIMEOUT * 2, || async {
         let tasks = machines[0].cluster.tasks().await.unwrap_or_default();
         let running: Vec<_> = machines.iter().chain([&late]).flat_map(|it| it.containers.running()).collect();
         running.len() == 3 && running.iter().all(|id| tasks.iter().any(|task| task.id == *id))
@@ -118,7 +123,7 @@ async fn etcd_goes_back_to_a_backup() {
 async fn a_new_machine_goes_on_from_a_backup_and_the_workers_find_it() {
     let (one, other) = (Machine::new("one").await, Machine::new("other").await);
     for machine in [&one, &other] {
-        machine.found_on(StoreSpec::default()).await.expect("init");
+        machine.bootstrap_on(StoreSpec::default()).await.expect("init");
     }
     let worker = Machine::worker("worker", &one).await;
     one.cluster.create_service(service("web", "image", 2)).await.expect("create");
@@ -142,7 +147,8 @@ async fn a_new_machine_goes_on_from_a_backup_and_the_workers_find_it() {
     }
     says(&new.cluster.restore(request, backup).await.expect("restore"), "takes the place of manager one");
     new.cluster.create_service(service("more", "image", 2)).await.expect("create");
-    until("the worker gets new tasks", LONG, || async { worker.containers.running().len() > 1 }).await;
+    until("the worker gets new tasks", WAIT_TIMEOUT, || async { worker.containers.running().len() > 1 })
+        .await;
     assert!(worker.containers.running().contains(&before[0]), "and keeps its old one");
 }
 
@@ -160,7 +166,7 @@ async fn etcd_and_the_key_are_enough_when_all_managers_are_lost() {
         new.cluster.restore(trial, one.cluster.backup().await.expect("backup")).await.expect_err("the same");
     assert!(error.message.contains("still works with"), "{error}");
     one.stop().await;
-    until("it is restored", LONG, || async {
+    until("it is restored", WAIT_TIMEOUT, || async {
         let restored = new.cluster.restore(request.clone(), Vec::new()).await;
         restored.is_ok_and(|restored| !restored.may_lose && restored.url.starts_with("etcd://"))
     })
@@ -177,11 +183,15 @@ async fn two_restores_end_in_one_swarm(store: StoreSpec) {
         let (first, second) = tokio::join!(restore(round), restore(round + 1));
         assert!(first.is_ok() || second.is_ok(), "{first:?} {second:?}");
         for machine in &machines {
-            until(&format!("{} is one of three in round {round}", machine.name), LONG * 2, || async {
-                let store = machine.cluster.store().await.unwrap_or_default();
-                let is_whole = store.works() && store.managers.iter().all(|it| it.error.is_empty());
-                is_whole && machine.cluster.info().remote_managers.len() == 3
-            })
+            until(
+                &format!("{} is one of three in round {round}", machine.name),
+                WAIT_TIMEOUT * 2,
+                || async {
+                    let store = machine.cluster.store().await.unwrap_or_default();
+                    let is_whole = store.works() && store.managers.iter().all(|it| it.error.is_empty());
+                    is_whole && machine.cluster.info().remote_managers.len() == 3
+                },
+            )
             .await;
         }
         all_have(&machines, [kept]).await;
@@ -206,7 +216,7 @@ async fn two_managers_that_were_each_repaired_alone_unite() {
     machines[1].stop().await;
     let mut last = String::new();
     for at in [2, 1] {
-        until("it is repaired", LONG, || async {
+        until("it is repaired", WAIT_TIMEOUT, || async {
             machines[at].cluster.repair(RepairRequest::default()).await.is_ok()
         })
         .await;
@@ -215,22 +225,24 @@ async fn two_managers_that_were_each_repaired_alone_unite() {
         machines[3 - at].start().await;
     }
     machines[1].start().await;
-    until("both are members", LONG * 2, || async { machines[1].cluster.info().remote_managers.len() == 2 })
-        .await;
+    until("both are members", WAIT_TIMEOUT * 2, || async {
+        machines[1].cluster.info().remote_managers.len() == 2
+    })
+    .await;
     all_have(&machines[1..], [last]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcd_that_the_swarm_has_left_is_known_to_be_outdated() {
     let (etcd, one) = (new_etcd(&[]), Machine::new("one").await);
-    one.found_on(spec_of(&etcd)).await.expect("init");
+    one.bootstrap_on(spec_of(&etcd)).await.expect("init");
     let elsewhere = RestoreRequest { store: Some(StoreSpec::default()), ..RestoreRequest::default() };
     one.cluster.restore(elsewhere, one.cluster.backup().await.expect("backup")).await.expect("restore");
     let (key, new) = (one.cluster.store_key().expect("key"), Machine::new("new").await);
     let (from, advertise_addr) = (Some(spec_of(&etcd)), new.addr.clone());
     let request = RestoreRequest { key, from, advertise_addr, dry_run: true, ..RestoreRequest::default() };
     let plan = || new.cluster.restore(request.clone(), Vec::new());
-    until("the old lease has ended", LONG, || async { plan().await.is_ok() }).await;
+    until("the old lease has ended", WAIT_TIMEOUT, || async { plan().await.is_ok() }).await;
     let plan = plan().await.expect("a plan");
     assert!(plan.may_lose);
     says(&plan, "has gone on in another store");

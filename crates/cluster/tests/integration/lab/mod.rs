@@ -14,7 +14,7 @@ use gantry_cluster::{
     async_trait,
 };
 use gantry_model::id::{NodeId, TaskId};
-use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, NodeRole, PathTrouble};
+use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, NodeRole, PathProblem};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
@@ -30,7 +30,7 @@ use tokio::sync::watch;
 
 /// A simulated container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pretended {
+pub enum FakeContainer {
     Created,
     Running,
     Exited(i64),
@@ -39,10 +39,10 @@ pub enum Pretended {
 /// The containers of one node. They outlive the daemon, so the lab keeps them.
 #[derive(Default)]
 pub struct Containers {
-    pub all: Mutex<BTreeMap<TaskId, watch::Sender<Pretended>>>,
+    pub all: Mutex<BTreeMap<TaskId, watch::Sender<FakeContainer>>>,
     pub starts: Mutex<Vec<TaskId>>,
     pub overlays: Mutex<Vec<OverlayState>>,
-    pub trouble: Mutex<Vec<PathTrouble>>,
+    pub path_problems: Mutex<Vec<PathProblem>>,
     pub silent: Mutex<Vec<NodeId>>,
     pub output: watch::Sender<BTreeMap<TaskId, Vec<LogChunk>>>,
 }
@@ -51,7 +51,7 @@ impl Containers {
     /// Ends a container as if its process had ended.
     pub fn exit(&self, task: &TaskId, code: i64) {
         if let Some(state) = self.all.lock().unwrap().get(task) {
-            state.send_replace(Pretended::Exited(code));
+            state.send_replace(FakeContainer::Exited(code));
         }
     }
 
@@ -65,7 +65,7 @@ impl Containers {
     pub fn running(&self) -> Vec<TaskId> {
         let all = self.all.lock().unwrap();
         all.iter()
-            .filter(|(_, state)| *state.borrow() == Pretended::Running)
+            .filter(|(_, state)| *state.borrow() == FakeContainer::Running)
             .map(|(task, _)| task.clone())
             .collect()
     }
@@ -77,13 +77,13 @@ impl Containers {
 
 /// Pretends to run tasks. The image controls the result: `reject` cannot be prepared, and `exit:N` ends at
 /// once.
-pub struct PretendExecutor {
+pub struct FakeExecutor {
     hostname: String,
     containers: Arc<Containers>,
 }
 
 #[async_trait]
-impl Executor for PretendExecutor {
+impl Executor for FakeExecutor {
     async fn describe(&self) -> NodeDescription {
         NodeDescription {
             hostname: self.hostname.clone(),
@@ -108,7 +108,7 @@ impl Executor for PretendExecutor {
     async fn learn_networks(&self, _: &[gantry_model::network::Network]) {}
 
     fn controller(&self, task: TaskContext, _: ImageSource) -> Arc<dyn TaskController> {
-        Arc::new(PretendController { context: task, containers: self.containers.clone() })
+        Arc::new(FakeController { context: task, containers: self.containers.clone() })
     }
 
     async fn retain(&self, tasks: &[TaskId]) {
@@ -142,8 +142,8 @@ impl Executor for PretendExecutor {
         Ok(Box::pin(all.filter(is_asked)))
     }
 
-    fn path_trouble(&self) -> Vec<PathTrouble> {
-        self.containers.trouble.lock().unwrap().clone()
+    fn path_problems(&self) -> Vec<PathProblem> {
+        self.containers.path_problems.lock().unwrap().clone()
     }
 
     fn silent_nodes(&self) -> Vec<NodeId> {
@@ -151,29 +151,29 @@ impl Executor for PretendExecutor {
     }
 }
 
-struct PretendController {
+struct FakeController {
     context: TaskContext,
     containers: Arc<Containers>,
 }
 
-impl PretendController {
+impl FakeController {
     fn image(&self) -> String {
         self.context.task.spec.container_spec.as_ref().map(|c| c.image.clone()).unwrap_or_default()
     }
 
-    fn state(&self) -> Option<watch::Receiver<Pretended>> {
+    fn state(&self) -> Option<watch::Receiver<FakeContainer>> {
         self.containers.all.lock().unwrap().get(&self.context.task.id).map(watch::Sender::subscribe)
     }
 }
 
 #[async_trait]
-impl TaskController for PretendController {
+impl TaskController for FakeController {
     async fn adopt(&self) -> Adopted {
         match self.state().map(|state| *state.borrow()) {
             None => Adopted::Nothing,
-            Some(Pretended::Created) => Adopted::Created,
-            Some(Pretended::Running) => Adopted::Running,
-            Some(Pretended::Exited(_)) => Adopted::Exited,
+            Some(FakeContainer::Created) => Adopted::Created,
+            Some(FakeContainer::Running) => Adopted::Running,
+            Some(FakeContainer::Exited(_)) => Adopted::Exited,
         }
     }
 
@@ -182,27 +182,27 @@ impl TaskController for PretendController {
             return Err(std::io::Error::other(format!("No such image: {}", self.image())).into());
         }
         let mut all = self.containers.all.lock().unwrap();
-        all.entry(self.context.task.id.clone()).or_insert_with(|| watch::Sender::new(Pretended::Created));
+        all.entry(self.context.task.id.clone()).or_insert_with(|| watch::Sender::new(FakeContainer::Created));
         Ok(())
     }
 
     async fn start(&self) -> Result<(), TaskError> {
         let all = self.containers.all.lock().unwrap();
         let state = all.get(&self.context.task.id).ok_or_else(|| std::io::Error::other("no container"))?;
-        if *state.borrow() == Pretended::Created {
+        if *state.borrow() == FakeContainer::Created {
             self.containers.starts.lock().unwrap().push(self.context.task.id.clone());
             let image = self.image();
             let exit = image.strip_prefix("exit:").and_then(|code| code.parse().ok());
-            state.send_replace(exit.map_or(Pretended::Running, Pretended::Exited));
+            state.send_replace(exit.map_or(FakeContainer::Running, FakeContainer::Exited));
         }
         Ok(())
     }
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
         let mut state = self.state().ok_or_else(|| std::io::Error::other("the container was removed"))?;
-        let ended = state.wait_for(|state| matches!(state, Pretended::Exited(_))).await;
+        let ended = state.wait_for(|state| matches!(state, FakeContainer::Exited(_))).await;
         match ended.as_deref() {
-            Ok(Pretended::Exited(code)) => Ok(TaskExit { code: *code }),
+            Ok(FakeContainer::Exited(code)) => Ok(TaskExit { code: *code }),
             _ => Err(std::io::Error::other("the container was removed").into()),
         }
     }
@@ -219,7 +219,7 @@ impl TaskController for PretendController {
 
     async fn container(&self) -> Option<TaskContainerStatus> {
         let state = *self.state()?.borrow();
-        let exit_code = if let Pretended::Exited(code) = state { code } else { 0 };
+        let exit_code = if let FakeContainer::Exited(code) = state { code } else { 0 };
         let container_id = format!("c-{}", self.context.task.id);
         Some(TaskContainerStatus { container_id, pid: 1, exit_code, ..TaskContainerStatus::default() })
     }
@@ -259,7 +259,7 @@ pub enum Store {
 /// One node. Its folder, address and containers stay when the daemon stops.
 pub struct Machine {
     pub name: String,
-    pub folder: TempDir,
+    pub dir: TempDir,
     pub addr: String,
     pub timing: Timing,
     pub containers: Arc<Containers>,
@@ -293,34 +293,34 @@ impl Machine {
 
     /// A node with this address.
     pub async fn at(name: &str, timing: Timing, addr: String) -> Self {
-        let folder = tempfile::Builder::new().prefix("gty-cluster-").tempdir().expect("folder");
+        let dir = tempfile::Builder::new().prefix("gty-cluster-").tempdir().expect("folder");
         let containers = Arc::new(Containers::default());
-        let cluster = open(name, folder.path().into(), &timing, &containers).await;
-        Self { name: name.into(), folder, addr, timing, containers, cluster, etcd: OnceLock::new() }
+        let cluster = open(name, dir.path().into(), &timing, &containers).await;
+        Self { name: name.into(), dir, addr, timing, containers, cluster, etcd: OnceLock::new() }
     }
 
     /// A cluster with one node.
     pub async fn init(name: &str, store: Store) -> Self {
         let machine = Self::new(name).await;
-        machine.found(store).await;
+        machine.bootstrap(store).await;
         machine
     }
 
     /// Creates a cluster with this node. With [`Store::Etcd`] it starts its own etcd.
-    pub async fn found(&self, store: Store) {
+    pub async fn bootstrap(&self, store: Store) {
         let etcd = (store == Store::Etcd).then(|| self.etcd.get_or_init(|| new_etcd(&[])));
-        self.found_on(etcd.map(|etcd| spec_of(etcd)).unwrap_or_default()).await.expect("init");
+        self.bootstrap_on(etcd.map(|etcd| spec_of(etcd)).unwrap_or_default()).await.expect("init");
     }
 
     /// Makes a cluster with this node and this store.
-    pub async fn found_on(&self, store: StoreSpec) -> Result<NodeId, Error> {
+    pub async fn bootstrap_on(&self, store: StoreSpec) -> Result<NodeId, Error> {
         let (listen_addr, advertise_addr) = (self.addr.clone(), self.addr.clone());
         self.cluster.init(InitRequest { listen_addr, advertise_addr, store, ..InitRequest::default() }).await
     }
 
     /// The names of the files and folders of its stores.
     pub fn stores(&self) -> Vec<String> {
-        let names = std::fs::read_dir(self.folder.path()).expect("its folder").flatten();
+        let names = std::fs::read_dir(self.dir.path()).expect("its folder").flatten();
         let names = names.filter_map(|entry| entry.file_name().into_string().ok());
         names.filter(|name| name.starts_with("raft") || name.starts_with("store")).collect()
     }
@@ -360,7 +360,7 @@ impl Machine {
 
     /// Starts the daemon again.
     pub async fn start(&mut self) {
-        self.cluster = open(&self.name, self.folder.path().into(), &self.timing, &self.containers).await;
+        self.cluster = open(&self.name, self.dir.path().into(), &self.timing, &self.containers).await;
     }
 
     pub fn id(&self) -> gantry_model::id::NodeId {
@@ -391,7 +391,7 @@ async fn open(name: &str, state_dir: PathBuf, timing: &Timing, containers: &Arc<
         .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
         .with_test_writer()
         .try_init();
-    let executor = Arc::new(PretendExecutor { hostname: name.into(), containers: containers.clone() });
+    let executor = Arc::new(FakeExecutor { hostname: name.into(), containers: containers.clone() });
     Cluster::open(ClusterConfig { state_dir, executor, timing: timing.clone() }).await.expect("open")
 }
 
@@ -409,7 +409,7 @@ where
 }
 
 /// Long enough for anything on a busy machine.
-pub const LONG: Duration = Duration::from_secs(20);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Three managers. The first one leads.
 pub async fn three(store: Store) -> (Machine, Machine, Machine) {

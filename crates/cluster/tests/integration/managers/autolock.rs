@@ -9,9 +9,9 @@ use gantry_model::task::TaskState;
 use std::path::Path;
 use std::time::Duration;
 
-const LONG: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Part of the name of a secret and a service, so that it occurs in the log, the snapshot and the assignment.
-const MARK: &str = "nobody-reads-this";
+const PLAINTEXT_MARKER: &str = "nobody-reads-this";
 
 async fn spec(machine: &Machine) -> (Version, SwarmSpec) {
     let swarm = machine.cluster.swarm().await.expect("swarm");
@@ -26,17 +26,17 @@ async fn autolock(machine: &Machine, on: bool) {
 
 /// Waits until the node's data key is locked or unlocked, as the cluster wants it.
 async fn until_locked(machine: &Machine, locked: bool) {
-    let file = machine.folder.path().join("certificates/data-key.json");
+    let file = machine.dir.path().join("certificates/data-key.json");
     let wanted = format!("\"locked\":{locked}");
-    until(&format!("{} says {wanted}", file.display()), LONG, || async {
+    until(&format!("{} says {wanted}", file.display()), WAIT_TIMEOUT, || async {
         std::fs::read_to_string(&file).is_ok_and(|text| text.contains(&wanted))
     })
     .await;
 }
 
-fn holds(folder: &Path, text: &str) -> Vec<String> {
+fn holds(dir: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("folder") {
+    for entry in std::fs::read_dir(dir).expect("folder") {
         let path = entry.expect("entry").path();
         if path.is_dir() {
             found.extend(holds(&path, text));
@@ -58,10 +58,10 @@ fn holds(folder: &Path, text: &str) -> Vec<String> {
 async fn a_locked_manager_waits_for_its_key_and_its_containers_live_on() {
     let mut machine = Machine::init("one", Store::Raft).await;
     assert_eq!(machine.cluster.unlock_key().await.expect("key"), "", "not without autolock");
-    let data = DataSpec { name: MARK.into(), data: "c2VjcmV0".into(), ..DataSpec::default() };
+    let data = DataSpec { name: PLAINTEXT_MARKER.into(), data: "c2VjcmV0".into(), ..DataSpec::default() };
     machine.cluster.create_secret(data).await.expect("secret");
-    machine.cluster.create_service(service(MARK, "image", 2)).await.expect("service");
-    let before = machine.wait_running(MARK, 2).await;
+    machine.cluster.create_service(service(PLAINTEXT_MARKER, "image", 2)).await.expect("service");
+    let before = machine.wait_running(PLAINTEXT_MARKER, 2).await;
     autolock(&machine, true).await;
     let key = machine.cluster.unlock_key().await.expect("key");
     assert!(key.starts_with("SWMKEY-1-"), "{key}");
@@ -70,8 +70,8 @@ async fn a_locked_manager_waits_for_its_key_and_its_containers_live_on() {
     assert_eq!((error.kind, error.message.as_str()), (ErrorKind::AlreadyExists, "swarm is not locked"));
     let id = machine.id();
     machine.stop().await;
-    for secret in [MARK, "c2VjcmV0", "PRIVATE KEY", key.as_str()] {
-        assert_eq!(holds(machine.folder.path(), secret), Vec::<String>::new(), "{secret}");
+    for secret in [PLAINTEXT_MARKER, "c2VjcmV0", "PRIVATE KEY", key.as_str()] {
+        assert_eq!(holds(machine.dir.path(), secret), Vec::<String>::new(), "{secret}");
     }
 
     machine.start().await;
@@ -91,7 +91,7 @@ async fn a_locked_manager_waits_for_its_key_and_its_containers_live_on() {
     assert_eq!(machine.containers.running().len(), 2, "containers live on");
 
     machine.cluster.unlock(&format!("{key}\n")).await.expect("unlock");
-    let after = machine.wait_running(MARK, 2).await;
+    let after = machine.wait_running(PLAINTEXT_MARKER, 2).await;
     assert!(after.iter().all(|task| before.iter().any(|old| old.id == task.id)), "{after:?}");
     assert_eq!(machine.containers.starts(), 2);
     assert_eq!(machine.cluster.unlock_key().await.expect("key"), key);
@@ -100,7 +100,7 @@ async fn a_locked_manager_waits_for_its_key_and_its_containers_live_on() {
     until_locked(&machine, false).await;
     machine.stop().await;
     machine.start().await;
-    machine.wait_running(MARK, 2).await;
+    machine.wait_running(PLAINTEXT_MARKER, 2).await;
     assert_eq!(machine.cluster.unlock_key().await.expect("key"), "");
 }
 
@@ -121,14 +121,14 @@ async fn every_manager_takes_a_new_key_and_a_worker_has_none() {
     until_locked(&worker, false).await;
 
     let old = first.cluster.unlock_key().await.expect("key");
-    let file = second.folder.path().join("certificates/data-key.json");
+    let file = second.dir.path().join("certificates/data-key.json");
     let kept = std::fs::read(&file).expect("file");
     let (version, spec) = spec(&first).await;
     let rotate = Rotate { manager_unlock_key: true, ..Rotate::default() };
     first.cluster.update_swarm(version, spec, rotate).await.expect("rotate");
     let new = first.cluster.unlock_key().await.expect("key");
     assert_ne!(new, old);
-    until("the second manager took the new key", LONG, || async {
+    until("the second manager took the new key", WAIT_TIMEOUT, || async {
         std::fs::read(&file).is_ok_and(|now| now != kept)
     })
     .await;
@@ -137,7 +137,7 @@ async fn every_manager_takes_a_new_key_and_a_worker_has_none() {
     assert_eq!(second.cluster.unlock(&old).await.expect_err("old key").message, "invalid key");
     second.cluster.unlock(&new).await.expect("unlock");
     first.cluster.create_service(service("web", "image", 3)).await.expect("service");
-    until("all nodes work", LONG, || async {
+    until("all nodes work", WAIT_TIMEOUT, || async {
         let tasks = first.tasks("web", TaskState::Running).await;
         tasks.len() == 3 && tasks.iter().any(|task| task.node_id == second.id())
     })

@@ -1,10 +1,10 @@
 //! What a classic client reads while its image is built: `Step 1/3 : FROM busybox`, the output of the steps, and the image's id.
 
-use crate::builds::steps;
-use crate::http::progress::Reports;
-use crate::telemetry::span::Place;
+use crate::builds::step_spans;
+use crate::http::progress::ProgressSender;
+use crate::telemetry::span::SpanContext;
 use gantry_api::progress::JsonMessage;
-use gantry_builder::Journal;
+use gantry_builder::ProgressWriter;
 use gantry_model::build::{Event, Step};
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Writes the lines of one build.
 #[derive(Clone)]
-pub(super) struct Lines {
-    reports: Reports,
+pub(super) struct LineWriter {
+    reports: ProgressSender,
     /// Only the image's id is told.
     is_quiet: bool,
     headings: Arc<Mutex<Headings>>,
@@ -28,18 +28,18 @@ struct Headings {
     last: Option<Digest>,
 }
 
-impl Lines {
-    pub fn new(reports: Reports, is_quiet: bool) -> Lines {
-        Lines { reports, is_quiet, headings: Arc::default() }
+impl LineWriter {
+    pub fn new(reports: ProgressSender, is_quiet: bool) -> LineWriter {
+        LineWriter { reports, is_quiet, headings: Arc::default() }
     }
 
     /// A journal whose news become lines.
-    pub fn journal(&self) -> Journal {
+    pub fn progress_reporter(&self) -> ProgressWriter {
         let lines = self.clone();
-        steps::journal(Place::present(), move |event| lines.tell(event))
+        step_spans::progress_reporter(SpanContext::current(), move |event| lines.report(event))
     }
 
-    fn tell(&self, event: Event) {
+    fn report(&self, event: Event) {
         if self.is_quiet {
             return;
         }
@@ -101,8 +101,8 @@ impl Lines {
 
 /// Splits `[stage-1 2/5] RUN make` into `2/5` and `RUN make`. Steps of the builder itself have no number.
 fn numbered(title: &str) -> Option<(&str, &str)> {
-    let (front, text) = title.strip_prefix('[')?.split_once("] ")?;
-    let number = front.rsplit(' ').next()?;
+    let (http_ingress, text) = title.strip_prefix('[')?.split_once("] ")?;
+    let number = http_ingress.rsplit(' ').next()?;
     let (step, count) = number.split_once('/')?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     (is_number(step) && is_number(count)).then_some((number, text))
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn output_stands_under_its_own_step() {
         let (reports, mut received) = unbounded_channel();
-        let journal = Lines::new(reports, false).journal();
+        let journal = LineWriter::new(reports, false).progress_reporter();
         let (a, _b) = (journal.begin("[a 2/2] RUN a", ""), journal.begin("[b 2/3] RUN b", ""));
         a.output(false, b"one\n".to_vec());
         a.output(false, b"two\n".to_vec());
@@ -136,11 +136,11 @@ mod tests {
     #[test]
     fn a_build_reads_as_clients_expect() {
         let (reports, mut received) = unbounded_channel();
-        let lines = Lines::new(reports, false);
-        let entry = lines.journal().begin("[2/2] RUN true", "");
+        let lines = LineWriter::new(reports, false);
+        let entry = lines.progress_reporter().begin("[2/2] RUN true", "");
         entry.output(false, b"hello\n".to_vec());
         entry.done(Ok(())).unwrap();
-        let id = ImageId::new(Digest::of(b"x"));
+        let id = ImageId::new(Digest::from_content(b"x"));
         lines.end(&id, &[Reference::parse("a:1").unwrap()]);
         let mut text = String::new();
         while let Ok(message) = received.try_recv() {

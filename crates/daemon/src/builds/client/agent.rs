@@ -13,7 +13,7 @@ pub(super) struct Agents(Mutex<BTreeMap<String, Relay>>);
 
 impl Agents {
     /// The socket for the agent with this id, if the client forwards it.
-    pub async fn socket(&self, id: &str, session: &Session, folder: &Path) -> Result<Option<PathBuf>> {
+    pub async fn socket(&self, id: &str, session: &Session, dir: &Path) -> Result<Option<PathBuf>> {
         let mut relays = self.0.lock().await;
         if let Some(relay) = relays.get(id) {
             return Ok(Some(relay.path().to_owned()));
@@ -22,7 +22,7 @@ impl Agents {
             return Ok(None);
         }
         let agent = (session.clone(), id.to_owned());
-        let relay = Relay::open(folder, move |program| {
+        let relay = Relay::open(dir, move |program| {
             let (session, id) = agent.clone();
             async move { session.forward_agent(&id, program).await.map_err(io::Error::other) }
         })?;

@@ -16,13 +16,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::StreamReader;
 
 /// How much of a blob travels at once.
-const PIECE: usize = 256 * 1024;
+const CHUNK_SIZE: usize = 256 * 1024;
 
 /// Gives the descriptor that the archive's index has.
 pub(super) async fn send(archive: mpsc::Receiver<io::Result<Bytes>>, session: Session) -> Result<Descriptor> {
     let archive = body::blocking(StreamReader::new(ReceiverStream::new(archive)));
     let (mut archive, runtime) =
-        (TarReader::new(BufReader::with_capacity(PIECE, archive)), Handle::current());
+        (TarReader::new(BufReader::with_capacity(CHUNK_SIZE, archive)), Handle::current());
     let sending = move || {
         let mut top = None;
         while let Some(entry) = archive.next_entry().map_err(|error| unreadable(io::Error::other(error)))? {
@@ -35,12 +35,12 @@ pub(super) async fn send(archive: mpsc::Receiver<io::Result<Bytes>>, session: Se
                         .await
                 });
                 // A client that has the blob takes none of it.
-                let _unwanted = pieces(&mut archive).try_for_each(|piece| sender.blocking_send(piece));
+                let _unwanted = chunks(&mut archive).try_for_each(|piece| sender.blocking_send(piece));
                 drop(sender);
                 runtime.block_on(written).map_err(|_| cancelled())?.map_err(|error| of_session(&error))?;
             } else if path == "index.json" {
                 let text =
-                    pieces(&mut archive).collect::<io::Result<Vec<Bytes>>>().map_err(unreadable)?.concat();
+                    chunks(&mut archive).collect::<io::Result<Vec<Bytes>>>().map_err(unreadable)?.concat();
                 let index: Index = serde_json::from_slice(&text).map_err(|error| unreadable(error.into()))?;
                 top = index.manifests.into_iter().next();
             }
@@ -55,7 +55,7 @@ fn cancelled() -> gantry_builder::Error {
 }
 
 /// The content of the present entry.
-fn pieces<R: BufRead>(archive: &mut TarReader<R>) -> impl Iterator<Item = io::Result<Bytes>> {
+fn chunks<R: BufRead>(archive: &mut TarReader<R>) -> impl Iterator<Item = io::Result<Bytes>> {
     std::iter::from_fn(|| {
         let piece = archive.data().map(Bytes::copy_from_slice).map_err(io::Error::other);
         archive.consume(piece.as_ref().map_or(0, Bytes::len));
@@ -64,5 +64,5 @@ fn pieces<R: BufRead>(archive: &mut TarReader<R>) -> impl Iterator<Item = io::Re
 }
 
 fn unreadable(source: io::Error) -> gantry_builder::Error {
-    Cause::Io { act: "pack", path: "the image".into(), source }.into()
+    Cause::Io { operation: "pack", path: "the image".into(), source }.into()
 }

@@ -1,10 +1,10 @@
 //! The files of finished images, as a client receives them in a directory.
 
 use gantry_builder::error::Cause;
-use gantry_builder::{Builder, Built, Result, Shown};
+use gantry_builder::{BindSource, Builder, BuiltImage, Result};
 use gantry_buildkit::Exporter;
 use gantry_buildkit::session::Tree;
-use gantry_images::pack::{Found, walk};
+use gantry_images::pack::{TreeEntry, walk};
 use gantry_linux::root::{Links, Root};
 use gantry_model::build::{Entry, Kind};
 use jiff::Timestamp;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Everything that is sent, in order. The images stay mounted meanwhile.
 pub(super) struct Listing {
-    images: Vec<(Root, Shown)>,
+    images: Vec<(Root, BindSource)>,
     entries: std::vec::IntoIter<(Entry, Option<Content>)>,
 }
 
@@ -25,9 +25,9 @@ pub(super) struct Content(usize, PathBuf);
 
 impl Listing {
     /// Mounts the images and lists their files. Blocks.
-    pub fn open(builder: &Builder, images: &[(PathBuf, Arc<Built>)]) -> Result<Listing> {
+    pub fn open(builder: &Builder, images: &[(PathBuf, Arc<BuiltImage>)]) -> Result<Listing> {
         let (mut mounted, mut entries) = (Vec::new(), Vec::new());
-        for (index, (folder, image)) in images.iter().enumerate() {
+        for (index, (dir, image)) in images.iter().enumerate() {
             let shown = builder.show(&image.layers)?;
             let failed = |error: &dyn std::error::Error| {
                 Cause::Client(format!("list the files of the image: {}", gantry_model::error::chain(error)))
@@ -35,16 +35,16 @@ impl Listing {
             let root = Root::open(shown.path()).map_err(|error| failed(&error))?;
             let found = walk(&root).map_err(|error| failed(&error))?;
             let first = entries.len();
-            if !folder.as_os_str().is_empty() {
-                entries.push((entry(folder.clone(), Kind::Directory, 0o755), None));
+            if !dir.as_os_str().is_empty() {
+                entries.push((entry(dir.clone(), Kind::Directory, 0o755), None));
             }
-            list(&root, folder, index, &found, &mut entries);
+            list(&root, dir, index, &found, &mut entries);
             if let Some(epoch) = image.epoch {
                 entries[first..].iter_mut().for_each(|(entry, _)| entry.modified = epoch);
             }
             mounted.push((root, shown));
         }
-        if share_a_folder(images) {
+        if share_a_dir(images) {
             merge(&mut entries)?;
         }
         Ok(Listing { images: mounted, entries: entries.into_iter() })
@@ -52,7 +52,7 @@ impl Listing {
 }
 
 /// Whether the files of several platforms go to the same place.
-pub(super) fn share_a_folder(images: &[(PathBuf, Arc<Built>)]) -> bool {
+pub(super) fn share_a_dir(images: &[(PathBuf, Arc<BuiltImage>)]) -> bool {
     matches!(images, [(one, _), (other, _), ..] if one == other)
 }
 
@@ -72,12 +72,12 @@ fn merge(entries: &mut Vec<(Entry, Option<Content>)>) -> Result<()> {
 
 /// The images of a build, each with the folder for its files. Several platforms have a folder each, such as
 /// `linux_amd64`, unless `platform-split` says otherwise.
-pub(super) fn in_folders(images: &[Arc<Built>], exporter: &Exporter) -> Vec<(PathBuf, Arc<Built>)> {
-    let folder = |image: &Built| match exporter.splits_platforms.unwrap_or(images.len() > 1) {
+pub(super) fn in_dirs(images: &[Arc<BuiltImage>], exporter: &Exporter) -> Vec<(PathBuf, Arc<BuiltImage>)> {
+    let dir = |image: &BuiltImage| match exporter.splits_platforms.unwrap_or(images.len() > 1) {
         true => PathBuf::from(image.platform.to_string().replace('/', "_")),
         false => PathBuf::new(),
     };
-    let mut images: Vec<_> = images.iter().map(|image| (folder(image), Arc::clone(image))).collect();
+    let mut images: Vec<_> = images.iter().map(|image| (dir(image), Arc::clone(image))).collect();
     images.sort_by(|one, other| one.0.cmp(&other.0));
     images
 }
@@ -91,11 +91,11 @@ fn list(
     root: &Root,
     above: &Path,
     image: usize,
-    found: &[Found],
+    found: &[TreeEntry],
     entries: &mut Vec<(Entry, Option<Content>)>,
 ) {
     let mut links: HashMap<u64, PathBuf> = HashMap::new();
-    for Found { path, stat } in found {
+    for TreeEntry { path, stat } in found {
         let sent = above.join(path);
         let kind = match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => Kind::Directory,

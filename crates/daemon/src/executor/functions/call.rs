@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use gantry_engine::{
     AttachOptions, Attachment, CreateRequest, Engine, Exit, RemoveOptions, StdStream, Wait, WaitCondition,
 };
-use gantry_model::function::Form;
+use gantry_model::function::IoFormat;
 use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -26,15 +26,15 @@ use tokio_util::task::AbortOnDropHandle;
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// So much output of a plain program is kept until it ends, because its exit code decides about the answer.
-const KEPT: usize = 64 << 10;
+const MAX_BUFFERED_OUTPUT: usize = 64 << 10;
 /// The longest body whose length the client does not say. CGI programs must know it before they begin.
-const UNMEASURED: usize = 1 << 20;
+const MAX_UNSIZED_BODY: usize = 1 << 20;
 /// How many pieces of output wait for a slow client.
-const PIECES: usize = 64;
+const OUTPUT_QUEUE_SIZE: usize = 64;
 /// The exit code after SIGKILL.
-const KILLED: i32 = 137;
+const SIGKILL_EXIT_CODE: i32 = 137;
 /// How long a program that has closed its output may take to end.
-const END: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A container for one call. Dropping it removes the container.
 pub struct Call {
@@ -102,7 +102,7 @@ impl Drop for Call {
 async fn remove(engine: &Engine, id: &str) {
     let options = RemoveOptions { force: true, volumes: true, link: false };
     if let Err(error) = engine.containers.remove(id, options).await {
-        tracing::debug!(container = id, error = error.whole(), "remove the container of a call");
+        tracing::debug!(container = id, error = error.full_message(), "remove the container of a call");
     }
 }
 
@@ -124,14 +124,14 @@ impl std::fmt::Display for Failure {
         match self {
             Self::TimedOut => write!(f, "took too long"),
             Self::Exit(Exit { error: Some(error), .. }) => write!(f, "could not be started: {error}"),
-            Self::Exit(Exit { code: KILLED, .. }) => {
+            Self::Exit(Exit { code: SIGKILL_EXIT_CODE, .. }) => {
                 write!(
                     f,
-                    "failed with exit code {KILLED}: it was killed, perhaps because its memory limit is too small"
+                    "failed with exit code {SIGKILL_EXIT_CODE}: it was killed, perhaps because its memory limit is too small"
                 )
             }
             Self::Exit(Exit { code, .. }) => write!(f, "failed with exit code {code}"),
-            Self::NoAnswer(why) => write!(f, "{why}"),
+            Self::NoAnswer(reason) => write!(f, "{reason}"),
             Self::Broken => write!(f, "broke off"),
         }
     }
@@ -151,7 +151,7 @@ struct Output {
     shared: Arc<Shared>,
     call: Call,
     deadline: Instant,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _feeding: AbortOnDropHandle<()>,
 }
 
@@ -162,7 +162,7 @@ impl Output {
             let frame = timeout_at(self.deadline, self.call.attachment.output.next()).await;
             match frame.map_err(|_| Failure::TimedOut)? {
                 Some(Ok(frame)) if frame.stream == StdStream::Stdout => return Ok(Some(frame.bytes)),
-                Some(Ok(frame)) => self.shared.tell(frame.bytes),
+                Some(Ok(frame)) => self.shared.log_line(frame.bytes),
                 Some(Err(_)) => return Err(Failure::Broken),
                 None => return Ok(None),
             }
@@ -171,14 +171,14 @@ impl Output {
 
     /// Fails if the program did.
     async fn end(&mut self) -> Result<(), Failure> {
-        let exit = timeout(END, self.call.exit()).await.map_err(|_| Failure::TimedOut)?;
+        let exit = timeout(EXIT_TIMEOUT, self.call.exit()).await.map_err(|_| Failure::TimedOut)?;
         if exit.code == 0 && exit.error.is_none() { Ok(()) } else { Err(Failure::Exit(exit)) }
     }
 
     /// The rest of the output as the body of an answer. If the program fails, the body breaks off. A client that reads slowly
     /// can't make the call longer than it may be.
     fn stream(mut self, begun: Bytes, checks_exit: bool) -> Body {
-        let (sender, pieces) = mpsc::channel::<io::Result<Frame<Bytes>>>(PIECES);
+        let (sender, pieces) = mpsc::channel::<io::Result<Frame<Bytes>>>(OUTPUT_QUEUE_SIZE);
         gantry_task::spawn(async move {
             let passed = tokio::select! {
                 passed = self.pass(&sender, begun, checks_exit) => passed,
@@ -186,7 +186,7 @@ impl Output {
                 () = sender.closed() => return,
             };
             if let Err(failure) = passed {
-                self.shared.tell(format!("a call was cut off: it {failure}\n"));
+                self.shared.log_line(format!("a call was cut off: it {failure}\n"));
                 // The container and its place are free from now on, also if the client does not read.
                 drop(self);
                 let _ = sender.send(Err(io::Error::other("the function has failed"))).await;
@@ -216,8 +216,8 @@ impl Output {
 /// Answers a call.
 pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incoming>) -> Response<Body> {
     let name = shared.name.clone();
-    let refuse = |status, why: &str| {
-        let text = Bytes::from(format!("function {name} {why}\n"));
+    let refuse = |status, reason: &str| {
+        let text = Bytes::from(format!("function {name} {reason}\n"));
         let mut response = Response::new(Full::new(text).map_err(|never| match never {}).boxed_unsync());
         *response.status_mut() = status;
         response
@@ -228,28 +228,34 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
     // A slow client takes no place before its first words are here.
     let (length, body) = match timeout_at(deadline, Input::begin(body, form)).await {
         Ok(Ok(begun)) => begun,
-        Ok(Err(Unread::TooLong)) => {
+        Ok(Err(BodyError::TooLong)) => {
             return refuse(StatusCode::LENGTH_REQUIRED, "must know the length of such a long request");
         }
-        Ok(Err(Unread::Broken)) => return refuse(StatusCode::BAD_REQUEST, "got only a part of the request"),
+        Ok(Err(BodyError::Broken)) => {
+            return refuse(StatusCode::BAD_REQUEST, "got only a part of the request");
+        }
         Err(_) => return refuse(StatusCode::REQUEST_TIMEOUT, "waited too long for the request"),
     };
     let variables = match form {
-        Form::Stdio => None,
-        Form::Cgi => match cgi::variables(&head, caller, length) {
+        IoFormat::Stdio => None,
+        IoFormat::Cgi => match cgi::variables(&head, caller, length) {
             Some(variables) => Some(variables),
             None => return refuse(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "can't take so many headers"),
         },
     };
-    let Ok(Ok(place)) = timeout_at(deadline, Arc::clone(&shared.places).acquire_owned()).await else {
+    let Ok(Ok(place)) = timeout_at(deadline, Arc::clone(&shared.permits).acquire_owned()).await else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "has too many calls");
     };
     let mut call = match timeout_at(deadline, shared.begin()).await {
         Ok(Ok(call)) => call,
         Ok(Err(error)) => {
-            tracing::warn!(function = shared.name, error = error.whole(), "start the container of a call");
+            tracing::warn!(
+                function = shared.name,
+                error = error.full_message(),
+                "start the container of a call"
+            );
             // Callers must not learn what is inside.
-            shared.tell(format!("start the container of a call: {}\n", error.whole()));
+            shared.log_line(format!("start the container of a call: {}\n", error.full_message()));
             return refuse(StatusCode::INTERNAL_SERVER_ERROR, "could not be started");
         }
         Err(_) => return refuse(StatusCode::GATEWAY_TIMEOUT, "took too long to start"),
@@ -262,13 +268,13 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
         }
     });
     let _feeding = AbortOnDropHandle::new(feeding);
-    let output = Output { shared: Arc::clone(&shared), call, deadline, _place: place, _feeding };
+    let output = Output { shared: Arc::clone(&shared), call, deadline, _permit: place, _feeding };
     let answered = match form {
-        Form::Stdio => plain(output).await,
-        Form::Cgi => gateway(output).await,
+        IoFormat::Stdio => plain(output).await,
+        IoFormat::Cgi => gateway(output).await,
     };
     answered.unwrap_or_else(|failure| {
-        shared.tell(format!("a call failed: it {failure}\n"));
+        shared.log_line(format!("a call failed: it {failure}\n"));
         match failure {
             Failure::TimedOut => refuse(StatusCode::GATEWAY_TIMEOUT, "took too long"),
             Failure::Exit(exit) if exit.error.is_some() => {
@@ -277,7 +283,7 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
             Failure::Exit(exit) => {
                 refuse(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed with exit code {}", exit.code))
             }
-            Failure::NoAnswer(why) => refuse(StatusCode::BAD_GATEWAY, why),
+            Failure::NoAnswer(reason) => refuse(StatusCode::BAD_GATEWAY, reason),
             Failure::Broken => refuse(StatusCode::BAD_GATEWAY, "broke off"),
         }
     })
@@ -290,7 +296,7 @@ struct Input {
 }
 
 /// Why a body can't be taken.
-enum Unread {
+enum BodyError {
     /// Nobody knows its length.
     TooLong,
     /// The client broke off.
@@ -299,24 +305,24 @@ enum Unread {
 
 impl Input {
     /// Reads the begin of a body, and its length. A CGI program must know the length, so a body without one is read whole.
-    async fn begin(mut body: Incoming, form: Form) -> Result<(u64, Self), Unread> {
+    async fn begin(mut body: Incoming, form: IoFormat) -> Result<(u64, Self), BodyError> {
         let length = body.size_hint().exact();
-        let is_measured = length.is_some() || form == Form::Stdio;
+        let is_measured = length.is_some() || form == IoFormat::Stdio;
         let mut begun = BytesMut::new();
-        while begun.len() < if is_measured { KEPT } else { UNMEASURED } {
+        while begun.len() < if is_measured { MAX_BUFFERED_OUTPUT } else { MAX_UNSIZED_BODY } {
             let Some(frame) = body.frame().await else {
                 return Ok((
                     length.unwrap_or(begun.len() as u64),
                     Self { begun: begun.freeze(), rest: None },
                 ));
             };
-            if let Ok(data) = frame.map_err(|_| Unread::Broken)?.into_data() {
+            if let Ok(data) = frame.map_err(|_| BodyError::Broken)?.into_data() {
                 begun.extend_from_slice(&data);
             }
         }
         match is_measured {
             true => Ok((length.unwrap_or_default(), Self { begun: begun.freeze(), rest: Some(body) })),
-            false => Err(Unread::TooLong),
+            false => Err(BodyError::TooLong),
         }
     }
 }
@@ -350,7 +356,7 @@ async fn plain(mut output: Output) -> Result<Response<Body>, Failure> {
             Some(piece) => kept.extend_from_slice(&piece),
             None => break true,
         }
-        if kept.len() > KEPT {
+        if kept.len() > MAX_BUFFERED_OUTPUT {
             break false;
         }
     };

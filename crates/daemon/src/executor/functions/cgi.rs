@@ -1,18 +1,19 @@
 //! The Common Gateway Interface (RFC 3875): variables from a request, and an answer from output. Pure.
 
 use super::call::Caller;
-use gantry_model::function::LONGEST_VARIABLES;
+use gantry_model::function::MAX_ENV_BYTES;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION};
 use http::request::Parts;
 use http::{StatusCode, Version};
 use percent_encoding::percent_decode_str;
 
 /// The longest head of an answer.
-const LONGEST_HEAD: usize = 64 << 10;
+const MAX_HEAD_SIZE: usize = 64 << 10;
 /// The most headers of an answer.
-const MOST_HEADERS: usize = 128;
+const MAX_HEADERS: usize = 128;
 /// Headers that do not concern programs. `Proxy` would become HTTP_PROXY, which programs take for their own setting.
-const HIDDEN: [&str; 5] = ["proxy", "content-length", "content-type", "connection", "transfer-encoding"];
+const EXCLUDED_HEADERS: [&str; 5] =
+    ["proxy", "content-length", "content-type", "connection", "transfer-encoding"];
 
 /// The variables of a call, as `gantry-runtime init` reads them. `None` if they are too long.
 pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
@@ -54,7 +55,7 @@ pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
     }
     for name in head.headers.keys() {
         // `a-b` and `a_b` would become the same variable.
-        if HIDDEN.contains(&name.as_str()) || name.as_str().contains('_') {
+        if EXCLUDED_HEADERS.contains(&name.as_str()) || name.as_str().contains('_') {
             continue;
         }
         let values: Vec<&[u8]> = head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
@@ -68,7 +69,7 @@ pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
         let value = value.into_iter().take_while(|byte| *byte != 0);
         text.extend(name.into_bytes().into_iter().chain([b'=']).chain(value).chain([0]));
     }
-    let length = u32::try_from(text.len()).ok().filter(|_| text.len() <= LONGEST_VARIABLES)?;
+    let length = u32::try_from(text.len()).ok().filter(|_| text.len() <= MAX_ENV_BYTES)?;
     Some([&length.to_be_bytes(), text.as_slice()].concat())
 }
 
@@ -85,11 +86,11 @@ pub struct Head {
 
 /// Reads the head of an answer; `None` if there must be more. `Err` says what is wrong.
 pub fn head(output: &[u8]) -> Result<Option<Head>, &'static str> {
-    let mut headers = [httparse::EMPTY_HEADER; MOST_HEADERS];
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let wrong = "has written no head of an answer";
     let (length, headers) = match httparse::parse_headers(output, &mut headers) {
         Ok(httparse::Status::Complete(found)) => found,
-        Ok(httparse::Status::Partial) if output.len() > LONGEST_HEAD => {
+        Ok(httparse::Status::Partial) if output.len() > MAX_HEAD_SIZE => {
             return Err("has written an endless head");
         }
         Ok(httparse::Status::Partial) => return Ok(None),
@@ -172,6 +173,6 @@ mod tests {
         assert!(head(b"Content-Type: text").unwrap().is_none());
         assert!(head(b"hello, this is no head\n\n").is_err());
         assert!(head(b"Status: 100 Continue\n\n").is_err());
-        assert!(head(&vec![b'a'; LONGEST_HEAD + 1]).is_err());
+        assert!(head(&vec![b'a'; MAX_HEAD_SIZE + 1]).is_err());
     }
 }

@@ -3,8 +3,10 @@
 
 use crate::executor::container::{LABEL_TASK_ID, LABEL_TASK_NAME};
 use gantry_engine::{ContainerView, CreateRequest};
-use gantry_model::container::{Dns, HealthCheck, HealthTest, Log, NetworkMode, RestartPolicy, Spec, Written};
-use gantry_model::function::{AWAIT, Form, Function, LISTEN, PORT};
+use gantry_model::container::{
+    Dns, HealthCheck, HealthTest, Log, NetworkMode, RawDockerConfig, RestartPolicy, Spec,
+};
+use gantry_model::function::{AWAIT_ENV, Function, IoFormat, LISTEN_ENV, PORT};
 use std::collections::BTreeMap;
 
 /// Label of a call's container with the id of its host.
@@ -13,7 +15,7 @@ pub const LABEL_HOST: &str = "gantry.function.host";
 /// The host: it listens, and nothing of the image runs in it.
 pub fn host(mut request: CreateRequest) -> CreateRequest {
     let spec = &mut request.spec;
-    spec.program.env = vec![format!("{LISTEN}={PORT}")];
+    spec.program.env = vec![format!("{LISTEN_ENV}={PORT}")];
     spec.program.health = Some(HealthCheck { test: Some(HealthTest::Off), ..HealthCheck::default() });
     spec.init = Some(true);
     (spec.open_stdin, spec.stdin_once, spec.tty) = (true, false, false);
@@ -30,9 +32,9 @@ pub fn call(request: CreateRequest, host: &ContainerView, function: &Function) -
     program.labels.insert(LABEL_HOST.to_owned(), host.id.to_string());
     program.exposed_ports.clear();
     program.health = Some(HealthCheck { test: Some(HealthTest::Off), ..HealthCheck::default() });
-    let is_cgi = function.form == Form::Cgi;
+    let is_cgi = function.form == IoFormat::Cgi;
     if is_cgi {
-        program.env.push(format!("{AWAIT}=1"));
+        program.env.push(format!("{AWAIT_ENV}=1"));
     }
     let spec = Spec {
         program,
@@ -53,7 +55,7 @@ pub fn call(request: CreateRequest, host: &ContainerView, function: &Function) -
         // The output is the answer.
         log: Log { driver: "none".to_owned(), ..Log::default() },
         init: if is_cgi { Some(true) } else { request.spec.init },
-        written: Written { mounts: request.spec.written.mounts, ..Written::default() },
+        written: RawDockerConfig { mounts: request.spec.written.mounts, ..RawDockerConfig::default() },
         ..request.spec
     };
     CreateRequest { name: None, spec, networks: BTreeMap::new(), ..request }

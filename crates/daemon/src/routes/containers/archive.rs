@@ -1,8 +1,8 @@
 //! A container's files: changes, export, and `docker cp`.
 
+use crate::auth::PinnedId;
 use crate::daemon::Shared;
-use crate::http::{ApiError, Call, Reply, body, stream};
-use crate::rights::Pinned;
+use crate::http::{ApiError, Reply, RequestContext, body, stream};
 use axum::body::Body;
 use axum::extract::Request;
 use base64::Engine as _;
@@ -11,9 +11,9 @@ use gantry_engine::{Change, ChangeKind};
 use http::{HeaderValue, StatusCode};
 
 /// Header with information about the path.
-const STAT: &str = "x-docker-container-path-stat";
+const STAT_HEADER: &str = "x-docker-container-path-stat";
 
-pub(super) async fn changes(daemon: Shared, Pinned(id): Pinned) -> Reply {
+pub(super) async fn changes(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     let found = daemon.engine.containers.changes(&id).await?;
     let answer: Vec<FilesystemChange> = without_mount_points(found)
         .into_iter()
@@ -37,8 +37,7 @@ fn without_mount_points(changes: Vec<Change>) -> Vec<Change> {
     };
     let (hidden, mut kept): (Vec<Change>, Vec<Change>) =
         changes.into_iter().partition(|change| ours(&change.path));
-    let beneath =
-        |folder: &str, path: &str| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
+    let beneath = |dir: &str, path: &str| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'));
     let paths: Vec<String> = kept.iter().map(|change| change.path.clone()).collect();
     kept.retain(|change| {
         let other = paths.iter().any(|path| beneath(&change.path, path));
@@ -48,25 +47,30 @@ fn without_mount_points(changes: Vec<Change>) -> Vec<Change> {
     kept
 }
 
-pub(super) async fn export(daemon: Shared, Pinned(id): Pinned) -> Reply {
+pub(super) async fn export(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     Ok(stream::tar(daemon.engine.containers.export(&id).await?))
 }
 
-pub(super) async fn head(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn head(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let stat = daemon.engine.containers.archive_stat(&id, path(&call)?).await?;
     let mut response = axum::response::Response::new(Body::empty());
-    response.headers_mut().insert(STAT, stat_header(&stat)?);
+    response.headers_mut().insert(STAT_HEADER, stat_header(&stat)?);
     Ok(response)
 }
 
-pub(super) async fn get(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn get(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let (stat, archive) = daemon.engine.containers.archive_get(&id, path(&call)?).await?;
     let mut response = stream::tar(archive);
-    response.headers_mut().insert(STAT, stat_header(&stat)?);
+    response.headers_mut().insert(STAT_HEADER, stat_header(&stat)?);
     Ok(response)
 }
 
-pub(super) async fn put(daemon: Shared, Pinned(id): Pinned, call: Call, request: Request) -> Reply {
+pub(super) async fn put(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+    request: Request,
+) -> Reply {
     let path = path(&call)?.to_owned();
     let keep_kind = call.query.flag("noOverwriteDirNonDir");
     let own = call.query.flag("copyUIDGID");
@@ -75,7 +79,7 @@ pub(super) async fn put(daemon: Shared, Pinned(id): Pinned, call: Call, request:
     stream::empty(StatusCode::OK)
 }
 
-fn path(call: &Call) -> Result<&str, ApiError> {
+fn path(call: &RequestContext) -> Result<&str, ApiError> {
     call.query.text("path").ok_or_else(|| ApiError::bad_request("missing query parameter: path"))
 }
 

@@ -1,17 +1,17 @@
 //! Attach: the connection becomes the container's stdio.
 
+use crate::auth::PinnedId;
 use crate::daemon::Shared;
 use crate::http::websocket::{Handshake, Payload};
-use crate::http::{ApiError, Call, Hijack, InputEnd, Reply};
-use crate::rights::Pinned;
+use crate::http::{ApiError, Hijack, InputEnd, Reply, RequestContext};
 use axum::body::Body;
 use gantry_engine::{AttachOptions, Attachment};
 use http::HeaderMap;
 
 pub(super) async fn attach(
     daemon: Shared,
-    Pinned(id): Pinned,
-    call: Call,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
     hijack: Hijack,
     body: Body,
 ) -> Reply {
@@ -22,8 +22,8 @@ pub(super) async fn attach(
 /// Attach over a WebSocket, for web pages with a terminal.
 pub(super) async fn websocket(
     daemon: Shared,
-    Pinned(id): Pinned,
-    call: Call,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
     headers: HeaderMap,
     hijack: Hijack,
 ) -> Reply {
@@ -45,7 +45,7 @@ async fn open(daemon: &Shared, id: &str, options: AttachOptions) -> Result<(Atta
     Ok((daemon.relays.count(view.id.as_str(), attachment), at_end))
 }
 
-fn options(call: &Call) -> Result<AttachOptions, ApiError> {
+fn options(call: &RequestContext) -> Result<AttachOptions, ApiError> {
     let query = &call.query;
     Ok(AttachOptions {
         stdin: query.flag("stdin"),

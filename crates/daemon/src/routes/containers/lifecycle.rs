@@ -1,8 +1,8 @@
 //! The life cycle of a container: start, stop, kill, pause, wait, remove.
 
+use crate::auth::PinnedId;
 use crate::daemon::Shared;
-use crate::http::{ApiError, Call, Reply, stream};
-use crate::rights::Pinned;
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use axum::extract::Path;
 use bytes::Bytes;
 use futures_util::stream::once;
@@ -12,7 +12,12 @@ use gantry_model::container::StopTimeout;
 use http::{HeaderMap, StatusCode, header};
 use jiff::Timestamp;
 
-pub(super) async fn start(daemon: Shared, Pinned(id): Pinned, call: Call, headers: HeaderMap) -> Reply {
+pub(super) async fn start(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+    headers: HeaderMap,
+) -> Reply {
     if has_body(&headers) {
         return Err(ApiError::bad_request(
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
@@ -25,12 +30,12 @@ pub(super) async fn start(daemon: Shared, Pinned(id): Pinned, call: Call, header
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn stop(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn stop(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     daemon.engine.containers.stop(&id, call.query.text("signal"), timeout(&call)?).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn restart(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn restart(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     daemon.engine.containers.restart(&id, call.query.text("signal"), timeout(&call)?).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
@@ -44,41 +49,41 @@ fn has_body(headers: &HeaderMap) -> bool {
 }
 
 /// The parameter `t` in seconds. A negative value means no limit.
-fn timeout(call: &Call) -> Result<Option<StopTimeout>, ApiError> {
-    Ok(call.query.number("t")?.map(StopTimeout::of_seconds))
+fn timeout(call: &RequestContext) -> Result<Option<StopTimeout>, ApiError> {
+    Ok(call.query.number("t")?.map(StopTimeout::from_seconds))
 }
 
-pub(super) async fn kill(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn kill(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     daemon.engine.containers.kill(&id, call.query.text("signal")).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn pause(daemon: Shared, Pinned(id): Pinned) -> Reply {
+pub(super) async fn pause(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     daemon.engine.containers.pause(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn unpause(daemon: Shared, Pinned(id): Pinned) -> Reply {
+pub(super) async fn unpause(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     daemon.engine.containers.unpause(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn resize(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn resize(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let (rows, columns) = size(&call)?;
     daemon.engine.containers.resize(&id, rows, columns).await?;
     stream::empty(StatusCode::OK)
 }
 
 /// The parameters `h` and `w`: rows and columns.
-pub(crate) fn size(call: &Call) -> Result<(u16, u16), ApiError> {
+pub(crate) fn size(call: &RequestContext) -> Result<(u16, u16), ApiError> {
     Ok((side(call, "h", "height")?, side(call, "w", "width")?))
 }
 
 /// A whole number of 32 bits, with Docker's parsing rules and error messages. The kernel uses only 16 bits.
-fn side(call: &Call, name: &str, means: &str) -> Result<u16, ApiError> {
+fn side(call: &RequestContext, name: &str, means: &str) -> Result<u16, ApiError> {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     let text = call.query.get(name).unwrap_or_default();
-    let refused = |why| ApiError::bad_request(format!("invalid resize {means} {text:?}: {why}"));
+    let refused = |reason| ApiError::bad_request(format!("invalid resize {means} {text:?}: {reason}"));
     let number: i64 = text.parse().map_err(|error: std::num::ParseIntError| match error.kind() {
         PosOverflow | NegOverflow => refused("value out of range"),
         _ => refused("invalid syntax"),
@@ -87,7 +92,7 @@ fn side(call: &Call, name: &str, means: &str) -> Result<u16, ApiError> {
     Ok(u16::try_from(number).unwrap_or(u16::MAX))
 }
 
-pub(super) async fn remove(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn remove(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let options = RemoveOptions {
         force: call.query.flag("force"),
         volumes: call.query.flag("v"),
@@ -107,7 +112,7 @@ pub(super) async fn remove(daemon: Shared, Pinned(id): Pinned, call: Call) -> Re
 pub(super) async fn remove_link(
     daemon: Shared,
     Path((id, alias)): Path<(String, String)>,
-    call: Call,
+    call: RequestContext,
 ) -> Reply {
     let link = format!("{id}/{alias}");
     if !call.query.flag("link") {
@@ -119,7 +124,7 @@ pub(super) async fn remove_link(
 
 /// Sends the head of the answer at once, so that the client knows that it will miss nothing from now on, and
 /// the body at the end.
-pub(super) async fn wait(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn wait(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let condition = match call.query.text("condition") {
         None | Some("not-running") => WaitCondition::NotRunning,
         Some("next-exit") => WaitCondition::NextExit,
@@ -140,7 +145,9 @@ pub(super) async fn wait(daemon: Shared, Pinned(id): Pinned, call: Call) -> Repl
             // The start request already reports why a start failed. Here the client would print it a second
             // time.
             Ok(exit) => WaitResponse { status_code: i64::from(exit.code), error: None },
-            Err(error) => WaitResponse { status_code: -1, error: Some(WaitError { message: error.whole() }) },
+            Err(error) => {
+                WaitResponse { status_code: -1, error: Some(WaitError { message: error.full_message() }) }
+            }
         };
         let mut line = serde_json::to_vec(&response).map_err(std::io::Error::other)?;
         line.push(b'\n');

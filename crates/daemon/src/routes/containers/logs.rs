@@ -1,25 +1,25 @@
 //! Logs: lines of the log file, with the same framing as attached output.
 
+use crate::auth::PinnedId;
 use crate::daemon::Shared;
 use crate::http::hijack::{frame_of, std_of};
-use crate::http::{ApiError, Call, Reply, stream};
-use crate::rights::Pinned;
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
-use gantry_api::stdcopy::{HEADER, Stream as Std, header};
+use gantry_api::stdcopy::{HEADER_LEN, Stream as Std, header};
 use gantry_api::time::parse_bound;
 use gantry_engine::{LogLine, LogOptions};
 use gantry_logging::Origin;
-use gantry_model::container::{ContainerStatus, Program};
+use gantry_model::container::{ContainerStatus, ProcessConfig};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
-pub(super) async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let mut options = options(&call)?;
     // The engine would wait for the first start. Docker doesn't, and a start that has failed may never be repeated.
     options.follow &= container.state.status != ContainerStatus::Created;
-    let shape = Shape {
+    let shape = LineFormat {
         tty: container.spec.tty,
         timestamps: call.query.flag("timestamps"),
         details: call
@@ -30,16 +30,16 @@ pub(super) async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Repl
     let lines = daemon.engine.processes.logs(container.id.as_str(), options).await?;
     let content_type = if shape.tty || !call.since(42) { stream::RAW } else { stream::MULTIPLEXED };
     // Available lines are sent together, because a chunk for each line costs more than the line itself.
-    let chunks = lines.ready_chunks(TOGETHER).flat_map(move |lines| {
-        let size = lines.iter().flatten().map(|line| line.bytes.len() + HEADER).sum();
+    let chunks = lines.ready_chunks(MAX_LINES_PER_CHUNK).flat_map(move |lines| {
+        let size = lines.iter().flatten().map(|line| line.bytes.len() + HEADER_LEN).sum();
         let (mut bytes, mut lost) = (BytesMut::with_capacity(size), None);
         for line in lines {
             match line {
                 Ok(line) => shape.encode(&line, &mut bytes),
                 Err(error) => {
-                    let text = format!("{}\n", error.whole());
+                    let text = format!("{}\n", error.full_message());
                     bytes.extend_from_slice(&frame_or_raw(shape.tty, Std::System, text.into()));
-                    lost = Some(error.whole());
+                    lost = Some(error.full_message());
                 }
             }
         }
@@ -49,9 +49,9 @@ pub(super) async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Repl
 }
 
 /// Most lines in one chunk of the answer.
-const TOGETHER: usize = 256;
+const MAX_LINES_PER_CHUNK: usize = 256;
 
-fn options(call: &Call) -> Result<LogOptions, ApiError> {
+fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
     let query = &call.query;
     let options = LogOptions {
         stdout: query.flag("stdout"),
@@ -74,19 +74,19 @@ pub(crate) fn tail(text: &str) -> Option<usize> {
 }
 
 /// The output of `--details`: the labels and variables that the log options name.
-fn details(program: &Program, options: &BTreeMap<String, String>) -> String {
+fn details(program: &ProcessConfig, options: &BTreeMap<String, String>) -> String {
     let (options, env, labels) = (options.clone(), program.env.clone(), program.labels.clone());
     let shown = Origin { options, env, labels, ..Origin::default() }.attributes().unwrap_or_default();
     shown.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
-struct Shape {
+struct LineFormat {
     tty: bool,
     timestamps: bool,
     details: Option<String>,
 }
 
-impl Shape {
+impl LineFormat {
     /// Appends a line to an answer.
     fn encode(&self, line: &LogLine, answer: &mut BytesMut) {
         let time = self.timestamps.then(|| timestamp(line.time));
@@ -125,20 +125,20 @@ mod tests {
             time: "2026-01-02T03:04:05.1Z".parse().unwrap(),
             bytes: Bytes::from_static(b"oh\n"),
         };
-        let encode = |shape: &Shape| {
+        let encode = |shape: &LineFormat| {
             let mut answer = BytesMut::new();
             shape.encode(&line, &mut answer);
             answer
         };
-        let plain = Shape { tty: true, timestamps: true, details: None };
+        let plain = LineFormat { tty: true, timestamps: true, details: None };
         assert_eq!(encode(&plain), "2026-01-02T03:04:05.100000000Z oh\n");
-        let framed = Shape { tty: false, timestamps: false, details: Some("a=b".into()) };
+        let framed = LineFormat { tty: false, timestamps: false, details: Some("a=b".into()) };
         assert_eq!(&encode(&framed)[..], b"\x02\0\0\0\0\0\0\x07a=b oh\n");
     }
 
     #[test]
     fn details_are_what_the_log_options_name() {
-        let mut program = Program { env: vec!["A=1".into(), "B=2".into()], ..Program::default() };
+        let mut program = ProcessConfig { env: vec!["A=1".into(), "B=2".into()], ..ProcessConfig::default() };
         program.labels = BTreeMap::from([("tier".into(), "front".into()), ("x".into(), "y".into())]);
         let options =
             BTreeMap::from([("labels".to_owned(), "tier,z".to_owned()), ("env".to_owned(), "B".to_owned())]);

@@ -1,8 +1,8 @@
 //! Processes and statistics of a container.
 
+use crate::auth::PinnedId;
 use crate::daemon::Shared;
-use crate::http::{Call, Reply, stream};
-use crate::rights::Pinned;
+use crate::http::{Reply, RequestContext, stream};
 use futures_util::StreamExt;
 use gantry_api::container::TopResponse;
 use gantry_api::stats::{
@@ -10,16 +10,16 @@ use gantry_api::stats::{
     ThrottlingData,
 };
 use gantry_engine::{ContainerView, Stats, stats as engine_stats};
-use gantry_model::class::{Class, ClassUse};
+use gantry_model::qos_class::{QosClass, QosClassUsage};
 use std::time::Duration;
 
-pub(super) async fn top(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn top(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let arguments = call.query.text("ps_args").unwrap_or("-ef");
     let found = daemon.engine.containers.top(&id, arguments).await?;
     stream::json(&TopResponse { processes: found.rows, titles: found.titles })
 }
 
-pub(super) async fn stats(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
+pub(super) async fn stats(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let id = container.id.as_str();
     if !call.query.flag_or("stream", true) {
@@ -59,13 +59,13 @@ fn response(container: &ContainerView, now: &Stats, before: Option<&Stats>) -> S
         precpu_stats: before.map(|before| cpu(&before.cpu)).unwrap_or_default(),
         memory_stats: memory(&now.memory),
         networks: now.networks.iter().map(|(name, stats)| (name.clone(), network(stats))).collect(),
-        gantry_class: container.spec.class.as_ref().map(|class| class_use(class, now, before.unwrap_or(now))),
+        gantry_class: container.spec.class.as_ref().map(|class| qos_usage(class, now, before.unwrap_or(now))),
         ..StatsResponse::default()
     }
 }
 
 /// What a container has used between two readings.
-fn class_use(class: &Class, now: &Stats, before: &Stats) -> ClassUse {
+fn qos_usage(class: &QosClass, now: &Stats, before: &Stats) -> QosClassUsage {
     let seconds = now.read.duration_since(before.read).as_secs_f64().max(0.001);
     let rate =
         |count: &dyn Fn(&Stats) -> u64| (count(now).saturating_sub(count(before)) as f64 / seconds) as u64;
@@ -80,7 +80,7 @@ fn class_use(class: &Class, now: &Stats, before: &Stats) -> ClassUse {
             .flat_map(|disk| counts.map(|count| rate(&|stats| of(stats, (disk.major, disk.minor), count))));
         all.max().unwrap_or(0)
     };
-    ClassUse {
+    QosClassUsage {
         class: class.clone(),
         inward: 8 * rate(&|stats| stats.networks.values().map(|link| link.rx_bytes).sum()),
         outward: 8 * rate(&|stats| stats.networks.values().map(|link| link.tx_bytes).sum()),

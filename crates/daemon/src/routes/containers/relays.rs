@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// So long after a container's end, a client that does not read holds up the answer to `wait`.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many attachments each container has, by its id.
 #[derive(Debug, Clone, Default)]
@@ -40,7 +40,7 @@ impl Relays {
     /// Waits until the clients of a container that ended at this time have been sent everything. Later, an attachment is
     /// that of a slow client, or it waits for the next start.
     pub(super) async fn flushed(&self, container: &str, ended: Timestamp) {
-        let rest = PATIENCE.saturating_sub(Timestamp::now().duration_since(ended).unsigned_abs());
+        let rest = FLUSH_TIMEOUT.saturating_sub(Timestamp::now().duration_since(ended).unsigned_abs());
         let mut open = self.0.subscribe();
         if !rest.is_zero() {
             let _late = tokio::time::timeout(rest, open.wait_for(|open| !open.contains_key(container))).await;
@@ -77,7 +77,7 @@ mod tests {
         drop(second);
         assert_eq!(flushed.now_or_never(), Some(()));
         assert_eq!(
-            relays.flushed("b", Timestamp::now() - PATIENCE).now_or_never(),
+            relays.flushed("b", Timestamp::now() - FLUSH_TIMEOUT).now_or_never(),
             Some(()),
             "that was long ago"
         );

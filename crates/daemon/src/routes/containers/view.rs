@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The ports of a container, with the host addresses on which they are published.
-type Places = BTreeMap<container::Port, Vec<BoundAddress>>;
+type PublishedPorts = BTreeMap<container::Port, Vec<BoundAddress>>;
 
 /// Name of the storage driver in the API.
 pub const STORAGE_DRIVER: &str = "overlayfs";
@@ -75,7 +75,7 @@ fn status(state: &StateView, now: Timestamp) -> String {
     }
 }
 
-fn ports(map: &Places) -> Vec<Port> {
+fn ports(map: &PublishedPorts) -> Vec<Port> {
     let mut found = Vec::new();
     for (port, places) in map {
         let plain = Port { private_port: port.number, r#type: port.protocol.to_string(), ..Port::default() };
@@ -95,7 +95,7 @@ fn ports(map: &Places) -> Vec<Port> {
 }
 
 /// Published ports in the form of an inspection.
-fn port_map(map: &Places) -> PortMap {
+fn port_map(map: &PublishedPorts) -> PortMap {
     let binding = |place: &BoundAddress| PortBinding {
         host_ip: place.address.to_string(),
         host_port: place.port.to_string(),
@@ -266,7 +266,7 @@ mod tests {
     fn ports_are_listed_once_each() {
         let place = BoundAddress { address: std::net::Ipv4Addr::UNSPECIFIED.into(), port: 8080 };
         let port = |text: &str| text.parse().unwrap();
-        let map = Places::from([(port("80/tcp"), vec![place]), (port("53/udp"), Vec::new())]);
+        let map = PublishedPorts::from([(port("80/tcp"), vec![place]), (port("53/udp"), Vec::new())]);
         let listed = ports(&map);
         assert_eq!(listed.len(), 2);
         let value = serde_json::to_value(&listed).unwrap();

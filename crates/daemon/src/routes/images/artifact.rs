@@ -3,18 +3,22 @@
 
 use super::transfer::{auth, parse};
 use crate::daemon::Shared;
-use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::http::{ApiError, Json, Reply, RequestContext, stream};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_api::artifact;
 use gantry_images::artifact::{Artifact, Document};
 use gantry_model::reference::Reference;
 
-pub(super) fn name(call: &Call) -> Result<Reference, ApiError> {
+pub(super) fn name(call: &RequestContext) -> Result<Reference, ApiError> {
     parse(call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))?)
 }
 
-pub(super) async fn push(daemon: Shared, call: Call, Json(body): Json<artifact::Artifact>) -> Reply {
+pub(super) async fn push(
+    daemon: Shared,
+    call: RequestContext,
+    Json(body): Json<artifact::Artifact>,
+) -> Reply {
     let document = |document: artifact::Document| {
         let content = STANDARD.decode(&document.data);
         let bad = |error| ApiError::bad_request(format!("Data is not base64: {error}"));
@@ -27,7 +31,7 @@ pub(super) async fn push(daemon: Shared, call: Call, Json(body): Json<artifact::
     stream::json(&artifact::Artifact { digest: digest.to_string(), ..artifact::Artifact::default() })
 }
 
-pub(super) async fn pull(daemon: Shared, call: Call) -> Reply {
+pub(super) async fn pull(daemon: Shared, call: RequestContext) -> Reply {
     let (digest, found) = Artifact::pull(&name(&call)?, auth(&call), daemon.puller.registries()).await?;
     let document = |document: Document| artifact::Document {
         media_type: document.media_type,

@@ -8,7 +8,7 @@ use gantry_model::digest::ImageId;
 
 /// An image and those for other platforms that share a name with it. Images that were removed since are left out.
 /// Blocks on the disk.
-pub(super) fn of(images: &Store, engine: &Engine, id: &ImageId) -> Vec<ImageManifest> {
+pub(super) fn for_image(images: &Store, engine: &Engine, id: &ImageId) -> Vec<ImageManifest> {
     let family = images.family(id).into_iter().filter_map(|id| images.image(&id).ok());
     family.map(|image| describe(images, engine, &image)).collect()
 }

@@ -1,17 +1,17 @@
 //! `GET /images/search`: searches a registry.
 
 use crate::daemon::Shared;
-use crate::http::{ApiError, Call, Reply, stream};
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use crate::pull::registry_auth;
 use gantry_images::client::SearchResult;
 use serde::Serialize;
 
 /// Number of results if the request names none.
-const USUAL: u32 = 25;
+const DEFAULT_LIMIT: u32 = 25;
 
 /// An entry of the answer.
 #[derive(Serialize)]
-struct Found {
+struct SearchHit {
     star_count: i64,
     is_official: bool,
     name: String,
@@ -20,10 +20,10 @@ struct Found {
     description: String,
 }
 
-pub(super) async fn search(daemon: Shared, call: Call) -> Reply {
+pub(super) async fn search(daemon: Shared, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["is-automated", "is-official", "stars"])?;
     let limit = match call.query.text("limit").filter(|text| !text.is_empty()) {
-        None => USUAL,
+        None => DEFAULT_LIMIT,
         Some(text) => text.parse().map_err(|_| ApiError::bad_request(format!("invalid limit: {text:?}")))?,
     };
     if !(1..=100).contains(&limit) {
@@ -44,7 +44,7 @@ pub(super) async fn search(daemon: Shared, call: Call) -> Reply {
             && automated != Some(true)
     };
     let answer = found.into_iter().filter(wanted).map(
-        |SearchResult { name, description, star_count, is_official }| Found {
+        |SearchResult { name, description, star_count, is_official }| SearchHit {
             star_count,
             is_official,
             name,

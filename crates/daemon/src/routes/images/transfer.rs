@@ -1,12 +1,12 @@
 //! Transfers of images: pull, import, push, load, save, commit, and reading a registry's manifest.
 
 use super::{blocking, publish, target};
+use crate::auth::Principal;
+use crate::auth::admission::image as admission;
 use crate::daemon::{Daemon, Shared};
-use crate::http::progress::{self, Reports};
-use crate::http::{ApiError, Call, Json, Reply, body, stream};
+use crate::http::progress::{self, ProgressSender};
+use crate::http::{ApiError, Json, Reply, RequestContext, body, stream};
 use crate::pull::registry_auth;
-use crate::rights::Actor;
-use crate::rights::admission::image as admission;
 use crate::telemetry::span;
 use axum::body::Body;
 use axum::extract::{Path, Request};
@@ -21,17 +21,22 @@ use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, RegistryAu
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use gantry_model::url::without_logins;
-use gantry_rights::{Act, Kind, Verb};
+use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::AsyncRead;
 
 /// `POST /images/create`: a pull, or with `fromSrc` an import.
-pub(super) async fn create(daemon: Shared, actor: Actor, call: Call, request: Request) -> Reply {
+pub(super) async fn create(
+    daemon: Shared,
+    principal: Principal,
+    call: RequestContext,
+    request: Request,
+) -> Reply {
     match (call.query.text("fromImage"), call.query.text("fromSrc")) {
-        (Some(image), _) => pull(&daemon, &actor, image, &call).await,
-        (None, Some("-")) => import(&daemon, &actor, &call, request.into_body()).await,
-        (None, Some(address)) => import_from(&daemon, &actor, &call, address).await,
+        (Some(image), _) => pull(&daemon, &principal, image, &call).await,
+        (None, Some("-")) => import(&daemon, &principal, &call, request.into_body()).await,
+        (None, Some(address)) => import_from(&daemon, &principal, &call, address).await,
         (None, None) => Err(ApiError::bad_request("neither fromImage nor fromSrc given")),
     }
 }
@@ -39,19 +44,19 @@ pub(super) async fn create(daemon: Shared, actor: Actor, call: Call, request: Re
 /// Turns the store's reports into Docker's lines. The first report is held back until the second, because it
 /// only says what will be tried. So a registry's refusal can still have its own status code.
 pub(in crate::routes) struct Lines {
-    reports: Reports,
-    held: Mutex<Held>,
+    reports: ProgressSender,
+    held: Mutex<HoldState>,
 }
 
-enum Held {
+enum HoldState {
     Nothing,
     First(Box<JsonMessage>),
     Through,
 }
 
 impl Lines {
-    pub fn sink(reports: &Reports) -> Arc<dyn ProgressSink> {
-        Arc::new(Self { reports: reports.clone(), held: Mutex::new(Held::Nothing) })
+    pub fn sink(reports: &ProgressSender) -> Arc<dyn ProgressSink> {
+        Arc::new(Self { reports: reports.clone(), held: Mutex::new(HoldState::Nothing) })
     }
 }
 
@@ -60,13 +65,13 @@ impl ProgressSink for Lines {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let message = line(progress);
         // If the client is gone, the work is cancelled anyway, so failed sends do not matter.
-        match std::mem::replace(&mut *held, Held::Through) {
-            Held::Nothing => *held = Held::First(Box::new(message)),
-            Held::First(first) => {
+        match std::mem::replace(&mut *held, HoldState::Through) {
+            HoldState::Nothing => *held = HoldState::First(Box::new(message)),
+            HoldState::First(first) => {
                 let _ = self.reports.send(*first);
                 let _ = self.reports.send(message);
             }
-            Held::Through => {
+            HoldState::Through => {
                 let _ = self.reports.send(message);
             }
         }
@@ -88,14 +93,14 @@ fn line(progress: Progress) -> JsonMessage {
     }
 }
 
-pub(super) fn platform(call: &Call) -> Result<Option<Platform>, ApiError> {
+pub(super) fn platform(call: &RequestContext) -> Result<Option<Platform>, ApiError> {
     let text = call.query.text("platform");
     text.map(|text| Platform::parse(text).map_err(|error| ApiError::bad_request(error.to_string())))
         .transpose()
 }
 
 /// The platform in a request about an existing image. Since API 1.48 it is JSON, as in OCI indexes.
-pub(super) fn meant_platform(call: &Call) -> Result<Option<Platform>, ApiError> {
+pub(super) fn meant_platform(call: &RequestContext) -> Result<Option<Platform>, ApiError> {
     if call.query.all("platform").count() > 1 {
         return Err(ApiError::bad_request("multiple platform parameters not supported"));
     }
@@ -113,13 +118,13 @@ pub(super) fn read_platform(text: &str) -> Result<Platform, ApiError> {
 }
 
 /// The image that a request means: the one with the name, or the one for the request's platform.
-pub(super) async fn meant(daemon: &Daemon, name: &str, call: &Call) -> Result<String, ApiError> {
+pub(super) async fn meant(daemon: &Daemon, name: &str, call: &RequestContext) -> Result<String, ApiError> {
     let name = name.to_owned();
     let Some(wanted) = meant_platform(call)? else { return Ok(name) };
     blocking(daemon, move |images| images.for_platform(&name, &wanted).map(|id| id.to_string())).await
 }
 
-pub(in crate::routes) fn auth(call: &Call) -> Option<RegistryAuth> {
+pub(in crate::routes) fn auth(call: &RequestContext) -> Option<RegistryAuth> {
     call.auth().map(registry_auth)
 }
 
@@ -127,7 +132,7 @@ pub(in crate::routes) fn parse(text: &str) -> Result<Reference, ApiError> {
     Reference::parse(text).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-async fn pull(daemon: &Arc<Daemon>, actor: &Actor, image: &str, call: &Call) -> Reply {
+async fn pull(daemon: &Arc<Daemon>, principal: &Principal, image: &str, call: &RequestContext) -> Reply {
     let tag = call.query.text("tag").filter(|tag| !tag.is_empty());
     let reference = match tag {
         // Clients send a digest in the parameter `tag`.
@@ -135,7 +140,7 @@ async fn pull(daemon: &Arc<Daemon>, actor: &Actor, image: &str, call: &Call) -> 
         Some(tag) => parse(&format!("{image}:{tag}")).or_else(|_| target(image, Some(tag)))?,
         None => parse(image)?,
     };
-    admission::pull(daemon, actor, &reference)?;
+    admission::pull(daemon, principal, &reference)?;
     let all = reference.tag().is_none() && reference.digest().is_none();
     let options = PullOptions {
         platform: platform(call)?,
@@ -169,7 +174,11 @@ struct Import {
 }
 
 impl Import {
-    fn of(daemon: &Daemon, actor: &Actor, call: &Call) -> Result<Import, ApiError> {
+    fn from_request(
+        daemon: &Daemon,
+        principal: &Principal,
+        call: &RequestContext,
+    ) -> Result<Import, ApiError> {
         let platform = platform(call)?;
         if platform.as_ref().is_some_and(|platform| platform.os != "linux") {
             return Err(ApiError::bad_request("operating system is not supported"));
@@ -183,7 +192,7 @@ impl Import {
             },
             platform,
         };
-        admission::create_with_changes(daemon, actor, import.name.as_ref(), &mut import.changes)?;
+        admission::create_with_changes(daemon, principal, import.name.as_ref(), &mut import.changes)?;
         Ok(import)
     }
 
@@ -191,7 +200,7 @@ impl Import {
         self,
         daemon: &Daemon,
         archive: impl AsyncRead + Send + Unpin + 'static,
-        reports: &Reports,
+        reports: &ProgressSender,
     ) -> Result<(), ApiError> {
         let reader = body::blocking(archive);
         let Import { name, changes, message, platform } = self;
@@ -206,17 +215,22 @@ impl Import {
     }
 }
 
-async fn import(daemon: &Arc<Daemon>, actor: &Actor, call: &Call, body: Body) -> Reply {
-    let import = Import::of(daemon, actor, call)?;
+async fn import(daemon: &Arc<Daemon>, principal: &Principal, call: &RequestContext, body: Body) -> Reply {
+    let import = Import::from_request(daemon, principal, call)?;
     let daemon = Arc::clone(daemon);
     progress::run(move |reports| async move { import.run(&daemon, body::reader(body), &reports).await }).await
 }
 
 /// Imports an archive from an address.
-async fn import_from(daemon: &Arc<Daemon>, actor: &Actor, call: &Call, address: &str) -> Reply {
-    let import = Import::of(daemon, actor, call)?;
+async fn import_from(
+    daemon: &Arc<Daemon>,
+    principal: &Principal,
+    call: &RequestContext,
+    address: &str,
+) -> Reply {
+    let import = Import::from_request(daemon, principal, call)?;
     // The daemon asks from the host, so it reaches what listens only there.
-    actor.demand(&Act::named(Verb::Use, Kind::HostNetwork, "download"))?;
+    principal.require(&Operation::named(Verb::Use, Kind::HostNetwork, "download"))?;
     let (daemon, address) = (Arc::clone(daemon), address.to_owned());
     progress::run(move |reports| async move {
         let opened = fetch(&address, daemon.puller.registries()).await;
@@ -227,7 +241,12 @@ async fn import_from(daemon: &Arc<Daemon>, actor: &Actor, call: &Call, address: 
     .await
 }
 
-pub(super) async fn push(daemon: &Arc<Daemon>, actor: &Actor, name: &str, call: &Call) -> Reply {
+pub(super) async fn push(
+    daemon: &Arc<Daemon>,
+    principal: &Principal,
+    name: &str,
+    call: &RequestContext,
+) -> Reply {
     let reference = parse(name)?;
     let repository = reference.familiar_name();
     let references = match call.query.text("tag") {
@@ -235,15 +254,15 @@ pub(super) async fn push(daemon: &Arc<Daemon>, actor: &Actor, name: &str, call: 
         None if reference.tag().is_some() => vec![reference],
         None => tags_of(daemon, &reference),
     };
-    actor.visit.is_about(Verb::Use.as_str(), Kind::Image.as_str(), name);
+    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Image.as_str(), name);
     for reference in &references {
-        admission::demand(daemon, actor, Verb::Use, &reference.familiar())?;
+        admission::require(daemon, principal, Verb::Use, &reference.familiar())?;
         meant(daemon, &reference.familiar(), call).await?;
     }
     let (auth, platform) = (auth(call), meant_platform(call)?);
     let daemon = Arc::clone(daemon);
     // Docker answers 200 and reports errors in the stream. Clients look for `error` in its lines.
-    progress::run_told(move |reports| async move {
+    progress::run_with_inline_error(move |reports| async move {
         let missing =
             || ApiError::not_found(format!("An image does not exist locally with the tag: {repository}"));
         if references.is_empty() {
@@ -261,8 +280,8 @@ pub(super) async fn push(daemon: &Arc<Daemon>, actor: &Actor, name: &str, call: 
                 serde_json::json!({ "Tag": tag, "Digest": pushed.digest.to_string(), "Size": pushed.size });
             let _ = reports
                 .send(JsonMessage { progress_detail: Some(Default::default()), ..JsonMessage::aux(aux) });
-            if let Some(why) = pushed.unstated {
-                let _ = reports.send(JsonMessage::status(why));
+            if let Some(reason) = pushed.unstated {
+                let _ = reports.send(JsonMessage::status(reason));
             }
             publish(&daemon, "push", &reference.familiar(), &reference.familiar_name());
         }
@@ -278,11 +297,11 @@ pub(crate) fn tags_of(daemon: &Daemon, repository: &Reference) -> Vec<Reference>
     references.filter(|reference| reference.name() == repository.name()).collect()
 }
 
-pub(super) async fn load(daemon: Shared, call: Call, request: Request) -> Reply {
+pub(super) async fn load(daemon: Shared, call: RequestContext, request: Request) -> Reply {
     let platform = meant_platform(&call)?;
     let daemon = Arc::clone(&daemon);
     // Docker answers 200 for every archive, and reports errors in the stream.
-    progress::run_told(move |reports| async move {
+    progress::run_with_inline_error(move |reports| async move {
         let reader = body::blocking(body::reader(request.into_body()));
         let loaded = blocking(&daemon, move |images| images.load(reader, platform.as_ref())).await?;
         for image in loaded {
@@ -300,19 +319,24 @@ pub(super) async fn load(daemon: Shared, call: Call, request: Request) -> Reply 
     .await
 }
 
-pub(super) async fn save_many(daemon: Shared, actor: Actor, call: Call) -> Reply {
+pub(super) async fn save_many(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let names: Vec<String> =
         call.query.all("names").filter(|name| !name.is_empty()).map(str::to_owned).collect();
     if names.is_empty() {
         return Err(ApiError::bad_request("no images named: give names=NAME"));
     }
-    save(&daemon, &actor, names, &call).await
+    save(&daemon, &principal, names, &call).await
 }
 
-pub(super) async fn save(daemon: &Arc<Daemon>, actor: &Actor, names: Vec<String>, call: &Call) -> Reply {
-    actor.visit.is_about(Verb::Use.as_str(), Kind::Image.as_str(), &names.join(" "));
-    let names = admission::save(daemon, actor, names)?;
-    actor.record()?;
+pub(super) async fn save(
+    daemon: &Arc<Daemon>,
+    principal: &Principal,
+    names: Vec<String>,
+    call: &RequestContext,
+) -> Reply {
+    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Image.as_str(), &names.join(" "));
+    let names = admission::save(daemon, principal, names)?;
+    principal.record()?;
     for name in &names {
         meant(daemon, name, call).await?;
     }
@@ -333,19 +357,19 @@ pub(super) async fn save(daemon: &Arc<Daemon>, actor: &Actor, names: Vec<String>
 /// `POST /commit`.
 pub(super) async fn commit(
     daemon: Shared,
-    actor: Actor,
-    call: Call,
+    principal: Principal,
+    call: RequestContext,
     Json(config): Json<ContainerConfig>,
 ) -> Reply {
     let query = &call.query;
     let container =
-        crate::rights::admission::container::enter(&daemon, &actor, query.required("container")?)?
+        crate::auth::admission::container::enter(&daemon, &principal, query.required("container")?)?
             .id
             .to_string();
     let reference = query.text("repo").map(|repo| target(repo, query.text("tag"))).transpose()?;
     let named = reference.as_ref().map(Reference::familiar);
     let mut changes = query.all("changes").map(str::to_owned).collect();
-    admission::create_with_changes(&daemon, &actor, reference.as_ref(), &mut changes)?;
+    admission::create_with_changes(&daemon, &principal, reference.as_ref(), &mut changes)?;
     let given = (config != ContainerConfig::default()).then_some(config);
     let program = given.map(gantry_api::config::program).transpose()?;
     let request = CommitRequest {
@@ -364,7 +388,7 @@ pub(super) async fn commit(
 }
 
 /// `GET /distribution/{name}/json`: reads a manifest from a registry.
-pub(super) async fn distribution(daemon: Shared, Path(rest): Path<String>, call: Call) -> Reply {
+pub(super) async fn distribution(daemon: Shared, Path(rest): Path<String>, call: RequestContext) -> Reply {
     let Some(name) = rest.strip_suffix("/json") else { return Err(ApiError::not_found("page not found")) };
     let reference = parse(name)?.with_default_tag();
     let remote = daemon.images.remote(&reference, auth(&call), daemon.puller.registries()).await?;

@@ -5,7 +5,7 @@
 use crate::daemon::Daemon;
 use crate::http::{ApiError, Reply, stream};
 use futures_util::{StreamExt, stream as streams};
-use gantry_planner::offer::{Session, Wish};
+use gantry_planner::offer::{Session, SubscribeRequest};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex as Lock;
 
 /// How often the state is looked at. In a busy cluster it changes far more often.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the manager makes sure that it has a leader, and tells the scheduler so.
-const HEARTBEAT: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The sessions at this manager, by the names of their schedulers.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Subscriptions {
     }
 
     /// The session of a scheduler.
-    pub(super) fn of(&self, scheduler: &str) -> Result<Arc<Lock<Session>>, ApiError> {
+    pub(super) fn get(&self, scheduler: &str) -> Result<Arc<Lock<Session>>, ApiError> {
         let session = self.all().get(scheduler).and_then(Weak::upgrade);
         session.ok_or_else(|| {
             ApiError::conflict(format!("scheduler {scheduler} has no subscription at this manager"))
@@ -43,7 +43,7 @@ impl Subscriptions {
 }
 
 /// Subscribes a scheduler, and answers with its events.
-pub(super) async fn open(daemon: Arc<Daemon>, wish: Wish) -> Reply {
+pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
     daemon.cluster.reach_leader().await?;
     let (state, now, scheduler) =
         (daemon.cluster.state().await?, daemon.cluster.now(), wish.scheduler.clone());
@@ -60,7 +60,7 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: Wish) -> Reply {
         let mut subscription = subscription?;
         Some(match subscription.next().await {
             Ok(events) => (events, Some(subscription)),
-            Err(why) => (vec![json!({"Type": "error", "Reason": why})], None),
+            Err(reason) => (vec![json!({"Type": "error", "Reason": reason})], None),
         })
     });
     Ok(stream::json_lines(streams::iter([json!(first)]).chain(later.flat_map(streams::iter))))
@@ -77,13 +77,17 @@ struct Subscription {
 impl Subscription {
     /// The next events, which may be none. `Err` says why the subscription ends.
     async fn next(&mut self) -> Result<Vec<Value>, String> {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let cluster = &self.daemon.cluster;
-        if !self.daemon.schedulers.of(&self.scheduler).is_ok_and(|newest| Arc::ptr_eq(&newest, &self.session))
+        if !self
+            .daemon
+            .schedulers
+            .get(&self.scheduler)
+            .is_ok_and(|newest| Arc::ptr_eq(&newest, &self.session))
         {
             return Err(format!("scheduler {} has subscribed again at this manager", self.scheduler));
         }
-        if self.beat.elapsed() >= HEARTBEAT {
+        if self.beat.elapsed() >= HEARTBEAT_INTERVAL {
             // A manager that is cut off would tell nothing for ever. The scheduler has to try another one.
             cluster.reach_leader().await.map_err(|error| error.message)?;
             self.beat = Instant::now();

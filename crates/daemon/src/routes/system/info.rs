@@ -3,9 +3,9 @@
 use super::VERSION;
 use crate::daemon::{Daemon, Shared};
 use crate::host;
-use crate::http::{Call, Reply, stream};
+use crate::http::{Reply, RequestContext, stream};
 use crate::routes::containers::STORAGE_DRIVER;
-use crate::settings::Reach;
+use crate::settings::RegistryAccess;
 use gantry_api::system::{
     AddressPool, Commit, DeviceInfo, FirewallInfo, IndexInfo, InfoResponse, PluginsInfo, RegistryConfig,
     RuntimeInfo,
@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
+pub(super) async fn info(daemon: Shared, call: RequestContext) -> Reply {
     // Clients before API 1.48 warn of `false`. Since then the fields mean nothing, and are always false.
     let bridge_nf = (!call.since(50)).then_some(!call.since(48));
     let counts = daemon.engine.containers.counts();
@@ -57,14 +57,14 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         os_type: "linux".to_owned(),
         architecture: host.machine.clone(),
         index_server_address: "https://index.docker.io/v1/".to_owned(),
-        registry_config: Some(registries(&settings.reach)),
+        registry_config: Some(registries(&settings.registries)),
         ncpu: i64::try_from(host.cpus).unwrap_or(i64::MAX),
         mem_total: i64::try_from(host.memory).unwrap_or(i64::MAX),
         generic_resources: generic_resources(&daemon),
         docker_root_dir: settings.data_root.to_string_lossy().into_owned(),
-        http_proxy: settings.reach.shown_proxy("HTTP_PROXY"),
-        https_proxy: settings.reach.shown_proxy("HTTPS_PROXY"),
-        no_proxy: settings.reach.shown_proxy("NO_PROXY"),
+        http_proxy: settings.registries.shown_proxy("HTTP_PROXY"),
+        https_proxy: settings.registries.shown_proxy("HTTPS_PROXY"),
+        no_proxy: settings.registries.shown_proxy("NO_PROXY"),
         name: daemon.name.clone(),
         labels: settings.labels.clone(),
         server_version: VERSION.to_owned(),
@@ -85,9 +85,9 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         cdi_spec_dirs: daemon
             .engine
             .config()
-            .device_folders
+            .device_dirs
             .iter()
-            .map(|folder| folder.to_string_lossy().into_owned())
+            .map(|dir| dir.to_string_lossy().into_owned())
             .collect(),
         discovered_devices: daemon
             .engine
@@ -115,12 +115,14 @@ fn security_options(daemon: &Daemon) -> Vec<String> {
         ("cgroupns", true),
     ];
     let named = all.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| format!("name={name}"));
-    named.chain(crate::signatures::option(&daemon.settings.reach)).collect()
+    named.chain(crate::signatures::option(&daemon.settings.registries)).collect()
 }
 
 fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {
-    let offers =
-        crate::executor::generic::offers(&daemon.settings.isolation.resources, &daemon.engine.devices());
+    let offers = crate::executor::generic_resources::offers(
+        &daemon.settings.isolation.resources,
+        &daemon.engine.devices(),
+    );
     (!offers.is_empty()).then(|| offers.iter().map(|one| serde_json::json!(one)).collect())
 }
 
@@ -159,7 +161,7 @@ fn runtimes(daemon: &Daemon) -> BTreeMap<String, RuntimeInfo> {
         .collect()
 }
 
-fn registries(reach: &Reach) -> RegistryConfig {
+fn registries(reach: &RegistryAccess) -> RegistryConfig {
     let mut index_configs = BTreeMap::new();
     let mirrors: Vec<String> = reach.mirrors.iter().map(ToString::to_string).collect();
     let hub =

@@ -1,7 +1,7 @@
 //! `/system/df`: the use of disk space.
 
 use crate::daemon::Shared;
-use crate::http::{ApiError, Call, Reply, stream};
+use crate::http::{ApiError, Reply, RequestContext, stream};
 use crate::routes::{build, containers, images, volumes};
 use gantry_api::system::DiskUsage;
 use gantry_api::volume::VolumeUsage;
@@ -9,7 +9,7 @@ use gantry_api::volume::VolumeUsage;
 /// The values of the parameter `type`.
 const KINDS: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
-pub(super) async fn disk_usage(daemon: Shared, call: Call) -> Reply {
+pub(super) async fn disk_usage(daemon: Shared, call: RequestContext) -> Reply {
     let kinds: Vec<&str> = call.query.all("type").collect();
     if let Some(unknown) = kinds.iter().find(|kind| !KINDS.contains(kind)) {
         return Err(ApiError::bad_request(format!("unknown object type: {unknown}")));

@@ -1,7 +1,7 @@
 //! A build without files: it evaluates a Dockerfile over base images that exist only here.
 
-use gantry_dockerfile::{Base, Error, Evaluated, Options, Plan, Source, StageId, parse};
-use gantry_model::container::Program;
+use gantry_dockerfile::{Base, Error, EvaluatedStage, Options, Plan, Source, StageId, parse};
+use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ pub struct Build {
     pub file: String,
     pub options: Options,
     /// The configuration of the image `base`; other images have none.
-    pub base: Program,
+    pub base: ProcessConfig,
 }
 
 impl Build {
     pub fn new(file: &str) -> Build {
         let options = Options::new(Platform::new("linux", "amd64", None));
-        Build { file: file.to_owned(), options, base: Program::default() }
+        Build { file: file.to_owned(), options, base: ProcessConfig::default() }
     }
 
     pub fn arg(mut self, name: &str, value: &str) -> Build {
@@ -36,7 +36,7 @@ impl Build {
         self
     }
 
-    pub fn over(mut self, base: Program) -> Build {
+    pub fn over(mut self, base: ProcessConfig) -> Build {
         self.base = base;
         self
     }
@@ -52,7 +52,7 @@ impl Build {
             }
             for (stage, source) in missing {
                 let is_base = matches!(&source, Source::Image(image, _) if image.familiar_name() == "base");
-                let program = if is_base { self.base.clone() } else { Program::default() };
+                let program = if is_base { self.base.clone() } else { ProcessConfig::default() };
                 plan.provide(stage, Base { program, ..Base::default() })?;
             }
         }
@@ -63,7 +63,7 @@ impl Build {
         Ok(plan)
     }
 
-    pub fn result(&self) -> Result<Arc<Evaluated>, Error> {
+    pub fn result(&self) -> Result<Arc<EvaluatedStage>, Error> {
         let mut plan = self.plan()?;
         plan.evaluate(plan.target())
     }

@@ -2,7 +2,7 @@
 //! sockets. A container wrote the layer, so every path is resolved beneath its root.
 
 use crate::error::{Result, io};
-use gantry_images::pack::{Found, walk};
+use gantry_images::pack::{TreeEntry, walk};
 use gantry_linux::root::{FileTime, Links, Owner, Root};
 use rustix::fs::{FileType, SeekFrom as Hole, Stat, seek};
 use rustix::io::Errno;
@@ -18,7 +18,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     let all = walk(&source)
         .map_err(|error| io("list", from)(std::io::Error::other(crate::error::whole(&error))))?;
     let mut first_names: HashMap<u64, &Path> = HashMap::new();
-    for found @ Found { path, stat } in &all {
+    for found @ TreeEntry { path, stat } in &all {
         let is_shared = stat.st_nlink > 1 && found.kind() != FileType::Directory;
         match (is_shared.then(|| *first_names.entry(stat.st_ino).or_insert(path)), found.kind()) {
             (Some(first), _) if first != path => target.hardlink(first, path)?,

@@ -1,6 +1,6 @@
 //! The files of a log that a running monitor delivers, starting with the present one.
 
-use super::Opened;
+use super::LogFile;
 use crate::error::{Error, Result};
 use crate::monitor;
 use gantry_runtime::monitor::followers::{END, FILE};
@@ -19,43 +19,43 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 /// How many files may wait for a reader. After that the monitor waits, but only for a short time.
-const WAITING: usize = 256;
+const MAX_PENDING_FILES: usize = 256;
 /// How many bytes may wait for a reader. Most of these files were already removed by rotation, so they use
 /// disk space that nobody sees.
-const BEHIND: u64 = 256 << 20;
+const MAX_PENDING_BYTES: u64 = 256 << 20;
 /// How long a monitor may take to deliver its first file. One of an older version delivers none.
-const FIRST: Duration = Duration::from_secs(2);
+const FIRST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delivers each later file when it is created.
 #[derive(Debug)]
 pub(super) struct Feed {
-    files: mpsc::Receiver<Result<Opened>>,
+    files: mpsc::Receiver<Result<LogFile>>,
     behind: Arc<AtomicU64>,
 }
 
 impl Feed {
     /// Requests the log from a monitor. Returns the feed, and the file that is being written now; `None` if
     /// the monitor does not run or delivers nothing.
-    pub async fn join(monitor: &Path) -> Option<(Feed, Opened)> {
+    pub async fn join(monitor: &Path) -> Option<(Feed, LogFile)> {
         let mut stream = monitor::connect(monitor, Subscription::LOG).await.ok()?;
-        let first = match tokio::time::timeout(FIRST, receive(&mut stream)).await {
+        let first = match tokio::time::timeout(FIRST_FILE_TIMEOUT, receive(&mut stream)).await {
             Ok(Ok(Message::File(first))) => first,
             _ => return None,
         };
         let present = first.file.try_clone().ok()?;
-        let (sender, files) = mpsc::channel(WAITING);
+        let (sender, files) = mpsc::channel(MAX_PENDING_FILES);
         let behind = Arc::new(AtomicU64::new(0));
         gantry_task::spawn(collect(stream, present, sender, Arc::clone(&behind)));
         Some((Feed { files, behind }, first))
     }
 
     /// The next file; `None` when the log has ended.
-    pub async fn next(&mut self) -> Result<Option<Opened>> {
+    pub async fn next(&mut self) -> Result<Option<LogFile>> {
         self.files.recv().await.transpose()
     }
 
     /// Reports that a file has been read to its end.
-    pub fn left(&self, file: &Opened) {
+    pub fn left(&self, file: &LogFile) {
         let length = file.length().unwrap_or(0);
         // A file from before the feed was never counted.
         let less = |behind: u64| Some(behind.saturating_sub(length));
@@ -67,7 +67,7 @@ impl Feed {
 async fn collect(
     mut stream: UnixStream,
     mut present: File,
-    sender: mpsc::Sender<Result<Opened>>,
+    sender: mpsc::Sender<Result<LogFile>>,
     behind: Arc<AtomicU64>,
 ) {
     loop {
@@ -87,7 +87,7 @@ async fn collect(
         };
         // The previous file is complete now.
         let length = present.metadata().map_or(0, |data| data.len());
-        if behind.fetch_add(length, Ordering::Relaxed) + length > BEHIND {
+        if behind.fetch_add(length, Ordering::Relaxed) + length > MAX_PENDING_BYTES {
             let error = Error::Incomplete("this client reads more slowly than the container writes");
             let _ = sender.send(Err(error)).await;
             return;
@@ -106,7 +106,7 @@ async fn collect(
 }
 
 enum Message {
-    File(Opened),
+    File(LogFile),
     End,
 }
 
@@ -138,7 +138,7 @@ fn receive_now(stream: &UnixStream) -> std::io::Result<Message> {
         _ => None,
     });
     match (received.bytes, byte[0], file) {
-        (1, FILE, Some(file)) => Ok(Message::File(Opened::new(File::from(file), Form::Plain)?)),
+        (1, FILE, Some(file)) => Ok(Message::File(LogFile::new(File::from(file), Form::Plain)?)),
         (1, END, None) => Ok(Message::End),
         _ => Err(std::io::ErrorKind::UnexpectedEof.into()),
     }

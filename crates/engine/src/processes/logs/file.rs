@@ -12,20 +12,20 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// Bytes of one read.
-pub(super) const CHUNK: usize = 64 * 1024;
+pub(super) const CHUNK_SIZE: usize = 64 * 1024;
 
 /// Inode and time of the last change of a plain file. An inode alone is used again for later files.
 type Stamp = [u8; 24];
 /// The stamp is a subfield of gzip's extra field: two letters and a length (RFC 1952, 2.3.1.1).
 const SUBFIELD: [u8; 4] = [b'G', b'y', 24, 0];
 /// The offset of the first subfield in a file.
-const SUBFIELD_AT: u64 = 12;
+const SUBFIELD_OFFSET: u64 = 12;
 /// Level 1 has no Huffman tables of its own, which makes logs half as large again.
 const LEVEL: Compression = Compression::new(2);
 
 /// See the module's text.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct LogFile {
     pub file: File,
     /// Device and inode.
     pub id: (u64, u64),
@@ -34,10 +34,10 @@ pub(super) struct Opened {
     unpacked: Option<Box<BufReader<MultiGzDecoder<File>>>>,
 }
 
-impl Opened {
-    pub fn new(file: File, form: Form) -> io::Result<Opened> {
+impl LogFile {
+    pub fn new(file: File, form: Form) -> io::Result<LogFile> {
         let data = file.metadata()?;
-        Ok(Opened { file, id: (data.dev(), data.ino()), form, unpacked: None })
+        Ok(LogFile { file, id: (data.dev(), data.ino()), form, unpacked: None })
     }
 
     /// Its size on the disk.
@@ -46,7 +46,7 @@ impl Opened {
     }
 
     /// Whether both have the same lines.
-    pub fn is(&self, other: &Opened) -> bool {
+    pub fn is(&self, other: &LogFile) -> bool {
         let is_packed = self.form == Form::Packed || other.form == Form::Packed;
         self.id == other.id || is_packed && self.stamp().is_some_and(|own| other.stamp() == Some(own))
     }
@@ -60,7 +60,7 @@ impl Opened {
             return parts.as_flattened().try_into().ok();
         }
         let mut subfield = [0; SUBFIELD.len() + size_of::<Stamp>()];
-        self.file.read_exact_at(&mut subfield, SUBFIELD_AT).ok()?;
+        self.file.read_exact_at(&mut subfield, SUBFIELD_OFFSET).ok()?;
         subfield.strip_prefix(&SUBFIELD)?.try_into().ok()
     }
 
@@ -85,7 +85,7 @@ impl Opened {
             self.file.seek(SeekFrom::Start(offset))?;
             return Ok(found);
         }
-        let (mut lines, mut buffer) = (0, vec![0; CHUNK]);
+        let (mut lines, mut buffer) = (0, vec![0; CHUNK_SIZE]);
         while let length @ 1.. = self.read(&mut buffer)? {
             lines += memchr::memchr_iter(b'\n', &buffer[..length]).count();
         }
@@ -98,7 +98,7 @@ impl Opened {
     }
 }
 
-impl Read for Opened {
+impl Read for LogFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self.form {
             Form::Plain => self.file.read(buffer),
@@ -117,10 +117,10 @@ fn backwards(file: &File, length: u64, wanted: usize) -> io::Result<(u64, usize)
     if wanted == 0 {
         return Ok((length, 0));
     }
-    let (mut found, mut end, mut buffer) = (0, length, vec![0; CHUNK]);
+    let (mut found, mut end, mut buffer) = (0, length, vec![0; CHUNK_SIZE]);
     while end > 0 {
-        let start = end.saturating_sub(CHUNK as u64);
-        let part = &mut buffer[..usize::try_from(end - start).unwrap_or(CHUNK)];
+        let start = end.saturating_sub(CHUNK_SIZE as u64);
+        let part = &mut buffer[..usize::try_from(end - start).unwrap_or(CHUNK_SIZE)];
         file.read_exact_at(part, start)?;
         for at in memchr::memrchr_iter(b'\n', part) {
             // This newline ends the line before the wanted ones.

@@ -12,9 +12,9 @@ struct Scratch(PathBuf);
 
 impl Scratch {
     fn new(name: &str) -> Scratch {
-        let folder = std::env::temp_dir().join(format!("gty-{}-log-{name}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        Scratch(folder.join("x-json.log"))
+        let dir = std::env::temp_dir().join(format!("gty-{}-log-{name}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        Scratch(dir.join("x-json.log"))
     }
 
     fn log(&self) -> Log {
@@ -48,7 +48,7 @@ const BOTH: LogOptions =
 fn open(
     scratch: &Scratch,
     options: LogOptions,
-    ended: impl Future<Output = End> + Send + 'static,
+    ended: impl Future<Output = EndReason> + Send + 'static,
 ) -> impl futures_util::Stream<Item = Result<LogLine>> + Unpin {
     let reader = Reader::open(scratch.log(), None, options.tail, options.follow);
     let batches = stream(options, ended, std::future::ready(reader));
@@ -56,7 +56,10 @@ fn open(
 }
 
 async fn read(scratch: &Scratch, options: LogOptions) -> Vec<String> {
-    open(scratch, options, std::future::ready(End::Over)).map(|line| text(line.unwrap())).collect().await
+    open(scratch, options, std::future::ready(EndReason::Over))
+        .map(|line| text(line.unwrap()))
+        .collect()
+        .await
 }
 
 fn text(line: LogLine) -> String {
@@ -94,7 +97,7 @@ async fn compressed_files_are_read_like_plain_ones() {
     scratch.write(2, 0..3);
     scratch.write(1, 3..6);
     scratch.write(0, 6..8);
-    scratch.log().pack().unwrap();
+    scratch.log().compress().unwrap();
     assert!(!rotated(&scratch.0, 2).exists() && name(&scratch.0, 1, Form::Packed).exists());
     for tail in 0..10 {
         let lines = read(&scratch, LogOptions { tail: Some(tail as usize), ..BOTH }).await;
@@ -112,10 +115,10 @@ async fn a_full_disk_costs_no_line_and_the_next_round_goes_on() {
     scratch.write(1, 0..3);
     scratch.write(0, 3..5);
     std::os::unix::fs::symlink("/dev/full", scratch.0.with_file_name("packing.gz")).unwrap();
-    assert!(scratch.log().pack().unwrap_err().whole().contains("No space left"));
+    assert!(scratch.log().compress().unwrap_err().full_message().contains("No space left"));
     assert!(!name(&scratch.0, 1, Form::Packed).exists());
     assert_eq!(read(&scratch, BOTH).await, numbered(0..5));
-    scratch.log().pack().unwrap();
+    scratch.log().compress().unwrap();
     assert!(!rotated(&scratch.0, 1).exists());
     assert_eq!(read(&scratch, BOTH).await, numbered(0..5));
 }
@@ -127,7 +130,7 @@ async fn a_file_that_a_death_left_in_both_forms_is_read_once() {
     scratch.write(0, 3..5);
     let kept = scratch.0.with_file_name("kept");
     std::fs::hard_link(rotated(&scratch.0, 1), &kept).unwrap();
-    scratch.log().pack().unwrap();
+    scratch.log().compress().unwrap();
     // First the engine dies between its two steps, then the monitor in the middle of a rotation.
     for number in [1, 2] {
         std::fs::hard_link(&kept, rotated(&scratch.0, number)).unwrap();
@@ -144,7 +147,7 @@ async fn following_repeats_nothing_when_its_file_is_compressed() {
     assert_eq!(reader.lines().unwrap().len(), 2);
     std::fs::rename(&scratch.0, rotated(&scratch.0, 1)).unwrap();
     scratch.write(0, 2..3);
-    scratch.log().pack().unwrap();
+    scratch.log().compress().unwrap();
     assert!(reader.look_for_successors().unwrap());
     assert_eq!(reader.lines().unwrap().into_iter().map(text).collect::<Vec<_>>(), numbered(2..3));
 }
@@ -166,7 +169,7 @@ async fn following_goes_on_over_a_rotation_until_the_end() {
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let mut lines = open(&scratch, LogOptions { follow: true, ..BOTH }, async {
         let _ = ended.await;
-        End::Over
+        EndReason::Over
     });
     for _ in 0..2 {
         lines.next().await.unwrap().unwrap();
@@ -190,7 +193,7 @@ async fn a_reader_has_all_that_was_there_when_it_began() {
     let scratch = Scratch::new("held");
     scratch.write(1, 0..3);
     scratch.write(0, 3..6);
-    let lines = open(&scratch, BOTH, std::future::ready(End::Over));
+    let lines = open(&scratch, BOTH, std::future::ready(EndReason::Over));
     // More is written, the log is rotated, and the file is removed before it was read.
     scratch.write(0, 6..9);
     std::fs::remove_file(rotated(&scratch.0, 1)).unwrap();
@@ -204,7 +207,8 @@ async fn a_reader_has_all_that_was_there_when_it_began() {
 async fn who_follows_when_the_daemon_stops_is_told() {
     let scratch = Scratch::new("stops");
     scratch.write(0, 0..1);
-    let mut lines = open(&scratch, LogOptions { follow: true, ..BOTH }, std::future::ready(End::Closing));
+    let mut lines =
+        open(&scratch, LogOptions { follow: true, ..BOTH }, std::future::ready(EndReason::Closing));
     assert_eq!(text(lines.next().await.unwrap().unwrap()), "line 0\n");
     assert!(lines.next().await.unwrap().is_err());
     assert!(lines.next().await.is_none());

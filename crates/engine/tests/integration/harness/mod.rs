@@ -26,7 +26,7 @@ pub const IMAGE: &str = "gty-busybox:test";
 
 /// Folders and cgroup of one test's node.
 pub struct Node {
-    pub folder: tempfile::TempDir,
+    pub dir: tempfile::TempDir,
     pub cgroup: String,
     pub engine: Engine,
     pub images: Arc<Store>,
@@ -39,11 +39,11 @@ where
     F: FnOnce(Node) -> W + Send + 'static,
     W: Future<Output = Node>,
 {
-    in_namespaces(move |folder| {
-        let path = folder.path().to_owned();
+    in_namespaces(move |dir| {
+        let path = dir.path().to_owned();
         make_image(&Store::open(path.join("images")).expect("image store"), &path);
         on_runtime(async move {
-            let node = Node::open(folder).await;
+            let node = Node::open(dir).await;
             let node = test(node).await;
             node.empty().await;
             node.engine.close().await;
@@ -53,10 +53,10 @@ where
 
 /// Opens the image store of a node. A process that another test starts at this moment still has the lock of a store that was
 /// just closed, until it executes its program.
-fn open_images(folder: &Path) -> Arc<Store> {
+fn open_images(dir: &Path) -> Arc<Store> {
     let begun = Instant::now();
     loop {
-        match Store::open(folder.join("images")) {
+        match Store::open(dir.join("images")) {
             Err(gantry_images::Error::Locked(_)) if begun.elapsed() < Duration::from_secs(5) => {
                 std::thread::yield_now();
             }
@@ -69,13 +69,13 @@ fn open_images(folder: &Path) -> Arc<Store> {
 pub fn in_namespaces(test: impl FnOnce(tempfile::TempDir) + Send + 'static) {
     assert!(rustix::process::geteuid().is_root(), "this test needs root");
     monitor();
-    let folder = tempfile::Builder::new().prefix("gty-").tempdir().expect("a folder");
-    let guard = CleanUp { cgroup: cgroup_of(folder.path()) };
+    let dir = tempfile::Builder::new().prefix("gty-").tempdir().expect("a folder");
+    let guard = CleanUp { cgroup: cgroup_of(dir.path()) };
     let body = move || {
         use rustix::mount::MountPropagationFlags as Propagation;
         unshare(Namespaces::NETWORK | Namespaces::MOUNT).expect("namespaces");
         rustix::mount::mount_change("/", Propagation::PRIVATE | Propagation::REC).expect("private mounts");
-        test(folder);
+        test(dir);
     };
     let outcome = std::thread::Builder::new().name("node".to_owned()).spawn(body).expect("a thread").join();
     drop(guard);
@@ -92,8 +92,8 @@ pub fn on_runtime(work: impl Future<Output = ()>) {
     runtime.shutdown_timeout(Duration::from_secs(2));
 }
 
-fn cgroup_of(folder: &Path) -> String {
-    folder.file_name().expect("a name").to_string_lossy().into_owned()
+fn cgroup_of(dir: &Path) -> String {
+    dir.file_name().expect("a name").to_string_lossy().into_owned()
 }
 
 /// Kills processes that a failed test left in its cgroups.
@@ -126,8 +126,8 @@ pub fn monitor() -> PathBuf {
     std::env::var_os("GANTRY_RUNTIME").expect("GANTRY_RUNTIME is not set: run cargo xtask test").into()
 }
 
-pub fn make_image(images: &Arc<Store>, folder: &Path) {
-    let root = folder.join("busybox");
+pub fn make_image(images: &Arc<Store>, directory: &Path) {
+    let root = directory.join("busybox");
     for dir in ["bin", "etc", "tmp", "root", "data", "proc", "sys", "dev"] {
         std::fs::create_dir_all(root.join(dir)).expect("a folder");
     }
@@ -164,7 +164,7 @@ pub fn make_image(images: &Arc<Store>, folder: &Path) {
         cmd: Some(vec!["sh".to_owned()]),
         ..RunConfig::default()
     };
-    let mut image = NewImage::of(LayerSource::Folder(root), config, jiff::Timestamp::now());
+    let mut image = NewImage::single_layer(LayerSource::Dir(root), config, jiff::Timestamp::now());
     image.name = Some(Reference::parse(IMAGE).expect("reference"));
     images.create(image).expect("image");
 }
@@ -224,23 +224,23 @@ pub fn request(name: &str, config: ContainerConfig, host: HostConfig) -> CreateR
 
 impl Node {
     /// Opens a node with a folder that already contains an image.
-    pub async fn open(folder: tempfile::TempDir) -> Node {
-        let (path, cgroup) = (folder.path().to_owned(), cgroup_of(folder.path()));
+    pub async fn open(dir: tempfile::TempDir) -> Node {
+        let (path, cgroup) = (dir.path().to_owned(), cgroup_of(dir.path()));
         let opening = tokio::task::spawn_blocking(move || (open_images(&path), open_networks(&path)));
         let (images, networks) = opening.await.expect("opening");
-        let engine = open_engine(folder.path(), &monitor(), &cgroup, &images, &networks).await;
-        Node { folder, cgroup, engine, images, networks }
+        let engine = open_engine(dir.path(), &monitor(), &cgroup, &images, &networks).await;
+        Node { dir, cgroup, engine, images, networks }
     }
 
     /// Closes everything, but keeps the folder.
     pub async fn close(self) -> tempfile::TempDir {
         self.engine.close().await;
-        self.folder
+        self.dir
     }
 
     /// The node's folder.
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Creates a container. Returns its id.
@@ -250,7 +250,7 @@ impl Node {
             .containers
             .create(request)
             .await
-            .unwrap_or_else(|e| panic!("create {name}: {}", e.whole()))
+            .unwrap_or_else(|e| panic!("create {name}: {}", e.full_message()))
             .id
             .into()
     }
@@ -258,7 +258,11 @@ impl Node {
     /// Creates and starts a container. Returns its id.
     pub async fn run(&self, name: &str, config: ContainerConfig, host: HostConfig) -> String {
         let id = self.create(name, config, host).await;
-        self.engine.containers.start(&id).await.unwrap_or_else(|e| panic!("start {name}: {}", e.whole()));
+        self.engine
+            .containers
+            .start(&id)
+            .await
+            .unwrap_or_else(|e| panic!("start {name}: {}", e.full_message()));
         id
     }
 
@@ -268,7 +272,7 @@ impl Node {
         let attach = AttachOptions { stdout: true, stderr: true, stream: true, ..AttachOptions::default() };
         let attachment = self.engine.processes.attach(&id, attach).await.expect("attach");
         let wait = self.engine.containers.wait(&id, WaitCondition::NextExit).expect("wait");
-        self.engine.containers.start(&id).await.unwrap_or_else(|e| panic!("start: {}", e.whole()));
+        self.engine.containers.start(&id).await.unwrap_or_else(|e| panic!("start: {}", e.full_message()));
         let (out, err) = collect(attachment.output).await;
         let exit = within(wait.done()).await.expect("exit");
         self.engine
@@ -289,7 +293,8 @@ impl Node {
         };
         let exec = self.engine.processes.create(id, spec).await.expect("exec create");
         let attached = self.engine.processes.start(&exec, ExecStart::Attached { console_size: None }).await;
-        let attachment = attached.unwrap_or_else(|e| panic!("exec: {}", e.whole())).expect("attachment");
+        let attachment =
+            attached.unwrap_or_else(|e| panic!("exec: {}", e.full_message())).expect("attachment");
         let (out, err) = collect(attachment.output).await;
         (within(self.engine.processes.wait(&exec)).await.expect("exit code"), out, err)
     }
@@ -314,11 +319,11 @@ impl Node {
 
     /// Closes the engine without touching its containers, and opens another one with the same folders.
     pub async fn reopen(self) -> Node {
-        let Node { folder, cgroup, engine, images, networks } = self;
+        let Node { dir, cgroup, engine, images, networks } = self;
         engine.close().await;
         drop(engine);
-        let engine = open_engine(folder.path(), &monitor(), &cgroup, &images, &networks).await;
-        Node { folder, cgroup, engine, images, networks }
+        let engine = open_engine(dir.path(), &monitor(), &cgroup, &images, &networks).await;
+        Node { dir, cgroup, engine, images, networks }
     }
 
     /// Removes all containers.
@@ -326,14 +331,14 @@ impl Node {
         for container in self.engine.containers.list() {
             let options = RemoveOptions { force: true, volumes: true, link: false };
             if let Err(error) = self.engine.containers.remove(container.id.as_str(), options).await {
-                eprintln!("clean up {}: {}", container.name, error.whole());
+                eprintln!("clean up {}: {}", container.name, error.full_message());
             }
         }
     }
 }
 
 /// Reads both streams to their end.
-pub async fn collect(mut output: gantry_engine::Flow<gantry_engine::Frame>) -> (String, String) {
+pub async fn collect(mut output: gantry_engine::ResultStream<gantry_engine::Frame>) -> (String, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let read = async {
         while let Some(frame) = output.next().await {
@@ -365,5 +370,5 @@ pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
 /// The kind and message of an expected error.
 pub fn refused<T: std::fmt::Debug>(result: Result<T, Error>) -> (gantry_engine::ErrorKind, String) {
     let error = result.expect_err("an error");
-    (error.kind(), error.whole())
+    (error.kind(), error.full_message())
 }

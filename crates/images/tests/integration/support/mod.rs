@@ -68,11 +68,11 @@ impl Archive {
         self.raw(path, "", EntryType::Regular, edit, content)
     }
 
-    pub fn folder(self, path: &str) -> Archive {
+    pub fn dir(self, path: &str) -> Archive {
         self.raw(path, "", EntryType::Directory, |header| header.set_mode(0o755), b"")
     }
 
-    pub fn folder_with(self, path: &str, edit: impl FnOnce(&mut Header)) -> Archive {
+    pub fn dir_with(self, path: &str, edit: impl FnOnce(&mut Header)) -> Archive {
         self.raw(path, "", EntryType::Directory, edit, b"")
     }
 
@@ -109,8 +109,11 @@ pub fn layer(tar: Vec<u8>) -> LayerSource {
 /// An image of these layers, lowest first.
 pub fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: Option<&str>) -> ImageId {
     let mut tars = tars.into_iter();
-    let mut image =
-        NewImage::of(layer(tars.next().expect("a layer")), RunConfig::default(), jiff::Timestamp::now());
+    let mut image = NewImage::single_layer(
+        layer(tars.next().expect("a layer")),
+        RunConfig::default(),
+        jiff::Timestamp::now(),
+    );
     for tar in tars {
         let (created_by, comment) = Default::default();
         image.layers.push(gantry_images::NewLayer { source: layer(tar), created_by, comment });
@@ -120,7 +123,7 @@ pub fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: Option<&str>) -> Imag
 }
 
 /// Everything beneath a folder, as paths relative to it.
-pub fn tree(folder: &Path) -> Vec<PathBuf> {
-    let root = gantry_linux::root::Root::open(folder).expect("root");
+pub fn tree(dir: &Path) -> Vec<PathBuf> {
+    let root = gantry_linux::root::Root::open(dir).expect("root");
     gantry_images::pack::walk(&root).expect("walk").into_iter().map(|found| found.path).collect()
 }

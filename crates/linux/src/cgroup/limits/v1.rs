@@ -1,11 +1,11 @@
 //! Turns limits into files of the v1 controllers.
 
-use super::{Absence, Limits, List, Setting, pids_text, set};
+use super::{IfMissing, Limits, Setting, SettingList, pids_text, set};
 
 impl Limits {
     /// The settings for v1 hierarchies.
     pub fn v1(&self) -> Vec<Setting> {
-        let mut list = List::default();
+        let mut list = SettingList::default();
         self.memory_v1(&mut list);
         self.cpu_v1(&mut list);
         list.put("cpuset", "cpuset.cpus", set(&self.cpu.cpus));
@@ -14,7 +14,7 @@ impl Limits {
         self.block_v1(&mut list);
         for (size, bytes) in &self.huge_pages {
             list.put("hugetlb", format!("hugetlb.{size}.limit_in_bytes"), Some(bytes));
-            list.add(Absence::Fine, "hugetlb", format!("hugetlb.{size}.rsvd.limit_in_bytes"), Some(bytes));
+            list.add(IfMissing::Fine, "hugetlb", format!("hugetlb.{size}.rsvd.limit_in_bytes"), Some(bytes));
         }
         list.put("net_cls", "net_cls.classid", self.network_class);
         for (interface, priority) in &self.network_priorities {
@@ -24,15 +24,15 @@ impl Limits {
         list.0
     }
 
-    fn memory_v1(&self, list: &mut List) {
+    fn memory_v1(&self, list: &mut SettingList) {
         let memory = &self.memory;
         let hierarchy = memory.use_hierarchy.map(u8::from);
-        list.add(Absence::Fine, "memory", "memory.use_hierarchy", hierarchy);
+        list.add(IfMissing::Fine, "memory", "memory.use_hierarchy", hierarchy);
         // The limit for memory and swap together may not be less than the one for memory alone. So to remove
         // the memory limit, the other must be removed first.
         let lift_first = memory.limit.is_some_and(|limit| limit < 0);
         if lift_first {
-            let absence = if memory.swap.is_some() { Absence::Told } else { Absence::Fine };
+            let absence = if memory.swap.is_some() { IfMissing::Report } else { IfMissing::Fine };
             list.add(absence, "memory", "memory.memsw.limit_in_bytes", memory.swap.or(Some(-1)));
         }
         list.put("memory", "memory.limit_in_bytes", memory.limit);
@@ -45,7 +45,7 @@ impl Limits {
         list.put("memory", "memory.oom_control", memory.disable_oom_killer.filter(|off| *off).map(u8::from));
     }
 
-    fn cpu_v1(&self, list: &mut List) {
+    fn cpu_v1(&self, list: &mut SettingList) {
         let cpu = &self.cpu;
         // The kernel refuses a weight for an idle group.
         list.put("cpu", "cpu.shares", set(&cpu.shares).filter(|_| cpu.idle != Some(1)));
@@ -57,7 +57,7 @@ impl Limits {
         list.put_optional("cpu", "cpu.idle", cpu.idle);
     }
 
-    fn block_v1(&self, list: &mut List) {
+    fn block_v1(&self, list: &mut SettingList) {
         let block = &self.block;
         let either = |bfq, plain, value: String| Some([(bfq, value.clone()), (plain, value)]);
         if let Some(weight) = set(&block.weight) {

@@ -1,12 +1,12 @@
 //! Turns limits into files of the unified hierarchy. Values that v1 counts differently are converted like in
 //! runc.
 
-use super::{Absence, InForce, Limits, List, Setting, pids_text, set};
+use super::{CurrentLimits, IfMissing, Limits, Setting, SettingList, pids_text, set};
 
 impl Limits {
     /// The settings for the unified hierarchy.
-    pub fn v2(&self, in_force: &InForce) -> Vec<Setting> {
-        let mut list = List::default();
+    pub fn v2(&self, in_force: &CurrentLimits) -> Vec<Setting> {
+        let mut list = SettingList::default();
         let memory = &self.memory;
         list.put("memory", "memory.max", memory.limit.map(max_or));
         list.put_optional("memory", "memory.swap.max", self.swap_v2(in_force));
@@ -18,7 +18,7 @@ impl Limits {
         self.block_v2(&mut list);
         for (size, bytes) in &self.huge_pages {
             list.put("hugetlb", format!("hugetlb.{size}.max"), Some(bytes));
-            list.add(Absence::Fine, "hugetlb", format!("hugetlb.{size}.rsvd.max"), Some(bytes));
+            list.add(IfMissing::Fine, "hugetlb", format!("hugetlb.{size}.rsvd.max"), Some(bytes));
         }
         list.rdma(self);
         list.0
@@ -45,7 +45,7 @@ impl Limits {
         let setting = |(file, value): (&String, &str)| Setting {
             controller: file.split('.').next().unwrap_or_default().to_owned(),
             choices: vec![(file.clone(), value.to_owned())],
-            absence: Absence::Error,
+            absence: IfMissing::Error,
         };
         // Files with a line for each device take one line at a time.
         let lines = self
@@ -56,7 +56,7 @@ impl Limits {
     }
 
     /// v2 limits swap alone, while the specification limits memory and swap together.
-    fn swap_v2(&self, in_force: &InForce) -> Option<String> {
+    fn swap_v2(&self, in_force: &CurrentLimits) -> Option<String> {
         let limit = self.memory.limit.or(in_force.memory_max);
         match (self.memory.swap, limit) {
             // As on v1, a group without a memory limit has no swap limit.
@@ -67,7 +67,7 @@ impl Limits {
         }
     }
 
-    fn cpu_v2(&self, list: &mut List, in_force: &InForce) {
+    fn cpu_v2(&self, list: &mut SettingList, in_force: &CurrentLimits) {
         let cpu = &self.cpu;
         // The kernel refuses a weight for an idle group.
         let weight = set(&cpu.shares).filter(|_| cpu.idle != Some(1)).map(weight_of_shares);
@@ -87,7 +87,7 @@ impl Limits {
         list.put_optional("cpu", "cpu.idle", cpu.idle);
     }
 
-    fn block_v2(&self, list: &mut List) {
+    fn block_v2(&self, list: &mut SettingList) {
         let block = &self.block;
         let either = |bfq: String, plain: String| Some([("io.bfq.weight", bfq), ("io.weight", plain)]);
         if let Some(weight) = set(&block.weight) {

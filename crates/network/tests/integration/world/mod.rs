@@ -272,7 +272,7 @@ pub fn ask_tcp(address: impl Into<SocketAddr>) -> std::io::Result<String> {
 /// Sends a request to a server by UDP.
 pub fn ask_udp(address: impl Into<SocketAddr>) -> std::io::Result<String> {
     let address = address.into();
-    let socket = UdpSocket::bind((IpFamily::of(address.ip()).unspecified(), 0))?;
+    let socket = UdpSocket::bind((IpFamily::from_address(address.ip()).unspecified(), 0))?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(Duration::from_secs(2)))?;
     socket.send(b"?")?;
@@ -291,10 +291,10 @@ pub fn resolve_within(
     server: (Ipv4Addr, u16),
     name: &str,
     kind: u16,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<(u8, Vec<Vec<u8>>)> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    socket.set_read_timeout(Some(patience)).ok()?;
+    socket.set_read_timeout(Some(timeout)).ok()?;
     socket.connect(server).ok()?;
     socket.send(&question(name, kind)).ok()?;
     let mut buffer = [0; 2048];

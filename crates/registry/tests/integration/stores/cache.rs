@@ -1,31 +1,32 @@
 //! A registry as a cache of another one.
 
-use gantry_registry::{Access, Front, Reach, Remote, Role, Users, Way};
+use gantry_registry::{Access, AuthMethod, Remote, RemoteConfig, Role, ServeOptions, Users};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::support::proxy::{Fault, Proxy};
-use crate::support::{On, noise, on_both};
+use crate::support::{StorageKind, noise, test_both_storages};
 
-on_both!(
+test_both_storages!(
     what_was_pulled_is_served_when_the_upstream_is_gone,
     clients_share_one_download_and_read_while_it_runs
 );
 
-fn of(proxy: &Proxy, keep: Duration) -> Role {
+fn cache_role(proxy: &Proxy, keep: Duration) -> Role {
     Role::Cache { upstream: Remote::parse(&proxy.address.to_string()).expect("a remote"), keep }
 }
 
 /// An upstream, a proxy before it, and a cache.
-async fn three(on: On, keep: Duration) -> (Server, Proxy, Server) {
+async fn three(on: StorageKind, keep: Duration) -> (Server, Proxy, Server) {
     let upstream = Server::start().await;
     let proxy = Proxy::before(upstream.address).await;
-    let cache = Server::on(on, Setup { role: of(&proxy, keep), ..Setup::default() }).await;
+    let cache =
+        Server::on(on, RegistryConfig { role: cache_role(&proxy, keep), ..RegistryConfig::default() }).await;
     (upstream, proxy, cache)
 }
 
-async fn what_was_pulled_is_served_when_the_upstream_is_gone(on: On) {
+async fn what_was_pulled_is_served_when_the_upstream_is_gone(on: StorageKind) {
     let (upstream, proxy, cache) = three(on, HOUR).await;
     let first = upstream.push("team/a", "1", b"first").await;
     upstream.push("team/a", "never-pulled", b"other").await;
@@ -41,7 +42,10 @@ async fn what_was_pulled_is_served_when_the_upstream_is_gone(on: On) {
     until("all tags are listed", async || cache.get("team/a/tags/list").await.json()["tags"] == all).await;
     assert_eq!(cache.get("team/a/manifests/none").await.code(), "MANIFEST_UNKNOWN");
     // A blob is had only in the repositories in which the upstream has it.
-    assert_eq!(cache.get(&format!("b/blobs/{}", Digest::of(b"first"))).await.code(), "BLOB_UNKNOWN");
+    assert_eq!(
+        cache.get(&format!("b/blobs/{}", Digest::from_content(b"first"))).await.code(),
+        "BLOB_UNKNOWN"
+    );
     assert_eq!(cache.send("POST", "/v2/team/a/blobs/uploads/", &[], b"").await.status, 405);
     assert_eq!(cache.collect(Duration::ZERO).await.expect("collect").blobs, 0);
 
@@ -60,7 +64,7 @@ async fn what_was_pulled_is_served_when_the_upstream_is_gone(on: On) {
 
 #[tokio::test]
 async fn an_upstream_that_does_not_answer_is_not_waited_for() {
-    let (upstream, proxy, cache) = three(On::Folder, HOUR).await;
+    let (upstream, proxy, cache) = three(StorageKind::Dir, HOUR).await;
     upstream.push("a", "1", b"layer").await;
     cache.pull("a", "1", b"layer").await;
     let never = CancellationToken::new();
@@ -69,7 +73,7 @@ async fn an_upstream_that_does_not_answer_is_not_waited_for() {
     assert!(proxy.count(&["HEAD"]) <= 1, "it has not waited for the repetition");
 }
 
-async fn clients_share_one_download_and_read_while_it_runs(on: On) {
+async fn clients_share_one_download_and_read_while_it_runs(on: StorageKind) {
     let (upstream, proxy, cache) = three(on, HOUR).await;
     let blob = noise(400_000);
     let (digest, go_on) = (upstream.put_blob("a", &blob).await, CancellationToken::new());
@@ -97,7 +101,7 @@ async fn clients_share_one_download_and_read_while_it_runs(on: On) {
 
 #[tokio::test]
 async fn a_wrong_blob_is_neither_kept_nor_sent_whole_and_a_broken_one_is_resumed() {
-    let (upstream, proxy, cache) = three(On::Folder, HOUR).await;
+    let (upstream, proxy, cache) = three(StorageKind::Dir, HOUR).await;
     let blob = noise(100_000);
     let digest = upstream.put_blob("a", &blob).await;
     proxy.once(&["GET", "/blobs/"], Fault::Rewrite(Box::new(|blob| blob.into_iter().rev().collect())));
@@ -120,11 +124,11 @@ async fn a_wrong_blob_is_neither_kept_nor_sent_whole_and_a_broken_one_is_resumed
 
 #[tokio::test]
 async fn images_that_nobody_pulls_leave_with_their_tags() {
-    let (upstream, _proxy, cache) = three(On::Folder, HOUR).await;
+    let (upstream, _proxy, cache) = three(StorageKind::Dir, HOUR).await;
     let (old, used) = (upstream.push("a", "old", b"old").await, upstream.push("a", "used", b"used").await);
     for (tag, digest) in [("old", old), ("used", used)] {
         cache.pull("a", tag, tag.as_bytes()).await;
-        let record = cache.folder().join("repositories/a/_manifests").join(digest.hex());
+        let record = cache.dir().join("repositories/a/_manifests").join(digest.hex());
         let record = std::fs::File::open(record).expect("a record");
         record.set_modified(std::time::SystemTime::now() - 2 * HOUR).expect("an older time");
     }
@@ -137,22 +141,29 @@ async fn images_that_nobody_pulls_leave_with_their_tags() {
 
 #[tokio::test]
 async fn the_cache_logs_in_and_has_signatures_too() {
-    let (upstream, folder) = (Server::start().await, support::scratch());
+    let (upstream, dir) = (Server::start().await, support::scratch());
     let image = upstream.push("a", "1", b"layer").await;
     let mut signature: serde_json::Value = serde_json::from_slice(&manifest(b"layer")).expect("JSON");
     signature["subject"] = json!({"mediaType": OCI_MANIFEST, "digest": image, "size": 1});
     let signature =
         upstream.put_manifest("a", "signed", OCI_MANIFEST, signature.to_string().as_bytes()).await;
-    let users = folder.path().join("users");
+    let users = dir.path().join("users");
     std::fs::write(&users, format!("anna:{}\n", bcrypt::hash("geheim", 4).expect("a hash"))).expect("write");
-    let access = Access { way: Way::Users(Users::open(&users).expect("users")), ..Access::default() };
-    let upstream = upstream.restart_behind(Setup::default(), Front { tls: None, access }).await;
-    let (proxy, credentials) = (Proxy::before(upstream.address).await, folder.path().join("config.json"));
+    let access =
+        Access { method: AuthMethod::Users(Users::open(&users).expect("users")), ..Access::default() };
+    let upstream =
+        upstream.restart_behind(RegistryConfig::default(), ServeOptions { tls: None, access }).await;
+    let (proxy, credentials) = (Proxy::before(upstream.address).await, dir.path().join("config.json"));
     let with = async |password: &str| {
         let login = json!({"auths": {proxy.address.to_string(): {"username": "anna", "password": password}}});
         std::fs::write(&credentials, login.to_string()).expect("write");
-        let reach = Reach { credentials: Some(credentials.clone()), ..Reach::default() };
-        Server::on(On::Folder, Setup { role: of(&proxy, HOUR), reach, ..Setup::default() }).await
+        let remote_config =
+            RemoteConfig { credentials: Some(credentials.clone()), ..RemoteConfig::default() };
+        Server::on(
+            StorageKind::Dir,
+            RegistryConfig { role: cache_role(&proxy, HOUR), remote_config, ..RegistryConfig::default() },
+        )
+        .await
     };
     let refused = with("falsch").await.get("a/manifests/1").await;
     assert!(refused.status == 403 && !refused.message().contains("falsch"), "{}", refused.message());

@@ -20,7 +20,7 @@ async fn single_failures_of_each_request_are_not_noticed() {
                 line.split(['?', '&']).filter(|part| !part.starts_with("X-Amz")).collect();
             if failed.insert(operation) { fault() } else { Fault::None }
         });
-        let layer = noise(PART + 1);
+        let layer = noise(PART_SIZE + 1);
         server.push("a", "1", &layer).await;
         server.pull("a", "1", &layer).await;
     }
@@ -30,15 +30,17 @@ async fn single_failures_of_each_request_are_not_noticed() {
 async fn an_outage_is_told_and_an_upload_goes_on_after_it() {
     let (server, bucket) = on_bucket("attempts=2").await;
     server.push("a", "1", b"before").await;
-    let (blob, location) = (noise(PART + 1), server.begin("a").await);
-    let last = format!("{location}?digest={}", Digest::of(&blob));
+    let (blob, location) = (noise(PART_SIZE + 1), server.begin("a").await);
+    let last = format!("{location}?digest={}", Digest::from_content(&blob));
     bucket.proxy.at(&["partNumber"], || Fault::Refuse(503, "SlowDown"));
     assert_eq!(server.send("PATCH", &location, &[], &blob).await.status, 202);
     let refused = server.send("PUT", &last, &[], b"").await;
     assert!(refused.status == 503 && refused.message().contains("write a part of"), "{}", refused.message());
 
     bucket.proxy.set(|_| Fault::Refuse(503, "SlowDown"));
-    for path in ["a/manifests/1", &format!("a/blobs/{}", Digest::of(b"before")), "a/tags/list", "_catalog"] {
+    for path in
+        ["a/manifests/1", &format!("a/blobs/{}", Digest::from_content(b"before")), "a/tags/list", "_catalog"]
+    {
         let answer = server.get(path).await;
         let message = answer.message();
         assert_eq!((answer.status, answer.code().as_str()), (503, "UNAVAILABLE"), "{path}");
@@ -56,7 +58,7 @@ async fn an_outage_is_told_and_an_upload_goes_on_after_it() {
 
     bucket.proxy.heal();
     assert_eq!(server.send("PUT", &last, &[], b"").await.status, 201);
-    assert!(server.get(&format!("a/blobs/{}", Digest::of(&blob))).await.body == blob);
+    assert!(server.get(&format!("a/blobs/{}", Digest::from_content(&blob))).await.body == blob);
     server.pull("a", "1", b"before").await;
 }
 
@@ -83,7 +85,7 @@ async fn a_bucket_that_does_not_answer_is_named() {
     server.push("a", "1", b"layer").await;
     let never = CancellationToken::new();
     bucket.proxy.set(move |_| Fault::Hold(never.clone()));
-    let hasty = Setup { role: gantry_registry::Role::ReadOnly, ..at(&bucket, "timeout=100ms") };
+    let hasty = RegistryConfig { role: gantry_registry::Role::ReadOnly, ..at(&bucket, "timeout=100ms") };
     let answer = Server::open(hasty).await.expect("a registry").get("a/manifests/1").await;
     assert!(
         answer.status == 503 && answer.message().ends_with("no answer within 100ms"),
@@ -133,8 +135,8 @@ async fn a_removal_without_an_answer_cannot_take_a_later_push_along() {
 #[tokio::test]
 async fn a_lost_part_is_never_acknowledged_as_a_blob() {
     let (server, bucket) = on_bucket("").await;
-    let blob = noise(PART + 1);
-    let path = format!("/v2/a/blobs/uploads/?digest={}", Digest::of(&blob));
+    let blob = noise(PART_SIZE + 1);
+    let path = format!("/v2/a/blobs/uploads/?digest={}", Digest::from_content(&blob));
     let without_last = |list: Vec<u8>| {
         let list = String::from_utf8(list).expect("text");
         format!("{}</CompleteMultipartUpload>", &list[..list.rfind("<Part>").expect("a part")]).into_bytes()
@@ -157,7 +159,7 @@ async fn a_lost_part_is_never_acknowledged_as_a_blob() {
 async fn a_failure_with_the_status_200_is_one() {
     let (server, bucket) = on_bucket("").await;
     bucket.proxy.once(&["POST", "uploadId"], Fault::Refuse(200, "InternalError"));
-    let blob = noise(PART + 1);
+    let blob = noise(PART_SIZE + 1);
     let digest = server.put_blob("a", &blob).await;
     assert!(server.get(&format!("a/blobs/{digest}")).await.body == blob);
 }
@@ -172,18 +174,18 @@ async fn a_download_goes_on_where_it_broke() {
     assert!(bucket.proxy.count(&["GET", "/blobs/sha256/"]) >= 3);
 }
 
-const NOTHING: &[u8] = b"<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
+const EMPTY_LISTING: &[u8] = b"<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
 
 #[tokio::test]
 async fn late_lists_hide_nothing_from_clients_or_from_the_collector() {
     let (server, bucket) = on_bucket("").await;
-    let late = || Fault::Rewrite(Box::new(|_| NOTHING.to_vec()));
+    let late = || Fault::Rewrite(Box::new(|_| EMPTY_LISTING.to_vec()));
     // The blobs are listed, but not what refers to them.
     bucket.proxy.at(&["list-type", "/repositories/"], late);
     server.push("team/a", "1", b"layer").await;
     assert_eq!(server.get("team/a/tags/list").await.json()["tags"], json!(["1"]));
     assert_eq!(server.get("_catalog").await.json()["repositories"], json!(["team/a"]));
-    assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), Collected::default());
+    assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), GcReport::default());
 
     // The next process knows only what the lists say. They stand still, at a time when only the blobs were there.
     let server = server.restart(at(&bucket, "")).await;
@@ -194,7 +196,7 @@ async fn late_lists_hide_nothing_from_clients_or_from_the_collector() {
     assert!(refusal.starts_with("the lists of the bucket are late"), "{refusal}");
     server.pull("team/a", "1", b"layer").await;
     bucket.proxy.heal();
-    assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), Collected::default());
+    assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), GcReport::default());
     assert_eq!(bucket.names("marks").await.len(), 1);
 }
 

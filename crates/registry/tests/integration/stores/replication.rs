@@ -5,9 +5,9 @@ use gantry_registry::{Remote, Role};
 
 use super::*;
 use crate::support::proxy::{Fault, Proxy};
-use crate::support::{On, on_both};
+use crate::support::{StorageKind, test_both_storages};
 
-on_both!(a_replica_gets_what_was_there_and_each_change, changes_outlast_outages_and_restarts);
+test_both_storages!(a_replica_gets_what_was_there_and_each_change, changes_outlast_outages_and_restarts);
 
 fn to(remote: impl ToString) -> Role {
     Role::Origin(vec![Remote::parse(&remote.to_string()).expect("a remote")])
@@ -15,7 +15,7 @@ fn to(remote: impl ToString) -> Role {
 
 impl Server {
     async fn with_role(self, role: Role) -> Server {
-        let setup = Setup { role, ..self.setup.clone() };
+        let setup = RegistryConfig { role, ..self.setup.clone() };
         self.restart(setup).await
     }
 
@@ -33,8 +33,8 @@ impl Server {
     }
 }
 
-async fn a_replica_gets_what_was_there_and_each_change(on: On) {
-    let (origin, replica) = (Server::on(on, Setup::default()).await, Server::start().await);
+async fn a_replica_gets_what_was_there_and_each_change(on: StorageKind) {
+    let (origin, replica) = (Server::on(on, RegistryConfig::default()).await, Server::start().await);
     let pinned = origin.push("team/a", "1", b"pinned").await;
     origin.push("team/a", "1", b"before").await;
     let origin = origin.with_role(to(format!("{}/copies", replica.address))).await;
@@ -56,17 +56,18 @@ async fn a_replica_gets_what_was_there_and_each_change(on: On) {
 
     // The replica has lost everything, and an index brings what it refers to.
     let replica_path = |digest: Digest| format!("copies/b/manifests/{digest}");
-    replica.delete(&replica_path(Digest::of(index.as_bytes()))).await;
+    replica.delete(&replica_path(Digest::from_content(index.as_bytes()))).await;
     replica.delete(&replica_path(child)).await;
     origin.put_manifest("b", "again", OCI_INDEX, index.as_bytes()).await;
     origin.has_sent_all().await;
     assert_eq!(replica.get(&replica_path(child)).await.status, 200);
 }
 
-async fn changes_outlast_outages_and_restarts(on: On) {
+async fn changes_outlast_outages_and_restarts(on: StorageKind) {
     let replica = Server::start().await;
     let proxy = Proxy::before(replica.address).await;
-    let origin = Server::on(on, Setup { role: to(proxy.address), ..Setup::default() }).await;
+    let origin =
+        Server::on(on, RegistryConfig { role: to(proxy.address), ..RegistryConfig::default() }).await;
     origin.push("a", "gone", b"gone").await;
     origin.has_sent_all().await;
 
@@ -76,7 +77,7 @@ async fn changes_outlast_outages_and_restarts(on: On) {
     origin.delete("a/manifests/gone").await;
     assert!(origin.backlog().await >= 3);
     let origin = origin.with_role(to(proxy.address)).await;
-    let replica = replica.restart(Setup::default()).await;
+    let replica = replica.restart(RegistryConfig::default()).await;
     proxy.lead_to(replica.address);
     proxy.once(&["PUT", "/blobs/uploads/"], Fault::DropAnswer);
     origin.has_sent_all().await;
@@ -94,7 +95,9 @@ async fn a_refused_change_holds_up_no_other_and_a_former_replica_catches_up() {
         _ if line.contains("/v2/broken/") => Fault::Refuse(501, ""),
         _ => Fault::None,
     });
-    let origin = Server::on(On::Folder, Setup { role: to(proxy.address), ..Setup::default() }).await;
+    let origin =
+        Server::on(StorageKind::Dir, RegistryConfig { role: to(proxy.address), ..RegistryConfig::default() })
+            .await;
     origin.push("closed", "1", b"layer").await;
     origin.push("broken", "1", b"layer").await;
     origin.push("open", "1", b"layer").await;
@@ -113,7 +116,11 @@ async fn a_refused_change_holds_up_no_other_and_a_former_replica_catches_up() {
 async fn two_registries_copy_to_each_other_without_an_echo() {
     let one = Server::start().await;
     let before_one = Proxy::before(one.address).await;
-    let two = Server::on(On::Folder, Setup { role: to(before_one.address), ..Setup::default() }).await;
+    let two = Server::on(
+        StorageKind::Dir,
+        RegistryConfig { role: to(before_one.address), ..RegistryConfig::default() },
+    )
+    .await;
     two.push("a", "two", b"two").await;
     two.has_sent_all().await;
     let one = one.with_role(to(two.address)).await;

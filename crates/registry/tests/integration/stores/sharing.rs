@@ -10,10 +10,11 @@ async fn a_second_writer_is_refused_and_readers_are_not() {
     let (first, bucket) = on_bucket("").await;
     let refusal = Server::open(at(&bucket, "")).await.err().expect("refused").to_string();
     assert!(
-        refusal.contains(&first.folder().display().to_string()) && refusal.contains("--read-only"),
+        refusal.contains(&first.dir().display().to_string()) && refusal.contains("--read-only"),
         "{refusal}"
     );
-    let reader = Server::open(Setup { role: Role::ReadOnly, ..at(&bucket, "") }).await.expect("a reader");
+    let reader =
+        Server::open(RegistryConfig { role: Role::ReadOnly, ..at(&bucket, "") }).await.expect("a reader");
     first.push("a", "1", b"layer").await;
     reader.pull("a", "1", b"layer").await;
     for (method, path) in [("POST", "/v2/a/blobs/uploads/"), ("DELETE", "/v2/a/manifests/1")] {
@@ -26,10 +27,10 @@ async fn a_second_writer_is_refused_and_readers_are_not() {
 }
 
 #[tokio::test]
-async fn a_registry_that_has_died_is_followed_at_once_from_its_own_folder() {
+async fn a_registry_that_has_died_is_followed_at_once_from_its_own_directory() {
     let (dead, bucket) = on_bucket("").await;
-    let (folder, setup) = (dead.folder().to_owned(), at(&bucket, ""));
-    let next = tokio::task::spawn_blocking(move || gantry_registry::Registry::open_with(folder, setup));
+    let (dir, setup) = (dead.dir().to_owned(), at(&bucket, ""));
+    let next = tokio::task::spawn_blocking(move || gantry_registry::Registry::open_with(dir, setup));
     next.await.expect("task").expect("the lease is its own");
 }
 
@@ -69,8 +70,10 @@ async fn a_missing_bucket_and_a_newer_layout_are_refused() {
     let bucket = TestBucket::new().await;
     let missing =
         gantry_s3::Address::parse(&bucket.address("").as_str().replace("s3://tests", "s3://missing"));
-    let refusal =
-        Server::open(Setup { bucket: missing.ok(), ..Setup::default() }).await.err().expect("refused");
+    let refusal = Server::open(RegistryConfig { bucket: missing.ok(), ..RegistryConfig::default() })
+        .await
+        .err()
+        .expect("refused");
     assert!(refusal.to_string().contains("NoSuchBucket"), "{refusal}");
     let key = format!("{}repositories/_format", bucket.prefix);
     bucket.direct.put(&key, "2".into(), Condition::Always).await.expect("put");

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 /// An authority with a folder for its files.
 pub struct Authority {
-    pub folder: TempDir,
+    pub dir: TempDir,
     pub pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -22,7 +22,7 @@ impl Authority {
         params.distinguished_name.push(rcgen::DnType::CommonName, "test authority");
         let key = KeyPair::generate().expect("key");
         let pem = params.self_signed(&key).expect("certificate").pem();
-        Authority { folder: super::scratch(), pem, issuer: Issuer::new(params, key) }
+        Authority { dir: super::scratch(), pem, issuer: Issuer::new(params, key) }
     }
 
     /// Files with a certificate for these names and its key.
@@ -37,8 +37,8 @@ impl Authority {
     }
 
     fn write(&self, certificate: &str, key: &KeyPair) -> (PathBuf, PathBuf) {
-        let count = std::fs::read_dir(self.folder.path()).expect("folder").count();
-        let paths = ["pem", "key"].map(|extension| self.folder.path().join(format!("{count}.{extension}")));
+        let count = std::fs::read_dir(self.dir.path()).expect("folder").count();
+        let paths = ["pem", "key"].map(|extension| self.dir.path().join(format!("{count}.{extension}")));
         std::fs::write(&paths[0], certificate).expect("write");
         std::fs::write(&paths[1], key.serialize_pem()).expect("write");
         let [certificate, key] = paths;
@@ -65,19 +65,19 @@ fn texts(names: &[&str]) -> Vec<String> {
 }
 
 /// A folder like /etc/docker/certs.d, and registries that use it.
-pub struct Trusted {
-    pub folder: TempDir,
+pub struct CertsDir {
+    pub dir: TempDir,
 }
 
-impl Trusted {
-    pub fn new() -> Trusted {
-        Trusted { folder: super::scratch() }
+impl CertsDir {
+    pub fn new() -> CertsDir {
+        CertsDir { dir: super::scratch() }
     }
 
     pub fn put(&self, host: &str, name: &str, content: &str) {
-        let folder = self.folder.path().join(host);
-        std::fs::create_dir_all(&folder).expect("folder");
-        std::fs::write(folder.join(name), content).expect("write");
+        let dir = self.dir.path().join(host);
+        std::fs::create_dir_all(&dir).expect("folder");
+        std::fs::write(dir.join(name), content).expect("write");
     }
 
     pub fn take_over(&self, host: &str, name: &str, from: &Path) {
@@ -85,7 +85,7 @@ impl Trusted {
     }
 
     pub fn registries(&self) -> Registries {
-        Registries { certificates: vec![self.folder.path().to_owned()], ..Registries::default() }
+        Registries { certificates: vec![self.dir.path().to_owned()], ..Registries::default() }
     }
 
     pub fn shared(&self) -> Arc<Registries> {

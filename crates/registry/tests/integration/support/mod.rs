@@ -13,7 +13,7 @@ use gantry_images::{LayerSource, NewImage, PullOptions, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
 use gantry_registry::problem::Problem;
-use gantry_registry::{Front, Options, Registry, Setup};
+use gantry_registry::{Options, Registry, RegistryConfig, ServeOptions};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -21,28 +21,28 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The storage of a test.
 #[derive(Clone, Copy, Debug)]
-pub enum On {
-    Folder,
+pub enum StorageKind {
+    Dir,
     Bucket,
 }
 
-/// Makes two tests of each function that takes an [`On`].
-macro_rules! on_both {
+/// Makes two tests of each function that takes an [`StorageKind`].
+macro_rules! test_both_storages {
     ($($name:ident),* $(,)?) => {
-        mod folder {
-            $(#[tokio::test] async fn $name() { super::$name($crate::support::On::Folder).await })*
+        mod dir {
+            $(#[tokio::test] async fn $name() { super::$name($crate::support::StorageKind::Dir).await })*
         }
         mod bucket {
-            $(#[tokio::test] async fn $name() { super::$name($crate::support::On::Bucket).await })*
+            $(#[tokio::test] async fn $name() { super::$name($crate::support::StorageKind::Bucket).await })*
         }
     };
 }
-pub(crate) use on_both;
+pub(crate) use test_both_storages;
 
 pub struct Server {
     pub registry: Arc<Registry>,
     pub address: SocketAddr,
-    pub setup: Setup,
+    pub setup: RegistryConfig,
     stop: DropGuard,
     task: JoinHandle<std::io::Result<()>>,
     _dir: TempDir,
@@ -55,28 +55,30 @@ impl Server {
     }
 
     pub async fn start_with(options: Options) -> Server {
-        Server::start_behind(options, Front::default()).await
+        Server::start_behind(options, ServeOptions::default()).await
     }
 
-    pub async fn start_behind(options: Options, front: Front) -> Server {
-        Server::open_in(scratch(), Setup { options, ..Setup::default() }, front).await.expect("registry")
+    pub async fn start_behind(options: Options, front: ServeOptions) -> Server {
+        Server::open_in(scratch(), RegistryConfig { options, ..RegistryConfig::default() }, front)
+            .await
+            .expect("registry")
     }
 
     /// A registry on a storage of its own. Blobs pass through it.
-    pub async fn on(on: On, mut setup: Setup) -> Server {
+    pub async fn on(on: StorageKind, mut setup: RegistryConfig) -> Server {
         let bucket = match on {
-            On::Folder => None,
-            On::Bucket => Some(s3::TestBucket::new().await),
+            StorageKind::Dir => None,
+            StorageKind::Bucket => Some(s3::TestBucket::new().await),
         };
         (setup.bucket, setup.options.redirect) = (bucket.as_ref().map(|bucket| bucket.address("")), false);
         Server { bucket, ..Server::open(setup).await.expect("registry") }
     }
 
-    pub async fn open(setup: Setup) -> Result<Server, Problem> {
-        Server::open_in(scratch(), setup, Front::default()).await
+    pub async fn open(setup: RegistryConfig) -> Result<Server, Problem> {
+        Server::open_in(scratch(), setup, ServeOptions::default()).await
     }
 
-    async fn open_in(dir: TempDir, setup: Setup, front: Front) -> Result<Server, Problem> {
+    async fn open_in(dir: TempDir, setup: RegistryConfig, front: ServeOptions) -> Result<Server, Problem> {
         let (path, given) = (dir.path().to_owned(), setup.clone());
         let registry =
             tokio::task::spawn_blocking(move || Registry::open_with(path, given)).await.expect("task")?;
@@ -96,16 +98,16 @@ impl Server {
     }
 
     /// Another registry in the same folder, at another address.
-    pub async fn restart(self, setup: Setup) -> Server {
-        self.restart_behind(setup, Front::default()).await
+    pub async fn restart(self, setup: RegistryConfig) -> Server {
+        self.restart_behind(setup, ServeOptions::default()).await
     }
 
-    pub async fn restart_behind(self, setup: Setup, front: Front) -> Server {
+    pub async fn restart_behind(self, setup: RegistryConfig, front: ServeOptions) -> Server {
         let (dir, bucket) = self.end().await;
         Server { bucket, ..Server::open_in(dir, setup, front).await.expect("registry") }
     }
 
-    pub fn folder(&self) -> &std::path::Path {
+    pub fn dir(&self) -> &std::path::Path {
         self._dir.path()
     }
 
@@ -190,7 +192,7 @@ pub async fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: &Reference) -> 
         let config = RunConfig { cmd: Some(vec!["/bin/sh".to_owned()]), ..RunConfig::default() };
         let mut tars = tars.into_iter().map(|tar| LayerSource::Tar(Box::new(std::io::Cursor::new(tar))));
         let first = tars.next().expect("a layer");
-        let mut image = NewImage::of(first, config, jiff::Timestamp::now());
+        let mut image = NewImage::single_layer(first, config, jiff::Timestamp::now());
         for source in tars {
             let (created_by, comment) = Default::default();
             image.layers.push(gantry_images::NewLayer { source, created_by, comment });
@@ -202,21 +204,21 @@ pub async fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: &Reference) -> 
     .expect("create")
 }
 
-pub async fn push(store: &Arc<Store>, name: &Reference) -> gantry_images::Pushed {
+pub async fn push(store: &Arc<Store>, name: &Reference) -> gantry_images::PushOutcome {
     store.push(name, None, None, &Default::default(), Arc::new(())).await.expect("push")
 }
 
 pub async fn pull(
     store: &Arc<Store>,
     name: &Reference,
-) -> gantry_images::error::Result<gantry_images::Pulled> {
+) -> gantry_images::error::Result<gantry_images::PullOutcome> {
     store.pull(name, &PullOptions::default(), Arc::new(())).await
 }
 
 /// A file of an image as overlayfs would show it.
 pub fn read_in(store: &Store, image: &ImageId, path: &str) -> Vec<u8> {
     let image = store.image(image).expect("image");
-    let found = image.layer_folders.iter().map(|folder| folder.join(path)).find(|path| path.exists());
+    let found = image.layer_dirs.iter().map(|dir| dir.join(path)).find(|path| path.exists());
     let mut content = Vec::new();
     std::fs::File::open(found.expect("file in a layer"))
         .expect("open")
@@ -226,13 +228,13 @@ pub fn read_in(store: &Store, image: &ImageId, path: &str) -> Vec<u8> {
 }
 
 /// An answer, read whole.
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     pub headers: http::HeaderMap,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().expect("ASCII"))
     }
@@ -261,7 +263,7 @@ pub async fn send(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Answer {
+) -> TestResponse {
     use http_body_util::{BodyExt, Full};
     let stream = tokio::net::TcpStream::connect(address).await.expect("connect");
     let io = hyper_util::rt::TokioIo::new(stream);
@@ -276,16 +278,22 @@ pub async fn send(
     let answer = sender.send_request(request).await.expect("answer");
     let (parts, body) = answer.into_parts();
     let body = body.collect().await.expect("body").to_bytes().to_vec();
-    Answer { status: parts.status.as_u16(), headers: parts.headers, body }
+    TestResponse { status: parts.status.as_u16(), headers: parts.headers, body }
 }
 
 impl Server {
-    pub async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> TestResponse {
         send(self.address, method, path, headers, body).await
     }
 
     pub async fn put_blob(&self, name: &str, content: &[u8]) -> gantry_model::digest::Digest {
-        let digest = gantry_model::digest::Digest::of(content);
+        let digest = gantry_model::digest::Digest::from_content(content);
         let path = format!("/v2/{name}/blobs/uploads/?digest={digest}");
         let answer = self.send("POST", &path, &[], content).await;
         assert_eq!(answer.status, 201, "{}", String::from_utf8_lossy(&answer.body));

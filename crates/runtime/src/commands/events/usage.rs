@@ -8,13 +8,13 @@ use crate::resctrl;
 
 /// What a container uses now.
 pub fn read(group: &Cgroup, resctrl: Option<&resctrl::Group>) -> Json {
-    let mut data = of(&group.stats(), &group.details());
+    let mut data = from_stats(&group.stats(), &group.details());
     // Groups of resctrl are rare. Without one there is nothing to report.
-    data["intel_rdt"] = resctrl.map_or_else(|| json!({}), |group| json!(group.readings()));
+    data["intel_rdt"] = resctrl.map_or_else(|| json!({}), |group| json!(group.stats()));
     data
 }
 
-fn of(stats: &Stats, details: &Details) -> Json {
+fn from_stats(stats: &Stats, details: &Details) -> Json {
     json!({
         "cpu": cpu(stats, details),
         "cpuset": cpuset(details),
@@ -156,7 +156,7 @@ mod tests {
     fn no_limit_is_what_the_hierarchy_says() {
         let unlimited = |v2: bool| {
             let memory = MemoryStats { limit: u64::MAX, swap_limit: u64::MAX, v2, ..MemoryStats::default() };
-            of(&Stats { memory, ..Stats::default() }, &Details::default())
+            from_stats(&Stats { memory, ..Stats::default() }, &Details::default())
         };
         assert_eq!(unlimited(false)["memory"]["usage"]["limit"], 9_223_372_036_854_771_712_u64);
         assert_eq!(unlimited(true)["memory"]["usage"]["limit"], u64::MAX);
@@ -173,13 +173,13 @@ mod tests {
             v2: true,
             ..MemoryStats::default()
         };
-        let shown = of(&Stats { memory, ..Stats::default() }, &Details::default());
+        let shown = from_stats(&Stats { memory, ..Stats::default() }, &Details::default());
         assert_eq!(shown["memory"]["swap"], json!({ "usage": 15, "limit": 150, "failcnt": 0 }));
     }
 
     #[test]
     fn what_is_zero_is_left_out_where_runc_does() {
-        let shown = of(&Stats::default(), &Details::default());
+        let shown = from_stats(&Stats::default(), &Details::default());
         assert_eq!(shown["pids"], json!({}));
         assert_eq!(shown["blkio"], json!({}));
         assert_eq!(shown["cpu"], json!({ "usage": { "kernel": 0, "user": 0 }, "throttling": {} }));

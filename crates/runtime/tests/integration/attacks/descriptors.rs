@@ -11,14 +11,14 @@ use std::{
 
 use super::{
     Sentinel,
-    harness::{Limited, Sandbox, text},
+    harness::{Sandbox, WaitWithTimeout, text},
 };
 
 /// Descriptors that a runtime could have open.
 const NUMBERS: std::ops::Range<u32> = 0..12;
 
 #[test]
-fn no_descriptor_is_a_working_folder_of_run_nor_of_exec() {
+fn no_descriptor_is_a_working_directory_of_run_nor_of_exec() {
     // CVE-2024-21626: `/proc/self/fd/N` as cwd: directly, behind a link of the image, and with dots.
     let sandbox = Sandbox::script("exec sleep 1000");
     for number in NUMBERS {
@@ -44,7 +44,7 @@ fn no_descriptor_is_a_working_folder_of_run_nor_of_exec() {
 }
 
 #[test]
-fn no_root_or_working_folder_of_another_process_is_a_working_folder() {
+fn no_root_or_working_directory_of_another_process_is_a_working_directory() {
     for cwd in ["/proc/1/root", "/proc/self/root", "/proc/self/cwd", "/proc/1/cwd", "/proc/self/task/1/root"]
     {
         let mut sandbox = Sandbox::script("pwd");
@@ -104,8 +104,8 @@ fn no_interpreter_is_found_through_a_descriptor_of_the_runtime() {
 #[test]
 fn what_the_caller_left_open_is_not_inherited() {
     let outside = Sentinel::new();
-    let folder = fs::File::open(outside.path()).unwrap();
-    let kept = rustix::io::fcntl_dupfd_cloexec(&folder, 50).unwrap();
+    let dir = fs::File::open(outside.path()).unwrap();
+    let kept = rustix::io::fcntl_dupfd_cloexec(&dir, 50).unwrap();
     rustix::io::fcntl_setfd(&kept, rustix::io::FdFlags::empty()).unwrap();
     let number = kept.as_raw_fd();
     let sandbox = Sandbox::script("ls /proc/self/fd; ls /proc/1/fd; true");

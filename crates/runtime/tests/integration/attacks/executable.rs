@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     applets,
-    harness::{Limited, Sandbox, await_that, copy_of_the_runtime, exists, text},
+    harness::{Sandbox, WaitWithTimeout, await_that, copy_of_the_runtime, exists, text},
 };
 use gantry_runtime::oci::defaults;
 
@@ -37,8 +37,8 @@ impl Attack {
 
     /// The test program is linked dynamically, so the image needs its libraries. The real runtime is static.
     fn with_libraries(mut self) -> Attack {
-        for folder in ["/lib", "/lib64", "/usr/lib"] {
-            self.sandbox.spec.mounts.push(super::bind(folder.as_ref(), folder, &["rbind", "ro"]));
+        for dir in ["/lib", "/lib64", "/usr/lib"] {
+            self.sandbox.spec.mounts.push(super::bind(dir.as_ref(), dir, &["rbind", "ro"]));
         }
         self
     }

@@ -121,11 +121,11 @@ fn hidden_paths_that_are_links_of_the_image_hide_nothing_of_the_host() {
 fn the_null_device_of_the_image_is_not_shown_in_place_of_hidden_files() {
     // CVE-2025-31133: /dev/null as a link to a file of /proc, or as another device. A volume at /dev brings it.
     for target in ["/proc/sys/kernel/core_pattern", "/proc/sysrq-trigger", "/dev/zero"] {
-        let folder = tempfile::tempdir().unwrap();
-        symlink(target, folder.path().join("null")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        symlink(target, dir.path().join("null")).unwrap();
         let mut sandbox = Sandbox::script("wc -c < /proc/keys; ls -l /proc/keys; cat /proc/keys");
         sandbox.spec.mounts.retain(|mount| !mount.destination.starts_with("/dev"));
-        sandbox.spec.mounts.push(bind(folder.path(), "/dev", &["rbind"]));
+        sandbox.spec.mounts.push(bind(dir.path(), "/dev", &["rbind"]));
         let output = sandbox.run();
         if output.status.success() {
             let out = text(&output.stdout);
@@ -161,16 +161,15 @@ fn the_console_lands_on_nothing_that_the_image_or_a_volume_points_at() {
 }
 
 #[test]
-fn folders_for_mounts_are_made_inside() {
+fn directories_for_mounts_are_made_inside() {
     // CVE-2024-45310 without the race: missing folders on the way to a destination are made where the link
     // leads inside.
     let outside = Sentinel::new();
     let mut sandbox = Sandbox::script("true");
     link(&sandbox, "link", &outside.path().join("empty"));
     symlink("../../../../../../..", sandbox.rootfs().join("up")).unwrap();
-    let folder = outside.path().strip_prefix("/").unwrap().to_str().unwrap().to_owned();
-    for destination in ["/link/a/b/c".to_owned(), format!("/up/{folder}/empty/d"), "/../../link/e".to_owned()]
-    {
+    let dir = outside.path().strip_prefix("/").unwrap().to_str().unwrap().to_owned();
+    for destination in ["/link/a/b/c".to_owned(), format!("/up/{dir}/empty/d"), "/../../link/e".to_owned()] {
         sandbox.spec.mounts.push(Mount {
             destination,
             kind: Some("tmpfs".into()),

@@ -7,7 +7,7 @@ use gantry_runtime::oci::{self, Capabilities, defaults};
 
 use super::{
     applets,
-    harness::{Limited, Sandbox, text},
+    harness::{Sandbox, WaitWithTimeout, text},
 };
 
 fn line<'t>(status: &'t str, name: &str) -> &'t str {

@@ -34,13 +34,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 pub const RUNTIME: &str = env!("CARGO_BIN_EXE_gantry-runtime");
 
 /// Longest wait for anything that must happen.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Longest run of a command.
-const LONGEST: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for commands with a limit, so that one that hangs fails only its own test.
-pub trait Limited {
+pub trait WaitWithTimeout {
     /// Its exit status.
     fn ended(&mut self) -> ExitCode;
     /// That and what it wrote.
@@ -49,7 +49,7 @@ pub trait Limited {
 
 type ExitCode = std::process::ExitStatus;
 
-impl Limited for Command {
+impl WaitWithTimeout for Command {
     #[track_caller]
     fn ended(&mut self) -> ExitCode {
         self.spawn().unwrap_or_else(|error| panic!("{self:?}: {error}")).ended()
@@ -57,28 +57,30 @@ impl Limited for Command {
 
     #[track_caller]
     fn finished(&mut self) -> Output {
-        process::output_within(self, LONGEST).unwrap_or_else(|error| panic!("{self:?}: {error}"))
+        process::output_within(self, COMMAND_TIMEOUT).unwrap_or_else(|error| panic!("{self:?}: {error}"))
     }
 }
 
-impl Limited for Child {
+impl WaitWithTimeout for Child {
     #[track_caller]
     fn ended(&mut self) -> ExitCode {
-        process::wait_within(self, LONGEST).unwrap_or_else(|error| panic!("process {}: {error}", self.id()))
+        process::wait_within(self, COMMAND_TIMEOUT)
+            .unwrap_or_else(|error| panic!("process {}: {error}", self.id()))
     }
 
     #[track_caller]
     fn finished(&mut self) -> Output {
-        process::finish_within(self, LONGEST).unwrap_or_else(|error| panic!("process {}: {error}", self.id()))
+        process::finish_within(self, COMMAND_TIMEOUT)
+            .unwrap_or_else(|error| panic!("process {}: {error}", self.id()))
     }
 }
 
 /// Waits until there is something to read, or the end.
 #[track_caller]
 pub fn await_readable(fd: impl AsFd, what: &str) {
-    let limit = Timespec { tv_sec: PATIENCE.as_secs().cast_signed(), tv_nsec: 0 };
+    let limit = Timespec { tv_sec: WAIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
     let mut watched = [PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN)];
-    assert_ne!(poll(&mut watched, Some(&limit)).unwrap(), 0, "not within {PATIENCE:?}: {what}");
+    assert_ne!(poll(&mut watched, Some(&limit)).unwrap(), 0, "not within {WAIT_TIMEOUT:?}: {what}");
 }
 
 /// The next connection that has data.
@@ -100,7 +102,7 @@ static NUMBER: AtomicU32 = AtomicU32::new(0);
 
 /// One test's folder with a bundle. Everything is removed with it, even if the test fails.
 pub struct Sandbox {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     /// Name of the container.
     pub id: String,
     /// Its configuration, written by [`Sandbox::save`].
@@ -119,10 +121,10 @@ impl Sandbox {
     /// A bundle that runs these arguments.
     pub fn new(args: &[&str]) -> Sandbox {
         assert!(rustix::process::geteuid().is_root(), "this test needs root");
-        let folder = tempfile::Builder::new().prefix("gty-").tempdir().unwrap();
+        let dir = tempfile::Builder::new().prefix("gty-").tempdir().unwrap();
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let id = format!("gty-{}-{number}", std::process::id());
-        let rootfs = folder.path().join("bundle/rootfs");
+        let rootfs = dir.path().join("bundle/rootfs");
         for name in ["bin", "dev", "etc", "proc", "root", "sys", "tmp"] {
             fs::create_dir_all(rootfs.join(name)).unwrap();
         }
@@ -137,7 +139,7 @@ impl Sandbox {
             .unwrap();
         let mut spec = ordinary_spec(args);
         spec.linux.as_mut().unwrap().cgroups_path = Some(format!("/gantry-test/{id}"));
-        Sandbox { folder, id, spec, other_runtime: None }
+        Sandbox { dir, id, spec, other_runtime: None }
     }
 
     /// A bundle that runs a shell script.
@@ -146,7 +148,7 @@ impl Sandbox {
     }
 
     pub fn bundle(&self) -> PathBuf {
-        self.folder.path().join("bundle")
+        self.dir.path().join("bundle")
     }
 
     pub fn rootfs(&self) -> PathBuf {
@@ -154,11 +156,11 @@ impl Sandbox {
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     pub fn root(&self) -> PathBuf {
-        self.folder.path().join("state")
+        self.dir.path().join("state")
     }
 
     /// Changes the process of the configuration.
@@ -257,19 +259,19 @@ impl Sandbox {
     /// Starts a monitor in a folder of its own.
     pub fn monitor(&self, name: &str, config: &MonitorConfig) -> Monitor {
         self.save();
-        let folder = self.path(name);
-        fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join(CONFIG_FILE), serde_json::to_vec(config).unwrap()).unwrap();
+        let dir = self.path(name);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join(CONFIG_FILE), serde_json::to_vec(config).unwrap()).unwrap();
         let mut child = Command::new(RUNTIME)
             .arg("monitor")
-            .arg(&folder)
+            .arg(&dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let orders = child.stdin.take();
         let reports = BufReader::new(child.stdout.take().unwrap());
-        Monitor { child, orders, reports, folder }
+        Monitor { child, orders, reports, dir }
     }
 
     /// Log entries as (stream, text).
@@ -290,7 +292,7 @@ impl Drop for Sandbox {
         let mut delete = Command::new(runtime);
         delete.arg("--root").arg(self.root()).args(["delete", "--force", &self.id]).stderr(Stdio::null());
         // If the test has already failed, a panic here would end the whole process.
-        let _ = delete.spawn().and_then(|mut delete| process::wait_within(&mut delete, LONGEST));
+        let _ = delete.spawn().and_then(|mut delete| process::wait_within(&mut delete, COMMAND_TIMEOUT));
         for hierarchy in fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
             // The last test to end removes the common parent.
             let _ = fs::remove_dir(hierarchy.path().join("gantry-test"));
@@ -303,7 +305,7 @@ pub struct Monitor {
     pub child: Child,
     pub orders: Option<ChildStdin>,
     reports: BufReader<ChildStdout>,
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 impl Monitor {
@@ -338,8 +340,8 @@ impl Monitor {
     }
 
     pub fn attach(&self, wanted: Subscription) -> Client {
-        let mut socket = UnixStream::connect(self.folder.join(ATTACH_SOCKET)).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut socket = UnixStream::connect(self.dir.join(ATTACH_SOCKET)).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         socket.write_all(&frame::encode_subscribe(wanted)).unwrap();
         Client { socket }
     }
@@ -347,7 +349,7 @@ impl Monitor {
     /// Waits for the end of the monitor, and reads its exit status.
     pub fn exit_status(&mut self) -> ExitStatus {
         self.child.ended();
-        ExitStatus::read(&self.folder).unwrap().expect("exit.json")
+        ExitStatus::read(&self.dir).unwrap().expect("exit.json")
     }
 }
 
@@ -416,9 +418,9 @@ pub fn text(bytes: &[u8]) -> String {
 
 /// Waits until something is true.
 pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {WAIT_TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -427,9 +429,9 @@ pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
 pub fn leftovers(sandbox: &Sandbox) -> Vec<PathBuf> {
     let mut left = Vec::new();
     for hierarchy in gantry_linux::cgroup::Hierarchies::detect().unwrap().iter() {
-        let folder = hierarchy.mount.join("gantry-test").join(&sandbox.id);
-        if folder.exists() {
-            left.push(folder);
+        let dir = hierarchy.mount.join("gantry-test").join(&sandbox.id);
+        if dir.exists() {
+            left.push(dir);
         }
     }
     let state = sandbox.root().join(&sandbox.id);

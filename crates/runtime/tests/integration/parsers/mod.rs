@@ -64,7 +64,7 @@ fn decide(spec: &Spec) {
         let _ = hooks::check(hooks);
     }
     let _ = limits::for_new(linux.resources.as_ref());
-    let _ = IdMaps::of("linux", &linux.uid_mappings, &linux.gid_mappings);
+    let _ = IdMaps::new("linux", &linux.uid_mappings, &linux.gid_mappings);
     for mount in &spec.mounts {
         decide_options(&mount.options);
     }
@@ -74,11 +74,11 @@ fn decide(spec: &Spec) {
 
 fn decide_process(process: &Process, linux: Option<&Linux>) {
     let _ = identity::check(process);
-    let _ = Priority::of(process, linux);
+    let _ = Priority::new(process, linux);
 }
 
 fn decide_sysctls(linux: &Linux) {
-    let Ok(parameters) = sysctls::of(linux, Namespaces::NETWORK) else { return };
+    let Ok(parameters) = sysctls::plan(linux, Namespaces::NETWORK) else { return };
     for parameter in parameters {
         let path = Path::new(&parameter.path);
         let plain = path.components().all(|part| matches!(part, Component::Normal(_)));
@@ -109,7 +109,7 @@ pub fn id_maps(data: &[u8]) {
         })
         .collect();
     let (uids, gids) = mappings.split_at(mappings.len() / 2);
-    let Ok(maps) = IdMaps::of("linux", uids, gids) else { return };
+    let Ok(maps) = IdMaps::new("linux", uids, gids) else { return };
     assert!(maps.uids.len() == uids.len() && maps.gids.len() == gids.len());
     assert!(maps.uids.iter().chain(&maps.gids).all(|(_, _, size)| *size > 0));
 }
@@ -147,10 +147,10 @@ fn decide_cgroup(spec: &Spec) {
     let path = launch::cgroup_path("id", spec);
     assert!(path.starts_with('/'), "{path:?}");
     let Ok(group) = Hierarchies::detect().and_then(|all| Cgroup::at(&all, &path)) else { return };
-    for folder in group.folders() {
-        let below = folder.path.strip_prefix(&folder.mount).unwrap_or(Path::new("/"));
+    for dir in group.dirs() {
+        let below = dir.path.strip_prefix(&dir.mount).unwrap_or(Path::new("/"));
         let plain = below.components().all(|part| matches!(part, Component::Normal(_)));
-        assert!(plain, "{path:?} leads out of {}", folder.mount.display());
+        assert!(plain, "{path:?} leads out of {}", dir.mount.display());
     }
 }
 

@@ -1,9 +1,9 @@
 //! Plain progress: lines that begin with the number of their step, for files and for other programs.
 //!
 //! Steps that run at the same time take turns, so that their lines do not mix. One of them has the word until it ends, or until
-//! another one has waited for [`TURN`].
+//! another one has waited for [`SWITCH_INTERVAL`].
 
-use super::record::{Known, Record, is_cancelled, progress, seconds, shown};
+use super::record::{Record, StepState, is_cancelled, progress, seconds, shown};
 use gantry_model::build::{Event, Transfer};
 use gantry_model::digest::Digest;
 use jiff::{SignedDuration, Timestamp};
@@ -11,22 +11,22 @@ use std::collections::HashMap;
 use std::fmt::Write;
 
 /// How long a step with news waits while another one has the word, and how often a transfer tells how far it is.
-const TURN: SignedDuration = SignedDuration::from_secs(5);
+const SWITCH_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 /// A shorter time is not worth telling.
-const MOMENT: f64 = 0.01;
+const MIN_REPORTED_SECS: f64 = 0.01;
 
 /// What was written so far, and what waits.
 #[derive(Default)]
 pub struct Plain {
     speaker: Option<Digest>,
     is_begun: bool,
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingLines>,
     ended: Vec<Digest>,
     told: HashMap<(Digest, String), Timestamp>,
 }
 
 /// Lines of a step that has not got the word yet.
-struct Waiting {
+struct PendingLines {
     step: Digest,
     since: Timestamp,
     lines: Vec<String>,
@@ -34,7 +34,7 @@ struct Waiting {
 
 impl Plain {
     /// The text to write after an event, which `record` has taken already. `lines` are those that became whole by it.
-    pub fn tell(&mut self, record: &Record, event: &Event, lines: &[String], now: Timestamp) -> String {
+    pub fn render(&mut self, record: &Record, event: &Event, lines: &[String], now: Timestamp) -> String {
         let digest = match event {
             Event::Step(step) => step.digest,
             Event::Transfer(transfer) => transfer.step,
@@ -59,7 +59,7 @@ impl Plain {
             lines.push(result(known));
             self.ended.push(digest);
             self.wait(digest, lines, now);
-            self.give_word(record, digest, &mut text);
+            self.switch_to(record, digest, &mut text);
             self.speaker = None;
         } else {
             self.wait(digest, lines, now);
@@ -73,13 +73,13 @@ impl Plain {
         if let Some(speaker) = self.speaker
             && self.waiting.iter().any(|waiting| waiting.step == speaker)
         {
-            self.give_word(record, speaker, &mut text);
+            self.switch_to(record, speaker, &mut text);
         }
         // The step that has waited longest stands first.
         if let Some(next) = self.waiting.first()
-            && (self.speaker.is_none() || now.duration_since(next.since) >= TURN)
+            && (self.speaker.is_none() || now.duration_since(next.since) >= SWITCH_INTERVAL)
         {
-            self.give_word(record, next.step, &mut text);
+            self.switch_to(record, next.step, &mut text);
         }
         text
     }
@@ -87,11 +87,11 @@ impl Plain {
     fn wait(&mut self, step: Digest, lines: Vec<String>, since: Timestamp) {
         match self.waiting.iter_mut().find(|waiting| waiting.step == step) {
             Some(waiting) => waiting.lines.extend(lines),
-            None => self.waiting.push(Waiting { step, since, lines }),
+            None => self.waiting.push(PendingLines { step, since, lines }),
         }
     }
 
-    fn give_word(&mut self, record: &Record, step: Digest, text: &mut String) {
+    fn switch_to(&mut self, record: &Record, step: Digest, text: &mut String) {
         let Some(place) = self.waiting.iter().position(|waiting| waiting.step == step) else { return };
         let lines = self.waiting.remove(place).lines;
         let Some(known) = record.get(&step) else { return };
@@ -114,7 +114,7 @@ impl Plain {
     fn transfer(&mut self, transfer: &Transfer, now: Timestamp) -> Option<String> {
         let key = (transfer.step, transfer.id.clone());
         let told = self.told.entry(key).or_insert(transfer.started);
-        if transfer.completed.is_none() && now.duration_since(*told) < TURN {
+        if transfer.completed.is_none() && now.duration_since(*told) < SWITCH_INTERVAL {
             return None;
         }
         *told = now;
@@ -124,7 +124,7 @@ impl Plain {
             line = format!("{line} {moved}");
         }
         let taken = seconds(transfer.started, transfer.completed.unwrap_or(now));
-        if taken > MOMENT {
+        if taken > MIN_REPORTED_SECS {
             let _ = write!(line, " {taken:.1}s");
         }
         Some(if transfer.completed.is_some() { line + " done" } else { line })
@@ -132,7 +132,7 @@ impl Plain {
 }
 
 /// The last line of a step.
-fn result(known: &Known) -> String {
+fn result(known: &StepState) -> String {
     let step = &known.step;
     match (&step.error, step.started.zip(step.completed)) {
         (Some(error), _) if is_cancelled(error) => "CANCELED".to_owned(),
@@ -145,7 +145,7 @@ fn result(known: &Known) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::{at, cached, done, failed, output, started, transfer, waiting};
+    use super::super::fixtures::{at, cached, done, failed, output, started, transfer, waiting};
     use super::*;
 
     /// What is written if each event comes at its time.
@@ -154,7 +154,7 @@ mod tests {
         let mut text = String::new();
         for (time, event) in events {
             let lines: Vec<String> = record.take(event).iter().map(ToString::to_string).collect();
-            text += &plain.tell(&record, event, &lines, at(*time));
+            text += &plain.render(&record, event, &lines, at(*time));
         }
         text
     }

@@ -7,21 +7,21 @@ use std::collections::{HashMap, VecDeque};
 use std::fmt;
 
 /// Lines of output that are kept of each step, to show them if it fails.
-const KEPT: usize = 100;
+const MAX_STEP_LINES: usize = 100;
 /// A line without an end is cut here.
-const LONGEST: usize = 64 << 10;
+const MAX_LINE_LEN: usize = 64 << 10;
 
 /// All that was told.
 #[derive(Default)]
 pub struct Record {
-    steps: HashMap<Digest, Known>,
+    steps: HashMap<Digest, StepState>,
     begun: Vec<Digest>,
     /// Problems of the Dockerfile.
     pub warnings: Vec<Warning>,
 }
 
 /// A step.
-pub struct Known {
+pub struct StepState {
     /// Its last state.
     pub step: Step,
     /// Its place among the steps that have begun, from 1; 0 for one that waits.
@@ -75,7 +75,7 @@ impl Record {
     }
 
     fn step(&mut self, step: &Step) -> Vec<Line> {
-        let known = self.steps.entry(step.digest).or_insert_with(|| Known {
+        let known = self.steps.entry(step.digest).or_insert_with(|| StepState {
             step: step.clone(),
             number: 0,
             transfers: Vec::new(),
@@ -97,12 +97,12 @@ impl Record {
     }
 
     /// A step.
-    pub fn get(&self, step: &Digest) -> Option<&Known> {
+    pub fn get(&self, step: &Digest) -> Option<&StepState> {
         self.steps.get(step)
     }
 
     /// The steps that have begun, in this order.
-    pub fn begun(&self) -> impl Iterator<Item = &Known> {
+    pub fn begun(&self) -> impl Iterator<Item = &StepState> {
         self.begun.iter().filter_map(|digest| self.steps.get(digest))
     }
 
@@ -112,7 +112,7 @@ impl Record {
     }
 }
 
-impl Known {
+impl StepState {
     fn transfer(&mut self, transfer: &Transfer) {
         match self.transfers.iter_mut().find(|known| known.id == transfer.id) {
             Some(known) => known.clone_from(transfer),
@@ -130,7 +130,7 @@ impl Known {
             lines.push(self.line(&whole, output.time));
         }
         self.partial.extend_from_slice(rest);
-        if self.partial.len() > LONGEST {
+        if self.partial.len() > MAX_LINE_LEN {
             let whole = std::mem::take(&mut self.partial);
             lines.push(self.line(&whole, output.time));
         }
@@ -141,7 +141,7 @@ impl Known {
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         let time = self.step.started.map_or(0.0, |started| seconds(started, time));
         let line = Line { time, text: String::from_utf8_lossy(text).into_owned() };
-        if self.lines.len() == KEPT {
+        if self.lines.len() == MAX_STEP_LINES {
             self.lines.pop_front();
         }
         self.lines.push_back(line.clone());
@@ -196,7 +196,7 @@ pub fn shown(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::build::progress::script::{output, started};
+    use crate::command::build::progress::fixtures::{output, started};
 
     #[test]
     fn output_is_cut_into_lines_wherever_its_pieces_end() {

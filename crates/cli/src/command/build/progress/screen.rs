@@ -1,15 +1,15 @@
 //! Progress on a terminal: one line for each step, redrawn in place.
 
-use super::record::{Known, Record, is_cancelled, progress, seconds, shown};
+use super::record::{Record, StepState, is_cancelled, progress, seconds, shown};
 use jiff::Timestamp;
 use std::fmt::Write;
 
 /// Lines of output that are shown below a running step.
-const TAIL: usize = 6;
+const TAIL_LINES: usize = 6;
 /// Below this time a step took none.
-const MOMENT: f64 = 0.05;
+const MIN_REPORTED_SECS: f64 = 0.05;
 /// The time stands at the right edge, with a space before it.
-const FOR_TIME: usize = 8;
+const TIME_WIDTH: usize = 8;
 
 /// Rows and columns of a terminal.
 #[derive(Debug, Clone, Copy)]
@@ -33,12 +33,12 @@ pub enum Extent {
 #[derive(Debug, PartialEq)]
 pub struct Row {
     text: String,
-    tone: Tone,
+    tone: RowStyle,
 }
 
 /// What a row says beside its text. The numbers are those of ECMA-48, SGR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Tone {
+enum RowStyle {
     Plain,
     Done = 34,
     Failed = 31,
@@ -56,14 +56,16 @@ pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, ex
         seconds(begun, now),
         if is_finished { " FINISHED" } else { "" }
     );
-    let mut rows = vec![Row { text: cut(&head, size.columns), tone: Tone::Plain }];
+    let mut rows = vec![Row { text: cut(&head, size.columns), tone: RowStyle::Plain }];
     // The cursor stands below the last row.
     let room = if extent == Extent::Whole { usize::MAX } else { size.rows.saturating_sub(2) };
-    let is_running = |known: &Known| known.step.completed.is_none();
+    let is_running = |known: &StepState| known.step.completed.is_none();
     let mut blocks: Vec<_> = record.begun().map(|known| (known, block(known, now, size.columns))).collect();
     let mut height: usize = blocks.iter().map(|(_, rows)| rows.len()).sum();
-    let written =
-        blocks.iter().filter(|(known, _)| is_running(known)).map(|(known, _)| known.lines.len().min(TAIL));
+    let written = blocks
+        .iter()
+        .filter(|(known, _)| is_running(known))
+        .map(|(known, _)| known.lines.len().min(TAIL_LINES));
     let wanted = written.sum::<usize>().min(room / 2);
     // Steps that have ended make room for those that run, and for their output; the oldest go first.
     blocks.retain(|(known, rows)| {
@@ -74,7 +76,7 @@ pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, ex
         stays
     });
     let running = blocks.iter().filter(|(known, _)| is_running(known)).count();
-    let tail = room.saturating_sub(height).checked_div(running).unwrap_or(0).min(TAIL);
+    let tail = room.saturating_sub(height).checked_div(running).unwrap_or(0).min(TAIL_LINES);
     let mut body = Vec::new();
     for (known, rows) in blocks {
         body.extend(rows);
@@ -88,14 +90,14 @@ pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, ex
 }
 
 /// The rows of a step and its transfers.
-fn block(known: &Known, now: Timestamp, columns: usize) -> Vec<Row> {
+fn block(known: &StepState, now: Timestamp, columns: usize) -> Vec<Row> {
     let step = &known.step;
     let (word, tone) = match (&step.error, step.completed) {
-        (_, None) => ("", Tone::Plain),
-        (Some(error), _) if is_cancelled(error) => ("CANCELED ", Tone::Cancelled),
-        (Some(_), _) => ("ERROR ", Tone::Failed),
-        (None, _) if step.cached => ("CACHED ", Tone::Done),
-        (None, _) => ("", Tone::Done),
+        (_, None) => ("", RowStyle::Plain),
+        (Some(error), _) if is_cancelled(error) => ("CANCELED ", RowStyle::Cancelled),
+        (Some(_), _) => ("ERROR ", RowStyle::Failed),
+        (None, _) if step.cached => ("CACHED ", RowStyle::Done),
+        (None, _) => ("", RowStyle::Done),
     };
     let taken = step.started.map_or(0.0, |started| seconds(started, step.completed.unwrap_or(now)));
     let mut rows =
@@ -103,27 +105,27 @@ fn block(known: &Known, now: Timestamp, columns: usize) -> Vec<Row> {
     rows.extend(known.transfers.iter().map(|transfer| {
         let taken = seconds(transfer.started, transfer.completed.unwrap_or(now));
         let text = timed(&format!(" => => {}", shown(&transfer.id)), &progress(transfer), taken, columns);
-        Row { text, tone: if transfer.completed.is_some() { Tone::Done } else { Tone::Plain } }
+        Row { text, tone: if transfer.completed.is_some() { RowStyle::Done } else { RowStyle::Plain } }
     }));
     rows
 }
 
-fn output(known: &Known, count: usize, columns: usize) -> Vec<Row> {
+fn output(known: &StepState, count: usize, columns: usize) -> Vec<Row> {
     let lines = known.lines.iter().skip(known.lines.len().saturating_sub(count));
-    let row = |text: String| Row { text: cut(&format!(" => => # {text}"), columns), tone: Tone::Output };
+    let row = |text: String| Row { text: cut(&format!(" => => # {text}"), columns), tone: RowStyle::Output };
     lines.map(|line| row(printed(&line.text))).collect()
 }
 
 /// A text at the left, and a time at the right edge. What a transfer has moved is shown if there is room.
 fn timed(text: &str, moved: &str, taken: f64, columns: usize) -> String {
-    let taken = if taken < MOMENT { 0.0 } else { taken };
-    let width = columns.saturating_sub(FOR_TIME + 1);
+    let taken = if taken < MIN_REPORTED_SECS { 0.0 } else { taken };
+    let width = columns.saturating_sub(TIME_WIDTH + 1);
     let for_text = width.saturating_sub(if moved.is_empty() { 0 } else { moved.len() + 1 });
     let left = match for_text {
         20.. if !moved.is_empty() => format!("{} {moved}", cut(text, for_text)),
         _ => cut(text, width),
     };
-    cut(&format!("{left:width$}{:>FOR_TIME$}", format!("{taken:.1}s")), columns)
+    cut(&format!("{left:width$}{:>TIME_WIDTH$}", format!("{taken:.1}s")), columns)
 }
 
 fn cut(text: &str, columns: usize) -> String {
@@ -149,15 +151,15 @@ fn printed(line: &str) -> String {
 }
 
 /// Draws pictures over each other.
-pub struct Painter {
+pub struct Renderer {
     is_coloured: bool,
     widths: Vec<usize>,
 }
 
-impl Painter {
+impl Renderer {
     /// A painter that has drawn nothing yet.
-    pub fn new(is_coloured: bool) -> Painter {
-        Painter { is_coloured, widths: Vec::new() }
+    pub fn new(is_coloured: bool) -> Renderer {
+        Renderer { is_coloured, widths: Vec::new() }
     }
 
     /// What to write so that the terminal shows this picture in place of the last one. The cursor is hidden only in between: the
@@ -171,7 +173,7 @@ impl Painter {
         }
         for row in picture {
             match row.tone {
-                tone if tone != Tone::Plain && self.is_coloured => {
+                tone if tone != RowStyle::Plain && self.is_coloured => {
                     let _ = write!(text, "\u{1b}[{}m{}\u{1b}[0m", tone as u8, row.text);
                 }
                 _ => text.push_str(&row.text),
@@ -185,7 +187,7 @@ impl Painter {
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::{at, cached, done, failed, output, started, transfer, waiting};
+    use super::super::fixtures::{at, cached, done, failed, output, started, transfer, waiting};
     use super::*;
 
     const SMALL: Size = Size { rows: 24, columns: 50 };
@@ -223,7 +225,7 @@ mod tests {
             " => => # 20%",
         ];
         assert_eq!(texts(&rows), expected);
-        assert_eq!((rows[1].tone, rows[4].tone), (Tone::Done, Tone::Plain));
+        assert_eq!((rows[1].tone, rows[4].tone), (RowStyle::Done, RowStyle::Plain));
     }
 
     #[test]
@@ -253,13 +255,13 @@ mod tests {
     #[test]
     fn a_picture_is_drawn_over_the_last_one_even_if_the_terminal_has_shrunk() {
         let row = |text: &str, tone| Row { text: text.to_owned(), tone };
-        let mut painter = Painter::new(true);
-        let text = painter.paint(&[row("head", Tone::Plain), row("0123456789", Tone::Done)], 20);
+        let mut painter = Renderer::new(true);
+        let text = painter.paint(&[row("head", RowStyle::Plain), row("0123456789", RowStyle::Done)], 20);
         assert_eq!(
             text,
             "\u{1b}[?25lhead\u{1b}[K\n\u{1b}[34m0123456789\u{1b}[0m\u{1b}[K\n\u{1b}[J\u{1b}[?25h"
         );
-        let text = painter.paint(&[row("head", Tone::Plain)], 5);
+        let text = painter.paint(&[row("head", RowStyle::Plain)], 5);
         assert_eq!(text, "\u{1b}[?25l\u{1b}[3A\rhead\u{1b}[K\n\u{1b}[J\u{1b}[?25h");
     }
 }

@@ -72,7 +72,7 @@ fn problem(warning: &Warning) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::{at, cached, output, transfer};
+    use super::super::fixtures::{at, cached, output, transfer};
     use super::*;
 
     #[test]

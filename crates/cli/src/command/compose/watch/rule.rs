@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// What editors and version control leave beside the files.
-const NEVER: [&str; 6] = [".git", "**/*~", "**/.#*", "**/*.swp", "**/*.swx", "**/4913"];
+const ALWAYS_IGNORED: [&str; 6] = [".git", "**/*~", "**/.#*", "**/*.swp", "**/*.swx", "**/4913"];
 
 /// One rule of a service.
 pub struct Rule {
@@ -29,12 +29,12 @@ pub struct Rule {
     ignored: Patterns,
     included: Patterns,
     /// The files of the last look, by their path below `path`; empty for `path` itself.
-    known: BTreeMap<String, Stamp>,
+    known: BTreeMap<String, FileStamp>,
 }
 
 /// What shows that a file was written again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     changed: (i64, i64),
     size: u64,
     inode: u64,
@@ -93,7 +93,7 @@ fn rule(key: &str, service: &Service, watch: &Watch) -> Result<Rule> {
     let patterns = |texts: Vec<String>| {
         Patterns::new(texts).map_err(|error| Error::invalid(format!("{key}: develop.watch: {error}")))
     };
-    let mut ignored = NEVER.map(str::to_owned).to_vec();
+    let mut ignored = ALWAYS_IGNORED.map(str::to_owned).to_vec();
     ignored.extend(watch.ignore.iter().cloned());
     // What does not go into the image does not change it.
     let context = service.build.as_ref().map(|build| build.context.as_str());
@@ -119,11 +119,11 @@ fn rule(key: &str, service: &Service, watch: &Watch) -> Result<Rule> {
 impl Rule {
     /// Takes all present files as known, and returns them.
     pub fn begin(&mut self) -> Changes {
-        self.look()
+        self.poll()
     }
 
     /// Compares the files with the last look.
-    pub fn look(&mut self) -> Changes {
+    pub fn poll(&mut self) -> Changes {
         let mut found = BTreeMap::new();
         self.scan("", &mut found);
         let written = found.iter().filter(|(name, stamp)| self.known.get(*name) != Some(stamp));
@@ -134,7 +134,7 @@ impl Rule {
     }
 
     /// Adds the files below a path. What disappears meanwhile is missing.
-    fn scan(&self, inside: &str, found: &mut BTreeMap<String, Stamp>) {
+    fn scan(&self, inside: &str, found: &mut BTreeMap<String, FileStamp>) {
         let path = if inside.is_empty() { self.path.clone() } else { format!("{}/{inside}", self.path) };
         let Ok(metadata) = std::fs::symlink_metadata(&path) else { return };
         if !inside.is_empty() && self.ignored.matches(inside) {
@@ -150,7 +150,10 @@ impl Rule {
         }
         if self.included.is_empty() || inside.is_empty() || self.included.matches(inside) {
             let changed = (metadata.mtime(), metadata.mtime_nsec());
-            found.insert(inside.to_owned(), Stamp { changed, size: metadata.size(), inode: metadata.ino() });
+            found.insert(
+                inside.to_owned(),
+                FileStamp { changed, size: metadata.size(), inode: metadata.ino() },
+            );
         }
     }
 }
@@ -161,16 +164,16 @@ mod tests {
 
     #[test]
     fn only_files_that_count_are_changes() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         };
         write("src/a", "1");
         write("node_modules/b", "1");
         let watch = Watch {
-            path: folder.path().display().to_string(),
+            path: dir.path().display().to_string(),
             target: "/app".to_owned(),
             action: Action::Sync,
             ignore: vec!["node_modules".to_owned()],
@@ -178,18 +181,18 @@ mod tests {
         };
         let mut rule = rule("web", &Service::default(), &watch).unwrap();
         assert_eq!(rule.begin().written, ["src/a"]);
-        assert!(rule.look().is_empty());
+        assert!(rule.poll().is_empty());
         write("src/a", "22");
         write("src/.git/x", "1");
         write("node_modules/b", "22");
         write("src/c~", "1");
-        let changes = rule.look();
+        let changes = rule.poll();
         assert_eq!(
             changes.written,
             ["src/.git/x", "src/a"],
             "only the .git of the folder itself is no source"
         );
-        std::fs::remove_file(folder.path().join("src/a")).unwrap();
-        assert_eq!(rule.look().removed, ["src/a"]);
+        std::fs::remove_file(dir.path().join("src/a")).unwrap();
+        assert_eq!(rule.poll().removed, ["src/a"]);
     }
 }

@@ -11,23 +11,23 @@ use std::io::Cursor;
 use std::path::Path;
 
 /// Where a file of the rule is in the container.
-fn place(rule: &Rule, name: &str) -> String {
+fn target_path(rule: &Rule, name: &str) -> String {
     let target = rule.target.trim_end_matches('/');
     if name.is_empty() { target.to_owned() } else { format!("{target}/{name}") }
 }
 
 /// Copies what was written, and removes what is gone.
-pub async fn carry(project: &str, rule: &Rule, changes: &Changes, context: &Context) -> Result<()> {
+pub async fn sync_changes(project: &str, rule: &Rule, changes: &Changes, context: &Context) -> Result<()> {
     let archive = pack(rule, &changes.written)?;
     for container in of_application(project, &rule.service, context).await? {
         if !changes.written.is_empty() {
             let query = Query::new().set("path", "/").set("noOverwriteDirNonDir", "true");
             let call = Call::new(Method::PUT, format!("/containers/{}/archive", segment(&container.id)));
             let call = call.query(query).stream(Cursor::new(archive.clone()), "application/x-tar");
-            container.node.client.act(call).await?;
+            container.node.client.execute(call).await?;
         }
         if !changes.removed.is_empty() {
-            let gone = changes.removed.iter().map(|name| place(rule, name));
+            let gone = changes.removed.iter().map(|name| target_path(rule, name));
             let words = ["--user=0", &container.id, "rm", "-rf", "--"].map(str::to_owned);
             exec::run(crate::command::parse(words.into_iter().chain(gone).collect())?, &container.node)
                 .await?;
@@ -43,7 +43,7 @@ fn pack(rule: &Rule, names: &[String]) -> Result<Vec<u8>> {
     for name in names {
         let source = Path::new(&rule.path).join(name);
         let source = if name.is_empty() { Path::new(&rule.path).to_owned() } else { source };
-        let inside = place(rule, name).trim_start_matches('/').to_owned();
+        let inside = target_path(rule, name).trim_start_matches('/').to_owned();
         match archive.append_path_with_name(&source, inside) {
             // It was removed since the look. The next look sees that.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

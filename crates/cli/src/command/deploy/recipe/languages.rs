@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::fmt::Write as _;
 
 /// What a source is recognised by, in this order.
-pub const LOOKED_FOR: [&str; 9] = [
+pub const MARKER_FILES: [&str; 9] = [
     "Dockerfile",
     "package.json (Node), with a script start or build, a main file or a Procfile",
     "go.mod (Go)",
@@ -24,13 +24,13 @@ pub fn recognise(tree: &Tree<'_>) -> Option<Recipe> {
 }
 
 /// The whole source. The history and the secrets of whoever develops it stay outside.
-const SOURCE: &str = "COPY --exclude=**/.git --exclude=**/.env . .";
+const COPY_SOURCE: &str = "COPY --exclude=**/.git --exclude=**/.env . .";
 /// The source of pages, which everybody can read.
-const PAGES: &str = "COPY --exclude=**/.git --exclude=**/.env*";
+const COPY_STATIC_SITE: &str = "COPY --exclude=**/.git --exclude=**/.env*";
 
 /// The same without a folder that tools make on the user's machine.
-fn source_without(folder: &str) -> String {
-    format!("COPY --exclude=**/.git --exclude=**/.env --exclude={folder} . .")
+fn source_without(dir: &str) -> String {
+    format!("COPY --exclude=**/.git --exclude=**/.env --exclude={dir} . .")
 }
 
 fn recipe(kind: &str, port: u16, dockerfile: String) -> Recipe {
@@ -144,7 +144,7 @@ fn go(tree: &Tree<'_>) -> Option<Recipe> {
 WORKDIR /src
 COPY go.* ./
 RUN --mount=type=cache,target=/go/pkg/mod go mod download
-{SOURCE}
+{COPY_SOURCE}
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \\
     CGO_ENABLED=0 go build -o /app {package}
 
@@ -270,7 +270,7 @@ fn php(tree: &Tree<'_>) -> Option<Recipe> {
         text.push_str("RUN apt-get update && apt-get install -y --no-install-recommends git unzip\n");
         text.push_str("COPY --from=composer:2 /usr/bin/composer /usr/bin/composer\n");
     }
-    let _ = writeln!(text, "{PAGES} --chown=www-data:www-data . .");
+    let _ = writeln!(text, "{COPY_STATIC_SITE} --chown=www-data:www-data . .");
     if tree.has("composer.json") {
         text.push_str("RUN composer install --no-dev --no-interaction --optimize-autoloader\n");
     }
@@ -284,9 +284,8 @@ fn php(tree: &Tree<'_>) -> Option<Recipe> {
 }
 
 fn pages(tree: &Tree<'_>) -> Option<Recipe> {
-    let folder =
-        ["", "public/", "dist/"].into_iter().find(|folder| tree.has(&format!("{folder}index.html")))?;
-    let from = if folder.is_empty() { "." } else { folder };
-    let text = format!("FROM nginx:alpine\n{PAGES} {from} /usr/share/nginx/html\n");
+    let dir = ["", "public/", "dist/"].into_iter().find(|dir| tree.has(&format!("{dir}index.html")))?;
+    let from = if dir.is_empty() { "." } else { dir };
+    let text = format!("FROM nginx:alpine\n{COPY_STATIC_SITE} {from} /usr/share/nginx/html\n");
     Some(recipe("static pages", 80, text))
 }

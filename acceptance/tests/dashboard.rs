@@ -1,0 +1,259 @@
+//! The panel in a real browser, on three nodes. What is clicked there stands in `crates/dashboard/web/test/browser.mjs`.
+
+mod access;
+mod collector;
+mod manager_failure;
+mod metrics;
+
+use acceptance::docker::Docker;
+use acceptance::nodes::{Nodes, Setup};
+use acceptance::suite::{Case, Suite, case, full};
+use acceptance::{fixtures, wait};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+const CASES: &[Case<Fixture>] = &[
+    full("every page shows what there is, to everybody", |bench| bench.shows("pages")),
+    full("each thing has a page, and links lead there", things),
+    case("a service is scaled, and a shell opened on each node", work),
+    full("an application is deployed after a look at it", |bench| bench.shows("deploy")),
+    full("a deployment goes on when its browser is closed", access::deserted),
+    full("an application is stopped, started and removed", ends),
+    full("a node is seen to empty, by the keyboard alone", |bench| bench.shows("drain")),
+    full("scripts of containers are text", hostile),
+    full("the page goes on with another manager", manager_failure::loss),
+    full("Firefox shows every page, too", firefox).requires(fixtures::micromamba),
+    full("a password opens the panel from elsewhere", |bench| {
+        bench.browse("password", "https://NODE1:9321/")
+    }),
+    full("ten thousand tasks are no burden", |bench| bench.shows("many")),
+    case("only those who are logged in see anything", access::refused),
+    case("a collector gets logs and traces", collector::telemetry),
+    full("a trace leads from a request to the tasks on other nodes", collector::traces)
+        .requires(fixtures::micromamba),
+    case("rules of alerts change while the daemon runs, and web hooks are told", metrics::rules),
+    full("an update doesn't end the curve of a service", metrics::history),
+];
+
+/// The application that the pages show.
+const SHOP: &str = "
+services:
+  web:
+    image: sample:1
+    environment: {SHOP_PASSWORD: hunter2}
+    ports: ['8080:80']
+    deploy: {replicas: 2}
+  worker:
+    image: sample:1
+    command: [sh, -c, 'while :; do /sample-server get http://web; sleep 1; done']
+    volumes: ['data:/data']
+volumes: {data: {}}
+";
+
+/// The disk of the machine that runs the tests is not their matter.
+const RULES: &str = r#"{"off": ["DiskFull", "DiskFilling"]}"#;
+
+/// `admin`, `correct horse`.
+const USERS: &str = "admin:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie";
+
+/// Three nodes with an application.
+pub struct Fixture {
+    nodes: Nodes,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        fixtures::isolate_network();
+        let setup = Setup::new(3);
+        let dir = setup.path("panel");
+        let write = |name: &str, text: &str| {
+            let path = dir.join(name);
+            std::fs::create_dir_all(&dir).and_then(|()| std::fs::write(&path, text)).expect("write a file");
+            path.display().to_string()
+        };
+        let own = rcgen::generate_simple_self_signed(["node1".to_owned()]).expect("make a certificate");
+        let flags = [
+            "--panel-listen=0.0.0.0:9321".to_owned(),
+            format!("--panel-tls-cert={}", write("cert.pem", &own.cert.pem())),
+            format!("--panel-tls-key={}", write("key.pem", &own.signing_key.serialize_pem())),
+            format!("--panel-htpasswd={}", write("users", USERS)),
+            "--alert-webhook=http://127.0.0.1:9999/alerts".to_owned(),
+            format!("--alert-rules={}", write("rules.json", RULES)),
+            "--otlp-endpoint=http://127.0.0.1:4318".to_owned(),
+            "--registry-listen=127.0.0.1:5000".to_owned(),
+        ];
+        let api = manager_failure::api_flags(&dir);
+        let flags: Vec<&str> = flags.iter().chain(&api).map(String::as_str).collect();
+        let bench = Self { nodes: setup.flags(&flags).up() };
+        bench.nodes.import_quick_to_stop(1);
+        bench.deploy(SHOP);
+        bench
+    }
+
+    fn deploy(&self, file: &str) {
+        let answer = self.nodes.cli(1).with_input("up --quiet --project-name shop --file -", file.as_bytes());
+        assert_eq!(answer.code, 0, "{}", answer.err);
+    }
+
+    /// Opens the panel by `gantry panel`, and does there what the case says.
+    fn shows(&self, case: &str) {
+        let dashboard = Dashboard::open(&self.nodes, "");
+        self.browse(case, &dashboard.address);
+    }
+
+    fn browse(&self, case: &str, address: &str) {
+        let address = address.replace("NODE1", &self.nodes.address(1).to_string());
+        let output = wait::output(&mut browser(case, &address)).expect("run node");
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{told}");
+        print!("{}", String::from_utf8_lossy(&output.stdout));
+    }
+}
+
+/// Firefox is driven by WebDriver. Debian has no program for that, but conda-forge has.
+fn firefox(bench: &Fixture) {
+    let programs = fixtures::conda(&["firefox=157.0", "geckodriver=0.37.1"]);
+    let dashboard = Dashboard::open(&bench.nodes, "");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/dashboard/web/test/firefox.mjs");
+    let mut look = Command::new("node");
+    println!("{}", wait::stdout(look.arg(script).arg(programs.join("bin")).arg(&dashboard.address)));
+}
+
+fn browser(case: &str, address: &str) -> Command {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/dashboard/web/test/browser.mjs");
+    let picture = acceptance::artifact(&format!("panel-{case}.png"));
+    let mut command = Command::new("node");
+    command.arg(script).args([case, address]).env("FAILED", picture);
+    command
+}
+
+/// A running `gantry panel`.
+pub struct Dashboard {
+    process: Child,
+    /// The link that it has printed.
+    pub address: String,
+}
+
+impl Dashboard {
+    /// Starts it on this machine, for the first node.
+    pub fn open(nodes: &Nodes, flags: &str) -> Dashboard {
+        Dashboard::by(&nodes.cli(1), &format!("panel {flags}"))
+    }
+
+    /// Starts it with a command line that ends in `panel` or its flags.
+    pub fn by(client: &Docker, line: &str) -> Dashboard {
+        let mut process = client.spawn(&format!("{line} --no-browser --port 0"));
+        let output = process.stdout.take().expect("its output");
+        let lines = BufReader::new(output).lines().take(2);
+        let lines: Vec<String> = lines.collect::<Result<_, _>>().expect("read its output");
+        let address = lines.join(" ").split_whitespace().last().unwrap_or_default().to_owned();
+        assert!(address.starts_with("http://localhost:"), "{lines:?}");
+        Dashboard { process, address }
+    }
+}
+
+impl Drop for Dashboard {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ended = self.process.kill();
+        let _status = self.process.wait();
+    }
+}
+
+/// Fills its volume, buries an error in its log, and counts the seconds.
+const WORKLOAD_SCRIPT: &str = "cat /sample-server > /notes/$SLOT; echo ERROR needle of $SLOT; echo '  at the stack'; \
+    i=0; while [ $((i += 1)) -le 3000 ]; do echo hay; done; i=0; while :; do echo tick $((i += 1)); sleep 1; done";
+
+/// A second release, a job with a secret and a config, an image in the node's registry, a container that fails, a task that
+/// waits, long logs, a volume that nobody needs, a changed node, and a broken path.
+fn things(bench: &Fixture) {
+    let docker = bench.nodes.docker(1);
+    let talker = "service create -d --no-resolve-image --name talker --replicas 2 --env SLOT={{.Task.Slot}} --mount src=notes,dst=/notes \
+        sample:1 sh -c";
+    docker.ok_args(&talker.split_whitespace().chain([WORKLOAD_SCRIPT]).collect::<Vec<_>>());
+    docker.ok(
+        "service create -d --no-resolve-image --name nowhere --constraint node.labels.zone==moon sample:1",
+    );
+    docker.ok_args(&[
+        "run",
+        "--name",
+        "once",
+        "-v",
+        "/data",
+        "sample:1",
+        "sh",
+        "-c",
+        "cat /sample-server > /data/x",
+    ]);
+    docker.ok("rm once");
+    for zone in ["north", "south"] {
+        docker.ok(&format!("node update --label-add zone={zone} {}", bench.nodes.hostname(2)));
+    }
+    bench.deploy(&SHOP.replace("{SHOP_PASSWORD: hunter2}", "{SHOP_PASSWORD: hunter2, COLOUR: red}"));
+    for (line, content) in [
+        ("secret create door -", "open sesame"),
+        ("config create colours -", "sky = blue\npassword: hunter2\n"),
+    ] {
+        let made = docker.with_input(line, content.as_bytes());
+        assert_eq!(made.code, 0, "{}", made.err);
+    }
+    docker.ok(
+        "service create -d --no-resolve-image --mode replicated-job --name tidy --secret door --config colours sample:1 true",
+    );
+    docker.ok("service create -d --no-resolve-image --name nightly --label gantry.job.schedule=@yearly sample:1 echo dumped");
+    docker.ok("service create -d --no-resolve-image --name alone sample:1");
+    docker.ok("service update -d --label-add team=infra --replicas 2 alone");
+    docker.ok("tag sample:1 127.0.0.1:5000/team/sample:1");
+    docker.ok("push --quiet 127.0.0.1:5000/team/sample:1");
+    docker.ok("run -d --name broken --restart always sample:1 false");
+    bench.nodes.playground().block_udp(2, 3, 4789).expect("break a path");
+    bench.shows("things");
+    metrics::metrics(bench);
+}
+
+/// One is made of services, the other one of containers as docker compose makes them, on another node.
+fn ends(bench: &Fixture) {
+    let docker = bench.nodes.docker(2);
+    let label = "--label com.docker.compose.project=wiki";
+    docker.ok(&format!("network create {label} wiki_default"));
+    docker.ok(&format!(
+        "run -d {label} --name wiki-web-1 --network wiki_default -v wiki_data:/data --stop-signal KILL sample:1"
+    ));
+    bench.shows("remove");
+    let left = docker.ok(&format!("network ls -q {}", label.replace("--label ", "--filter label=")));
+    assert_eq!(left, "", "a network stays");
+}
+
+/// A page that is closed leaves no shell behind.
+fn work(bench: &Fixture) {
+    bench.shows("work");
+    for docker in bench.nodes.all() {
+        wait::until("the shells end", Duration::from_secs(20), || {
+            let names = docker.ok("ps --filter name=shop-web --format {{.Names}}");
+            let running: Vec<String> =
+                names.lines().map(|name| docker.ok(&format!("top {name} -eo comm"))).collect();
+            let has_shell =
+                |list: &String| list.lines().any(|name| matches!(name, "sh" | "bash" | "busybox"));
+            wait::that(!running.iter().any(has_shell), running.join("\n"))
+        });
+    }
+}
+
+fn hostile(bench: &Fixture) {
+    let script = "<script>window.hacked=1</script>";
+    let variable = format!("WORDS={script}");
+    let words = "<img src=x onerror=window.hacked=1>";
+    let application = format!("com.docker.compose.project={words}");
+    let program = format!("echo '{words}{script}'; sleep 600");
+    let labels = ["--label", script, "--label", &application, "--env", &variable];
+    let line = [&["run", "-d", "--name", "hostile"], &labels[..], &["sample:1", "sh", "-c", &program]];
+    bench.nodes.docker(1).ok_args(&line.concat());
+    bench.shows("hostile");
+}
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add("dashboard", Fixture::new, &[CASES]);
+}

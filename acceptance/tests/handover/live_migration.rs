@@ -1,0 +1,202 @@
+//! Running tasks that go to another node, with the criu of Debian's newest suite. That of Debian 12 does not know new kernels.
+
+use crate::handover::assert_nothing_is_left;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::nodes::Nodes;
+use acceptance::service::Service;
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, wait};
+use gantry_linux::netns::NetNs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+pub const CASES: &[Case<Nodes>] = &[
+    case("a task moves there and back with its memory, files, address and connections", there_and_back),
+    full("a move that fails, takes too long or loses its manager leaves the task where it is", failures),
+    full("what can't move is refused with the reason", refusals),
+];
+
+/// It has a number in its memory, has changed its files, and serves.
+const PROGRAM: &str = "echo mine > /tmp/file; rm /etc/group; /sample-server > /dev/null & \
+                       n=0; while true; do n=$((n + 1)); echo $n; sleep 0.1; done";
+
+/// The name of the script that the daemons run as criu.
+pub const CRIU: &str = "criu";
+
+/// Writes that script. The shell runs `before` first.
+fn set_criu(nodes: &Nodes, before: &str) {
+    let tree = fixtures::built_by("forky-criu", |path| {
+        let mut command = Command::new("sh");
+        let line = "mmdebstrap --quiet --variant=extract --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" \
+                    --include=criu forky \"$0\" http://deb.debian.org/debian";
+        command.args(["-c", line]).arg(path);
+        command
+    });
+    let (tree, libraries) = (tree.display(), "usr/lib/x86_64-linux-gnu");
+    let run = format!(
+        "{tree}/{libraries}/ld-linux-x86-64.so.2 --library-path {tree}/{libraries} {tree}/usr/sbin/criu"
+    );
+    let new = nodes.path("criu.new");
+    std::fs::write(&new, format!("#!/bin/sh\n{before}\nexec {run} \"$@\"\n"))
+        .and_then(|()| std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755)))
+        .and_then(|()| std::fs::rename(&new, nodes.path(CRIU)))
+        .expect("a script for criu");
+}
+
+/// A connection from a container to the service's address.
+struct Caller(TcpStream);
+
+impl Caller {
+    fn on(nodes: &Nodes, neighbours: &Service<'_>, number: usize) -> Self {
+        let id = neighbours.containers_on(number).remove(0);
+        let pid = nodes.docker(number).inspect(&id)["State"]["Pid"].as_i64().expect("a process id");
+        let vip = nodes.in_container_of(pid, &["sample-server", "dns", "web"]);
+        let netns = NetNs::of_process(u32::try_from(pid).expect("a process id")).expect("its network");
+        let connect = || netns.run(|| TcpStream::connect((vip.trim(), 80))).expect("its network");
+        let stream =
+            wait::until("the service answers", WAIT_TIMEOUT, || connect().map_err(|e| e.to_string()));
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
+        Self(stream)
+    }
+
+    fn send(&mut self) {
+        self.0.write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").expect("an open connection");
+    }
+
+    /// The body of the next answer: the server's host name, and both ends of the connection.
+    fn answer(&mut self) -> String {
+        let mut text = String::new();
+        while !(text.contains("client=") && text.ends_with('\n')) {
+            let mut buffer = [0; 512];
+            let count = self.0.read(&mut buffer).expect("an answer");
+            assert_ne!(count, 0, "the connection was closed");
+            text.push_str(&String::from_utf8_lossy(&buffer[..count]));
+        }
+        text
+    }
+
+    fn ask(&mut self) -> String {
+        self.send();
+        self.answer()
+    }
+}
+
+/// The numbers that a container has counted, once it has begun.
+fn counted(nodes: &Nodes, number: usize, id: &str) -> Vec<u64> {
+    wait::until("the program counts", WAIT_TIMEOUT, || {
+        let log = nodes.docker(number).ok(&format!("logs {id}"));
+        let numbers: Vec<u64> = log.lines().map(|line| line.parse().expect("only numbers")).collect();
+        wait::that(!numbers.is_empty(), "it has said nothing").map(|()| numbers)
+    })
+}
+
+fn there_and_back(nodes: &Nodes) {
+    set_criu(nodes, "");
+    let _net = nodes.overlay("net", "");
+    let neighbours = nodes.service("neighbour").network("net").global().create();
+    let web = nodes.service("web").network("net").publish("8080:80").flags("--mount type=tmpfs,target=/var");
+    let web = web.runs_script(PROGRAM).create();
+    let mut callers = [1, 2].map(|number| Caller::on(nodes, &neighbours, number));
+    let before = callers.each_mut().map(Caller::ask);
+    for name in ["web", "web.1"] {
+        let (from, old) = web.container();
+        let to = 3 - from;
+        nodes.docker(from).ok_args(&["exec", &old, "sh", "-c", "echo moved >> /var/file"]);
+        let said = nodes.cli(1).ok(&format!("move {name} {}", nodes.hostname(to)));
+        assert!(said.contains(&format!("runs on {}", nodes.hostname(to))), "{said}");
+        println!("  {}", said.trim());
+        assert_eq!(callers.each_mut().map(Caller::ask), before);
+        wait::until("the old container has ended", WAIT_TIMEOUT, || {
+            wait::that(web.containers_on(from).is_empty(), "it runs")
+        });
+        let new = web.containers_on(to).remove(0);
+        assert_eq!(counted(nodes, to, &new)[0], counted(nodes, from, &old).last().expect("a number") + 1);
+        let look =
+            "cat /tmp/file; ls /etc/group 2> /dev/null; tail -n 1 /var/file; grep -c $(hostname) /etc/hosts";
+        assert_eq!(nodes.docker(to).ok_args(&["exec", &new, "sh", "-c", look]).trim(), "mine\nmoved\n1");
+        let pid = nodes.docker(to).inspect(&new)["State"]["Pid"].clone();
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+        assert!(status.contains("Seccomp:\t2") && status.contains("CapBnd:\t00000000a80425fb"), "{status}");
+        let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("its groups");
+        assert!(groups.contains(&new) && !groups.contains(&old), "{groups}");
+        for url in ["http://NODE1:8080/", "http://NODE2:8080/"] {
+            nodes.from_outside(url);
+        }
+    }
+    assert!(!nodes.docker(1).ok("service ps web").contains("Failed"));
+    drop((callers, web, neighbours));
+    assert_nothing_is_left(nodes);
+}
+
+fn failures(nodes: &Nodes) {
+    let _net = nodes.overlay("net", "");
+    let neighbours = nodes.service("neighbour").network("net").global().create();
+    let web = nodes.service("web").network("net").runs_script(PROGRAM).create();
+    let (from, old) = web.container();
+    let (to, target) = (3 - from, nodes.hostname(3 - from));
+    let mut callers = [1, 2].map(|number| Caller::on(nodes, &neighbours, number));
+    let before = callers.each_mut().map(Caller::ask);
+    for (trouble, flags, reason) in [
+        ("[ $1 = check ] && echo too old >&2 && exit 1", "", "does not work here"),
+        ("[ $1 = dump ] && exit 1", "", "criu dump"),
+        ("[ $1 = restore ] && exit 1", "", "criu restore"),
+        ("[ $1 = restore ] && sleep 3", "--timeout 2s", "not done within 2s"),
+    ] {
+        set_criu(nodes, trouble);
+        let refusal = nodes.cli(1).fails(&format!("move {flags} web {target}")).err;
+        assert!(refusal.contains(reason), "{refusal}");
+        assert_eq!(callers.each_mut().map(Caller::ask), before, "{trouble}");
+        wait::until("the new task is gone", WAIT_TIMEOUT, || {
+            let tasks = nodes.docker(1).ok("service ps -q web");
+            wait::that(tasks.lines().count() == 1 && web.containers_on(to).is_empty(), tasks)
+        });
+    }
+    // The daemon of the frozen container also carries the move out. Its successor knows only the time.
+    set_criu(nodes, "[ $1 = restore ] && sleep 2");
+    let mut client = nodes.cli(from).spawn(&format!("move --timeout 3s web {target}"));
+    let is_paused = || nodes.docker(from).inspect(&old)["State"]["Paused"] == true;
+    wait::until("the task is frozen", WAIT_TIMEOUT, || wait::that(is_paused(), "it runs"));
+    nodes.kill_daemon(from);
+    assert!(!wait::finish(&mut client).expect("the client's end").status.success());
+    callers.iter_mut().for_each(Caller::send);
+    nodes.start_daemon(from);
+    wait::until("the task goes on", WAIT_TIMEOUT, || wait::that(!is_paused(), "it is frozen"));
+    assert_eq!(callers.each_mut().map(Caller::answer), before);
+    assert_eq!(web.containers_on(from), std::slice::from_ref(&old));
+    // A second command disturbs no move that is under way.
+    let mut client = nodes.cli(1).spawn(&format!("move web {target}"));
+    wait::until("the task is frozen", WAIT_TIMEOUT, || wait::that(is_paused(), "it runs"));
+    let refusal = nodes.cli(1).fails(&format!("move web {target}")).err;
+    assert!(refusal.contains("moving already"), "{refusal}");
+    assert!(wait::finish(&mut client).expect("the client's end").status.success());
+    assert_eq!(callers.each_mut().map(Caller::ask), before);
+}
+
+fn refusals(nodes: &Nodes) {
+    set_criu(nodes, "");
+    for (flags, reason) in [
+        ("--mount type=volume,target=/data", "its mount at /data would stay"),
+        ("--network host", "shares a namespace"),
+        ("--label gantry.sockets=81", "belong to its node"),
+        (&format!("--constraint node.hostname=={}", nodes.hostname(1)), "constraints not satisfied"),
+    ] {
+        let web = nodes.service("web").flags(flags).create();
+        let (from, old) = web.container();
+        let refusal = nodes.cli(1).fails(&format!("move web {}", nodes.hostname(3 - from))).err;
+        assert!(refusal.contains(reason), "{refusal}");
+        assert_eq!(web.containers(), [old].into());
+    }
+    let web = nodes.service("web").create();
+    let (from, old) = web.container();
+    let refusal = || nodes.cli(1).fails(&format!("move web {}", nodes.hostname(3 - from))).err;
+    nodes.cli(1).ok("fault create late --target service=web --clock 1h --for 5m");
+    wait::until("the fault has begun", WAIT_TIMEOUT, || {
+        wait::that(!nodes.cli(1).ok("fault ps -q").is_empty(), "no")
+    });
+    assert!(refusal().contains("traces it"));
+    nodes.cli(1).ok("fault rm late");
+    nodes.docker(from).ok(&format!("exec {old} busybox truncate -s 8000G /tmp/holes"));
+    assert!(refusal().contains("holes included"));
+}

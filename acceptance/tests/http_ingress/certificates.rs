@@ -1,0 +1,174 @@
+//! Certificates: ordered from a real ACME server (pebble), or brought by the user.
+
+use crate::http_ingress::answers;
+use acceptance::children::ChildGuard;
+use acceptance::cluster::{WAIT_TIMEOUT, with_image};
+use acceptance::nodes::{Nodes, Setup};
+use acceptance::suite::{Case, case, full};
+use acceptance::{forky, wait};
+use rcgen::{CertificateParams, KeyPair};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// The directory of the ACME server, which runs on the first node.
+pub const PEBBLE: &str = "https://127.0.0.1:14000/dir";
+/// Where it can be asked for its authority.
+pub const AUTHORITY: &str = "127.0.0.1:15000";
+/// Where the DNS server takes orders.
+pub const DNS: &str = "127.0.0.1:8055";
+/// How long its certificates are good for, in seconds, unless a case needs less.
+const VALIDITY_SECS: u32 = 90 * 86_400;
+
+pub const CASES: &[Case<Nodes>] = &[
+    case("certificates come by themselves, and requests without TLS are sent on", by_themselves),
+    full("a certificate comes by TLS-ALPN-01 where port 80 is closed", by_alpn),
+    full("a certificate that the user brings is used", brought),
+];
+
+fn write(path: &Path, text: &str) {
+    let dir = path.parent().unwrap_or(path);
+    let written = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(path, text));
+    written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
+}
+
+/// Starts pebble on the first node, and a DNS server for which every host is node 2. Its certificates are good for `life`
+/// seconds.
+pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
+    let tree = forky::unpacked("pebble", &["pebble"]);
+    let key = KeyPair::generate().expect("a key");
+    let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a host");
+    let certificate = params.self_signed(&key).expect("a certificate");
+    let (pem, key_file) = (nodes.path("pebble.pem"), nodes.path("pebble.key"));
+    write(&pem, &certificate.pem());
+    write(&key_file, &key.serialize_pem());
+    write(&nodes.certificates().join("127.0.0.1:14000/ca.crt"), &certificate.pem());
+    let config = nodes.path("pebble.json");
+    let settings = serde_json::json!({"pebble": {
+        "listenAddress": "127.0.0.1:14000", "managementListenAddress": AUTHORITY,
+        "certificate": pem, "privateKey": key_file, "httpPort": 80, "tlsPort": 443,
+        "profiles": {"default": {"description": "", "validityPeriod": life}},
+        "retryAfter": {"authz": 1, "order": 1},
+    }});
+    write(&config, &settings.to_string());
+    let start = |program: &str, args: &[&str]| {
+        let mut command = Command::new(tree.join("usr/bin").join(program));
+        command.args(args).env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0").stdin(Stdio::null());
+        let log =
+            std::fs::File::create(nodes.path(&format!("{program}.log"))).unwrap_or_else(|e| panic!("{e}"));
+        let errors = log.try_clone().unwrap_or_else(|e| panic!("{e}"));
+        command.stdout(log).stderr(errors);
+        nodes.spawn_on(1, command)
+    };
+    let address = nodes.address(2).to_string();
+    let dns = [
+        "-defaultIPv4",
+        &address,
+        "-defaultIPv6",
+        "",
+        "-dnsserver",
+        "127.0.0.1:8053",
+        "-http01",
+        "",
+        "-https01",
+        "",
+        "-tlsalpn01",
+        "",
+        "-doh",
+        "",
+        "-management",
+        DNS,
+    ];
+    let config = config.display().to_string();
+    let servers = ChildGuard(vec![
+        start("pebble-challtestsrv", &dns),
+        start("pebble", &["-config", &config, "-dnsserver", "127.0.0.1:8053"]),
+    ]);
+    for (program, word) in [("pebble-challtestsrv", "8053"), ("pebble", "14000")] {
+        wait::until(&format!("{program} listens"), WAIT_TIMEOUT, || {
+            let log = std::fs::read_to_string(nodes.path(&format!("{program}.log"))).unwrap_or_default();
+            wait::that(log.contains(word), log)
+        });
+    }
+    servers
+}
+
+/// Who has signed the certificate that a node shows for a host, by OpenSSL's client.
+pub fn issuer(nodes: &Nodes, node: usize, host: &str) -> Result<String, String> {
+    let mut command = Command::new("openssl");
+    command.args(["s_client", "-connect", &format!("{}:443", nodes.address(node)), "-servername", host]);
+    let output = wait::output(command.stdin(Stdio::null())).map_err(|e| e.to_string())?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let line = text.lines().find(|line| line.starts_with("issuer="));
+    line.map(str::to_owned).ok_or_else(|| format!("{text}{}", String::from_utf8_lossy(&output.stderr)))
+}
+
+fn by_themselves(nodes: &Nodes) {
+    let _servers = pebble(nodes, VALIDITY_SECS);
+    let _shop = nodes.service("shop").replicas(2).flags("--label gantry.http.host=www.shop.example").create();
+    for node in 1..=3 {
+        wait::until(&format!("node {node} has a certificate"), 2 * WAIT_TIMEOUT, || {
+            let issuer = issuer(nodes, node, "www.shop.example")?;
+            wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes)))
+        });
+    }
+    let sent = crate::http_ingress::ask(nodes, 3, "www.shop.example", "x");
+    assert!(sent.as_ref().is_err_and(|reason| reason.contains("308")), "{sent:?}");
+    let docker = nodes.docker(1);
+    assert_eq!(docker.ok("config ls -q"), "", "the proof is gone");
+    let secrets = docker.ok("secret ls --format {{.Name}}");
+    assert!(secrets.contains("certificate-www.shop.example-"), "{secrets}");
+    for secret in docker.ok("secret ls -q").lines() {
+        docker.ok(&format!("secret rm {secret}"));
+    }
+}
+
+fn by_alpn(_: &Nodes) {
+    let flags = ["--acme-email=admin@shop.example", "--acme-server", PEBBLE, "--front-listen=off"];
+    let nodes = &with_image(Setup::new(2).flags(&flags).up());
+    let _servers = pebble(nodes, VALIDITY_SECS);
+    let _shop = nodes.service("shop").flags("--label gantry.http.host=www.shop.example").create();
+    wait::until("there is a certificate", 2 * WAIT_TIMEOUT, || {
+        let issuer = issuer(nodes, 2, "www.shop.example")?;
+        wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes)))
+    });
+    assert!(
+        crate::http_ingress::ask(nodes, 2, "www.shop.example", "")
+            .is_err_and(|reason| reason.contains("refused"))
+    );
+}
+
+fn log(nodes: &Nodes) -> String {
+    let all = nodes.daemon_log(1);
+    let lines: Vec<&str> = all.lines().filter(|line| line.contains("certificate")).collect();
+    lines[lines.len().saturating_sub(5)..].join("\n")
+}
+
+/// Gives the cluster a certificate for a host, as a secret of this name, and waits until it is shown. Returns its file.
+pub fn bring(nodes: &Nodes, host: &str) -> PathBuf {
+    let key = KeyPair::generate().expect("a key");
+    let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
+    params.distinguished_name.push(rcgen::DnType::CommonName, "brought along");
+    let certificate = params.self_signed(&key).expect("a certificate");
+    let file = nodes.path("own.pem");
+    write(&file, &format!("{}{}", certificate.pem(), key.serialize_pem()));
+    let secret = format!("secret create --label gantry.http.certificate= {host} {}", file.display());
+    nodes.docker(1).ok(&secret);
+    wait::until("the certificate is shown", Duration::from_secs(20), || {
+        let issuer = issuer(nodes, 2, host)?;
+        wait::that(issuer.contains("brought along"), issuer)
+    });
+    file
+}
+
+fn brought(nodes: &Nodes) {
+    let _own = nodes.service("own").flags("--label gantry.http.host=own.example").create();
+    bring(nodes, "own.example");
+    let plain = nodes
+        .service("plain")
+        .flags("--label gantry.http.host=plain.example --label gantry.http.tls=off")
+        .create();
+    answers(nodes, "plain.example");
+    drop(plain);
+    nodes.docker(1).ok("secret rm own.example");
+}

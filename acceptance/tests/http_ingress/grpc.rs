@@ -1,0 +1,27 @@
+//! gRPC, with a real client and a real server.
+
+use crate::http_ingress::{certificates, python};
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::nodes::Nodes;
+use acceptance::suite::{Case, case};
+use acceptance::wait;
+
+pub const CASES: &[Case<Nodes>] =
+    &[case("gRPC calls of each kind go through, with and without TLS", each_kind)];
+
+fn each_kind(nodes: &Nodes) {
+    let calls = python::service(nodes, "calls", "calls.py");
+    let labels = "--label gantry.http.host=calls.example --label gantry.http.scheme=h2c";
+    let _calls = calls.flags(labels).flags("--label gantry.http.port=50051").create();
+    let address = nodes.address(2).to_string();
+    wait::until("the host is known", WAIT_TIMEOUT, || {
+        match crate::http_ingress::ask(nodes, 2, "calls.example", "") {
+            Err(reason) if reason.contains("404") => Err(reason),
+            _ => Ok(()),
+        }
+    });
+    wait::stdout(python::visit("calls.py").args([&address, "calls.example"]));
+    let certificate = certificates::bring(nodes, "calls.example");
+    wait::stdout(python::visit("calls.py").args([&address, "calls.example"]).arg(certificate));
+    nodes.docker(1).ok("secret rm calls.example");
+}

@@ -1,0 +1,126 @@
+//! `mounts` that overlap: what a mount hides, mounts that are added later, and how far a mount propagates.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+
+use super::mounts::at;
+use crate::oci::bundle::{Bundle, parse};
+use crate::oci::fixture::Fixture;
+use crate::oci::property::{Property, property};
+
+/// The properties.
+pub const PROPERTIES: &[Property] = &[
+    property(
+        "config/mounts/tmpfs/mode_of_folder",
+        "a tmpfs without `mode` has the mode of the folder that it covers",
+        mode_of_dir,
+    ),
+    property(
+        "config/mounts/options/ro_of_tmpfs",
+        "later mounts find their place in a read-only tmpfs",
+        ro_of_tmpfs,
+    ),
+    property("config/mounts/options/ro_of_dev", "a read-only /dev has its devices", ro_of_dev),
+    property(
+        "config/mounts/source/of_earlier_mount",
+        "the source of a bind mount may lie in an earlier mount",
+        of_earlier_mount,
+    ),
+    property(
+        "config/mounts/rbind_and_bind",
+        "`bind` beside `rbind` leaves the mounts below along",
+        rbind_and_bind,
+    ),
+    property(
+        "config/mounts/propagation/this",
+        "`slave` and `shared` reach a mount whose source is shared",
+        of_this_mount,
+    ),
+];
+
+fn mode_of_dir(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    for (name, mode) in [("closed", 0o710), ("open", 0o1777)] {
+        fs::create_dir(bundle.root(name)).unwrap();
+        fs::set_permissions(bundle.root(name), Permissions::from_mode(mode)).unwrap();
+    }
+    bundle.mount("/closed", "tmpfs", "tmpfs", &["nosuid"]).mount("/open", "tmpfs", "tmpfs", &["nosuid"]);
+    let seen = bundle.probe(&["stat", "/closed", "/open"]).seen();
+    assert_eq!(
+        (&seen["stat"]["/closed"]["mode"], &seen["stat"]["/open"]["mode"]),
+        (&json!("710"), &json!("1777"))
+    );
+}
+
+fn ro_of_tmpfs(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    bundle.mount("/mnt", "tmpfs", "tmpfs", &["ro"]).mount("/mnt/a", "tmpfs", "tmpfs", &[]);
+    let seen = bundle.probe(&["try", "create:/mnt/file", "create:/mnt/a/file"]).seen();
+    assert_eq!(
+        (&seen["try"]["create:/mnt/file"], &seen["try"]["create:/mnt/a/file"]),
+        (&json!("EROFS"), &json!("ok"))
+    );
+}
+
+fn ro_of_dev(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    for mount in bundle.config["mounts"].as_array_mut().unwrap() {
+        if mount["destination"] == "/dev" {
+            mount["options"].as_array_mut().unwrap().push("ro".into());
+        }
+    }
+    let seen = bundle.probe(&["try", "create:/dev/file", "open:/dev/null"]).seen();
+    assert_eq!(
+        (&seen["try"]["create:/dev/file"], &seen["try"]["open:/dev/null"]),
+        (&json!("EROFS"), &json!("ok"))
+    );
+}
+
+fn of_earlier_mount(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    let source = bundle.beside("source");
+    fs::create_dir_all(source.join("below")).unwrap();
+    fs::write(source.join("below/file"), "found").unwrap();
+    bundle.mount("/first", "bind", &source.to_string_lossy(), &["bind"]);
+    let inside = bundle.root("/first/below").to_string_lossy().into_owned();
+    bundle.mount("/second", "bind", &inside, &["bind"]);
+    assert_eq!(bundle.probe(&["read", "/second/file"]).seen()["read"]["/second/file"], "found");
+}
+
+fn rbind_and_bind(lab: &Fixture) {
+    // The host's /dev has further mounts below it, such as /dev/pts.
+    for options in [["rbind", "bind"], ["bind", "rbind"]] {
+        let mut bundle = lab.bundle();
+        bundle.mount("/all", "bind", "/dev", &options);
+        let look = bundle.look();
+        let mounts = look["mounts"].as_array().unwrap();
+        assert!(
+            mounts.iter().any(|mount| mount["point"].as_str().unwrap().starts_with("/all/")),
+            "{mounts:?}"
+        );
+    }
+}
+
+/// Runs the container in a new mount namespace in which every mount is shared.
+fn look_where_all_is_shared(lab: &Fixture, bundle: &mut Bundle) -> serde_json::Value {
+    bundle.probe(&["look"]).save();
+    let mut command = Command::new("/usr/bin/unshare");
+    command.args(["--mount", "--propagation", "shared"]).arg(&lab.program).args(["--root"]);
+    command.arg(bundle.beside("state")).args(["run", &bundle.id]).current_dir(bundle.path());
+    parse(&bundle.finish(command.stdin(Stdio::null())).ok())["look"].clone()
+}
+
+fn of_this_mount(lab: &Fixture) {
+    for (word, shown) in [("slave", "master:"), ("shared", "shared:")] {
+        let mut bundle = lab.bundle();
+        fs::create_dir(bundle.beside("source")).unwrap();
+        let source = bundle.beside("source").to_string_lossy().into_owned();
+        bundle.mount("/mnt", "bind", &source, &["rbind", word]);
+        let look = look_where_all_is_shared(lab, &mut bundle);
+        let seen = at(&look, "/mnt")["propagation"].to_string();
+        assert!(seen.contains(shown), "{word}: {seen}");
+    }
+}

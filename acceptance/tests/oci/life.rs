@@ -1,9 +1,0 @@
-//! runtime.md and runtime-linux.md: the states of a container, and the operations that change them.
-
-mod descriptors;
-mod operations;
-
-use crate::oci::verdict::Property;
-
-/// The properties of this chapter.
-pub const PROPERTIES: &[&[Property]] = &[operations::PROPERTIES, descriptors::PROPERTIES];

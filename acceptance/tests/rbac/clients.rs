@@ -1,0 +1,207 @@
+//! Other people's clients behind scoped sockets: a proxy, and what a CI job runs.
+
+use crate::clients::packages as python;
+use crate::rbac::{Fixture, has, refused, succeeds};
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::docker::{self, Docker};
+use acceptance::image::{Image, Rootfs};
+use acceptance::nodes::IMAGE;
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, forky, wait};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+pub const CASES: &[Case<Fixture>] = &[
+    full(
+        "Traefik finds its team's containers through a socket that only reads, also after a restart",
+        traefik,
+    )
+    .requires(fixtures::micromamba),
+    full(
+        "docker-py and Testcontainers work through a scoped socket, and the reaper takes only its own",
+        testcontainers,
+    ),
+    case("docker compose and gantry up run an application through a scoped socket", applications),
+];
+
+/// Imports an image with busybox, a program of this machine, and the libraries that it needs.
+fn import_program(docker: &Docker, name: &str, program: &Path, script: &str) {
+    let mut root = Rootfs::with_busybox(&["sh", "nc", "xargs", "tr", "cat"]);
+    let libraries = Command::new("ldd").arg(program).output().expect("ldd").stdout;
+    let (libraries, loader) = (String::from_utf8_lossy(&libraries), "/lib64/ld-linux-x86-64.so.2");
+    for path in libraries.split_whitespace().filter(|word| word.starts_with('/') && *word != loader) {
+        let file = Path::new(path).file_name().expect("a name").to_string_lossy();
+        root.file(&format!("lib/{file}"), 0o755, &std::fs::read(path).expect(path));
+    }
+    // Traefik needs it, although ldd calls Traefik static.
+    root.file(&loader[1..], 0o755, &std::fs::read(loader).expect(loader));
+    root.file("program", 0o755, &std::fs::read(program).expect("the program"));
+    root.file("script", 0o755, script.as_bytes());
+    let image = Image::new(&root.finish()).change("ENV PATH=/usr/bin:/bin LD_LIBRARY_PATH=/lib");
+    image.change(r#"CMD ["sh", "/script"]"#).change("STOPSIGNAL SIGKILL").import(docker, name);
+}
+
+fn traefik(site: &Fixture) {
+    let tree = fixtures::conda(&["traefik=3.6.12"]);
+    let (root, socket) = (site.docker(1), site.socket("proxy", "read,label=team=a"));
+    let flags = "--entrypoints.web.address=:80 --providers.docker.endpoint=unix:///api/docker.sock \
+                 --providers.providersThrottleDuration=10ms --log.level=DEBUG";
+    import_program(root, "traefik", &tree.join("bin/traefik"), &format!("exec /program {flags}"));
+    let dir = socket.socket().parent().expect("a folder").display();
+    let run = |name: &str, team: &str| {
+        let labels =
+            format!("-l team={team} -l traefik.http.routers.{name}.rule=PathPrefix(`/{name}`) --expose 80");
+        root.ok(&format!("run -d --name {name} --hostname {name} {labels} {IMAGE}"));
+    };
+    let get = |name: &str| {
+        site.try_from_outside(&format!("http://{}:8000/{name}", site.address(1)))
+            .unwrap_or_else(|reason| reason)
+    };
+    let reaches = |name: &str| {
+        wait::until(name, WAIT_TIMEOUT, || {
+            let answer = get(name);
+            wait::that(answer.contains(&format!("host={name}")), answer)
+        });
+    };
+    // Traefik lists the containers, and then asks for events. It misses a container that starts in between.
+    let listens = |mark: &str| {
+        wait::until("Traefik follows the events", WAIT_TIMEOUT, || {
+            root.ok(&format!("run --rm -l team=a -l mark={mark} {IMAGE} busybox true"));
+            let log = root.ok("logs proxy");
+            let has_heard = |line: &str| line.contains("Provider event received") && line.contains(mark);
+            wait::that(log.lines().any(has_heard), log.lines().next_back().unwrap_or_default())
+        });
+    };
+    run("early", "a");
+    root.ok(&format!("run -d --name proxy --user 1000 -p 8000:80 -v {dir}:/api:ro traefik"));
+    reaches("early");
+    listens("before-the-restart");
+    run("theirs", "b");
+    run("first", "a");
+    reaches("first");
+    site.kill_daemon(1);
+    site.start_daemon(1);
+    listens("after-the-restart");
+    run("second", "a");
+    reaches("second");
+    assert!(!get("theirs").contains("host="));
+    refused(&socket, "kill first", "operate,kind=container");
+}
+
+/// Ryuk is in no package registry. This speaks its protocol, and asks the daemon for the same things. Who has Ryuk's executable
+/// names it in `GANTRY_RYUK`, and that runs instead.
+const REAPER: &str = r#"echo ' Started!'
+filter=$(nc -l -p 8080 | tr -d '\r')
+/program ps -aq --filter "$filter" | xargs /program rm -fv
+/program network prune -f --filter "$filter"; /program volume prune -af --filter "$filter"; /program image prune -af --filter "$filter"
+"#;
+
+const TEST: &str = r#"
+import os, docker, urllib.request
+from testcontainers.core.container import DockerContainer
+from testcontainers.core.labels import LABEL_SESSION_ID, SESSION_ID
+from testcontainers.core.network import Network
+client = docker.from_env()
+assert client.containers.run("sample:1", ["busybox", "echo", "hello"], remove=True) == b"hello\n"
+try:
+    client.containers.run("sample:1", volumes={"/": {"bind": "/host"}})
+    assert False
+except docker.errors.APIError as error:
+    assert error.status_code == 403 and "host-mount" in error.explanation, error
+box = DockerContainer("sample:1").with_exposed_ports(80).with_network(Network().create()).start()
+assert box.exec(["busybox", "echo", "inside"]).output == b"inside\n"
+assert "other" not in [one.name for one in client.containers.list()]
+client.volumes.create("left", labels={LABEL_SESSION_ID: SESSION_ID})
+box.get_wrapped_container().commit("left", conf={"Labels": {LABEL_SESSION_ID: SESSION_ID}})
+print(LABEL_SESSION_ID + "=" + SESSION_ID, flush=True)
+input()
+os._exit(0)
+"#;
+
+fn testcontainers(site: &Fixture) {
+    use std::io::{BufRead, BufReader, Write};
+    let (root, socket) = (site.docker(1), site.socket("ci", "all,label=team=ci"));
+    let client = || forky::docker().join("usr/bin/docker");
+    match std::env::var_os("GANTRY_RYUK") {
+        Some(ryuk) => import_program(root, "reaper", Path::new(&ryuk), "exec /program"),
+        None => import_program(root, "reaper", &client(), REAPER),
+    }
+    let mut command = socket.by("python3".into()).command(["-c", TEST]);
+    command
+        .env("PYTHONPATH", python::python())
+        .env("RYUK_CONTAINER_IMAGE", "reaper")
+        .env("RYUK_RECONNECTION_TIMEOUT", "1s")
+        .env("TC_HOST", "127.0.0.1");
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let (mut test, mut session) = (site.spawn_on(1, command), String::new());
+    BufReader::new(test.stdout.as_mut().expect("a pipe")).read_line(&mut session).expect("a line");
+    if !session.is_empty() {
+        // Even a container with the session's label is not the reaper's, if it is another team's.
+        root.ok(&format!("run -d --name other -l {} {IMAGE}", session.trim()));
+        test.stdin.take().expect("a pipe").write_all(b"\n").expect("a line");
+    }
+    succeeds(&docker::answer(wait::finish(&mut test).expect("Python")));
+    wait::until("the reaper has tidied up", WAIT_TIMEOUT, || {
+        let things =
+            ["network ls", "volume ls", "images"].map(|list| root.ok(&format!("{list} -q -f label=team=ci")));
+        let left = root.ok("ps -a --format {{.Names}}") + &things.concat();
+        wait::that(left == "other", left)
+    });
+}
+
+const APPLICATION: &str = "name: shop
+services:
+  db:
+    image: sample:1
+    volumes: [data:/data]
+  web:
+    image: sample:1
+    depends_on: [db]
+    ports: ['8001:80']
+volumes:
+  data:
+";
+
+fn applications(site: &Fixture) {
+    let socket = site.socket("ci", "deployer,label=team=ci");
+    let compose = forky::docker().join("usr/libexec/docker/cli-plugins/docker-compose");
+    let (good, bad) = (site.path("good.yml"), site.path("bad.yml"));
+    std::fs::write(&good, APPLICATION).expect("a file");
+    std::fs::write(&bad, APPLICATION.replace("data:/data", "/:/data")).expect("a file");
+    for (client, start, up) in
+        [(socket.by(compose), "", "up -d"), (site.cli(1).at(socket.socket()), "compose ", "up")]
+    {
+        let line = |file: &Path, rest: &str| format!("{start}-f {} {rest}", file.display());
+        refused(&client, &line(&bad, up), "use,kind=host-mount");
+        if !start.is_empty() {
+            let made = socket.ok("service ls -q") + &socket.ok("network ls -q --filter name=shop");
+            assert_eq!(made, "", "the rights are checked before anything is made");
+        }
+        client.ok(&line(&good, up));
+        let containers = client.ok(&line(&good, "ps -q"));
+        assert_eq!(containers.lines().count(), 2);
+        has(&client.ok(&line(&good, "exec -T web /sample-server get http://db/")), &["host="]);
+        client.ok(&line(&good, up));
+        assert_eq!(client.ok(&line(&good, "ps -q")), containers, "the added labels are no change");
+        client.ok(&line(&good, "run --rm -T db busybox true"));
+        client.ok(&line(&good, "logs"));
+        if !start.is_empty() {
+            std::fs::write(&bad, APPLICATION.replace("    ports:", "    environment: [NEW=1]\n    ports:"))
+                .expect("a file");
+            has(&client.ok(&line(&bad, "up --dry-run")), &["keep   service db", "update service web: Env"]);
+            client.ok(&line(&bad, up));
+            client.ok("rollback -p shop");
+            assert!(!socket.ok("service inspect --format {{.Spec}} shop_web").contains("NEW=1"));
+            assert_eq!(client.ok("releases -q -p shop").lines().count(), 3);
+        }
+        client.ok(&line(&good, "down -v"));
+        assert_eq!(socket.ok("ps -aq") + &socket.ok("volume ls -q") + &socket.ok("service ls -q"), "");
+    }
+    assert_eq!(
+        site.cli(1)
+            .ok("audit --since 5m --refused --user socket:ci --format {{.Kind}}")
+            .replace("host-mount", "")
+            .trim(),
+        ""
+    );
+}

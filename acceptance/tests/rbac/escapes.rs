@@ -1,0 +1,472 @@
+//! The back doors of a team that has all rights for its own things, one by one.
+
+use crate::rbac::{Fixture, has, refused, shows, succeeds};
+use acceptance::cluster::running;
+use acceptance::docker::Docker;
+use acceptance::image::{self, Image};
+use acceptance::nodes::IMAGE;
+use acceptance::suite::{Case, case, full};
+use serde_json::{Value, json};
+
+pub const CASES: &[Case<Fixture>] = &[
+    full("a container or a service that is allowed gets nothing of the host", host),
+    full("a team neither sees nor touches another's containers, volumes and networks", neighbours),
+    full("a team gets into no task, secret or volume of another, also on other nodes", tasks),
+    case("labels give nothing to another owner, and take nothing from one", labels),
+    full("a container gets no socket with more rights than its maker has", sockets),
+    full("a name that a task's node finds later leads to nothing of another team", later),
+    full("labels and releases order nothing that their maker may not do", orders),
+    full("a team neither runs nor replaces the image of another", images),
+];
+
+const SERVICE: &str = "service create -d --no-resolve-image";
+
+/// The stock clients of the teams a and b.
+fn teams(site: &Fixture) -> [Docker; 2] {
+    ["a", "b"].map(|team| site.socket(team, &format!("deployer,label=team={team}")))
+}
+
+fn host(site: &Fixture) {
+    let [a, _] = teams(site);
+    let host = site.docker(1).ok("network inspect -f {{.Id}} host");
+    let bind = "--mount type=volume,dst=/h,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/";
+    let of_both = [
+        ("--mount type=bind,src=/,dst=/h", "use,kind=host-mount,name=/ "),
+        ("--mount type=bind,src=/etc,dst=/h,readonly", "read,kind=host-mount,name=/etc"),
+        (bind, "use,kind=host-mount"),
+        (
+            "--mount type=volume,dst=/h,volume-opt=type=overlay,volume-opt=device=x,volume-opt=o=lowerdir=/etc",
+            "use,kind=host-mount",
+        ),
+        ("--mount type=volume,src=far,dst=/h,volume-driver=other", "use,kind=plugin,name=other"),
+        ("--cap-add sys_admin", "use,kind=capability,name=SYS_ADMIN"),
+        ("--cap-add ALL", "use,kind=capability,name=ALL"),
+        ("--network host", "use,kind=host-network"),
+        ("--log-driver syslog --log-opt syslog-address=unix:///run/x", "use,kind=host-network"),
+        ("--oom-score-adj -1000", "use,kind=privileged"),
+    ];
+    for (flags, right) in of_both {
+        refused(&a, &format!("create {flags} {IMAGE}"), right);
+        refused(
+            &site.cli(1).at(a.socket()),
+            &format!("{SERVICE} {flags} {IMAGE}").replace("--oom-score-adj -1000", "--ulimit rtprio=99"),
+            right,
+        );
+    }
+    for flags in [
+        "--privileged",
+        "--pid host",
+        "--ipc host",
+        "--uts host",
+        "--userns host",
+        "--security-opt seccomp=unconfined",
+        "--security-opt apparmor=unconfined",
+        "--security-opt label=disable",
+        "--security-opt systempaths=unconfined",
+        "--cgroup-parent other",
+        "--runtime crun",
+        "--annotation a=b",
+    ] {
+        refused(&a, &format!("create {flags} {IMAGE}"), "use,kind=privileged");
+    }
+    refused(&a, &format!("create --device /dev/zero {IMAGE}"), "use,kind=device,name=/dev/zero");
+    refused(&a, &format!("create --network {host} {IMAGE}"), "use,kind=host-network");
+    refused(&a, "volume create -o type=none -o o=bind -o device=/ root", "use,kind=host-mount");
+    for flags in ["-d macvlan", "--subnet 10.223.0.0/24", "-o com.docker.network.bridge.name=eth0"] {
+        refused(&a, &format!("network create {flags} out"), "use,kind=host-network");
+    }
+    refused(&a, "import http://127.0.0.1:1/x", "use,kind=host-network");
+    for more in [
+        json!({"GantryHostConfig": {"Privileged": true}}),
+        json!({"GantryHostConfig": {"PidMode": "host"}}),
+        json!({"GantryHostConfig": {"PidMode": "container:any"}}),
+        json!({"GantryHostConfig": {"APISockets": ["/s"]}}),
+        json!({"GantryHooks": {"PostStart": [{"Command": ["true"], "Privileged": true}]}}),
+        json!({"Privileges": {"Seccomp": {"Mode": "unconfined"}}}),
+    ] {
+        let mut container = more.clone();
+        container["Image"] = IMAGE.into();
+        let said = a.call("POST", "services/create", &json!({"TaskTemplate": {"ContainerSpec": container}}));
+        assert!(said.as_ref().is_err_and(|reason| reason.contains("permission denied")), "{more}: {said:?}");
+    }
+    assert_eq!(
+        site.docker(1).ok("ps -aq")
+            + &site.docker(1).ok("service ls -q")
+            + &site.docker(1).ok("volume ls -q"),
+        ""
+    );
+
+    // What root has given a container, the team gets only with the right to it.
+    site.docker(1).ok(&format!("run -d --name given -l team=a -v /etc:/e:ro {IMAGE}"));
+    a.ok(&format!("run -d --name own {IMAGE}"));
+    refused(&a, "exec --privileged own busybox true", "use,kind=privileged");
+    for line in
+        ["exec given busybox true", "cp given:/e/passwd -", &format!("create --volumes-from given {IMAGE}")]
+    {
+        refused(&a, line, "read,kind=host-mount,name=/etc");
+    }
+    site.cli(1).ok("socket update a --only-add read,kind=host-mount,name=/etc");
+    a.ok("exec given busybox true");
+    a.ok(&format!("run --rm -v /etc/:/e:ro {IMAGE} busybox true"));
+    for path in ["/etc:/e", "/etc/ssl:/e:ro"] {
+        has(
+            &a.fails(&format!("create -v {path} {IMAGE}")).err,
+            &["kind=host-mount", "gantry socket update a --only-add"],
+        );
+    }
+}
+
+fn neighbours(site: &Fixture) {
+    let [a, b] = teams(site);
+    let since = jiff::Timestamp::now();
+    b.ok("network create theirs");
+    b.ok(&format!("run -d --name db --ipc shareable -v store:/data --network theirs {IMAGE}"));
+    b.ok(&format!("create --name idle -v spare:/data {IMAGE}"));
+    b.ok("network create unused");
+    a.ok(&format!("run -d --name own -v mine:/data {IMAGE}"));
+    assert_eq!(a.ok("ps -a --format {{.Names}}:{{.Labels}}"), "own:team=a");
+    assert_eq!(a.ok("ps --last 1 --format {{.Names}}"), "own");
+    assert_eq!(a.ok("volume ls -q"), "mine");
+    assert_eq!(a.ok("network ls --format {{.Name}}"), "bridge\nhost\nnone");
+    for (line, right) in [
+        ("container inspect db", "read,kind=container,name=db"),
+        ("logs db", "read,kind=container"),
+        ("kill db", "operate,kind=container"),
+        ("rm -f db", "delete,kind=container"),
+        ("rename db mine", "update,kind=container"),
+        ("export db", "exec,kind=container"),
+        ("commit db", "exec,kind=container"),
+        ("volume rm spare", "delete,kind=volume"),
+        ("volume create store", "create,kind=volume,name=store"),
+        ("network connect theirs own", "use,kind=network,name=theirs"),
+        ("network disconnect theirs db", "update,kind=container"),
+        ("network rm unused", "read,kind=network"),
+        ("system df", "read,kind=system"),
+    ] {
+        let said = a.fails(line).err;
+        assert!(said.contains("permission denied") || said.contains(right), "{line}: {said}");
+    }
+    for (flags, right) in [
+        ("-v store:/x", "use,kind=volume,name=store"),
+        ("--mount src=store,dst=/x,volume-label=team=a", "use,kind=volume,name=store"),
+        ("--volumes-from db", "exec,kind=container"),
+        ("--network container:db", "exec,kind=container"),
+        ("--pid container:db", "exec,kind=container"),
+        ("--ipc container:db", "exec,kind=container"),
+        ("--link db", "read,kind=container"),
+        ("--network theirs", "use,kind=network"),
+    ] {
+        refused(&a, &format!("create {flags} {IMAGE}"), right);
+    }
+    has(&a.fails("inspect nothing").err, &["No such object"]);
+    b.ok(&format!("run -d --name shared -e KEY=theirs {IMAGE}"));
+    let linked = json!({"NetworkMode": a.ok("network inspect -f {{.Id}} bridge"), "Links": ["shared:x"]});
+    has(
+        &a.call("POST", "containers/create", &json!({"Image": IMAGE, "HostConfig": linked})).unwrap_err(),
+        &["read,kind=container"],
+    );
+    b.ok("rm -f shared");
+    // Stock clients inspect first, so these requests come without them.
+    let exec =
+        acceptance::http::request(b.socket(), "POST", "/containers/db/exec", r#"{"Cmd":["busybox","true"]}"#)
+            .json();
+    for path in
+        ["containers/db/exec".to_owned(), format!("exec/{}/start", exec["Id"].as_str().expect("an exec"))]
+    {
+        has(
+            &a.call("POST", &path, &json!({"Cmd": ["x"], "Detach": true})).unwrap_err(),
+            &["exec,kind=container,name=db"],
+        );
+    }
+    b.ok("rm idle");
+    b.ok(&format!("create --name idle {IMAGE}"));
+    for line in ["container prune -f", "volume prune -af", "network prune -f"] {
+        a.ok(line);
+    }
+    assert_eq!(b.ok("ps -a --format {{.Names}}") + " " + &b.ok("volume ls -q"), "idle\ndb spare\nstore");
+    b.ok("network inspect unused");
+    let window = format!("events --since {since} --until {}", jiff::Timestamp::now());
+    let events = a.ok(&window);
+    assert!(
+        events.contains("name=own")
+            && !["db", "idle", "store", "theirs"].iter().any(|name| events.contains(&format!("={name}"))),
+        "{events}"
+    );
+
+    // A network that a stopped container had is not the one that somebody makes under its name later.
+    a.ok("network create later");
+    a.ok(&format!("create --name waiting --network later {IMAGE}"));
+    a.ok("network rm later");
+    b.ok("network create later");
+    a.fails("start waiting");
+}
+
+fn tasks(site: &Fixture) {
+    let [a, b] = teams(site);
+    let own = site.cli(1).at(a.socket());
+    succeeds(&b.with_input("secret create key -", b"theirs"));
+    b.ok("network create -d overlay --attachable theirs");
+    let far = "--constraint node.hostname==node2";
+    b.ok(&format!("{SERVICE} --name db {far} --secret key --mount src=store,dst=/data -l gantry.http.host=b.test {IMAGE}"));
+    a.ok(&format!("{SERVICE} --name web {far} --mount src=mine,dst=/data {IMAGE}"));
+    running(site, 1, "db", 1);
+    running(site, 1, "web", 1);
+    assert_eq!(a.ok("service ls --format {{.Name}}") + &a.ok("secret ls -q"), "web");
+    assert_eq!(a.list("tasks").expect("tasks").len(), 1);
+    assert_eq!(own.ok("service exec web busybox echo inside"), "inside");
+    refused(&own, "service exec db busybox true", "read,kind=service");
+    let task = site.container_of("db").1;
+    refused(&own, &format!("--node node2 kill {task}"), "operate,kind=container");
+    let exec =
+        site.socket_on(2, "a").call("POST", &format!("containers/{task}/exec"), &json!({"Cmd": ["x"]}));
+    has(&exec.unwrap_err(), &["exec,kind=container,name=db.1"]);
+    for (flags, right) in
+        [("--network theirs", "kind=network"), ("-l gantry.http.host=B.test", "update,kind=service,name=db")]
+    {
+        has(&own.fails(&format!("{SERVICE} {flags} {IMAGE}")).err, &[right]);
+    }
+    let key = site.docker(1).ok("secret inspect -f {{.ID}} key");
+    let service = |more| json!({"TaskTemplate": {"ContainerSpec": {"Image": IMAGE, "Secrets": [more]}}});
+    for reference in [json!({"SecretName": "key"}), json!({"SecretName": "other", "SecretID": key})] {
+        has(
+            &a.call("POST", "services/create", &service(reference.clone())).unwrap_err(),
+            &["use,kind=secret,name=key"],
+        );
+        let single = json!({"Service": service(reference), "Container": {}});
+        has(
+            &a.call("POST", "gantry/services/containers", &single).unwrap_err(),
+            &["use,kind=secret,name=key"],
+        );
+    }
+    // This node does not know that volume, so the task's node refuses it.
+    for (name, source) in [("thief", "store"), ("store", "{{.Service.Name}}")] {
+        a.ok(&format!(
+            "{SERVICE} --name {name} {far} --restart-condition none --mount src={source},dst=/data {IMAGE}"
+        ));
+        shows(&a, &format!("service ps --no-trunc {name}"), "volume store belongs to somebody else");
+    }
+
+    let operator = site.socket("operator", "operator,label=team=a");
+    operator.ok("service scale -d web=2");
+    refused(&operator, "service update -d --no-resolve-image --args other web", "update,kind=service");
+    site.docker(1).ok("service update -d --no-resolve-image --cap-add SYS_ADMIN web");
+    refused(&a, "service update -d --no-resolve-image --args other web", "use,kind=capability");
+    a.ok("service update -d --no-resolve-image --cap-drop SYS_ADMIN web");
+    refused(&a, "service rollback -d web", "use,kind=capability");
+}
+
+/// Creates a service of one task on the second node, which is not started again.
+fn once(client: &Docker, name: &str, replicas: u64, mut container: Value) {
+    container["Image"] = container["Image"].as_str().unwrap_or(IMAGE).into();
+    let placement = json!({"Constraints": ["node.hostname==node2"]});
+    let template =
+        json!({"ContainerSpec": container, "Placement": placement, "RestartPolicy": {"Condition": "none"}});
+    let service =
+        json!({"Name": name, "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": replicas}}});
+    client.call("POST", "services/create", &service).expect(name);
+}
+
+fn later(site: &Fixture) {
+    let [a, b] = teams(site);
+    let far = site.socket_on(2, "b");
+    far.ok(&format!("run -d --name db -e KEY=theirs {IMAGE}"));
+    far.ok("commit db theirs:1");
+    once(&a, "link", 1, json!({"GantryHostConfig": {"Links": ["db:x"]}}));
+    once(&a, "image", 1, json!({"Image": "theirs:1", "GantryPullPolicy": "never"}));
+    once(&a, "mount", 1, json!({"Mounts": [{"Type": "image", "Source": "theirs:1", "Target": "/i"}]}));
+    once(&a, "future", 0, json!({}));
+    once(&a, "companion", 0, json!({"GantryHostConfig": {"PidMode": "service:future"}}));
+    a.ok("service rm future");
+    once(&b, "future", 1, json!({}));
+    running(site, 1, "future", 1);
+    a.ok("service scale -d companion=1");
+    for name in ["link", "image", "mount", "companion"] {
+        shows(&a, &format!("service ps --no-trunc {name}"), "belongs to somebody else");
+    }
+}
+
+fn orders(site: &Fixture) {
+    let [a, b] = teams(site);
+    b.ok(&format!("{SERVICE} --name shop_web --replicas 0 -l com.docker.stack.namespace=shop -l gantry.http.host=b.test {IMAGE}"));
+    site.docker(1).ok(&format!("{SERVICE} --name wild --replicas 0 -l gantry.http.host=*.w.test {IMAGE}"));
+    site.cli(1).at(b.socket()).ok(&format!("job create --name nightly --schedule @yearly {IMAGE}"));
+    let tcp = "-l traefik.tcp.routers.x.rule=HostSNI(`b.test`) -l traefik.tcp.routers.x.tls=true -l traefik.tcp.services.x.loadbalancer.server.port=80";
+    for (flags, right) in [
+        (tcp, "update,kind=service,name=shop_web"),
+        ("-l gantry.http.host=x.w.test", "update,kind=service,name=wild"),
+        ("-l gantry.job.after=nightly", "read,kind=job,name=nightly"),
+        (
+            "-l gantry.scale.max=2 -l gantry.scale.metric=http://127.0.0.1:1/ -l gantry.scale.metric-each=1",
+            "use,kind=host-network",
+        ),
+        ("--container-label gantry.owner=shop", "create,kind=service,label=gantry.owner=shop"),
+        ("--generic-resource gpu=1", "use,kind=device,name=gpu"),
+    ] {
+        refused(&a, &format!("{SERVICE} {flags} {IMAGE}"), right);
+    }
+    has(
+        &a.call("POST", "gantry/applications/shop/lock", &Value::Null).unwrap_err(),
+        &["operate,kind=service"],
+    );
+    // Labels that would take the stack, or all memory, of the manager and of each router.
+    let chain = |level: usize| {
+        (
+            format!("traefik.http.middlewares.m{level}.chain.middlewares"),
+            vec![format!("m{}", level + 1); 30].join(",").into(),
+        )
+    };
+    let mut labels: serde_json::Map<_, _> = (0..7).map(chain).collect();
+    labels.insert("traefik.http.middlewares.m7.stripprefix.prefixes".into(), "/x".into());
+    labels.insert("traefik.http.routers.r.rule".into(), "Host(`a.test`)".into());
+    labels.insert("traefik.http.routers.r.middlewares".into(), "m0".into());
+    labels.insert(format!("traefik{}", ".a".repeat(20_000)), "1".into());
+    let greedy = json!({"Labels": labels, "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}}});
+    has(
+        &acceptance::http::request(a.socket(), "POST", "/services/create", &greedy.to_string()).body,
+        &["more than 100 links"],
+    );
+    let release = |application: &str, container: Value| {
+        let data = json!({"Number": 1, "Services": {"web": {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}}});
+        let line = format!(
+            "config create -l gantry.release=1 -l com.docker.stack.namespace={application} {application} -"
+        );
+        a.with_input(&line, data.to_string().as_bytes()).err
+    };
+    has(&release("shop", json!({"Image": IMAGE})), &["update,kind=service,name=shop_web"]);
+    has(
+        &release("own", json!({"Image": IMAGE, "Mounts": [{"Type": "bind", "Source": "/", "Target": "/h"}]})),
+        &["use,kind=host-mount"],
+    );
+    a.ok("config create plain /etc/passwd");
+    let relabelled = json!({"Name": "plain", "Labels": {"gantry.release": "1"}});
+    has(&a.call("POST", "configs/plain/update?version=1", &relabelled).unwrap_err(), &["permission denied"]);
+}
+
+fn labels(site: &Fixture) {
+    let [a, b] = teams(site);
+    refused(&a, &format!("create -l team=b {IMAGE}"), "create,kind=container,label=team=b");
+    refused(&a, "volume create --label team=b v", "create,kind=volume,label=team=b");
+    refused(
+        &a,
+        &format!("{SERVICE} -l gantry.owner=shop {IMAGE}"),
+        "create,kind=service,label=gantry.owner=shop",
+    );
+    a.ok(&format!("{SERVICE} --name web --replicas 0 --container-label team=b {IMAGE}"));
+    let teams =
+        "service inspect -f {{.Spec.Labels.team}}{{.Spec.TaskTemplate.ContainerSpec.Labels.team}} web";
+    assert_eq!(a.ok(teams), "aa");
+    refused(&a, "service update -d --label-add team=b web", "update,kind=service,label=team=b");
+    a.ok("service update -d --label-rm team --container-label-rm team web");
+    assert_eq!(a.ok(teams), "aa");
+    site.docker(1).ok("service update -d --label-add team=b web");
+    assert_eq!(b.ok(teams), "bb");
+    has(
+        &a.call("POST", "services/web/update?version=1", &json!({"Name": "web", "Labels": {"team": "a"}}))
+            .unwrap_err(),
+        &["update,kind=service"],
+    );
+
+    // Gantry keeps its own settings in configs and secrets, and knows the containers of tasks by labels.
+    for line in [
+        "config create -l gantry.quota=a q",
+        "config create gantry.quota.a",
+        "secret create -l gantry.http.certificate=1 c",
+    ] {
+        refused(&a, &format!("{line} /etc/passwd"), "create,kind=setting");
+    }
+    refused(&a, "config create -l gantry.fault=1 f /etc/passwd", "create,kind=fault");
+    for label in ["com.docker.swarm.task.id=x", "gantry.task.folder=store"] {
+        has(&a.fails(&format!("create -l {label} {IMAGE}")).err, &["is for the containers of tasks"]);
+        Image::new(&image::server_rootfs()).change(&format!("LABEL {label}")).import(&a, "sly");
+        let made = a.ok("create sly /sample-server");
+        assert_eq!(a.inspect(&made)["Config"]["Labels"], json!({"team": "a"}));
+    }
+}
+
+fn sockets(site: &Fixture) {
+    let [a, b] = teams(site);
+    let dir = |docker: &Docker| docker.socket().parent().expect("a folder").display().to_string();
+    let mount = |path: &str| format!("create -v {path}:/s:ro {IMAGE}");
+    let main = site.docker(1).socket().display().to_string();
+    has(
+        &a.fails(&format!("create -v {main}:/s {IMAGE}")).err,
+        &["kind=host-mount", &a.socket().display().to_string()],
+    );
+    refused(&a, &mount(&main), "read,kind=host-mount");
+    refused(&a, &mount(&dir(&b)), "use,kind=socket,name=b");
+    refused(&a, &mount(&b.socket().display().to_string()), "use,kind=socket,name=b");
+    refused(&a, &mount(dir(&a).trim_end_matches("/a")), "read,kind=host-mount");
+    refused(&a, &mount(&format!("{}/../b", dir(&a))), "");
+    has(&a.fails(&format!("create -v {}:/s {IMAGE}", dir(&a))).err, &["must be mounted read-only"]);
+    a.ok(&mount(&dir(&a)));
+
+    let inside = site.cli(1).at(a.socket());
+    site.cli(1).ok("socket update a --only-add all,kind=socket");
+    for line in ["socket create more --only administrator", "socket update a --only-add administrator"] {
+        has(&inside.fails(line).err, &["may not make or change a socket"]);
+    }
+    refused(&inside, "user create me --grant administrator", "create,kind=rights");
+    let stolen = inside.with("GANTRY_TOKEN", site.token("boss", "administrator"));
+    assert_eq!(stolen.ok("whoami -f {{.Name}}"), "socket:a");
+    refused(&inside, "token create --user boss", "create,kind=rights");
+    has(
+        &inside.with_input("login --cluster -u boss --password-stdin", crate::rbac::PASSWORD.as_bytes()).err,
+        &["nobody logs in"],
+    );
+
+    // A user's socket has what both the user and the socket have, and goes with the user.
+    let carol = site.user("carol", "viewer,label=team=a create,kind=socket");
+    has(&carol.fails("socket create hers --only read").err, &["Log in for that"]);
+    let carol = site.cli(1).with("DOCKER_CONFIG", site.path("carol").to_string_lossy());
+    succeeds(
+        &carol.with_input("login --cluster -u carol --password-stdin", crate::rbac::PASSWORD.as_bytes()),
+    );
+    let hers = site.docker(1).at(carol.ok("socket create hers --only administrator").as_ref());
+    assert_eq!(hers.ok("ps -aq").lines().count(), 1);
+    has(
+        &hers.fails(&format!("create {IMAGE}")).err,
+        &["gantry user update carol --grant-add create,kind=container"],
+    );
+    site.cli(1).ok("user rm carol");
+    shows(&hers, "ps", "Cannot connect");
+}
+
+fn images(site: &Fixture) {
+    let [a, b] = teams(site);
+    Image::new(&image::server_rootfs()).change("LABEL team=a").import(&b, "theirs:1");
+    let id = b.ok("image inspect -f {{.Id}} theirs:1");
+    assert_eq!(a.ok("images --format {{.Repository}}"), "sample");
+    a.ok(&format!("create --name own {IMAGE}"));
+    a.ok("commit own mine:1");
+    for (line, right) in [
+        ("create theirs:1 x", "use,kind=image,name=theirs:1"),
+        (&format!("create {} x", &id[7..19]), "use,kind=image"),
+        (&format!("create --mount type=image,src=theirs:1,dst=/i {IMAGE}"), "use,kind=image"),
+        (&format!("{SERVICE} theirs:1"), "use,kind=image"),
+        ("history theirs:1", "read,kind=image"),
+        ("save theirs", "use,kind=image"),
+        ("push theirs:1", "use,kind=image"),
+        ("tag theirs:1 stolen", "use,kind=image"),
+        ("tag mine:1 theirs:1", "update,kind=image,name=theirs:1"),
+        ("tag mine:1 sample:1", "update,kind=image,name=sample:1"),
+        ("commit own theirs:1", "update,kind=image"),
+        ("tag sample:1 postgres:17", "create,kind=image"),
+        ("pull theirs:1", "read,kind=image"),
+        ("rmi theirs:1", "delete,kind=image"),
+        ("rmi -f sample:1", "delete,kind=image"),
+        ("load -i /etc/passwd", "create,kind=image"),
+    ] {
+        refused(&a, line, right);
+    }
+    has(&a.try_run(["commit", "-c", "CMD sh \\", "own", "postgres:17"]).err, &["ends with a backslash"]);
+    a.ok("tag mine:1 mine:2");
+    a.ok("rm own");
+    a.ok("image prune -af");
+    assert_eq!(
+        site.docker(1)
+            .ok("images --format {{.Repository}}")
+            .lines()
+            .collect::<std::collections::BTreeSet<_>>(),
+        ["sample", "theirs"].into()
+    );
+}

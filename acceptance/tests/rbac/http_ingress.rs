@@ -1,0 +1,95 @@
+//! Teams at the front door: functions, and who decides who may come in.
+
+use crate::rbac::{Fixture, has, refused, succeeds};
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::nodes::IMAGE;
+use acceptance::suite::{Case, full};
+use acceptance::{request, wait};
+
+pub const CASES: &[Case<Fixture>] = &[
+    full("a function and its calls belong to a team", owned),
+    full("each call of a function counts in a quota", counted),
+    full("no team decides who comes in at another's door", doors),
+];
+
+const SERVICE: &str = "service create -d --no-resolve-image";
+
+fn owned(site: &Fixture) {
+    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let create = |name: &str, flags: &str| {
+        format!(
+            "{SERVICE} --name {name} --constraint node.hostname=={} -l gantry.function=stdio \
+             -l gantry.function.warm=1 -l gantry.http.host=upper.example {flags} {IMAGE} busybox tr a-z A-Z",
+            site.hostname(1)
+        )
+    };
+    refused(&site.socket("viewer", "viewer"), &create("upper", ""), "create,kind=service");
+    refused(&a, &create("upper", "--mount type=bind,src=/,dst=/host"), "use,kind=host-mount");
+    a.ok(&create("upper", ""));
+    let call = || request::post_at(&format!("{}:80", site.address(1)), "upper.example", "", "hello");
+    assert_eq!(wait::until("the function answers", WAIT_TIMEOUT, call), "HELLO");
+    let calls = "ps -q --filter label=gantry.function.host";
+    let waiting = wait::until("its team sees a container that waits for a call", WAIT_TIMEOUT, || {
+        let listed = a.ok(calls);
+        wait::that(listed.lines().count() == 1 && a.try_run(["exec", &listed, "true"]).code == 0, &listed)
+            .map(|()| listed)
+    });
+    assert_eq!(b.ok(calls) + &b.ok("service ls -q"), "");
+    for line in [format!("exec {waiting} true"), format!("kill {waiting}"), "service logs upper".to_owned()] {
+        b.fails(&line);
+    }
+    b.fails("service update -d --label-add gantry.function=cgi upper");
+    b.fails(&create("thief", ""));
+    assert_eq!(call().as_deref(), Ok("HELLO"));
+}
+
+fn counted(site: &Fixture) {
+    let cli = site.cli(1);
+    cli.ok("quota create calls --memory 64m");
+    let create = |at_once: u8| {
+        let function = format!(
+            "-l gantry.function=stdio -l gantry.function.warm=1 -l gantry.function.at-once={at_once}"
+        );
+        cli.try_run(
+            format!(
+                "{SERVICE} --name f{at_once} -l gantry.owner=calls --limit-memory 32m {function} {IMAGE}"
+            )
+            .split(' '),
+        )
+    };
+    has(&create(2).err, &["the quota of calls for memory"]);
+    succeeds(&create(1));
+    cli.ok("service rm f1");
+    cli.ok("quota rm calls");
+}
+
+fn doors(site: &Fixture) {
+    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let create = |name: &str, flags: &str| format!("{SERVICE} --replicas 0 --name {name} {flags} {IMAGE}");
+    let login = |name: &str, host: &str| {
+        format!("-l traefik.http.middlewares.{name}.forwardauth.address=http://{host}/")
+    };
+    let route = "-l traefik.http.routers.b.rule=Host(`b.test`) -l traefik.http.routers.b.middlewares=login,Later@docker";
+    b.ok(&create("shop_web", &format!("{route} {}", login("login", "auth"))));
+    for (name, flags, reason) in [
+        ("x", login("own", "127.0.0.1:1"), "use,kind=host-network"),
+        ("x", login("own", "shop_web"), "name=shop_web"),
+        ("x", login("LOGIN", "mine"), "has the middleware login"),
+        ("x", login("later", "mine"), "has the middleware later"),
+        ("shop_auth", String::new(), "would ask shop_auth"),
+        ("auth", String::new(), "would ask auth"),
+    ] {
+        has(&a.fails(&create(name, &flags)).err, &["permission denied", reason]);
+    }
+    a.ok(&create("blog_web", &login("own", "door")));
+    a.ok(&create("blog_door", ""));
+    b.ok(&create("shop_auth", ""));
+    // One pattern that an administrator has given is no right to others.
+    site.docker(1).ok(&create("wild", "-l team=a -l gantry.http.host=*.a.test"));
+    a.ok("service update -d --label-add gantry.http.port=81 wild");
+    refused(
+        &a,
+        "service update -d --label-add traefik.http.routers.x.rule=PathPrefix(`/`) wild",
+        "update,kind=service",
+    );
+}

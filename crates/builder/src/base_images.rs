@@ -1,0 +1,200 @@
+//! Images that a build begins with or copies from.
+
+use crate::config::BuiltImage;
+use crate::error::{Error, Result};
+use crate::inputs::Inputs;
+use crate::progress::{ProgressWriter, Reporter};
+use crate::{Builder, error::Cause};
+use gantry_dockerfile::Base;
+use gantry_images::catalog::LayerRef;
+use gantry_images::oci::ImageConfig;
+use gantry_images::{Image, LayerStatus, Progress, ProgressSink, PullOptions, Store};
+use gantry_model::digest::{Digest, ImageId};
+use gantry_model::platform::Platform;
+use gantry_model::reference::Reference;
+use jiff::Timestamp;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// An image that is here.
+#[derive(Debug)]
+pub(crate) struct BaseImage {
+    /// Its layers, lowest first.
+    pub layers: Vec<LayerRef>,
+    /// Its configuration.
+    pub config: ImageConfig,
+    /// The digest of its manifest; none if it is the result of another build.
+    pub manifest: Option<Digest>,
+}
+
+impl BaseImage {
+    /// The result of another build.
+    pub fn from_built(built: &BuiltImage) -> BaseImage {
+        BaseImage { layers: built.layers.clone(), config: built.config.clone(), manifest: None }
+    }
+
+    /// What the Dockerfile's stages take over from it.
+    pub fn base(&self) -> Base {
+        let config = self.config.config.as_ref();
+        let mut program = gantry_engine::program(config);
+        program.on_build = config.and_then(|config| config.on_build.clone());
+        Base { program, author: self.config.author.clone(), platform: Some(self.config.platform()) }
+    }
+}
+
+impl Builder {
+    /// Finds an image for a platform, or pulls it.
+    pub(crate) async fn base_image(
+        &self,
+        name: &Reference,
+        platform: &Platform,
+        pull: bool,
+        inputs: &dyn Inputs,
+        progress: &ProgressWriter,
+    ) -> Result<BaseImage> {
+        let title = format!("[internal] load metadata for {}", name.clone().with_default_tag());
+        let entry = progress.begin(&title, &platform.to_string());
+        let find = async {
+            let (image, layers) = match self.local_image(name, platform).await? {
+                Some(found) if !pull => found,
+                _ => self.pull_image(name, platform, inputs, entry.reporter()).await?,
+            };
+            inputs.policy().use_image(name, &image)?;
+            Ok(BaseImage { layers, config: image.config, manifest: Some(image.record.manifest.digest) })
+        };
+        let found = find.await;
+        entry.done(found)
+    }
+
+    /// Reads an image in a folder of the client.
+    pub(crate) async fn layout_image(
+        &self,
+        dir: &str,
+        digest: &Digest,
+        platform: &Platform,
+        inputs: &dyn Inputs,
+        progress: &ProgressWriter,
+    ) -> Result<BaseImage> {
+        let entry = progress.begin(&format!("[internal] load OCI layout {digest}"), &platform.to_string());
+        let read = async {
+            let dir = inputs.layout_dir(dir).await?;
+            let key = |manifest| {
+                inputs
+                    .policy()
+                    .tenant()
+                    .mask_key(Digest::from_content(format!("layout {manifest}").as_bytes()))
+            };
+            let image = self.inner.images.image_in_dir(&*dir, (digest, platform), key).await?;
+            Ok(BaseImage { layers: image.layers, config: image.config, manifest: Some(image.manifest) })
+        };
+        let found = read.await;
+        entry.done(found)
+    }
+
+    async fn pull_image(
+        &self,
+        name: &Reference,
+        platform: &Platform,
+        inputs: &dyn Inputs,
+        reporter: Reporter,
+    ) -> Result<UnpackedImage> {
+        inputs.policy().pull(&name.clone().with_default_tag())?;
+        let (images, registries) = (&self.inner.images, &self.inner.config.registries);
+        let auth = inputs.credentials(name.domain()).await;
+        let mut name = name.clone();
+        if !is_alike(platform, &Platform::host()) && name.digest().is_none() {
+            // The name itself stays with the image that runs here.
+            let remote = images.remote(&name, auth.clone(), registries).await?;
+            name = name.with_digest(remote.digest);
+            if let Some(found) = self.local_image(&name, platform).await? {
+                return Ok(found);
+            }
+        }
+        let options =
+            PullOptions { platform: Some(platform.clone()), auth, registries: Arc::clone(registries) };
+        let pulled = images.pull(&name, &options, Arc::new(TransferSink::new(reporter))).await?;
+        let images = Arc::clone(images);
+        blocking("reading a base image", move || read(&images, &pulled.image)).await
+    }
+
+    pub(crate) async fn local_image(
+        &self,
+        name: &Reference,
+        platform: &Platform,
+    ) -> Result<Option<UnpackedImage>> {
+        let (images, name, platform) = (Arc::clone(&self.inner.images), name.to_string(), platform.clone());
+        blocking("reading a base image", move || {
+            let found = images
+                .resolve(&name)
+                .or_else(|error| image_id(&name).map_or(Err(error), |id| images.resolve(id)));
+            let Ok(main) = found else { return Ok(None) };
+            let is_alike =
+                |id: &ImageId| Ok::<_, Error>(is_alike(&images.image(id)?.config.platform(), &platform));
+            let id = match is_alike(&main)? {
+                true => main,
+                false => match images.for_platform(&name, &platform) {
+                    Ok(other) => other,
+                    Err(_) => return Ok(None),
+                },
+            };
+            read(&images, &id).map(Some)
+        })
+        .await
+    }
+}
+
+/// An image with its layers, which are unpacked.
+type UnpackedImage = (Image, Vec<LayerRef>);
+
+fn read(images: &Arc<Store>, id: &ImageId) -> Result<UnpackedImage> {
+    let layers = images.layers_of(id)?;
+    Ok((images.image(id)?, layers))
+}
+
+/// The id, or its beginning, that a name may be: `FROM 1f93999d943b`.
+fn image_id(name: &str) -> Option<&str> {
+    let id = name.strip_prefix("docker.io/library/")?;
+    let id = id.strip_suffix(":latest").unwrap_or(id).trim_start_matches("sha256:");
+    ((12..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
+}
+
+/// Whether programs for one platform run on the other. Variants are left to the image's maker.
+fn is_alike(one: &Platform, other: &Platform) -> bool {
+    (&one.os, &one.architecture) == (&other.os, &other.architecture)
+}
+
+/// Runs work that blocks.
+pub(crate) async fn blocking<T: Send + 'static>(
+    operation: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    gantry_task::spawn_blocking(work).await.map_err(|_| Error::from(Cause::Cancelled(operation)))?
+}
+
+/// Tells of layers on their way as transfers of a build's step.
+pub(crate) struct TransferSink {
+    reporter: Reporter,
+    begun: Mutex<HashMap<String, Timestamp>>,
+}
+
+impl TransferSink {
+    pub fn new(reporter: Reporter) -> TransferSink {
+        TransferSink { reporter, begun: Mutex::default() }
+    }
+}
+
+impl ProgressSink for TransferSink {
+    fn report(&self, progress: Progress) {
+        let Progress::Layer { id, status, current, total } = progress else { return };
+        let is_complete = match status {
+            LayerStatus::PullComplete | LayerStatus::AlreadyExists | LayerStatus::Pushed => true,
+            LayerStatus::Downloading | LayerStatus::Extracting | LayerStatus::Pushing => false,
+            _ => return,
+        };
+        let begun = {
+            let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+            *begun.entry(id.clone()).or_insert_with(Timestamp::now)
+        };
+        self.reporter.transfer(&id, current, total, begun, is_complete);
+    }
+}

@@ -1,0 +1,285 @@
+//! A running build joins what its client's calls share: the order, the returned result, the work that goes on.
+
+use super::Shared;
+use super::results::Graph;
+use crate::backend::{Backend, Image, Request, SolveOutput, SolveTarget};
+use crate::build::{Archive, Build, BuildRequest};
+use crate::exporter;
+use crate::failure::Failure;
+use crate::history::{Record, StepCounts};
+use crate::options::{Cache, Context, Options};
+use crate::proto::moby::buildkit::v1::SolveRequest;
+use crate::proto::pb::Definition;
+use crate::registry::WAIT_TIMEOUT;
+use crate::source::Source;
+use gantry_model::build::Event;
+use jiff::Timestamp;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+
+/// How long the backend may take to stop.
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// Solves of one build at a time.
+const SOLVE_CONCURRENCY: usize = 16;
+/// Results of one build.
+const MAX_RESULTS: usize = 1024;
+
+/// What a client hands back at the end: images to export, or why there are none.
+pub(super) type ClientResult<O> = Result<Vec<Arc<Image<O>>>, Failure>;
+
+/// A build that goes on.
+pub(super) struct RunningBuild<O> {
+    pub(super) build: Build,
+    pub(super) inputs: BTreeMap<String, Definition>,
+    returned: Mutex<Option<oneshot::Sender<ClientResult<O>>>>,
+    /// Ids of its results, which end with it; none after that.
+    results: Mutex<Option<Vec<String>>>,
+    solves: Arc<Semaphore>,
+    /// Work that clients asked for. It ends in order though a client breaks its call off.
+    pub(super) tasks: TaskTracker,
+}
+
+impl<O> RunningBuild<O> {
+    /// Takes the client's result. Only the first counts.
+    pub(super) fn set_result(&self, returned: ClientResult<O>) {
+        let sender = self.returned.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(sender) = sender {
+            let _ = sender.send(returned);
+        }
+    }
+}
+
+/// Reads an order.
+fn build_request(request: &SolveRequest) -> Result<BuildRequest, Failure> {
+    let cache_to = request.cache.iter().flat_map(|cache| &cache.exports);
+    Ok(BuildRequest {
+        exporters: exporter::read(request).map_err(|error| Failure::from_error(&error))?,
+        cache_to: cache_to.map(|c| Cache { kind: c.r#type.clone(), attributes: c.attrs.clone() }).collect(),
+        entitlements: request.entitlements.iter().cloned().collect(),
+        internal: request.internal,
+    })
+}
+
+/// Does the backend's work in a task, so that a panic is only an error. After a stop the work has 10 seconds to end by itself.
+async fn run_in_task<T: Send + 'static>(
+    stopped: &CancellationToken,
+    work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+) -> Result<T, Failure> {
+    let mut work = AbortOnDropHandle::new(gantry_task::spawn(work));
+    let grace = async {
+        stopped.cancelled().await;
+        tokio::time::sleep(STOP_GRACE_PERIOD).await;
+    };
+    tokio::select! {
+        result = &mut work => result.unwrap_or_else(|_| Err(Failure::new("the builder broke off because of a fault in it"))),
+        () = grace => Err(Failure::canceled()),
+    }
+}
+
+impl<B: Backend> Shared<B> {
+    /// Runs a build from the client's order to its answer.
+    pub(super) async fn build(
+        self: Arc<Self>,
+        mut request: SolveRequest,
+        archive: Option<Archive>,
+        stopped: CancellationToken,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let (returned, result) = oneshot::channel();
+        let (order, refusal) = match build_request(&request) {
+            Ok(order) => (order, None),
+            Err(failure) => (BuildRequest::default(), Some(failure)),
+        };
+        let (id, session) = (request.r#ref.clone(), request.session.clone());
+        let running = Arc::new(RunningBuild {
+            build: Build::new(id, session, self.space.sessions.clone(), archive, order, stopped),
+            inputs: std::mem::take(&mut request.frontend_inputs),
+            returned: Mutex::new(Some(returned)),
+            results: Mutex::new(Some(Vec::new())),
+            solves: Arc::new(Semaphore::new(SOLVE_CONCURRENCY)),
+            tasks: TaskTracker::new(),
+        });
+        let entry =
+            self.space.builds.add(running.build.id(), Arc::clone(&running)).map_err(|refused| {
+                Failure::new(format!("begin build {:?}: {refused}", running.build.id()))
+            })?;
+        let recording = self.begin_record(&running, &request);
+        let outcome = match refusal {
+            Some(failure) => Err(failure),
+            None => self.solve_and_export(&running, &request, result).await,
+        };
+        self.end(&running).await;
+        if let Some(mut unread) = running.build.take_archive() {
+            // Some clients read no answer before they have sent everything.
+            let _ = self
+                .space
+                .stop
+                .run_until_cancelled(tokio::io::copy(&mut unread, &mut tokio::io::sink()))
+                .await;
+        }
+        self.backend.over(&running.build, outcome.as_ref().err());
+        // The client's call for the status may still be on its way.
+        let stop = self.space.stop.clone();
+        self.space.tasks.spawn(async move {
+            let _ = tokio::time::timeout(WAIT_TIMEOUT, stop.cancelled()).await;
+            drop(entry);
+        });
+        if let Some((begun, news)) = recording {
+            let record = Record {
+                ended: Some(Timestamp::now()),
+                failure: outcome.as_ref().err().cloned().map(Failure::without_stacks),
+                response: outcome.as_ref().ok().cloned().unwrap_or_default(),
+                steps: StepCounts::count(&running.build.progress().steps()),
+                ..begun
+            };
+            self.backend.record(record, news.await.unwrap_or_default());
+        }
+        outcome
+    }
+
+    /// Tells the backend of a build that begins, and follows its news.
+    fn begin_record(
+        &self,
+        running: &RunningBuild<B::Output>,
+        request: &SolveRequest,
+    ) -> Option<(Record, AbortOnDropHandle<Vec<Event>>)> {
+        if request.internal {
+            return None;
+        }
+        let exporters = exporter::wire(request).into_iter().map(|exporter| (exporter.r#type, exporter.attrs));
+        let record = Record {
+            build: running.build.id().to_owned(),
+            exporters: exporters.collect(),
+            options: request.frontend_attrs.clone(),
+            started: Timestamp::now(),
+            ended: None,
+            failure: None,
+            response: BTreeMap::new(),
+            steps: StepCounts::default(),
+            pinned: false,
+        };
+        let watcher = running.build.progress().watch()?;
+        self.backend.record(record.clone(), Vec::new());
+        Some((record, AbortOnDropHandle::new(gantry_task::spawn(watcher.summary()))))
+    }
+
+    /// Ends what may still go on of a build, before its client hears that it is over.
+    async fn end(&self, running: &RunningBuild<B::Output>) {
+        running.build.stopped().cancel();
+        running.tasks.close();
+        running.tasks.wait().await;
+        running.build.progress().close(Timestamp::now());
+        let results = running.results.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.space.results.remove(&results.unwrap_or_default());
+    }
+
+    /// Waits for the client's result, or solves the Dockerfile if the client leaves that to us, and exports.
+    async fn solve_and_export(
+        self: &Arc<Self>,
+        running: &Arc<RunningBuild<B::Output>>,
+        request: &SolveRequest,
+        result: oneshot::Receiver<ClientResult<B::Output>>,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let stopped = running.build.stopped();
+        let images =
+            if request.frontend.is_empty() && request.definition.as_ref().is_none_or(|d| d.def.is_empty()) {
+                tokio::select! {
+                    returned = result => returned.unwrap_or_else(|_| Err(Failure::canceled()))?,
+                    () = stopped.cancelled() => return Err(Failure::canceled()),
+                }
+            } else {
+                let options = &request.frontend_attrs;
+                match self.solve(running, options, request.definition.as_ref(), &running.inputs).await? {
+                    SolveResult::Images(images) => images.into_iter().map(|(_, image)| image).collect(),
+                    SolveResult::Report(_) => Vec::new(),
+                }
+            };
+        if images.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let (shared, build) = (Arc::clone(self), running.build.clone());
+        let exported =
+            run_in_task(stopped, async move { shared.backend.export(&build, images).await }).await?;
+        Ok(exported.into_response())
+    }
+
+    /// Has the backend solve what a client describes.
+    pub(super) async fn solve(
+        self: &Arc<Self>,
+        running: &Arc<RunningBuild<B::Output>>,
+        attributes: &BTreeMap<String, String>,
+        graph: Option<&Definition>,
+        inputs: &BTreeMap<String, Definition>,
+    ) -> Result<SolveResult<B::Output>, Failure> {
+        let subject = match graph.filter(|graph| !graph.def.is_empty()) {
+            None => SolveTarget::Dockerfile,
+            Some(graph) => match self.space.results.read(graph)? {
+                Graph::Source(source) => SolveTarget::Source(source),
+                Graph::Image(image) => return self.keep(running, vec![image]),
+            },
+        };
+        let mut options = Options::read(attributes).map_err(|error| Failure::from_error(&error))?;
+        let mut images = BTreeMap::new();
+        for (name, graph) in inputs {
+            match self.space.results.read(graph)? {
+                Graph::Image(image) => drop(images.insert(name.clone(), image)),
+                Graph::Source(Source::Context(url)) => options.set_input(name, &Context::Remote(url)),
+                Graph::Source(Source::File { .. }) => {
+                    return Err(Failure::new(format!("input {name:?} of the build is a single file")));
+                }
+            }
+        }
+        let busy = || Failure::new("the client solves too much at a time");
+        let permit = Arc::clone(&running.solves).try_acquire_owned().map_err(|_| busy())?;
+        let request = Request { subject, options, inputs: images };
+        let (shared, build) = (Arc::clone(self), running.build.clone());
+        let work = async move {
+            let _permit = permit;
+            shared.backend.solve(&build, request).await
+        };
+        match run_in_task(running.build.stopped(), work).await? {
+            SolveOutput::Images(images) => self.keep(running, images.into_iter().map(Arc::new).collect()),
+            SolveOutput::Report(report) => Ok(SolveResult::Report(report)),
+        }
+    }
+
+    /// Finishes an image because the client wants so.
+    pub(super) async fn evaluate(
+        self: &Arc<Self>,
+        running: &RunningBuild<B::Output>,
+        image: Arc<Image<B::Output>>,
+    ) -> Result<(), Failure> {
+        let (shared, build) = (Arc::clone(self), running.build.clone());
+        run_in_task(running.build.stopped(), async move { shared.backend.evaluate(&build, &image).await })
+            .await
+    }
+
+    fn keep(
+        &self,
+        running: &RunningBuild<B::Output>,
+        images: Vec<Arc<Image<B::Output>>>,
+    ) -> Result<SolveResult<B::Output>, Failure> {
+        let mut results = running.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = results.as_mut().ok_or_else(Failure::canceled)?;
+        if results.len() + images.len() > MAX_RESULTS {
+            return Err(Failure::new("the client asks for too many results"));
+        }
+        let mut kept = Vec::new();
+        for image in images {
+            let id = self.space.results.add(Arc::clone(&image))?;
+            results.push(id.clone());
+            kept.push((id, image));
+        }
+        Ok(SolveResult::Images(kept))
+    }
+}
+
+/// What a solve gave, with the ids that the client gets.
+pub(super) enum SolveResult<O> {
+    Images(Vec<(String, Arc<Image<O>>)>),
+    Report(gantry_model::build::Report),
+}

@@ -1,0 +1,126 @@
+//! A connection that is read less often while the client sends many small messages and gets none.
+//!
+//! A client sends each entry of a context by itself. To wake three threads for each takes more processor time than all work on
+//! the entries, and the client needs that time.
+
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+/// After so many small bursts in a row, the next one is given time to grow.
+const SMALL_BURST_LIMIT: u32 = 8;
+/// A burst of so many bytes is worth reading. Files come in larger pieces, so they never wait.
+const MIN_BURST_SIZE: usize = 16 << 10;
+/// A socket holds some 260 messages, and a fast client waits if they are not read in time. A timer ends up to 1 ms late.
+const SHORT_DELAY: Duration = Duration::from_millis(1);
+/// The pause for a client that fills less than half of the socket in the short one.
+const LONG_DELAY: Duration = Duration::from_millis(3);
+
+pub(super) struct BatchedConnection<C> {
+    connection: C,
+    /// Bytes since there was nothing to read.
+    burst: usize,
+    /// Small bursts since the last large one, or the last write.
+    small: u32,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl<C> BatchedConnection<C> {
+    pub fn new(connection: C) -> BatchedConnection<C> {
+        BatchedConnection { connection, burst: 0, small: 0, pause: None }
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for BatchedConnection<C> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if let Some(pause) = &mut this.pause {
+            ready!(pause.as_mut().poll(context));
+            this.pause = None;
+        }
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut this.connection).poll_read(context, buffer);
+        this.burst += buffer.filled().len() - before;
+        if read.is_pending() && this.burst > 0 {
+            let burst = std::mem::take(&mut this.burst);
+            this.small = if burst < MIN_BURST_SIZE { this.small.saturating_add(1) } else { 0 };
+            let pause = if burst < MIN_BURST_SIZE / 3 { LONG_DELAY } else { SHORT_DELAY };
+            // The connection wakes the task, which then waits for the rest of the pause.
+            this.pause = (this.small > SMALL_BURST_LIMIT).then(|| Box::pin(sleep(pause)));
+        }
+        read
+    }
+}
+
+impl<C: AsyncWrite + Unpin> AsyncWrite for BatchedConnection<C> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.small = 0;
+        Pin::new(&mut self.connection).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.small = 0;
+        Pin::new(&mut self.connection).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.connection.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+    /// Passes bursts of one size. Says whether the next one would wait.
+    async fn pass(
+        client: &mut DuplexStream,
+        paced: &mut BatchedConnection<DuplexStream>,
+        count: u32,
+        size: usize,
+    ) -> bool {
+        for _ in 0..count {
+            client.write_all(&vec![7; size]).await.expect("write");
+            paced.read_exact(&mut vec![0; size]).await.expect("read");
+            assert!(paced.read(&mut [0]).now_or_never().is_none());
+        }
+        paced.pause.is_some()
+    }
+
+    #[tokio::test]
+    async fn a_list_waits_and_neither_a_file_nor_an_answer_does() {
+        let (mut client, own) = tokio::io::duplex(MIN_BURST_SIZE);
+        let mut paced = BatchedConnection::new(own);
+        assert!(pass(&mut client, &mut paced, SMALL_BURST_LIMIT + 1, 40).await);
+        assert!(!pass(&mut client, &mut paced, 1, MIN_BURST_SIZE).await);
+        assert!(!pass(&mut client, &mut paced, SMALL_BURST_LIMIT, 40).await);
+        paced.write_all(b"?").await.expect("a question");
+        assert!(!pass(&mut client, &mut paced, SMALL_BURST_LIMIT, 40).await);
+    }
+}

@@ -1,0 +1,48 @@
+//! The files and variables of this process.
+
+use gantry_compose::{Host, ReadError, Variables};
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Read};
+use std::sync::{Mutex, PoisonError};
+
+/// The standard input. It comes only once, and a project may be read several times.
+fn input() -> std::io::Result<Vec<u8>> {
+    static STDIN_CACHE: Mutex<Option<Vec<u8>>> = Mutex::new(None);
+    let mut known = STDIN_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(text) = &*known {
+        return Ok(text.clone());
+    }
+    let mut text = Vec::new();
+    std::io::stdin().read_to_end(&mut text)?;
+    Ok(known.insert(text).clone())
+}
+
+/// The machine on which the command runs.
+#[derive(Default)]
+pub struct LocalHost {
+    /// Paths of copies of files that are elsewhere, by their addresses.
+    pub copies: BTreeMap<String, String>,
+}
+
+impl Host for LocalHost {
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
+        let read = if path == "-" { input() } else { std::fs::read(path) };
+        read.map_err(|error| match error.kind() {
+            ErrorKind::NotFound | ErrorKind::NotADirectory => ReadError::Missing,
+            ErrorKind::IsADirectory => ReadError::Dir,
+            _ => ReadError::Other(error.to_string()),
+        })
+    }
+
+    fn copy(&self, address: &str) -> Option<String> {
+        self.copies.get(address).cloned()
+    }
+
+    /// Those whose names and values are text.
+    fn variables(&self) -> Variables {
+        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        };
+        std::env::vars_os().filter_map(text).collect()
+    }
+}

@@ -1,0 +1,253 @@
+//! `gantry compose cp`, `top`, `stats`, `port`, `kill`, `pause`, `unpause` and `images`: what the same commands do for containers,
+//! for services on any node.
+
+use super::containers::{self, Container, Nodes};
+use super::{Files, images, project, resources};
+use crate::client::{Call, Query, image_path};
+use crate::command::container::{cp, kill, pause, stats, top, unpause};
+use crate::command::parse;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use crate::table::{self, List, ListOptions};
+use crate::units;
+use clap::Args;
+use gantry_compose::application::LABEL_SERVICE;
+use serde_json::Value;
+
+/// Arguments of `cp`.
+#[derive(Debug, Args)]
+pub struct Copy {
+    /// Copy all uid/gid information
+    #[arg(short, long)]
+    archive: bool,
+    /// Always follow symbol link in SRC_PATH
+    #[arg(short = 'L', long)]
+    follow_link: bool,
+    /// Which container, if the service has several [default: the first one as a source, all as a destination]
+    #[arg(long)]
+    index: Option<usize>,
+    /// Containers of `gantry compose run`, too
+    #[arg(long, conflicts_with = "index")]
+    all: bool,
+    /// SERVICE:PATH, PATH, or - for an archive
+    source: String,
+    /// The same
+    destination: String,
+}
+
+/// Arguments of `top`, `pause`, `unpause`.
+#[derive(Debug, Args)]
+pub struct Services {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// Arguments of `stats`.
+#[derive(Debug, Args)]
+pub struct Stats {
+    /// Show containers that have ended, too
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    view: stats::View,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// Arguments of `kill`.
+#[derive(Debug, Args)]
+pub struct Kill {
+    /// Signal to send. After one that ends the container, another one takes its place
+    #[arg(short, long, default_value = "KILL")]
+    signal: String,
+    /// Remove services of this application that are no longer in its files
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// Arguments of `port`.
+#[derive(Debug, Args)]
+pub struct Port {
+    /// tcp, udp or sctp
+    #[arg(long, default_value = "tcp")]
+    protocol: String,
+    /// All containers of a service share its ports. Scripts that were written for docker compose name one
+    #[arg(long, hide = true)]
+    index: Option<usize>,
+    /// Service
+    service: String,
+    /// Port of its containers
+    #[arg(value_name = "PRIVATE_PORT")]
+    port: i64,
+}
+
+/// Arguments of `images`.
+#[derive(Debug, Args)]
+pub struct Images {
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    format: Option<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// Copies files between this machine and containers.
+pub async fn copy(arguments: Copy, files: Files, context: &Context) -> Result<()> {
+    let name = project::name(files, context).await?;
+    let service = |text: &str| match text.split_once(':') {
+        Some((service, path)) if !text.starts_with(['/', '.']) => Some((service.to_owned(), path.to_owned())),
+        _ => None,
+    };
+    let (containers, ends): (Vec<Container>, _) =
+        match (service(&arguments.source), service(&arguments.destination)) {
+            (Some((service, path)), None) => {
+                let one = {
+                    let running = found(&name, &service, arguments.all, context).await?;
+                    containers::chosen(&service, running, arguments.index)?
+                };
+                (vec![one], (Some(path), None))
+            }
+            (None, Some((service, path))) => {
+                let running = found(&name, &service, arguments.all, context).await?;
+                let all = match arguments.index {
+                    Some(index) => vec![containers::chosen(&service, running, Some(index))?],
+                    None => running,
+                };
+                if all.is_empty() {
+                    return Err(Error::invalid(format!("service {service} has no running container")));
+                }
+                (all, (None, Some(path)))
+            }
+            _ => return Err(Error::invalid("one of both sides must be SERVICE:PATH")),
+        };
+    for container in containers {
+        let there = |path: &Option<String>, here: &String| {
+            path.as_ref().map_or_else(|| here.clone(), |path| format!("{}:{path}", container.id))
+        };
+        let switches = [("--archive", arguments.archive), ("--follow-link", arguments.follow_link)];
+        let mut words: Vec<String> =
+            switches.iter().filter(|(_, is_on)| *is_on).map(|(word, _)| (*word).to_owned()).collect();
+        words.extend([there(&ends.0, &arguments.source), there(&ends.1, &arguments.destination)]);
+        cp::run(parse(words)?, &container.node).await?;
+    }
+    Ok(())
+}
+
+/// The containers of a service; with `all`, those of `gantry compose run`, too, also if they have ended.
+async fn found(name: &str, service: &str, all: bool, context: &Context) -> Result<Vec<Container>> {
+    if !all {
+        return containers::of_application(name, service, context).await;
+    }
+    let singles = containers::singles(name, service, context).await?;
+    match containers::of_application(name, service, context).await {
+        Err(_) if !singles.is_empty() => Ok(singles),
+        running => Ok(running?.into_iter().chain(singles).collect()),
+    }
+}
+
+/// Prints the processes of containers.
+pub async fn top(arguments: Services, files: Files, context: &Context) -> Result<()> {
+    for (name, container) in containers::of_services(files, &arguments.services, context).await? {
+        table::line(&name);
+        top::run(parse(vec![container.id])?, &container.node).await?;
+        table::line("");
+    }
+    Ok(())
+}
+
+/// Shows what containers use, once or repeatedly.
+pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<()> {
+    let name = project::name(files, context).await?;
+    let query = Query::new().flag("all", arguments.all).filters(&containers::filters(&name))?;
+    let mut found = Vec::new();
+    for node in Nodes::all(context).await? {
+        let own: Value = node.client.json(Call::get("/containers/json").query(query.clone())).await?;
+        let is_meant = |container: &&Value| {
+            let service = container.at("Labels").get(LABEL_SERVICE).and_then(Value::as_str);
+            arguments.services.is_empty()
+                || arguments.services.iter().any(|wanted| Some(wanted.as_str()) == service)
+        };
+        let own = own.list("").iter().filter(is_meant);
+        found.extend(own.map(|container| (node.client.clone(), container.text("Id").to_owned())));
+    }
+    stats::show(&arguments.view, found, true, context).await
+}
+
+/// Freezes containers.
+pub async fn pause(arguments: Services, files: Files, context: &Context) -> Result<()> {
+    for (_, container) in containers::of_services(files, &arguments.services, context).await? {
+        pause::run(parse(vec![container.id])?, &container.node).await?;
+    }
+    Ok(())
+}
+
+/// Lets frozen containers go on.
+pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Result<()> {
+    for (_, container) in containers::of_services(files, &arguments.services, context).await? {
+        unpause::run(parse(vec![container.id])?, &container.node).await?;
+    }
+    Ok(())
+}
+
+/// Sends a signal to containers.
+pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()> {
+    if arguments.remove_orphans {
+        resources::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
+    }
+    for (_, container) in containers::of_services(files, &arguments.services, context).await? {
+        kill::run(parse(vec![format!("--signal={}", arguments.signal), container.id])?, &container.node)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Prints where a port of a service is published.
+pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()> {
+    let name = project::name(files, context).await?;
+    let services = project::chosen(&name, std::slice::from_ref(&arguments.service), context).await?;
+    let ports = services.iter().flat_map(|service| service.list("Endpoint.Ports"));
+    let fits = |port: &&Value| {
+        port.int("TargetPort") == arguments.port && port.text("Protocol") == arguments.protocol
+    };
+    let found = ports.filter(fits).collect::<Vec<_>>();
+    for port in &found {
+        let address =
+            Some(port.text("GantryHostIP")).filter(|address| !address.is_empty()).unwrap_or("0.0.0.0");
+        let address = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
+        table::line(&format!("{address}:{}", port.int("PublishedPort")));
+    }
+    if found.is_empty() {
+        let port = format!("{}/{}", arguments.port, arguments.protocol);
+        return Err(Error::NoPort { port, container: arguments.service });
+    }
+    Ok(())
+}
+
+/// Lists the images of services, as the Compose files name them.
+pub async fn images(arguments: Images, files: Files, context: &Context) -> Result<()> {
+    let project = project::read(files, arguments.services, context).await?;
+    let columns = [("SERVICE", "Service"), ("IMAGE", "Image"), ("IMAGE ID", "ID"), ("SIZE", "Size")];
+    let mut list = List::new(&columns, "ID");
+    for key in project.services.keys() {
+        let name = images::name(&project, key);
+        let found: Value = match context.client.get(format!("/images/{}/json", image_path(&name))).await {
+            Err(error) if error.is_missing_image() => Value::Null,
+            found => found?,
+        };
+        let id = found.text("Id");
+        let shown = if arguments.quiet { id.to_owned() } else { units::short_id(id) };
+        let size = if id.is_empty() { "not here".to_owned() } else { units::size(found.int("Size")) };
+        list.push([("Service", key.clone()), ("Image", name), ("ID", shown), ("Size", size)]);
+    }
+    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+}

@@ -1,0 +1,138 @@
+//! The managers that can serve the panel: those that the user has named, and those that the cluster tells.
+//!
+//! Sessions and tokens go to whoever takes over. So a manager that nobody has named must prove who it is: by a certificate
+//! that passes the same check as that of the first one, or by a socket of the same owner on this machine.
+
+use crate::client::{Call, Client, Hijacked};
+use crate::error::{Error, Result};
+use crate::host::Host;
+use crate::json::JsonPath;
+use gantry_model::node::Node;
+use serde_json::Value;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Between two looks at who the managers are.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// A machine that is off refuses nothing. After this time the next one is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// All of them.
+pub struct Managers {
+    own: Arc<Client>,
+    also: Vec<Arc<Client>>,
+    learned: watch::Sender<Vec<Arc<Client>>>,
+    /// The one that answered last.
+    present: watch::Sender<Arc<Client>>,
+}
+
+impl Managers {
+    pub fn new(own: Arc<Client>, also: Vec<Arc<Client>>) -> Self {
+        Self { present: watch::Sender::new(Arc::clone(&own)), learned: watch::Sender::default(), own, also }
+    }
+
+    /// Learns the other managers now, and again and again for as long as the process runs.
+    pub async fn refresh_loop(self: &Arc<Self>) {
+        // Whoever may not see the nodes would only fill the audit log.
+        let is_refused = |outcome| matches!(outcome, Ok(Err(Error::Daemon { status: 401 | 403, .. })));
+        if is_refused(timeout(CONNECT_TIMEOUT, self.refresh()).await) {
+            return;
+        }
+        let managers = Arc::clone(self);
+        gantry_task::spawn(async move {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            while !is_refused(timeout(CONNECT_TIMEOUT, managers.refresh()).await) {
+                tokio::time::sleep(REFRESH_INTERVAL).await;
+            }
+        });
+    }
+
+    async fn refresh(&self) -> Result<()> {
+        let present = Arc::clone(&self.present.borrow());
+        let mut nodes: Vec<Node> = present.get("/nodes").await?;
+        nodes.retain(|node| node.manager_status.is_some());
+        nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
+        let mut learned = Vec::new();
+        for node in &nodes {
+            for address in node.addresses() {
+                learned.extend(self.client(node, &address).await);
+            }
+        }
+        self.learned.send_replace(learned);
+        Ok(())
+    }
+
+    /// A client for an address that a node has told, if that is safe.
+    async fn client(&self, node: &Node, address: &str) -> Option<Arc<Client>> {
+        let host = self.own.host().another(address).ok()?;
+        let client = Client::new(host).with_token(self.own.token().map(str::to_owned));
+        let is_safe = match (self.own.host(), client.host()) {
+            (Host::Tcp { tls: Some(tls), .. }, Host::Tcp { .. }) => {
+                tls.verify && address.starts_with("tcp://")
+            }
+            // Most managers have the same path on machines of their own. In a playground they share this one.
+            (Host::Unix(own), Host::Unix(other)) if own != other && has_same_owner(own, other) => {
+                let info: Value = client.get("/info").await.ok()?;
+                info["Swarm"].text("NodeID") == node.id.as_str()
+            }
+            _ => false,
+        };
+        is_safe.then(|| Arc::new(client))
+    }
+
+    /// Each of them once, the present one first.
+    fn in_order(&self) -> Vec<Arc<Client>> {
+        let mut all = vec![Arc::clone(&self.present.borrow())];
+        for client in [&self.own].into_iter().chain(&self.also).chain(self.learned.borrow().iter()) {
+            if all.iter().all(|known| known.host() != client.host()) {
+                all.push(Arc::clone(client));
+            }
+        }
+        all
+    }
+
+    /// Connects a browser with the first manager that answers.
+    pub async fn proxy(&self, mut browser: TcpStream) {
+        let all = self.in_order();
+        for manager in &all {
+            // ssh may be asking for a password.
+            let is_hurried = all.len() > 1 && !matches!(manager.host(), Host::Ssh(_));
+            let mut dashboard =
+                match connect(manager, if is_hurried { CONNECT_TIMEOUT } else { Duration::MAX }).await {
+                    Ok(dashboard) => dashboard,
+                    Err(error) => {
+                        eprintln!("{}: {error}", manager.host());
+                        continue;
+                    }
+                };
+            self.present.send_replace(Arc::clone(manager));
+            let mut present = self.present.subscribe();
+            // Nobody ends the connections to a machine that is off, and a browser opens only six.
+            let is_replaced = async { present.wait_for(|now| now.host() != manager.host()).await.is_ok() };
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut browser, &mut dashboard.io) => {}
+                _ = is_replaced => {}
+            }
+            return;
+        }
+    }
+}
+
+async fn connect(manager: &Client, time_limit: Duration) -> Result<Hijacked> {
+    let silent = |_| super::io_error("wait for an answer", std::io::ErrorKind::TimedOut.into());
+    timeout(time_limit, manager.hijack(Call::post("/gantry/panel/connect"))).await.map_err(silent)?
+}
+
+/// The folder counts, too: in one that is open to all, anybody could take the place of a socket that has gone.
+fn has_same_owner(own: &Path, other: &Path) -> bool {
+    let look = |path: &Path| std::fs::metadata(path).ok();
+    let (Some(own), Some(socket), Some(dir)) = (look(own), look(other), other.parent().and_then(look)) else {
+        return false;
+    };
+    socket.uid() == own.uid() && dir.uid() == own.uid() && dir.mode() & 0o022 == 0
+}

@@ -1,0 +1,153 @@
+//! `gantry class …`
+
+use crate::client::{Call, segment};
+use crate::command::compose::project::ensure_cluster;
+use crate::command::each::each;
+use crate::command::inspect::{self, Kind, KindArgs};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use crate::table::{self, List, ListOptions};
+use clap::{Args, Subcommand};
+use gantry_model::qos_class::QosClassSpec;
+use http::Method;
+use serde::Serialize;
+use serde_json::Value;
+
+const QOS_CLASSES: &str = "/gantry/classes";
+
+/// Management of quality classes.
+#[derive(Debug, Subcommand)]
+pub enum QosClass {
+    /// Define a class; a service gets it by the label gantry.class=NAME
+    Create(Arguments),
+    /// Display detailed information on one or more classes
+    Inspect(KindArgs),
+    /// List classes
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+        #[arg(long)]
+        format: Option<String>,
+        /// Only display names
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Remove one or more classes that no service has
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Names
+        #[arg(value_name = "CLASS", required = true)]
+        names: Vec<String>,
+    },
+    /// Change a class, and update its services; an empty value takes a setting back
+    Update(Arguments),
+}
+
+/// A name and settings. The names of the fields are those of the settings.
+#[derive(Debug, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Arguments {
+    /// Its name
+    #[serde(skip)]
+    name: String,
+    /// Promise each task this rate of its node's link, for what arrives, such as 100mbit
+    #[arg(long, value_name = "RATE")]
+    network_in: Option<String>,
+    /// The same for what it sends
+    #[arg(long, value_name = "RATE")]
+    network_out: Option<String>,
+    /// Limit what arrives at each task
+    #[arg(long, value_name = "RATE")]
+    network_in_limit: Option<String>,
+    /// Limit what each task sends
+    #[arg(long, value_name = "RATE")]
+    network_out_limit: Option<String>,
+    /// Its claim to the rest of the link: high, normal or low
+    #[arg(long, value_name = "PRIORITY")]
+    network_priority: Option<String>,
+    /// Limit the bytes that a task reads from a disk, and those that it writes, in a second
+    #[arg(long, value_name = "SIZE")]
+    disk_rate: Option<String>,
+    /// The same for the number of operations
+    #[arg(long, value_name = "COUNT")]
+    disk_iops: Option<String>,
+    /// Slow the others down while its operations take longer than this (cgroup v2)
+    #[arg(long, value_name = "TIME")]
+    disk_latency: Option<String>,
+    /// Its weight at busy processors; others have 1024
+    #[arg(long, value_name = "WEIGHT")]
+    cpu_shares: Option<String>,
+    /// Reserve so much memory for each task, and reclaim it last (cgroup v2)
+    #[arg(long, value_name = "SIZE")]
+    memory_protection: Option<String>,
+}
+
+impl Arguments {
+    /// A class with these settings above its own.
+    fn on(&self, mut spec: QosClassSpec) -> Result<QosClassSpec> {
+        let given = serde_json::to_value(self).unwrap_or_default();
+        let given = given.as_object().into_iter().flatten();
+        spec.settings
+            .extend(given.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))));
+        spec.settings.retain(|_, value| !value.is_empty());
+        spec.name.clone_from(&self.name);
+        spec.to_qos_class().map(|_| spec).map_err(|error| Error::invalid(error.to_string()))
+    }
+}
+
+impl QosClass {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            QosClass::Create(arguments) => create(&arguments, context).await,
+            QosClass::Inspect(arguments) => inspect::typed(arguments, Kind::Class, context).await,
+            QosClass::Ls { format, quiet } => {
+                list(&ListOptions { format: format.as_deref(), quiet }, context).await
+            }
+            QosClass::Rm { names } => {
+                each(&names, async |name| {
+                    context.client.execute(Call::delete(path(name))).await.map(|()| Some(name.to_owned()))
+                })
+                .await
+            }
+            QosClass::Update(arguments) => update(&arguments, context).await,
+        }
+    }
+}
+
+/// The path of a class.
+pub fn path(name: &str) -> String {
+    format!("{QOS_CLASSES}/{}", segment(name))
+}
+
+async fn create(arguments: &Arguments, context: &Context) -> Result<()> {
+    let spec = arguments.on(QosClassSpec::default())?;
+    ensure_cluster(context).await?;
+    context.client.execute(Call::post(QOS_CLASSES).json(&spec)).await?;
+    table::line(&spec.name);
+    Ok(())
+}
+
+async fn update(arguments: &Arguments, context: &Context) -> Result<()> {
+    let spec = arguments.on(context.client.get(path(&arguments.name)).await?)?;
+    ensure_cluster(context).await?;
+    let answer: Value = context.client.json(Call::new(Method::PUT, path(&spec.name)).json(&spec)).await?;
+    table::line(&spec.name);
+    for service in answer.list("Services").iter().filter_map(Value::as_str) {
+        eprintln!("The tasks of {service} are being replaced.");
+    }
+    Ok(())
+}
+
+async fn list(shape: &ListOptions<'_>, context: &Context) -> Result<()> {
+    let mut list = List::new(&[("NAME", "Name"), ("SETTINGS", "Settings"), ("SERVICES", "Services")], "Name");
+    for spec in context.client.get::<Vec<QosClassSpec>>(QOS_CLASSES).await? {
+        list.push([
+            ("Name", spec.name),
+            ("Settings", table::labels(&spec.settings)),
+            ("Services", spec.services.join(",")),
+        ]);
+    }
+    list.print(shape)
+}

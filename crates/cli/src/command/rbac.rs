@@ -1,0 +1,167 @@
+//! People and rights (docs/rights.md), and what their commands share.
+
+pub mod audit;
+pub mod browser;
+pub mod can_i;
+pub mod group;
+pub mod login;
+pub mod provider;
+pub mod role;
+pub mod socket;
+pub mod token;
+pub mod user;
+pub mod whoami;
+
+use crate::client::{Call, Query, segment};
+use crate::command::compose::project::ensure_cluster;
+use crate::command::each::each;
+use crate::command::inspect;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::{table, units};
+use clap::Args;
+use gantry_rbac::Grant;
+use gantry_rbac::api::RecordView;
+use gantry_rbac::record::RecordType;
+use http::Method;
+use jiff::Timestamp;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Display;
+
+/// The end of the help of commands that take grants.
+const GRANTS_HELP: &str = "A GRANT is words between commas:
+  a role             viewer, operator, deployer, administrator, or one of your own
+  or verbs           read, logs, operate, exec, use, create, update, delete, all
+  kind=KIND          container, service, volume, host-mount, … (default: all that teams have)
+  label=KEY=VALUE    only things with this label; new ones get it
+  name=NAME          only things with this name; NAME* for a beginning
+
+Examples: viewer   deployer,label=team=a   use,kind=host-mount,name=/srv/shop";
+
+/// The arguments of `inspect`.
+#[derive(Debug, Args)]
+pub struct Inspect {
+    /// Format output: 'json' or a Go template
+    #[arg(short, long)]
+    format: Option<String>,
+    /// Names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+}
+
+/// The arguments of `rm`.
+#[derive(Debug, Args)]
+pub struct Names {
+    /// Names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+}
+
+/// Changes of grants.
+#[derive(Debug, Args)]
+pub struct GrantChanges {
+    /// Give a grant
+    #[arg(long, value_name = "GRANT")]
+    grant_add: Vec<Grant>,
+    /// Take a grant back
+    #[arg(long, value_name = "GRANT")]
+    grant_rm: Vec<Grant>,
+}
+
+impl GrantChanges {
+    fn apply(&self, grants: &mut Vec<Grant>) -> Result<()> {
+        *grants = changed("grant", grants.drain(..), &self.grant_add, &self.grant_rm)?;
+        Ok(())
+    }
+}
+
+/// A list after additions and removals. To take back what is not there is an error: a right would stay unnoticed.
+fn changed<T: PartialEq + Clone + Display, C: FromIterator<T>>(
+    noun: &str,
+    old: impl IntoIterator<Item = T>,
+    add: &[T],
+    remove: &[T],
+) -> Result<C> {
+    let mut all: Vec<T> = old.into_iter().collect();
+    if let Some(missing) = remove.iter().find(|one| !all.contains(one)) {
+        let there = if all.is_empty() { "none".to_owned() } else { joined(&all) };
+        return Err(Error::invalid(format!("there is no {noun} {missing} to take back; it has {there}")));
+    }
+    all.retain(|one| !remove.contains(one));
+    for one in add {
+        if !all.contains(one) {
+            all.push(one.clone());
+        }
+    }
+    Ok(all.into_iter().collect())
+}
+
+/// Grants have commas of their own.
+fn joined(all: impl IntoIterator<Item: Display>) -> String {
+    all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+fn created<S>(shown: &RecordView<S>) -> String {
+    shown.created_at.map_or_else(|| "built in".to_owned(), |time| units::ago(Timestamp::now(), Some(time)))
+}
+
+/// The path of all records of a sort.
+fn collection<S: RecordType>() -> String {
+    format!("/gantry/{}s", S::NOUN)
+}
+
+/// The path of one record.
+fn path<S: RecordType>(name: &str) -> String {
+    format!("{}/{}", collection::<S>(), segment(name))
+}
+
+async fn all<S: RecordType + DeserializeOwned>(context: &Context) -> Result<Vec<RecordView<S>>> {
+    context.client.get(collection::<S>()).await
+}
+
+/// Creates a record. The first one makes a node outside clusters a cluster of its own.
+async fn create<S: RecordType>(name: &str, body: &impl Serialize, context: &Context) -> Result<()> {
+    ensure_cluster(context).await?;
+    context.client.execute(Call::post(collection::<S>()).json(body)).await?;
+    table::line(name);
+    Ok(())
+}
+
+/// Changes a record, unless somebody else does at the same time.
+async fn update<S>(name: &str, context: &Context, change: impl FnOnce(&mut S) -> Result<()>) -> Result<()>
+where
+    S: RecordType + Default + Serialize + DeserializeOwned,
+{
+    let mut shown: RecordView<S> = context.client.get(path::<S>(name)).await?;
+    change(&mut shown.record)?;
+    let call = Call::new(Method::PUT, path::<S>(name)).query(Query::new().set("version", shown.version));
+    context.client.execute(call.json(&shown.record)).await?;
+    table::line(name);
+    Ok(())
+}
+
+async fn remove<S: RecordType>(names: &[String], query: Query, context: &Context) -> Result<()> {
+    each(names, async |name| {
+        context
+            .client
+            .execute(Call::delete(path::<S>(name)).query(query.clone()))
+            .await
+            .map(|()| Some(name.to_owned()))
+    })
+    .await
+}
+
+impl Inspect {
+    async fn run<S: RecordType>(self, context: &Context) -> Result<()> {
+        let (mut found, mut missing) = (Vec::new(), Vec::new());
+        for name in &self.names {
+            match context.client.get(path::<S>(name)).await {
+                Ok(value) => found.push(value),
+                Err(error) if error.is_not_found() => missing.push(error.sentence()),
+                Err(error) => return Err(error),
+            }
+        }
+        inspect::print(&found, &missing, self.format.as_deref())
+    }
+}

@@ -1,0 +1,136 @@
+//! `gantry audit`
+
+use crate::client::{Call, Query};
+use crate::command::system::events;
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::{self, List, ListOptions};
+use crate::template::Template;
+use clap::Args;
+use gantry_rbac::audit::{AuditEntry, AuditPage};
+use jiff::{SignedDuration, Timestamp};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How often the nodes are asked for more.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How far back they are asked each time. A line has the time at which its request began, by its own node's clock.
+const OVERLAP: SignedDuration = SignedDuration::from_secs(60);
+/// The most lines of one answer.
+const MAX_LINES: usize = 100_000;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Only lines with user=, verb=, kind=, name=, node= or outcome= (done, failed, refused, begun)
+    #[arg(long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Only what this user has done
+    #[arg(short, long)]
+    user: Option<String>,
+    /// Only what was refused
+    #[arg(long)]
+    refused: bool,
+    /// Only lines since this time: 2027-01-02T13:23:37Z, 42m or 7d
+    #[arg(long)]
+    since: Option<String>,
+    /// Only lines until this time
+    #[arg(long, conflicts_with = "follow")]
+    until: Option<String>,
+    /// So many of the newest lines
+    #[arg(short = 'n', long, default_value_t = 100, value_name = "COUNT")]
+    tail: usize,
+    /// Print new lines as they come. A request that takes long has a second one at its end
+    #[arg(short, long)]
+    follow: bool,
+    /// Only the log of the node that answers
+    #[arg(long)]
+    local: bool,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    format: Option<String>,
+}
+
+/// Prints the audit log of all nodes.
+pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
+    arguments.filter.extend(arguments.user.iter().map(|user| format!("user={user}")));
+    arguments.filter.extend(arguments.refused.then(|| "outcome=refused".to_owned()));
+    // Durations elsewhere are Go's, which have no days.
+    let days = arguments.since.as_deref().and_then(|since| since.strip_suffix('d')?.parse::<u32>().ok());
+    arguments.since = days.map(|days| format!("{}h", u64::from(days) * 24)).or(arguments.since);
+    if let Some(format) = &arguments.format {
+        Template::parse(format)?;
+    }
+    let mut warned = BTreeSet::new();
+    let mut ask = async |query: Query, most: usize| {
+        let call = Call::get("/gantry/audit").query(query.set("limit", most).flag("local", arguments.local));
+        let excerpt: AuditPage = context.client.json(call).await?;
+        let news = excerpt.warnings.into_iter().filter(|warning| warned.insert(warning.clone()));
+        news.for_each(|warning| eprintln!("WARNING: lines are missing: {warning}"));
+        Result::<_>::Ok(excerpt.lines)
+    };
+    let lately = || events::query(Some(&(Timestamp::now() - OVERLAP).to_string()), None, &arguments.filter);
+    let key = |line: &AuditEntry| (line.time, line.node.clone(), line.status);
+    let mut seen: BTreeSet<_> = if arguments.follow {
+        ask(lately()?, MAX_LINES).await?.iter().map(key).collect()
+    } else {
+        BTreeSet::new()
+    };
+    let lines = ask(
+        events::query(arguments.since.as_deref(), arguments.until.as_deref(), &arguments.filter)?,
+        arguments.tail,
+    )
+    .await?;
+    let shape = ListOptions { format: arguments.format.as_deref(), quiet: false };
+    list(&lines).print(&shape)?;
+    seen.extend(lines.iter().map(key));
+    let has_head = shape.format.is_none_or(|format| format.starts_with("table"));
+    if !arguments.follow {
+        return Ok(());
+    }
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let mut lines = ask(lately()?, MAX_LINES).await?;
+        lines.retain(|line| seen.insert(key(line)));
+        seen.retain(|(time, ..)| *time > Timestamp::now() - OVERLAP * 2);
+        list(&lines).render(&shape)?.lines().skip(has_head.into()).for_each(table::line);
+    }
+}
+
+fn list(lines: &[AuditEntry]) -> List {
+    let columns = [
+        ("TIME", "_Time"),
+        ("NODE", "Node"),
+        ("USER", "User"),
+        ("FROM", "From"),
+        ("ACT", "_Act"),
+        ("OUTCOME", "Outcome"),
+        ("REQUEST", "_Request"),
+    ];
+    let more = [
+        ("TIME", "Time"),
+        ("BY", "By"),
+        ("DETAIL", "Detail"),
+        ("VERB", "Verb"),
+        ("KIND", "Kind"),
+        ("NAME", "Name"),
+        ("REQUEST", "Request"),
+        ("STATUS", "Status"),
+    ];
+    let mut list = List::new(&columns, "Time").with_fields(&more);
+    for line in lines {
+        let mut row = serde_json::json!(line).as_object().cloned().unwrap_or_default();
+        let operation = [&line.verb, &line.kind, &line.name, &line.detail].map(String::as_str).join(" ");
+        // Ids would fill the screen.
+        let parts = line
+            .request
+            .split('/')
+            .map(|part| if part.len() == 64 { part.get(..12).unwrap_or(part) } else { part });
+        row.insert("Detail".to_owned(), line.detail.clone().into());
+        row.insert("_Time".to_owned(), format!("{:.0}", line.time).into());
+        row.insert("_Act".to_owned(), crate::units::ellipsis(operation.trim(), 60).into());
+        row.insert("_Request".to_owned(), parts.collect::<Vec<_>>().join("/").into());
+        list.push_object(row);
+    }
+    list
+}

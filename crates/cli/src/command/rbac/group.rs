@@ -1,0 +1,96 @@
+//! `gantry group …`
+
+use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined};
+use crate::client::Query;
+use crate::command::settings::Listing;
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::List;
+use clap::Subcommand;
+use gantry_rbac::Grant;
+use gantry_rbac::api::RecordView;
+use gantry_rbac::record::Group;
+
+/// Management of groups.
+#[derive(Debug, Subcommand)]
+pub enum Groups {
+    /// Create a group. `user update --group-add` gives it members
+    #[command(after_help = GRANTS_HELP)]
+    Create {
+        /// Its name
+        name: String,
+        /// What its members may do
+        #[arg(long, value_name = "GRANT", visible_alias = "role")]
+        grant: Vec<Grant>,
+        /// Whoever is in this group at a provider is a member
+        #[arg(long, value_name = "PROVIDER:GROUP")]
+        claim: Vec<String>,
+    },
+    /// Display detailed information on one or more groups
+    Inspect(Inspect),
+    /// List groups
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Remove one or more groups; their members stay users
+    #[command(visible_alias = "remove")]
+    Rm(Names),
+    /// Change a group
+    #[command(after_help = GRANTS_HELP)]
+    Update {
+        /// The group
+        name: String,
+        /// Its grants
+        #[command(flatten)]
+        grants: GrantChanges,
+        /// Make the members of a provider's group its members
+        #[arg(long, value_name = "PROVIDER:GROUP")]
+        claim_add: Vec<String>,
+        /// Take that back
+        #[arg(long, value_name = "PROVIDER:GROUP")]
+        claim_rm: Vec<String>,
+    },
+}
+
+impl Groups {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Groups::Create { name, grant, claim } => {
+                let group = Group { name, grants: grant, claims: claim.into_iter().collect() };
+                super::create::<Group>(&group.name, &group, context).await
+            }
+            Groups::Inspect(arguments) => arguments.run::<Group>(context).await,
+            Groups::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
+            Groups::Rm(Names { names }) => super::remove::<Group>(&names, Query::new(), context).await,
+            Groups::Update { name, grants, claim_add, claim_rm } => {
+                super::update(&name, context, |group: &mut Group| {
+                    group.claims =
+                        changed("claim", std::mem::take(&mut group.claims), &claim_add, &claim_rm)?;
+                    grants.apply(&mut group.grants)
+                })
+                .await
+            }
+        }
+    }
+}
+
+fn list(groups: &[RecordView<Group>]) -> List {
+    let columns = [
+        ("NAME", "Name"),
+        ("GRANTS", "Grants"),
+        ("MEMBERS", "Members"),
+        ("CLAIMS", "Claims"),
+        ("CREATED", "Created"),
+    ];
+    let mut list = List::new(&columns, "Name");
+    for shown in groups {
+        list.push([
+            ("Name", shown.record.name.clone()),
+            ("Grants", joined(&shown.record.grants)),
+            ("Members", joined(shown.members.iter().flatten())),
+            ("Claims", joined(&shown.record.claims)),
+            ("Created", created(shown)),
+        ]);
+    }
+    list
+}

@@ -1,0 +1,102 @@
+//! `gantry socket …`
+
+use super::{GRANTS_HELP, Inspect, Names, changed, collection, created, joined};
+use crate::client::{Call, Query};
+use crate::command::compose::project::ensure_cluster;
+use crate::command::settings::Listing;
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::{self, List};
+use clap::Subcommand;
+use gantry_rbac::Grant;
+use gantry_rbac::api::RecordView;
+use gantry_rbac::record::{ROOT, Socket};
+use std::io::IsTerminal;
+use std::path::Path;
+
+/// Management of scoped sockets.
+#[derive(Debug, Subcommand)]
+pub enum Sockets {
+    /// Create a socket of the API with few rights, on every node, and print its path
+    #[command(after_help = GRANTS_HELP)]
+    Create {
+        /// Its name [default: a random one]
+        name: Option<String>,
+        /// What its clients may do
+        #[arg(long, value_name = "GRANT", required = true)]
+        only: Vec<Grant>,
+    },
+    /// Display detailed information on one or more sockets
+    Inspect(Inspect),
+    /// List sockets
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Remove one or more sockets; their clients are cut off
+    #[command(visible_alias = "remove")]
+    Rm(Names),
+    /// Change what the clients of a socket may do
+    #[command(after_help = GRANTS_HELP)]
+    Update {
+        /// The socket
+        name: String,
+        /// Give a grant
+        #[arg(long, value_name = "GRANT")]
+        only_add: Vec<Grant>,
+        /// Take a grant back
+        #[arg(long, value_name = "GRANT")]
+        only_rm: Vec<Grant>,
+    },
+}
+
+impl Sockets {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Sockets::Create { name, only } => {
+                create(Socket { name: name.unwrap_or_default(), only, ..Socket::default() }, context).await
+            }
+            Sockets::Inspect(arguments) => arguments.run::<Socket>(context).await,
+            Sockets::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
+            Sockets::Rm(Names { names }) => super::remove::<Socket>(&names, Query::new(), context).await,
+            Sockets::Update { name, only_add, only_rm } => {
+                super::update(&name, context, |socket: &mut Socket| {
+                    socket.only = changed("grant", socket.only.drain(..), &only_add, &only_rm)?;
+                    Ok(())
+                })
+                .await
+            }
+        }
+    }
+}
+
+async fn create(socket: Socket, context: &Context) -> Result<()> {
+    ensure_cluster(context).await?;
+    let shown: RecordView<Socket> =
+        context.client.json(Call::post(collection::<Socket>()).json(&socket)).await?;
+    let path = shown.path.unwrap_or_default();
+    table::line(&path);
+    if let Some(dir) = Path::new(&path).parent().filter(|_| std::io::stdout().is_terminal()) {
+        eprintln!(
+            "\nGive a container its folder, which stays while the daemon restarts:\n  -v {}:/run/api:ro -e DOCKER_HOST=unix:///run/api/docker.sock",
+            dir.display()
+        );
+    }
+    Ok(())
+}
+
+fn list(sockets: &[RecordView<Socket>]) -> List {
+    let columns =
+        [("NAME", "Name"), ("ONLY", "Only"), ("USER", "User"), ("PATH", "Path"), ("CREATED", "Created")];
+    let mut list = List::new(&columns, "Name");
+    for shown in sockets {
+        let Socket { name, only, user } = &shown.record;
+        list.push([
+            ("Name", name.clone()),
+            ("Only", joined(only)),
+            ("User", if user.is_empty() { ROOT } else { user }.to_owned()),
+            ("Path", shown.path.clone().unwrap_or_default()),
+            ("Created", created(shown)),
+        ]);
+    }
+    list
+}

@@ -1,0 +1,136 @@
+//! `gantry token …`
+
+use super::{GRANTS_HELP, collection, created, joined};
+use crate::client::{Call, Query};
+use crate::command::settings::Listing;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table::{self, List};
+use crate::units;
+use clap::Subcommand;
+use gantry_rbac::Grant;
+use gantry_rbac::api::{IssuedToken, NewToken, RecordView, TOKEN_PREFIX};
+use gantry_rbac::record::Token;
+use jiff::Timestamp;
+
+/// Management of tokens and sessions.
+#[derive(Debug, Subcommand)]
+pub enum Tokens {
+    /// Create a token, and print it. Nobody can read it again
+    #[command(after_help = GRANTS_HELP)]
+    Create {
+        /// Whose it is [default: yours]
+        #[arg(short, long)]
+        user: Option<String>,
+        /// How long it is good: 15m, 12h, 90d
+        #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = lifetime, visible_alias = "ttl")]
+        expires: u64,
+        /// It has only those of its user's rights that such a grant gives, too
+        #[arg(long, value_name = "GRANT")]
+        only: Vec<Grant>,
+        /// What it is for
+        #[arg(long, default_value = "", hide_default_value = true)]
+        description: String,
+    },
+    /// List tokens and sessions: your own, or as an administrator all
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Only those of this user
+        #[arg(short, long)]
+        user: Option<String>,
+        /// The form
+        #[command(flatten)]
+        listing: Listing,
+    },
+    /// End one or more tokens or sessions, also where they are in use
+    #[command(visible_aliases = ["remove", "revoke"])]
+    Rm {
+        /// End all of this user
+        #[arg(short, long, conflicts_with = "ids")]
+        user: Option<String>,
+        /// Ids
+        #[arg(value_name = "ID", required_unless_present = "user")]
+        ids: Vec<String>,
+    },
+}
+
+/// Reads a duration, which may be in days, as seconds.
+fn lifetime(text: &str) -> Result<u64, String> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok()?.checked_mul(24 * 60 * 60));
+    let seconds = days.or_else(|| Some(gantry_model::duration::parse(text).ok()?.as_secs()));
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .ok_or_else(|| "expected a second or more, such as 15m, 12h or 90d".to_owned())
+}
+
+async fn of_user(user: Option<String>, context: &Context) -> Result<Vec<RecordView<Token>>> {
+    context.client.json(Call::get(collection::<Token>()).query(Query::new().option("user", user))).await
+}
+
+impl Tokens {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Tokens::Create { user, expires, only, description } => {
+                let wanted =
+                    NewToken { user: user.unwrap_or_default(), lifetime: expires, description, only };
+                let issued: IssuedToken =
+                    context.client.json(Call::post(collection::<Token>()).json(&wanted)).await?;
+                table::line(&issued.token);
+                Ok(())
+            }
+            Tokens::Ls { user, listing } => list(of_user(user, context).await?).print(&listing.shape()),
+            Tokens::Rm { user: Some(user), .. } => {
+                let ids: Vec<String> = of_user(Some(user.clone()), context)
+                    .await?
+                    .into_iter()
+                    .map(|shown| shown.record.name)
+                    .collect();
+                if ids.is_empty() {
+                    return Err(Error::invalid(format!("{user} has no token or session that you can see")));
+                }
+                // The own one must not end before the others.
+                let (own, others): (Vec<_>, Vec<_>) =
+                    ids.into_iter().partition(|id| context.client.token().map(id_of) == Some(id));
+                super::remove::<Token>(&[others, own].concat(), Query::new(), context).await
+            }
+            Tokens::Rm { ids, .. } => {
+                let ids: Vec<String> = ids.iter().map(|id| id_of(id).to_owned()).collect();
+                super::remove::<Token>(&ids, Query::new(), context).await
+            }
+        }
+    }
+}
+
+/// The id in the text of a token. The rest must not get into a path, and so into logs.
+pub fn id_of(text: &str) -> &str {
+    text.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split('_').next()).unwrap_or(text)
+}
+
+fn list(mut tokens: Vec<RecordView<Token>>) -> List {
+    let columns = [
+        ("ID", "ID"),
+        ("USER", "User"),
+        ("TYPE", "Type"),
+        ("ONLY", "Only"),
+        ("CREATED", "Created"),
+        ("EXPIRES IN", "Expires"),
+        ("DESCRIPTION", "Description"),
+    ];
+    let mut list = List::new(&columns, "ID").with_fields(&[("EXPIRES AT", "ExpiresAt")]);
+    tokens.sort_by_key(|shown| std::cmp::Reverse(shown.created_at));
+    for shown in &tokens {
+        let token = &shown.record;
+        list.push([
+            ("ID", token.name.clone()),
+            ("User", token.user.clone()),
+            ("Type", if token.session { "session" } else { "token" }.to_owned()),
+            ("Only", joined(&token.only)),
+            ("Created", created(shown)),
+            ("Expires", units::age(token.expires_at, Timestamp::now())),
+            ("ExpiresAt", units::stamp(token.expires_at)),
+            ("Description", token.description.clone()),
+        ]);
+    }
+    list
+}

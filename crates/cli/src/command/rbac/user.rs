@@ -1,0 +1,208 @@
+//! `gantry user …`
+
+use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined, login, path};
+use crate::client::{Call, Query};
+use crate::command::prompt;
+use crate::command::settings::Listing;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table::{self, List};
+use clap::{Args, Subcommand};
+use gantry_rbac::Grant;
+use gantry_rbac::api::{AccessReview, NewPassword, NewUser, RecordView, Whoami};
+use gantry_rbac::record::User;
+use http::Method;
+
+/// Management of users.
+#[derive(Debug, Subcommand)]
+pub enum Users {
+    /// Create a user. The first one must be an administrator, and from then on clients must say who they are
+    #[command(after_help = GRANTS_HELP)]
+    Create(Create),
+    /// Display detailed information on one or more users
+    Inspect(Inspect),
+    /// List users
+    #[command(visible_alias = "list")]
+    Ls(Listing),
+    /// Set a password; the user's sessions end
+    #[command(visible_alias = "password")]
+    Passwd(Passwd),
+    /// Remove one or more users, with their tokens and sockets
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Also the last one: then whoever reaches the API is root again
+        #[arg(short, long)]
+        force: bool,
+        /// The users
+        #[command(flatten)]
+        names: Names,
+    },
+    /// Change the grants or groups of a user, or disable it
+    #[command(after_help = GRANTS_HELP)]
+    Update(Update),
+}
+
+/// Arguments of `create`.
+#[derive(Debug, Args)]
+pub struct Create {
+    /// Its name; also the common name of its certificates, and its account on the nodes
+    name: String,
+    /// What it may do
+    #[arg(long, value_name = "GRANT", visible_alias = "role")]
+    grant: Vec<Grant>,
+    /// A group whose grants it has, too
+    #[arg(long)]
+    group: Vec<String>,
+    /// Take the password from stdin; in a terminal it is asked for
+    #[arg(long)]
+    password_stdin: bool,
+    /// It has no password, and comes with a token or a certificate
+    #[arg(long, conflicts_with = "password_stdin")]
+    no_password: bool,
+}
+
+/// Arguments of `update`.
+#[derive(Debug, Args)]
+pub struct Update {
+    /// The user
+    name: String,
+    #[command(flatten)]
+    grants: GrantChanges,
+    /// Add it to a group
+    #[arg(long, value_name = "GROUP")]
+    group_add: Vec<String>,
+    /// Take it out of a group
+    #[arg(long, value_name = "GROUP")]
+    group_rm: Vec<String>,
+    /// Take all rights away for now, also from its tokens and sockets
+    #[arg(long)]
+    disable: bool,
+    /// Give them back
+    #[arg(long, conflicts_with = "disable")]
+    enable: bool,
+}
+
+/// Arguments of `passwd`.
+#[derive(Debug, Args)]
+pub struct Passwd {
+    /// The user [default: you]
+    name: Option<String>,
+    /// Take the password from stdin. For your own one, the present password comes first, on a line of its own
+    #[arg(long)]
+    password_stdin: bool,
+    /// Remove the password
+    #[arg(long)]
+    remove: bool,
+}
+
+impl Users {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Users::Create(arguments) => arguments.run(context).await,
+            Users::Inspect(arguments) => arguments.run::<User>(context).await,
+            Users::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
+            Users::Passwd(arguments) => arguments.run(context).await,
+            Users::Rm { force, names } => {
+                super::remove::<User>(&names.names, Query::new().flag("force", force), context).await
+            }
+            Users::Update(arguments) => {
+                super::update(&arguments.name, context, |user| arguments.apply(user)).await
+            }
+        }
+    }
+}
+
+/// Reads a new password. One that is typed can't be seen, so it is asked for twice.
+fn new_password(from_stdin: bool) -> Result<String> {
+    let password = login::password("New password: ", from_stdin)?;
+    if !from_stdin && prompt::secret("Once more: ")? != password {
+        return Err(Error::invalid("the two passwords differ"));
+    }
+    Ok(password)
+}
+
+impl Create {
+    async fn run(self, context: &Context) -> Result<()> {
+        let before: Whoami = context.client.get("/gantry/whoami").await?;
+        let has_password = self.password_stdin || !self.no_password && crate::terminal::stdin_is_terminal();
+        let password = if has_password { new_password(self.password_stdin)? } else { String::new() };
+        let user = User {
+            name: self.name.clone(),
+            grants: self.grant,
+            groups: self.group.into_iter().collect(),
+            ..User::default()
+        };
+        super::create::<User>(&self.name, &NewUser { user, password }, context).await?;
+        if !has_password && !self.no_password {
+            eprintln!(
+                "{0} has no password, because there is no terminal to ask in: gantry user passwd {0} --password-stdin",
+                self.name
+            );
+        }
+        if !before.has_users {
+            eprintln!(
+                "This is the first user. From now on only root at a node's socket is root. Certificates and other accounts need a user of their name, and an open registry of a daemon needs a log-in, also to pull."
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Update {
+    fn apply(&self, user: &mut User) -> Result<()> {
+        self.grants.apply(&mut user.grants)?;
+        user.groups = changed("group", std::mem::take(&mut user.groups), &self.group_add, &self.group_rm)?;
+        user.disabled = self.disable || user.disabled && !self.enable;
+        Ok(())
+    }
+}
+
+impl Passwd {
+    async fn run(self, context: &Context) -> Result<()> {
+        let own: Whoami = context.client.get("/gantry/whoami").await?;
+        let name = self.name.unwrap_or_else(|| own.name.clone());
+        let any: AccessReview = context.client.get("/gantry/can-i?verb=update&kind=rights").await?;
+        let current = match name == own.name && !any.allowed {
+            true => login::password("Present password: ", self.password_stdin)?,
+            false => String::new(),
+        };
+        let password = if self.remove { String::new() } else { new_password(self.password_stdin)? };
+        let call = Call::new(Method::PUT, path::<User>(&name) + "/password");
+        context.client.execute(call.json(&NewPassword { password, current })).await?;
+        table::line(&name);
+        if name == own.name && own.by.starts_with("session") && !self.remove {
+            eprintln!("Your sessions have ended. Log in again: gantry login --cluster");
+        }
+        Ok(())
+    }
+}
+
+fn list(users: &[RecordView<User>]) -> List {
+    let columns = [
+        ("NAME", "Name"),
+        ("GRANTS", "Grants"),
+        ("GROUPS", "Groups"),
+        ("LOGS IN BY", "Login"),
+        ("STATE", "State"),
+        ("CREATED", "Created"),
+    ];
+    let mut list = List::new(&columns, "Name");
+    for shown in users {
+        let user = &shown.record;
+        let login = match &user.origin {
+            Some(origin) => format!("provider {}", origin.provider),
+            None if shown.has_password == Some(true) => "password".to_owned(),
+            None => "token or certificate".to_owned(),
+        };
+        list.push([
+            ("Name", user.name.clone()),
+            ("Grants", joined(&user.grants)),
+            ("Groups", joined(&user.groups)),
+            ("Login", login),
+            ("State", if user.disabled { "disabled" } else { "active" }.to_owned()),
+            ("Created", created(shown)),
+        ]);
+    }
+    list
+}

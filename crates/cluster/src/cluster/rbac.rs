@@ -1,0 +1,81 @@
+//! Who may do what, as this node knows it: a manager from its store, and a worker from its assignment. Nobody is asked.
+
+use super::Cluster;
+use gantry_planner::assignment::RbacRecords;
+use gantry_planner::table::Table;
+use gantry_rbac::Policy;
+use gantry_rbac::record::Entry;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// How soon it is noticed that this node has joined a cluster, or has another role.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The last policy, and what it was made of.
+#[derive(Default)]
+pub(super) struct PolicyCache(Mutex<Option<(Source, Arc<Policy>)>>);
+
+enum Source {
+    Store(Table<Entry>),
+    Assignment(RbacRecords),
+}
+
+impl Source {
+    fn is(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Store(one), Self::Store(other)) => one.changes(other).is_empty(),
+            (Self::Assignment(one), Self::Assignment(other)) => one.entries.is_same(&other.entries),
+            _ => false,
+        }
+    }
+
+    fn policy(&self) -> Policy {
+        match self {
+            Self::Store(table) => Policy::new(table.iter().cloned()),
+            Self::Assignment(rights) => {
+                Policy::new(rights.entries.iter().map(|entry| Arc::new(Entry::clone(entry))))
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// The policy; `None` outside clusters, while the node is locked, and before its first assignment.
+    pub fn policy(&self) -> Option<Arc<Policy>> {
+        let node = self.inside().ok()?;
+        let assigned =
+            node.agent().assignment().borrow().as_ref().map(|received| received.assignment.rights.clone());
+        // A manager that starts reads its log from an old snapshot on. Tokens that were revoked since must not work again.
+        let known = assigned.as_ref().map_or(0, |rights| rights.index);
+        let state = node.manager().map(|manager| manager.store.read());
+        let source = match state.filter(|state| state.cluster().is_some() && state.index() >= known) {
+            Some(state) => Source::Store(state.rbac().clone()),
+            None => Source::Assignment(assigned?),
+        };
+        let mut compiled = self.shared.policy.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let policy = match compiled.take() {
+            Some((old, policy)) if source.is(&old) => policy,
+            _ => Arc::new(source.policy()),
+        };
+        *compiled = Some((source, Arc::clone(&policy)));
+        Some(policy)
+    }
+
+    /// Returns when [`Cluster::policy`] is another one than this.
+    pub async fn next_policy(&self, known: Option<&Arc<Policy>>) -> Option<Arc<Policy>> {
+        loop {
+            let node = self.inside().ok();
+            let mut assignment = node.as_ref().map(|node| node.agent().assignment());
+            let mut applied = node.and_then(|node| node.manager()).map(|manager| manager.store.watch());
+            let policy = self.policy();
+            if policy.as_ref().map(Arc::as_ptr) != known.map(Arc::as_ptr) {
+                return policy;
+            }
+            tokio::select! {
+                Some(()) = async { assignment.as_mut()?.changed().await.ok() } => {}
+                Some(()) = async { applied.as_mut()?.changed().await.ok() } => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,375 @@
+//! The vault holds the node's data key, which seals its secrets on disk. The unlock key can seal the data
+//! key.
+//!
+//! ```text
+//! unlock key (kept by people; in the cluster's store while autolock is on)
+//!   └─ seals ─► data keys (`data-key.json`; in the clear while autolock is off)
+//!                 └─ seal ─► Raft log, snapshot, assignment, the node's private key
+//! ```
+//!
+//! So turning autolock on or off, or replacing the unlock key, rewrites only one small file. When a data key
+//! that was stored in the clear gets locked, a new data key is generated for all later writes. The data under
+//! the old key disappears with the old log and snapshots.
+
+use super::{IdentityError, files, random};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use gantry_model::format::{self, FormatError, NewerFormatError};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+
+const FILE: &str = "data-key.json";
+/// Version of the file's format.
+const FORMAT: u32 = 1;
+/// First byte of sealed data. JSON, PEM and zstd start with other bytes, so unsealed data of an older version
+/// can be recognised.
+const SEALED_TAG: u8 = 1;
+/// Length of the first byte and the number of the data key.
+const HEADER_LEN: usize = 1 + size_of::<u32>();
+const KEY_LEN: usize = 32;
+/// Prefix of an unlock key, the same as SwarmKit's.
+const UNLOCK_PREFIX: &str = "SWMKEY-1-";
+
+/// The key that people keep: `SWMKEY-1-` and 32 bytes in base64 without padding.
+#[derive(Clone, PartialEq, Eq)]
+pub struct UnlockKey([u8; KEY_LEN]);
+
+impl UnlockKey {
+    /// Generates a key.
+    pub fn generate() -> Result<Self, IdentityError> {
+        random().map(Self)
+    }
+
+    /// Parses the output of [`UnlockKey::reveal`].
+    pub fn parse(text: &str) -> Option<Self> {
+        let bytes = STANDARD_NO_PAD.decode(text.trim().strip_prefix(UNLOCK_PREFIX)?).ok()?;
+        bytes.try_into().ok().map(Self)
+    }
+
+    /// The key as a text for people.
+    pub fn reveal(&self) -> String {
+        format!("{UNLOCK_PREFIX}{}", STANDARD_NO_PAD.encode(self.0))
+    }
+}
+
+impl fmt::Debug for UnlockKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("UnlockKey(…)")
+    }
+}
+
+/// Why the vault, or data in it, cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum KeystoreError {
+    /// The vault is locked, and no unlock key was given.
+    #[error("the data key is locked")]
+    Locked,
+    /// The unlock key is wrong.
+    #[error("the unlock key does not open the data key")]
+    WrongKey,
+    /// The file is damaged.
+    #[error("read {path}: {reason}")]
+    Unreadable {
+        /// The file.
+        path: String,
+        /// The problem.
+        reason: String,
+    },
+    /// A newer program wrote the file.
+    #[error("read {path}: {newer}")]
+    Newer {
+        /// The file.
+        path: String,
+        /// The format of the file.
+        newer: NewerFormatError,
+    },
+    /// The sealed data was changed, or belongs to another node.
+    #[error("what was sealed as {what} is damaged, or was sealed by another node")]
+    Damaged {
+        /// The name under which it was sealed.
+        what: &'static str,
+    },
+    /// The data is sealed under a key that does not exist here.
+    #[error("data key {number}, under which {what} was sealed, is missing")]
+    Missing {
+        /// The key's number.
+        number: u32,
+        /// The name of the sealed data.
+        what: &'static str,
+    },
+    /// An error of a file or of the random generator.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+}
+
+/// The content of the file.
+#[derive(Serialize, Deserialize)]
+struct KeyFile {
+    format: u32,
+    locked: bool,
+    /// Data keys by number, in base64. They are sealed under the unlock key if the vault is locked.
+    keys: BTreeMap<u32, String>,
+}
+
+struct Keys {
+    /// Data keys by number. The last one seals new data.
+    data: BTreeMap<u32, [u8; KEY_LEN]>,
+    unlock: Option<UnlockKey>,
+}
+
+struct Shared {
+    file: PathBuf,
+    keys: RwLock<Keys>,
+}
+
+/// An open vault. Clones are handles to the same vault.
+#[derive(Clone)]
+pub struct Keystore {
+    shared: Arc<Shared>,
+}
+
+impl fmt::Debug for Keystore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Vault").field("file", &self.shared.file).finish_non_exhaustive()
+    }
+}
+
+impl Keystore {
+    /// Opens the vault of this folder. A locked vault needs the unlock key. A missing vault is created,
+    /// unlocked. Blocks.
+    pub fn open(dir: &Path, unlock: Option<&UnlockKey>) -> Result<Self, KeystoreError> {
+        let file = dir.join(FILE);
+        let bytes = match std::fs::read(&file) {
+            Ok(bytes) => bytes,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Self::create(dir, file),
+            Err(cause) => {
+                return Err(IdentityError::File {
+                    operation: "read",
+                    path: file.display().to_string(),
+                    cause,
+                }
+                .into());
+            }
+        };
+        let unreadable =
+            |reason: String| KeystoreError::Unreadable { path: file.display().to_string(), reason };
+        let saved: KeyFile = format::read(&bytes, FORMAT).map_err(|error| match error {
+            FormatError::Newer(newer) => KeystoreError::Newer { path: file.display().to_string(), newer },
+            FormatError::Damaged(damage) => unreadable(damage.to_string()),
+        })?;
+        let unlock = match (saved.locked, unlock) {
+            (false, _) => None,
+            (true, Some(key)) => Some(key.clone()),
+            (true, None) => return Err(KeystoreError::Locked),
+        };
+        let mut data = BTreeMap::new();
+        for (number, text) in saved.keys {
+            let bytes = STANDARD_NO_PAD.decode(&text).map_err(|e| unreadable(e.to_string()))?;
+            let bytes = match &unlock {
+                None => bytes,
+                Some(key) => decrypt(&key.0, &number.to_le_bytes(), &bytes).ok_or(KeystoreError::WrongKey)?,
+            };
+            let key =
+                bytes.try_into().map_err(|_| unreadable(format!("data key {number} has no 32 bytes")))?;
+            data.insert(number, key);
+        }
+        if data.is_empty() {
+            return Err(unreadable("it holds no key".into()));
+        }
+        Ok(Self { shared: Arc::new(Shared { file, keys: RwLock::new(Keys { data, unlock }) }) })
+    }
+
+    fn create(dir: &Path, file: PathBuf) -> Result<Self, KeystoreError> {
+        files::make_dir(dir)?;
+        let keys = Keys { data: BTreeMap::from([(1, random()?)]), unlock: None };
+        keys.save(&file)?;
+        Ok(Self { shared: Arc::new(Shared { file, keys: RwLock::new(keys) }) })
+    }
+
+    /// Whether the vault is locked by this unlock key, or by none.
+    pub fn is_locked_by(&self, key: Option<&UnlockKey>) -> bool {
+        self.shared.keys.read().unwrap_or_else(PoisonError::into_inner).unlock.as_ref() == key
+    }
+
+    /// Locks the vault with this unlock key from now on, or unlocks it with `None`. Blocks. After a crash,
+    /// either the old or the new key is valid.
+    pub fn lock_by(&self, unlock: Option<UnlockKey>) -> Result<(), KeystoreError> {
+        let mut keys = self.shared.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut data = keys.data.clone();
+        if keys.unlock.is_none() && unlock.is_some() {
+            let number = data.last_key_value().map_or(1, |(number, _)| number + 1);
+            data.insert(number, random()?);
+        }
+        let new = Keys { data, unlock };
+        new.save(&self.shared.file)?;
+        *keys = new;
+        Ok(())
+    }
+
+    /// Seals `plain`. `what` is bound to the result, and is needed again to unseal it.
+    pub fn seal(&self, what: &'static str, plain: &[u8]) -> Result<Vec<u8>, KeystoreError> {
+        let keys = self.shared.keys.read().unwrap_or_else(PoisonError::into_inner);
+        // There is always a key: `open` and `create` ensure it.
+        let (number, key) = keys.data.last_key_value().ok_or(KeystoreError::Missing { number: 0, what })?;
+        let mut sealed = Vec::with_capacity(HEADER_LEN + NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
+        sealed.push(SEALED_TAG);
+        sealed.extend(number.to_le_bytes());
+        sealed.extend(encrypt(key, what.as_bytes(), plain)?);
+        Ok(sealed)
+    }
+
+    /// Returns data that was sealed as `what`. Unsealed data was written before vaults existed, and is
+    /// returned as it is.
+    pub fn unseal(&self, what: &'static str, bytes: Vec<u8>) -> Result<Vec<u8>, KeystoreError> {
+        let Some((&SEALED_TAG, rest)) = bytes.split_first() else { return Ok(bytes) };
+        let (number, sealed) = rest.split_first_chunk().ok_or(KeystoreError::Damaged { what })?;
+        let number = u32::from_le_bytes(*number);
+        let keys = self.shared.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let key = keys.data.get(&number).ok_or(KeystoreError::Missing { number, what })?;
+        decrypt(key, what.as_bytes(), sealed).ok_or(KeystoreError::Damaged { what })
+    }
+}
+
+impl Keys {
+    fn save(&self, file: &Path) -> Result<(), KeystoreError> {
+        let mut keys = BTreeMap::new();
+        for (number, key) in &self.data {
+            let bytes = match &self.unlock {
+                None => key.to_vec(),
+                Some(unlock) => encrypt(&unlock.0, &number.to_le_bytes(), key)?,
+            };
+            keys.insert(*number, STANDARD_NO_PAD.encode(bytes));
+        }
+        let saved = KeyFile { format: FORMAT, locked: self.unlock.is_some(), keys };
+        let text = serde_json::to_vec(&saved).map_err(|e| KeystoreError::Unreadable {
+            path: file.display().to_string(),
+            reason: e.to_string(),
+        })?;
+        files::replace(file, &text).map_err(Into::into)
+    }
+}
+
+fn cipher(key: &[u8; KEY_LEN]) -> Option<LessSafeKey> {
+    UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
+}
+
+/// AES-256-GCM with a random nonce, which precedes the ciphertext. This is safe for 2^32 messages under one
+/// key (NIST SP 800-38D, 8.3).
+pub(crate) fn encrypt(key: &[u8; KEY_LEN], bound: &[u8], plain: &[u8]) -> Result<Vec<u8>, IdentityError> {
+    let nonce: [u8; NONCE_LEN] = random()?;
+    let mut text = plain.to_vec();
+    let failed = || IdentityError::Unreadable("a text too long to be sealed".into());
+    cipher(key)
+        .ok_or_else(failed)?
+        .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(bound), &mut text)
+        .map_err(|_| failed())?;
+    Ok([nonce.as_slice(), &text].concat())
+}
+
+pub(crate) fn decrypt(key: &[u8; KEY_LEN], bound: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+    let (nonce, text) = sealed.split_first_chunk::<NONCE_LEN>()?;
+    let mut text = text.to_vec();
+    let plain = cipher(key)?
+        .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(bound), &mut text)
+        .ok()?
+        .len();
+    text.truncate(plain);
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unlock_key_reads_as_it_was_written() {
+        let key = UnlockKey::generate().expect("key");
+        let text = key.reveal();
+        assert!(text.starts_with("SWMKEY-1-") && text.len() == 9 + 43, "{text}");
+        assert_eq!(UnlockKey::parse(&format!(" {text}\n")), Some(key.clone()));
+        for wrong in ["", "SWMKEY-1-", "SWMKEY-1-AAAA", &text[9..], &format!("{text}A")] {
+            assert_eq!(UnlockKey::parse(wrong), None, "{wrong}");
+        }
+        assert!(!format!("{key:?}").contains(&text[9..]));
+    }
+
+    #[test]
+    fn what_is_sealed_comes_back_and_only_as_what_it_is() {
+        let dir = tempfile::tempdir().expect("folder");
+        let keystore = Keystore::open(dir.path(), None).expect("open");
+        let sealed = keystore.seal("entry", b"a secret").expect("seal");
+        assert!(!sealed.windows(8).any(|window| window == b"a secret"));
+        assert_ne!(sealed, keystore.seal("entry", b"a secret").expect("seal"), "never the same twice");
+        let again = Keystore::open(dir.path(), None).expect("open again");
+        assert_eq!(again.unseal("entry", sealed.clone()).expect("unseal"), b"a secret");
+        assert!(matches!(again.unseal("snapshot", sealed.clone()), Err(KeystoreError::Damaged { .. })));
+        for at in 0..sealed.len() {
+            let mut bent = sealed.clone();
+            bent[at] ^= 0x40;
+            assert_ne!(
+                again.unseal("entry", bent).ok().as_deref(),
+                Some(b"a secret".as_slice()),
+                "byte {at}"
+            );
+            let cut = sealed[..at].to_vec();
+            assert_ne!(
+                again.unseal("entry", cut).ok().as_deref(),
+                Some(b"a secret".as_slice()),
+                "{at} bytes"
+            );
+        }
+        assert_eq!(again.unseal("entry", b"{\"old\":1}".to_vec()).expect("plain"), b"{\"old\":1}");
+    }
+
+    #[test]
+    fn a_locked_keystore_opens_with_its_key_only() {
+        let dir = tempfile::tempdir().expect("folder");
+        let keystore = Keystore::open(dir.path(), None).expect("open");
+        let before = keystore.seal("entry", b"before").expect("seal");
+        let bare = std::fs::read(dir.path().join(FILE)).expect("file");
+        let (first, second) = (UnlockKey::generate().expect("key"), UnlockKey::generate().expect("key"));
+        keystore.lock_by(Some(first.clone())).expect("lock");
+        let after = keystore.seal("entry", b"after").expect("seal");
+
+        assert!(matches!(Keystore::open(dir.path(), None), Err(KeystoreError::Locked)));
+        assert!(matches!(Keystore::open(dir.path(), Some(&second)), Err(KeystoreError::WrongKey)));
+        let opened = Keystore::open(dir.path(), Some(&first)).expect("open");
+        assert_eq!(opened.unseal("entry", before.clone()).expect("unseal"), b"before");
+        assert_eq!(opened.unseal("entry", after.clone()).expect("unseal"), b"after");
+
+        // Somebody who copied the disk before it was locked cannot read anything that was written later.
+        let thief = tempfile::tempdir().expect("folder");
+        std::fs::write(thief.path().join(FILE), bare).expect("write");
+        let thief = Keystore::open(thief.path(), None).expect("open");
+        assert!(matches!(
+            thief.unseal("entry", after.clone()),
+            Err(KeystoreError::Missing { number: 2, .. })
+        ));
+
+        opened.lock_by(Some(second.clone())).expect("lock anew");
+        assert!(matches!(Keystore::open(dir.path(), Some(&first)), Err(KeystoreError::WrongKey)));
+        let opened = Keystore::open(dir.path(), Some(&second)).expect("open");
+        opened.lock_by(None).expect("unlock");
+        let opened = Keystore::open(dir.path(), None).expect("open");
+        assert_eq!(opened.unseal("entry", after).expect("unseal"), b"after");
+    }
+
+    #[test]
+    fn a_file_that_is_damaged_is_named() {
+        let dir = tempfile::tempdir().expect("folder");
+        for (text, reason) in [
+            ("", "EOF"),
+            (r#"{"format":2,"locked":false,"keys":{}}"#, "format 2 is newer"),
+            (r#"{"format":1,"locked":false,"keys":{}}"#, "no key"),
+            (r#"{"format":1,"locked":false,"keys":{"1":"AAAA"}}"#, "32 bytes"),
+        ] {
+            std::fs::write(dir.path().join(FILE), text).expect("write");
+            let error = Keystore::open(dir.path(), None).expect_err("refused").to_string();
+            assert!(error.contains("data-key.json") && error.contains(reason), "{error}");
+        }
+    }
+}

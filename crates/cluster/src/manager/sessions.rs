@@ -1,0 +1,419 @@
+//! The hub: the agents' sessions with the leader, and the readers of logs. It is empty on managers that do
+//! not lead.
+
+use crate::executor::LogMessage;
+use crate::proto::SessionMessage;
+use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::load::ServiceLoad;
+use gantry_planner::AffectedNodes;
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+/// Sends messages into a session's stream.
+pub type SessionSender = mpsc::Sender<Result<SessionMessage, Status>>;
+/// Sends log messages to their reader.
+pub type LogSender = mpsc::Sender<Vec<LogMessage>>;
+
+/// All sessions.
+#[derive(Default)]
+pub struct Sessions {
+    inner: Mutex<Inner>,
+    settled: watch::Sender<u64>,
+    waiting: watch::Sender<u64>,
+    /// Wakes those who wait for a session.
+    opened: Notify,
+}
+
+#[derive(Default)]
+struct Inner {
+    sessions: HashMap<NodeId, Session>,
+    /// The last heartbeat of each node, including nodes whose session ended, so that a daemon which restarts
+    /// has its grace period.
+    heard: HashMap<NodeId, Instant>,
+    /// When each node last got a lease, also after it was dismissed.
+    leased: HashMap<NodeId, Instant>,
+    readers: BTreeMap<String, Reader>,
+    /// Index of the last change to each node's specification under this leader, and the index from which on
+    /// it knows all changes.
+    specified: BTreeMap<NodeId, u64>,
+    leads_from: Option<u64>,
+    /// The last report of each node about the requests for services.
+    loads: HashMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
+    /// Index of the last state whose news were announced to the sessions.
+    announced: u64,
+    /// The progress of each node that is behind that, the slowest node first.
+    progress: BTreeSet<(u64, NodeId)>,
+}
+
+struct Session {
+    id: String,
+    /// `None` until the first message is on its way. That one names the session, so no other may overtake it.
+    sender: Option<SessionSender>,
+    end: CancellationToken,
+    /// Nodes from which this one hears nothing, according to its last heartbeat.
+    silent: BTreeSet<NodeId>,
+    progress: Progress,
+    /// Wakes the task that serves the session.
+    notify: Arc<Notify>,
+}
+
+/// How far a node's networks match the store.
+#[derive(Debug, Default)]
+struct Progress {
+    /// Index of the last state that may have news for this node.
+    concerned: u64,
+    /// While that has not been checked, the index up to which the node was told everything.
+    notified: Option<u64>,
+    /// Messages that the node has not applied yet: their index, and the index up to which it was told everything before.
+    open: VecDeque<(u64, u64)>,
+}
+
+impl Progress {
+    /// The node's networks match the store up to this index; `None`: up to the announced one.
+    fn settled(&self) -> Option<u64> {
+        self.open.front().map(|(_, before)| *before).or(self.notified)
+    }
+}
+
+struct Reader {
+    node: NodeId,
+    sender: LogSender,
+}
+
+impl Inner {
+    /// Ends a node's session.
+    fn end(&mut self, node: &NodeId) {
+        self.advance(node, |progress| *progress = Progress::default());
+        if let Some(session) = self.sessions.remove(node) {
+            session.end.cancel();
+        }
+    }
+
+    fn advance(&mut self, node: &NodeId, change: impl FnOnce(&mut Progress)) {
+        let Some(session) = self.sessions.get_mut(node) else { return };
+        let before = session.progress.settled();
+        change(&mut session.progress);
+        let now = session.progress.settled();
+        if before != now {
+            if let Some(before) = before {
+                self.progress.remove(&(before, node.clone()));
+            }
+            self.progress.extend(now.map(|now| (now, node.clone())));
+        }
+    }
+
+    fn has_session(&self, node: &NodeId, id: &str) -> bool {
+        self.sessions.get(node).is_some_and(|session| session.id == id)
+    }
+}
+
+impl Sessions {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a session. An older session of the same node ends. Returns what says that there may be news for the node.
+    pub fn open(&self, node: NodeId, id: String, end: CancellationToken) -> Arc<Notify> {
+        let (news, silent, progress) = (Arc::<Notify>::default(), BTreeSet::new(), Progress::default());
+        let session = Session { id, sender: None, end, silent, progress, notify: Arc::clone(&news) };
+        self.expect(&node);
+        let mut inner = self.lock();
+        inner.end(&node);
+        inner.sessions.insert(node.clone(), session);
+        inner.advance(&node, |progress| progress.notified = Some(0));
+        self.publish(&inner);
+        news
+    }
+
+    /// A session has sent its first message. From now on others may send into it.
+    pub fn greeted(&self, node: &NodeId, id: &str, sender: SessionSender) {
+        if let Some(session) = self.lock().sessions.get_mut(node).filter(|session| session.id == id) {
+            session.sender = Some(sender);
+            self.opened.notify_waiters();
+        }
+    }
+
+    /// Records that a node is about to open a session. Until then it must not count as silent.
+    pub fn expect(&self, node: &NodeId) {
+        self.lock().heard.insert(node.clone(), Instant::now());
+    }
+
+    /// Waits until a node has a session that takes messages.
+    pub async fn until_open(&self, node: &NodeId) {
+        loop {
+            let opened = self.opened.notified();
+            if self.sender(node).is_some() {
+                return;
+            }
+            opened.await;
+        }
+    }
+
+    /// Wakes the sessions of the nodes for which the state at this index may have news. The others count as told.
+    pub fn announce(&self, index: u64, concerned: AffectedNodes) {
+        let mut inner = self.lock();
+        let before = std::mem::replace(&mut inner.announced, index);
+        let nodes = match concerned {
+            AffectedNodes::All => inner.sessions.keys().cloned().collect(),
+            AffectedNodes::Nodes(nodes) => nodes,
+        };
+        for node in &nodes {
+            inner.advance(node, |progress| {
+                (progress.concerned, progress.notified) = (index, progress.notified.or(Some(before)))
+            });
+            if let Some(session) = inner.sessions.get(node) {
+                session.notify.notify_one();
+            }
+        }
+        self.publish(&inner);
+    }
+
+    /// The state at this index was checked for news for a node. With `news`, the node got a message with this
+    /// index, which it has yet to apply.
+    pub fn looked(&self, node: &NodeId, id: &str, index: u64, news: bool) {
+        self.advance(node, id, |progress| {
+            if news {
+                progress.open.push_back((index, progress.notified.unwrap_or(index)));
+            }
+            progress.notified = (progress.concerned > index).then_some(index);
+        });
+    }
+
+    /// A node has applied the networks of the message with this index, and of all earlier ones.
+    pub fn applied(&self, node: &NodeId, id: &str, index: u64) {
+        self.advance(node, id, |progress| {
+            while progress.open.front().is_some_and(|(message, _)| *message <= index) {
+                progress.open.pop_front();
+            }
+        });
+    }
+
+    fn advance(&self, node: &NodeId, id: &str, change: impl FnOnce(&mut Progress)) {
+        let mut inner = self.lock();
+        if inner.has_session(node, id) {
+            inner.advance(node, change);
+            self.publish(&inner);
+        }
+    }
+
+    fn publish(&self, inner: &Inner) {
+        let all = inner.progress.first().map_or(inner.announced, |(index, _)| *index);
+        self.settled.send_if_modified(|settled| std::mem::replace(settled, all) != all);
+    }
+
+    /// Follows the index up to which the networks of all nodes with a session match the store.
+    pub fn settled(&self) -> watch::Receiver<u64> {
+        self.settled.subscribe()
+    }
+
+    /// Ends a session, if the node has no newer one.
+    pub fn close(&self, node: &NodeId, id: &str) {
+        let mut inner = self.lock();
+        if inner.has_session(node, id) {
+            inner.end(node);
+            self.publish(&inner);
+        }
+    }
+
+    /// Ends a node's session, because the node is down or leaves.
+    pub fn dismiss(&self, node: &NodeId) {
+        let mut inner = self.lock();
+        inner.heard.remove(node);
+        inner.end(node);
+        self.publish(&inner);
+    }
+
+    /// Ends all sessions, because this manager no longer leads.
+    pub fn close_all(&self) {
+        let mut inner = self.lock();
+        for session in std::mem::take(&mut inner.sessions).into_values() {
+            session.end.cancel();
+        }
+        inner.heard.clear();
+        inner.leased.clear();
+        inner.loads.clear();
+        inner.progress.clear();
+        inner.readers.clear();
+        inner.specified.clear();
+        inner.leads_from = None;
+    }
+
+    /// From this index on, this leader makes every change to a specification.
+    pub fn leads_from(&self, index: u64) {
+        self.lock().leads_from = Some(index);
+    }
+
+    /// The oldest version of a node that already has the present specification. If this leader cannot know,
+    /// it is the present version.
+    pub fn specified(&self, node: &NodeId, now: u64) -> u64 {
+        let inner = self.lock();
+        inner.specified.get(node).copied().or(inner.leads_from).unwrap_or(now).min(now)
+    }
+
+    /// Records that a node's specification was changed.
+    pub fn record_specified(&self, node: NodeId, index: u64) {
+        self.lock().specified.insert(node, index);
+    }
+
+    /// Records a heartbeat. Returns false if the session is not known here.
+    pub fn heard(&self, node: &NodeId, id: &str) -> bool {
+        let mut inner = self.lock();
+        let known = inner.has_session(node, id);
+        if known {
+            inner.leased.insert(node.clone(), Instant::now());
+            inner.heard.insert(node.clone(), Instant::now());
+        }
+        known
+    }
+
+    /// Records from which nodes a node hears nothing.
+    pub fn record_silent(&self, node: &NodeId, silent: BTreeSet<NodeId>) {
+        if let Some(session) = self.lock().sessions.get_mut(node) {
+            session.silent = silent;
+        }
+    }
+
+    /// Records the requests for services at a node.
+    pub fn record_loads(&self, node: &NodeId, loads: Vec<ServiceLoad>) {
+        let has_waiting = loads.iter().any(|load| load.waiting > 0);
+        self.lock().loads.insert(node.clone(), (Timestamp::now(), loads));
+        if has_waiting {
+            self.waiting.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Follows reports of requests that wait for a task.
+    pub fn load_changes(&self) -> watch::Receiver<u64> {
+        self.waiting.subscribe()
+    }
+
+    /// The requests for a service at each node that has reported within this time.
+    pub fn loads(&self, service: &ServiceId, span: Duration) -> Vec<(NodeId, Timestamp, ServiceLoad)> {
+        let (inner, now) = (self.lock(), Timestamp::now());
+        let fresh = inner.loads.iter().filter(|(_, (at, _))| now.duration_since(*at).unsigned_abs() < span);
+        let of_service = |loads: &[ServiceLoad]| loads.iter().find(|load| load.service == *service).cloned();
+        fresh.filter_map(|(node, (at, loads))| Some((node.clone(), *at, of_service(loads)?))).collect()
+    }
+
+    /// Whether a node has reported within this time.
+    pub fn has_loads(&self, node: &NodeId, span: Duration) -> bool {
+        let at = self.lock().loads.get(node).map(|(at, _)| *at);
+        at.is_some_and(|at| Timestamp::now().duration_since(at).unsigned_abs() < span)
+    }
+
+    /// The nodes from which this one hears nothing; `None` if it has no session.
+    pub fn silent_at(&self, node: &NodeId) -> Option<BTreeSet<NodeId>> {
+        self.lock().sessions.get(node).map(|session| session.silent.clone())
+    }
+
+    /// By node: the nodes from which it hears nothing.
+    pub fn silent_for(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        let inner = self.lock();
+        inner.sessions.iter().map(|(node, session)| (node.clone(), session.silent.clone())).collect()
+    }
+
+    /// The nodes that this leader heard from within this time.
+    pub fn heard_within(&self, span: Duration) -> BTreeSet<NodeId> {
+        let inner = self.lock();
+        inner.heard.iter().filter(|(_, at)| at.elapsed() < span).map(|(node, _)| node.clone()).collect()
+    }
+
+    /// When this leader last heard from a node.
+    pub fn last_heard(&self, node: &NodeId) -> Option<Instant> {
+        self.lock().heard.get(node).copied()
+    }
+
+    /// When this leader last gave a node a lease.
+    pub fn last_lease(&self, node: &NodeId) -> Option<Instant> {
+        self.lock().leased.get(node).copied()
+    }
+
+    /// Sends messages to a node.
+    pub fn sender(&self, node: &NodeId) -> Option<SessionSender> {
+        self.lock().sessions.get(node).and_then(|session| session.sender.clone())
+    }
+
+    /// Registers a reader for a node's logs under this name.
+    pub fn subscribe(&self, subscription: String, node: NodeId, sender: LogSender) {
+        self.lock().readers.insert(subscription, Reader { node, sender });
+    }
+
+    /// Removes a reader.
+    pub fn unsubscribe(&self, subscription: &str) {
+        self.lock().readers.remove(subscription);
+    }
+
+    /// The reader for the logs that a node sends under this name.
+    pub fn reader(&self, subscription: &str, node: &NodeId) -> Option<LogSender> {
+        self.lock()
+            .readers
+            .get(subscription)
+            .filter(|reader| reader.node == *node)
+            .map(|reader| reader.sender.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_keeps_its_grace_when_its_session_ends() {
+        let (sessions, node) = (Sessions::default(), NodeId::parse("n1").unwrap());
+        assert_eq!(sessions.last_heard(&node), None);
+        sessions.open(node.clone(), "s1".into(), CancellationToken::new());
+        let opened = sessions.last_heard(&node).expect("opening a session is a sign of life");
+        assert!(sessions.heard(&node, "s1") && !sessions.heard(&node, "s2"));
+        sessions.close(&node, "s1");
+        assert!(sessions.last_heard(&node).is_some_and(|heard| heard >= opened));
+        assert!(!sessions.heard(&node, "s1"));
+        sessions.dismiss(&node);
+        assert_eq!(sessions.last_heard(&node), None, "it was given up");
+    }
+
+    #[test]
+    fn nothing_overtakes_the_first_message_of_a_session() {
+        let (sessions, node) = (Sessions::default(), NodeId::parse("n1").unwrap());
+        sessions.open(node.clone(), "s1".into(), CancellationToken::new());
+        assert!(sessions.sender(&node).is_none());
+        sessions.greeted(&node, "s1", mpsc::channel(1).0);
+        assert!(sessions.sender(&node).is_some());
+        sessions.open(node.clone(), "s2".into(), CancellationToken::new());
+        sessions.greeted(&node, "s1", mpsc::channel(1).0);
+        assert!(sessions.sender(&node).is_none(), "that was the session before");
+    }
+
+    #[test]
+    fn what_all_nodes_have_done_is_known_though_orders_go_on() {
+        let sessions = Sessions::default();
+        let node = |name: &str| NodeId::parse(name).unwrap();
+        for name in ["n1", "n2"] {
+            sessions.open(node(name), "s".into(), CancellationToken::new());
+        }
+        let settled = sessions.settled();
+        let only = |name| AffectedNodes::Nodes(BTreeSet::from([node(name)]));
+        sessions.announce(5, AffectedNodes::All);
+        sessions.looked(&node("n1"), "s", 5, true);
+        sessions.looked(&node("n2"), "s", 5, false);
+        assert_eq!(*settled.borrow(), 0, "the first node has not done anything yet");
+        sessions.announce(7, only("n1"));
+        sessions.announce(8, only("n1"));
+        sessions.looked(&node("n1"), "s", 7, true);
+        sessions.applied(&node("n1"), "s", 5);
+        assert_eq!(*settled.borrow(), 5);
+        sessions.applied(&node("n1"), "s", 7);
+        assert_eq!(*settled.borrow(), 7, "what came after its last look may concern it");
+        sessions.looked(&node("n1"), "s", 8, false);
+        assert_eq!(*settled.borrow(), 8, "the second node was not concerned, so nobody has to look at it");
+        sessions.announce(9, only("n2"));
+        assert_eq!(*settled.borrow(), 8);
+        sessions.looked(&node("n2"), "s", 9, true);
+        sessions.close(&node("n2"), "s");
+        assert_eq!(*settled.borrow(), 9, "who is not there is not waited for");
+    }
+}

@@ -1,0 +1,59 @@
+//! A follower's answer to entries, as managers of all releases send it. openraft leaves this format to the transport.
+
+use super::{LogIdOf, Types, VoteOf};
+use openraft::raft::{AppendError, AppendResult};
+use serde::{Deserialize, Serialize};
+
+/// What a follower did with entries.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub enum AppendResponse {
+    /// It has all of them.
+    Success,
+    /// It lacks the entry before them.
+    Conflict,
+    /// It follows a later leader.
+    HigherVote(VoteOf<Types>),
+}
+
+impl From<AppendResult<Types>> for AppendResponse {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl AppendResponse {
+    /// The result of a request with the entries after `previous` up to `last`. Nothing conflicts with the start of the log, so
+    /// that answer has no result.
+    pub fn result(
+        self,
+        previous: Option<LogIdOf<Types>>,
+        last: Option<LogIdOf<Types>>,
+    ) -> Option<AppendResult<Types>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::Conflict => Err(AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answers_are_those_of_older_managers() {
+        let higher = r#"{"HigherVote":{"leader_id":{"term":3,"voted_for":"a"},"committed":true}}"#;
+        let at = |index| Some(LogIdOf::<Types>::new_term_index(1, index));
+        for text in [r#""Success""#, r#""Conflict""#, higher] {
+            let result = serde_json::from_str::<AppendResponse>(text).unwrap().result(at(1), at(2)).unwrap();
+            assert_eq!(serde_json::to_string(&AppendResponse::from(result)).unwrap(), text);
+        }
+        assert_eq!(AppendResponse::Success.result(at(1), at(2)), Some(Ok(at(2))));
+        assert_eq!(AppendResponse::Conflict.result(None, at(2)), None);
+    }
+}

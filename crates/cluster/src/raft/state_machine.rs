@@ -1,0 +1,293 @@
+//! The state machine: the planner's [`State`] in memory, readable at any time, and snapshots in one file.
+
+use super::{ApplyResult, Types, snapshot_lines};
+use crate::error::{Error, Result};
+use crate::identity::files;
+use crate::identity::keystore::Keystore;
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt};
+use gantry_model::format;
+use gantry_planner::state::{Reader, State};
+use openraft::entry::RaftEntry;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use serde::{Deserialize, Serialize};
+use std::io::{self, BufRead};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use tokio::sync::watch;
+
+/// Metadata of a snapshot.
+pub type SnapshotMeta = SnapshotMetaOf<Types>;
+/// A snapshot: its metadata, and the bytes of the file.
+pub type Snapshot = SnapshotOf<Types, Bytes>;
+
+/// The name under which the vault seals a snapshot.
+const SNAPSHOT_SEAL_LABEL: &str = "a snapshot of Raft";
+/// The newest version of the file's format. 2 has jobs and their runs.
+const FORMAT: u32 = 2;
+/// Where the last field of the file begins.
+const STATE_FIELD_PREFIX: &[u8] = br#","state":"#;
+/// Compression level of zstd. Snapshots are written often and read rarely.
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// The content of a snapshot's file: compressed JSON, in [`snapshot_lines`].
+#[derive(Serialize, Deserialize)]
+struct SnapshotFile<S = State> {
+    format: u32,
+    meta: SnapshotMeta,
+    state: S,
+}
+
+/// The state machine. Clones share everything.
+#[derive(Clone)]
+pub struct StateMachine {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    /// The state for readers.
+    state: RwLock<Arc<State>>,
+    /// Index of the last log entry that readers can see.
+    applied: watch::Sender<u64>,
+    position: Mutex<Position>,
+    disk: Disk,
+}
+
+/// The file of the last snapshot, sealed under the vault's data key. The methods block.
+#[derive(Clone)]
+pub struct Disk {
+    file: PathBuf,
+    keystore: Keystore,
+}
+
+impl Disk {
+    /// The snapshot of this folder.
+    pub fn new(dir: &Path, keystore: Keystore) -> Self {
+        Self { file: dir.join("snapshot.json.zst"), keystore }
+    }
+
+    fn load(&self) -> io::Result<Option<Vec<u8>>> {
+        match std::fs::read(&self.file) {
+            Ok(bytes) => self.keystore.unseal(SNAPSHOT_SEAL_LABEL, bytes).map(Some).map_err(io::Error::other),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(e),
+        }
+    }
+
+    fn save(&self, bytes: &[u8]) -> io::Result<()> {
+        let sealed = self.keystore.seal(SNAPSHOT_SEAL_LABEL, bytes).map_err(io::Error::other)?;
+        files::replace(&self.file, &sealed).map_err(io::Error::other)
+    }
+
+    /// Reads the snapshot, if there is one.
+    pub fn read(&self) -> Result<Option<(SnapshotMeta, State)>> {
+        let read = || self.load()?.map(|bytes| decode(&bytes)).transpose();
+        let file = read().map_err(|e: io::Error| {
+            Error::from_cause(format!("read the snapshot {}", self.file.display()), &e)
+        })?;
+        Ok(file.map(|file| (file.meta, file.state)))
+    }
+
+    /// Writes the snapshot, for recovery.
+    pub fn write(&self, meta: SnapshotMeta, state: State) -> Result<()> {
+        encode(meta, state)
+            .and_then(|bytes| self.save(&bytes))
+            .map_err(|e| Error::from_cause(format!("write the snapshot {}", self.file.display()), &e))
+    }
+}
+
+#[derive(Clone, Default)]
+struct Position {
+    last: Option<LogIdOf<Types>>,
+    membership: StoredMembershipOf<Types>,
+}
+
+impl StateMachine {
+    /// A machine with the snapshot of this disk. openraft would install that itself, and so write it once more. Blocks.
+    pub fn open(disk: Disk) -> Result<Self> {
+        let saved = disk.read()?;
+        let machine = Self {
+            shared: Arc::new(Shared {
+                state: RwLock::default(),
+                applied: watch::Sender::new(0),
+                position: Mutex::default(),
+                disk,
+            }),
+        };
+        if let Some((meta, state)) = saved {
+            machine.take(&meta, state);
+        }
+        Ok(machine)
+    }
+
+    /// The present state.
+    pub fn state(&self) -> Arc<State> {
+        self.shared.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Follows the index of the last applied entry.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.shared.applied.subscribe()
+    }
+
+    fn position(&self) -> MutexGuard<'_, Position> {
+        self.shared.position.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish(&self, state: State) {
+        *self.shared.state.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
+    }
+
+    fn announce(&self) {
+        let index = self.position().last.as_ref().map_or(0, |id| id.index());
+        self.shared.applied.send_replace(index);
+    }
+
+    fn apply_entry(&self, entry: &super::EntryOf<Types>) -> ApplyResult {
+        let mut applied = ApplyResult::default();
+        let id = entry.log_id();
+        match &entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(command) => {
+                let mut state = State::clone(&self.state());
+                match command.apply(&mut state, id.index()) {
+                    Ok(()) => self.publish(state),
+                    Err(refused) => applied.refused = Some(refused),
+                }
+            }
+            EntryPayload::Membership(membership) => {
+                self.position().membership = StoredMembershipOf::<Types>::new(Some(id), membership.clone());
+            }
+        }
+        self.position().last = Some(id);
+        applied
+    }
+
+    /// Replaces the state with that of a snapshot, in memory only.
+    fn take(&self, meta: &SnapshotMeta, state: State) {
+        *self.position() = Position { last: meta.last_log_id, membership: meta.last_membership.clone() };
+        self.publish(state);
+        self.announce();
+    }
+}
+
+/// The oldest format that holds a state. A cluster without jobs can still have managers of the release before.
+fn format_of(state: &State) -> u32 {
+    if state.jobs().is_empty() && state.runs().is_empty() { 1 } else { FORMAT }
+}
+
+fn encode(meta: SnapshotMeta, state: State) -> io::Result<Bytes> {
+    // JSON comes in pieces of a few bytes, and each call of the encoder costs more than that.
+    let mut encoder = io::BufWriter::new(zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL)?);
+    snapshot_lines::write(&mut encoder, &SnapshotFile { format: format_of(&state), meta, state })?;
+    Ok(encoder.into_inner()?.finish()?.into())
+}
+
+fn decode(bytes: &[u8]) -> io::Result<SnapshotFile> {
+    // This refuses a newer format.
+    decode_meta(bytes)?;
+    let text =
+        io::BufReader::with_capacity(zstd::zstd_safe::DCtx::out_size(), zstd::Decoder::with_buffer(bytes)?);
+    let file = snapshot_lines::read(text, |file: &mut SnapshotFile<Reader>, part| file.state.add(part))?;
+    Ok(SnapshotFile { format: file.format, meta: file.meta, state: file.state.finish() })
+}
+
+/// Reads only what stands before the state, which may be very large.
+fn decode_meta(bytes: &[u8]) -> io::Result<SnapshotMeta> {
+    #[derive(Deserialize)]
+    struct SnapshotHeader {
+        meta: SnapshotMeta,
+    }
+    let mut reader = io::BufReader::new(zstd::Decoder::new(bytes)?);
+    let mut text = Vec::new();
+    while !text.ends_with(STATE_FIELD_PREFIX) && reader.read_until(b':', &mut text)? > 0 {}
+    if text.ends_with(STATE_FIELD_PREFIX) {
+        text.extend(b"null}");
+    }
+    format::read(&text, FORMAT).map(|SnapshotHeader { meta }| meta).map_err(io::Error::other)
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    gantry_task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Builds a snapshot of the state at one moment.
+pub struct Builder {
+    machine: StateMachine,
+    state: Arc<State>,
+    position: Position,
+}
+
+impl RaftSnapshotBuilder<Types> for Builder {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
+        let meta = SnapshotMeta {
+            last_log_id: self.position.last,
+            last_membership: self.position.membership.clone(),
+        };
+        let (state, disk) = (Arc::clone(&self.state), self.machine.shared.disk.clone());
+        let head = meta.clone();
+        let snapshot = blocking(move || {
+            let bytes = encode(head, State::clone(&state))?;
+            disk.save(&bytes)?;
+            Ok(bytes)
+        })
+        .await?;
+        Ok(Snapshot { meta, snapshot })
+    }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = Bytes;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(
+        &mut self,
+    ) -> Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>), io::Error> {
+        let position = self.position();
+        Ok((position.last, position.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let applied = self.apply_entry(&entry);
+            // The state becomes visible before the answer, so that a client reads its own write.
+            self.announce();
+            if let Some(responder) = responder {
+                responder.send(applied);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        Builder { machine: self.clone(), state: self.state(), position: self.position().clone() }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
+        let (bytes, disk) = (snapshot.clone(), self.shared.disk.clone());
+        let file = blocking(move || {
+            let file = decode(&bytes)?;
+            disk.save(&bytes)?;
+            Ok(file)
+        })
+        .await?;
+        self.take(meta, file.state);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+        let disk = self.shared.disk.clone();
+        blocking(move || {
+            let Some(bytes) = disk.load()? else { return Ok(None) };
+            Ok(Some(Snapshot { meta: decode_meta(&bytes)?, snapshot: bytes.into() }))
+        })
+        .await
+    }
+}

@@ -1,0 +1,120 @@
+//! A person: somebody for whom a provider vouches, and the user that it is here. Pure.
+
+use super::id_token::Claims;
+use gantry_rbac::Policy;
+use gantry_rbac::edit::{self, Step};
+use gantry_rbac::record::{Group, Origin, Provider, RecordType, User};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// So many of a person's groups are kept, each of so many bytes. Every node holds them.
+const GROUP_LIMITS: (usize, usize) = (100, 256);
+/// So many users without any right one provider may bring. At some providers, everybody can make an account.
+const MAX_UNPRIVILEGED_USERS: usize = 1000;
+
+/// What a provider says about somebody.
+pub struct OidcUser {
+    /// The name for a new user, or why there is none.
+    name: Result<String, String>,
+    origin: Origin,
+}
+
+/// A claim by its name, or by a path such as `realm_access.roles`.
+pub fn claim<'c>(claims: &'c Claims, name: &str) -> Option<&'c Value> {
+    let nested = || {
+        let mut path = name.split('.');
+        let first = claims.get(path.next()?)?;
+        path.try_fold(first, |value, part| value.get(part))
+    };
+    claims.get(name).or_else(nested)
+}
+
+impl OidcUser {
+    /// Each claim is taken from the first of `sources` that has it.
+    pub fn from_claims(provider: &Provider, sources: &[Claims]) -> Self {
+        let first = |name: &str| sources.iter().find_map(|claims| claim(claims, name));
+        let groups = match first(&provider.groups_claim) {
+            Some(Value::Array(many)) => many.as_slice(),
+            one => one.map(std::slice::from_ref).unwrap_or_default(),
+        };
+        let groups = groups.iter().filter_map(Value::as_str).filter(|group| group.len() <= GROUP_LIMITS.1);
+        let origin = Origin {
+            provider: provider.name.clone(),
+            subject: first("sub").and_then(Value::as_str).unwrap_or_default().to_owned(),
+            claims: groups.map(str::to_owned).collect(),
+        };
+        let Provider { name: at, name_claim, .. } = provider;
+        let is_verified = |address: &str| {
+            let is_true = |value: &Value| *value == true || value == "true";
+            sources.iter().any(|claims| {
+                claims.get("email").is_some_and(|own| own == address)
+                    && claims.get("email_verified").is_some_and(is_true)
+            })
+        };
+        // People type these two claims in themselves.
+        let is_address =
+            |name: &str| name_claim == "email" || name_claim == "preferred_username" && name.contains('@');
+        let name = match first(name_claim).and_then(Value::as_str) {
+            None => Err(format!(
+                "the provider {at} does not tell the claim {name_claim}. An administrator can choose another one: gantry provider update {at} --name-claim email"
+            )),
+            Some(name) if is_address(name) && !is_verified(name) => Err(format!(
+                "the provider {at} has not verified your e-mail address, so it can't be your name"
+            )),
+            Some(name) => Ok(name.to_owned()),
+        };
+        Self { name, origin }
+    }
+
+    /// The name of its user, and the step that makes or updates that. The subject decides who it is: names change.
+    pub fn admit(mut self, policy: &Policy) -> Result<(String, Step), String> {
+        self.keep_few_groups(policy);
+        let Self { name, origin } = self;
+        let is_same = |own: &Origin| (&own.provider, &own.subject) == (&origin.provider, &origin.subject);
+        match policy.all::<User>().find(|(_, user)| user.origin.as_ref().is_some_and(is_same)) {
+            Some((_, user)) if user.disabled => Err(format!("the user {} is disabled", user.name)),
+            Some((entry, user)) if user.origin.as_ref() == Some(&origin) => {
+                Ok((user.name.clone(), Step::Rely(User::key(&user.name), entry.version)))
+            }
+            Some((entry, user)) => {
+                let changed = User { origin: Some(origin), ..user.clone() };
+                Ok((user.name.clone(), Step::Replace(changed.into(), entry.version)))
+            }
+            None => {
+                let user = User { name: name?, origin: Some(origin), ..User::default() };
+                check_new(policy, &user)?;
+                Ok((user.name.clone(), Step::Create(user.into())))
+            }
+        }
+    }
+
+    /// Those that give rights come first.
+    fn keep_few_groups(&mut self, policy: &Policy) {
+        let named: BTreeSet<&String> = policy.all::<Group>().flat_map(|(_, group)| &group.claims).collect();
+        let mut all: Vec<String> = std::mem::take(&mut self.origin.claims).into_iter().collect();
+        all.sort_by_cached_key(|group| !named.contains(&format!("{}:{group}", self.origin.provider)));
+        self.origin.claims = all.into_iter().take(GROUP_LIMITS.0).collect();
+    }
+}
+
+fn check_new(policy: &Policy, new: &User) -> Result<(), String> {
+    edit::check(&new.clone().into())?;
+    let users = || policy.all::<User>().map(|(_, user)| user);
+    if users().any(|user| user.name.eq_ignore_ascii_case(&new.name)) {
+        return Err(format!(
+            "the name {} belongs to another user of the cluster. An administrator can remove that one, or choose another --name-claim",
+            new.name
+        ));
+    }
+    let provider = |user: &User| user.origin.as_ref().map(|origin| origin.provider.clone());
+    let is_guest = |user: &User| user.grants.is_empty() && policy.groups_of(user).next().is_none();
+    if is_guest(new)
+        && users().filter(|user| provider(user) == provider(new) && is_guest(user)).count()
+            >= MAX_UNPRIVILEGED_USERS
+    {
+        return Err(format!(
+            "this provider has brought {MAX_UNPRIVILEGED_USERS} users without rights. An administrator can remove some"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! A number that a user measures, for the scaler. An address gives it as plain text, as JSON, or as Prometheus answers a
+//! query (`/api/v1/query`).
+
+use gantry_images::{Registries, client};
+use serde_json::Value;
+use std::sync::Arc;
+use tokio::io::AsyncReadExt;
+
+/// The longest answer.
+const MAX_RESPONSE_SIZE: u64 = 1 << 20;
+
+/// Why there is no number.
+#[derive(Debug, thiserror::Error)]
+pub enum MetricError {
+    /// The address does not answer.
+    #[error(transparent)]
+    Fetch(#[from] client::ClientError),
+    /// The answer breaks off.
+    #[error("read the answer of {0}")]
+    Read(String, #[source] std::io::Error),
+    /// The answer is something else.
+    #[error("{address} gives no number, but {answer:?}")]
+    NoNumber {
+        /// The address.
+        address: String,
+        /// The begin of the answer.
+        answer: String,
+    },
+}
+
+/// The number that an address gives now.
+pub async fn fetch(address: &str, registries: &Arc<Registries>) -> Result<f64, MetricError> {
+    let mut answer = Vec::new();
+    let content = client::fetch(address, registries).await?;
+    let read = content.take(MAX_RESPONSE_SIZE).read_to_end(&mut answer).await;
+    read.map_err(|error| MetricError::Read(address.to_owned(), error))?;
+    let answer = String::from_utf8_lossy(&answer);
+    number(&answer).ok_or_else(|| MetricError::NoNumber {
+        address: address.to_owned(),
+        answer: answer.chars().take(100).collect(),
+    })
+}
+
+fn number(answer: &str) -> Option<f64> {
+    let number = match answer.trim().parse() {
+        Ok(number) => Some(number),
+        Err(_) => in_json(&serde_json::from_str(answer).ok()?),
+    };
+    number.filter(|number: &f64| number.is_finite())
+}
+
+/// A number alone, or the result of a query. If that has several series, they are added. If it has none, perhaps the program
+/// that counts is dead.
+fn in_json(answer: &Value) -> Option<f64> {
+    let sample = |sample: &Value| sample.get(1)?.as_str()?.parse::<f64>().ok();
+    let result = &answer["data"]["result"];
+    match answer["data"]["resultType"].as_str() {
+        Some("scalar") => sample(result),
+        Some("vector") => {
+            let all = result.as_array().filter(|all| !all.is_empty())?;
+            all.iter().map(|series| sample(&series["value"])).sum()
+        }
+        _ => answer.as_f64(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_come_in_several_forms() {
+        let series = |value: &str| format!(r#"{{"metric":{{}},"value":[1700000000.1,"{value}"]}}"#);
+        let answer = |kind: &str, result: &str| {
+            format!(r#"{{"status":"success","data":{{"resultType":"{kind}","result":{result}}}}}"#)
+        };
+        let several = format!("[{},{}]", series("2.5"), series("4"));
+        for (text, expected) in [
+            ("42\n", Some(42.0)),
+            (" 1e3", Some(1000.0)),
+            (&answer("vector", &several), Some(6.5)),
+            (&answer("vector", "[]"), None),
+            (&answer("scalar", r#"[1700000000,"7"]"#), Some(7.0)),
+            (&answer("vector", &format!("[{}]", series("NaN"))), None),
+            (&answer("matrix", "[]"), None),
+            ("NaN", None),
+            ("<html>", None),
+            ("", None),
+        ] {
+            assert_eq!(number(text), expected, "{text}");
+        }
+    }
+}

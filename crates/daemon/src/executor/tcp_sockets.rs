@@ -1,0 +1,86 @@
+//! Whether a program listens, as the kernel tells it. No connection is made, so the program notices nothing.
+
+use gantry_model::load::Traffic;
+use std::collections::HashSet;
+
+/// The kernel's numbers for sockets that listen, and for those with a connection.
+const LISTEN: &str = "0A";
+const ESTABLISHED: &str = "01";
+/// Address 127.0.0.1 as the kernel prints it.
+const LOOPBACK: &str = "0100007F";
+/// The same for ::1.
+const LOOPBACK_6: &str = "00000000000000000000000001000000";
+
+/// Those of these TCP ports on which somebody listens in the network of a process.
+pub fn open(pid: i32, ports: &[u16]) -> Vec<u16> {
+    if ports.is_empty() {
+        return Vec::new();
+    }
+    let sockets = sockets(pid);
+    let is_open = |port: &&u16| sockets.lines().filter_map(listens_at).any(|open| open == **port);
+    ports.iter().filter(is_open).copied().collect()
+}
+
+/// The sockets in the network of a process, a line each.
+fn sockets(pid: i32) -> String {
+    let table = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
+    [table("tcp"), table("tcp6")].concat()
+}
+
+/// How many connections others have open to programs in the network of a process. Those from inside don't count.
+pub fn inbound_connections(pid: i32) -> u64 {
+    let sockets = sockets(pid);
+    let ports: HashSet<u16> = sockets.lines().filter_map(listens_at).collect();
+    let is_guest = |line: &&str| {
+        let words: Vec<&str> = line.split_whitespace().take(4).collect();
+        let [_, local, remote, ESTABLISHED] = words[..] else { return false };
+        let port = local.rsplit_once(':').and_then(|(_, port)| u16::from_str_radix(port, 16).ok());
+        let from = remote.rsplit_once(':').map_or("", |(ip, _)| ip);
+        port.is_some_and(|port| ports.contains(&port)) && !from.ends_with(LOOPBACK) && from != LOOPBACK_6
+    };
+    sockets.lines().filter(is_guest).count() as u64
+}
+
+/// What the kernel has counted in the network of a process.
+pub fn traffic(pid: i32) -> Traffic {
+    let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
+    // Two lines: the names, and the values.
+    let snmp = read("snmp");
+    let mut tcp = snmp.lines().filter_map(|line| line.strip_prefix("Tcp:")).map(str::split_whitespace);
+    let counts: Vec<(&str, &str)> =
+        tcp.next().zip(tcp.next()).into_iter().flat_map(|(a, b)| a.zip(b)).collect();
+    let count = |name: &str| {
+        counts.iter().find(|(known, _)| *known == name).and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
+    };
+    // `lo: BYTES PACKETS …`
+    let links = read("dev");
+    let own = links.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
+    let inner = own.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).unwrap_or(0);
+    Traffic { accepted: count("PassiveOpens"), made: count("ActiveOpens"), inner }
+}
+
+/// The port of a line if its socket listens: `0: 00000000:1F90 00000000:0000 0A …`.
+fn listens_at(line: &str) -> Option<u16> {
+    let mut words = line.split_whitespace().skip(1);
+    let (local, _, state) = (words.next()?, words.next()?, words.next()?);
+    (state == LISTEN).then(|| u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listening_sockets_are_seen() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let own = i32::try_from(std::process::id()).unwrap();
+        assert_eq!(open(own, &[port, 1]), [port]);
+        let before = traffic(own);
+        let _client = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let now = traffic(own);
+        assert!(now.accepted > before.accepted && now.made > before.made && now.inner > before.inner);
+        drop(socket);
+        assert!(open(own, &[port]).is_empty());
+    }
+}

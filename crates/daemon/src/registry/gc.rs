@@ -1,0 +1,334 @@
+//! `gantry registry gc`: runs a garbage collection now. The registry that serves the folder does it; if there
+//! is none, this process does it in the folder itself.
+//!
+//! A running registry listens on a socket in its folder, which only its owner can reach. It reads one line of
+//! JSON, and writes one when the work is done.
+
+use crate::http::error::chain;
+use crate::lock::{DataLock, LockError};
+use crate::settings::{SettingsError, age, number};
+use gantry_api::progress::human_size;
+use gantry_registry::{GcReport, Registry, RegistryConfig, Retention};
+use gantry_s3::Address;
+use serde::{Deserialize, Serialize};
+use std::io::{BufRead, BufReader, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio_util::sync::CancellationToken;
+
+const SOCKET: &str = "control.sock";
+/// The file with the address of the bucket that the folder was last served with.
+const STORAGE_FILE: &str = "storage";
+/// The longest request. It is a short line that arrives at once.
+const MAX_REQUEST_SIZE: u64 = 4096;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The options of a collection. Missing ones have the value with which the registry was started.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct GcRequest {
+    grace: Option<Duration>,
+    untagged: Option<(Duration, usize)>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum GcResponse {
+    Done {
+        manifests: u64,
+        blobs: u64,
+        bytes: u64,
+        spared: u64,
+        repositories: u64,
+        #[serde(default)]
+        uploads: u64,
+    },
+    Failed(String),
+}
+
+impl From<GcReport> for GcResponse {
+    fn from(done: GcReport) -> Self {
+        let GcReport { manifests, blobs, bytes, spared, repositories, uploads } = done;
+        GcResponse::Done { manifests, blobs, bytes, spared, repositories, uploads }
+    }
+}
+
+/// Paths of sockets have a short limit, so the path starts with the folder's descriptor.
+fn socket_in(dir: &std::fs::File) -> PathBuf {
+    format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()).into()
+}
+
+/// Accepts requests until the registry stops. No other process serves the folder.
+pub(super) fn listen(
+    registry: Arc<Registry>,
+    dir: &Path,
+    retention: Option<Retention>,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    let opened = std::fs::File::open(dir)?;
+    let path = socket_in(&opened);
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let listener = UnixListener::bind(&path)?;
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
+    gantry_task::spawn(async move {
+        loop {
+            let accepted = tokio::select! {
+                () = stop.cancelled() => return,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, _)) => serve(&registry, retention, stream).await,
+                Err(error) => {
+                    tracing::warn!(%error, "accept an order for the registry");
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            }
+        }
+    });
+    Ok(())
+}
+
+async fn serve(registry: &Arc<Registry>, retention: Option<Retention>, mut stream: UnixStream) {
+    let mut line = String::new();
+    let mut reader = tokio::io::BufReader::new((&mut stream).take(MAX_REQUEST_SIZE));
+    let read = tokio::time::timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await;
+    if !matches!(read, Ok(Ok(_))) {
+        return;
+    }
+    let answer = match serde_json::from_str::<GcRequest>(&line) {
+        Err(error) => GcResponse::Failed(format!("the order is not valid: {error}")),
+        Ok(order) => {
+            let registry = Arc::clone(registry);
+            let work = gantry_task::spawn_blocking(move || order.execute(&registry, retention));
+            work.await.unwrap_or_else(|_| GcResponse::Failed("the collection was interrupted".to_owned()))
+        }
+    };
+    let text = serde_json::to_string(&answer).unwrap_or_default() + "\n";
+    // The collection counts even if its caller is gone.
+    let _ = tokio::time::timeout(REQUEST_TIMEOUT, stream.write_all(text.as_bytes())).await;
+}
+
+impl GcRequest {
+    fn execute(&self, registry: &Registry, retention: Option<Retention>) -> GcResponse {
+        let untagged = self.untagged.map(|(age, newest)| Retention { age, newest }).or(retention);
+        let grace = self.grace.unwrap_or(gantry_registry::Options::default().blob_grace);
+        match registry.collect_by(grace, untagged) {
+            Ok(done) => done.into(),
+            Err(error) => GcResponse::Failed(chain(&error)),
+        }
+    }
+}
+
+/// Why a collection did not run.
+#[derive(Debug, thiserror::Error)]
+enum GcError {
+    #[error("open the registry's folder {}", .0.display())]
+    Dir(PathBuf, #[source] std::io::Error),
+    #[error("ask the registry that serves {}", .0.display())]
+    Ask(PathBuf, #[source] std::io::Error),
+    #[error("understand the registry that serves {}", .0.display())]
+    Response(PathBuf, #[source] serde_json::Error),
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    #[error(transparent)]
+    Open(#[from] super::RegistryError),
+}
+
+/// Asks the running registry to do it. If there is none, does it here, and prevents one from starting
+/// meanwhile.
+fn collect(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
+    let shown = || dir.to_path_buf();
+    let opened = std::fs::File::open(dir).map_err(|error| GcError::Dir(shown(), error))?;
+    let asked = |error| GcError::Ask(shown(), error);
+    match std::os::unix::net::UnixStream::connect(socket_in(&opened)) {
+        Ok(mut stream) => {
+            let order = serde_json::to_string(&order).map_err(|error| GcError::Response(shown(), error))?;
+            stream.write_all(format!("{order}\n").as_bytes()).map_err(asked)?;
+            let mut line = String::new();
+            BufReader::new(stream).read_line(&mut line).map_err(asked)?;
+            serde_json::from_str(&line).map_err(|error| GcError::Response(shown(), error))
+        }
+        Err(error)
+            if matches!(
+                error.kind(),
+                std::io::ErrorKind::NotFound | std::io::ErrorKind::ConnectionRefused
+            ) =>
+        {
+            collect_here(dir, order)
+        }
+        Err(error) => Err(asked(error)),
+    }
+}
+
+fn collect_here(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
+    let _lock = DataLock::claim(dir)?;
+    let failed = |error| GcError::Dir(dir.to_path_buf(), error);
+    let bucket = match std::fs::read_to_string(dir.join(STORAGE_FILE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        text => {
+            Some(text.and_then(|text| Address::parse(&text).map_err(std::io::Error::other)).map_err(failed)?)
+        }
+    };
+    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
+    let registry = {
+        let _inside = runtime.enter();
+        super::open(dir, RegistryConfig { bucket, ..RegistryConfig::default() })?
+    };
+    // No push can be running, so the grace period can be zero.
+    let answer = GcRequest { grace: Some(order.grace.unwrap_or_default()), ..order }.execute(&registry, None);
+    // Otherwise the lease on a bucket lapses.
+    let _released = registry.close();
+    runtime.shutdown_background();
+    Ok(answer)
+}
+
+/// Notes in a registry's folder where its images are, for a collection while it does not run.
+pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::Result<()> {
+    let (path, draft) = (dir.join(STORAGE_FILE), dir.join("tmp").join(STORAGE_FILE));
+    match bucket {
+        Some(address) => {
+            std::fs::write(&draft, address.as_str()).and_then(|()| std::fs::rename(&draft, path))
+        }
+        None if path.exists() => std::fs::remove_file(path),
+        None => Ok(()),
+    }
+}
+
+const USAGE: &str = "\
+Usage: gantry registry gc [FLAGS]
+
+Removes from a registry what nothing refers to any more, while it serves or not. A registry that runs does the same
+by itself every hour.
+
+      --data DIR                   Where the registry keeps images (default /var/lib/gantry-registry; that of a daemon is
+                                   <data-root>/registry); for a registry on S3 too, whose folder knows the bucket
+      --keep-untagged AGE          Images without a tag go this long after they lost it (30d, 12h, 0s)
+      --keep-last NUMBER           Of images without a tag the newest of each repository stay, whatever their age
+      --grace AGE                  What pushes of this time brought stays (default 6h; 0s if the registry does not run)
+  -h, --help                       Print this
+
+Without --keep-untagged and --keep-last the registry's own flags of these names count; where there are none, images without
+a tag stay.
+";
+
+fn parse(args: &[String]) -> Result<Option<(PathBuf, GcRequest)>, SettingsError> {
+    let mut data = PathBuf::from(super::DEFAULT_DATA_DIR);
+    let mut order = GcRequest::default();
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        let (name, value) = match arg.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (arg.as_str(), None),
+        };
+        match name {
+            "-h" | "--help" => return Ok(None),
+            _ if !name.starts_with('-') => return Err(SettingsError::Operand(arg.clone())),
+            _ => {}
+        }
+        let value = value.or_else(|| args.next().cloned());
+        let value = value.ok_or_else(|| SettingsError::NoValue(name.to_owned()))?;
+        match name {
+            "--data" => data = value.into(),
+            "--grace" => order.grace = Some(age("grace", &value)?),
+            "--keep-untagged" => order.untagged.get_or_insert_default().0 = age("keep-untagged", &value)?,
+            "--keep-last" => {
+                order.untagged.get_or_insert_default().1 = number("keep-last", &value, "a number")?;
+            }
+            _ => return Err(SettingsError::UnknownRegistryFlag(name.to_owned())),
+        }
+    }
+    Ok(Some((data, order)))
+}
+
+/// `gantry registry gc ARGS…`.
+pub(super) fn main(args: &[String]) -> ExitCode {
+    let (dir, order) = match parse(args) {
+        Ok(Some(told)) => told,
+        Ok(None) => {
+            print!("{USAGE}");
+            return ExitCode::SUCCESS;
+        }
+        Err(error) => {
+            eprintln!("gantry registry gc: {}", chain(&error));
+            return ExitCode::from(2);
+        }
+    };
+    match collect(&dir, order) {
+        Ok(GcResponse::Done { manifests, blobs, bytes, spared, repositories, uploads }) => {
+            let size = human_size(bytes);
+            println!(
+                "Removed {manifests} manifests, {blobs} blobs ({size}), {repositories} empty repositories"
+            );
+            if uploads > 0 {
+                println!("Removed {uploads} abandoned uploads from the bucket");
+            }
+            if spared > 0 {
+                println!("{spared} blobs stay for pushes that may be under way (--grace)");
+            }
+            ExitCode::SUCCESS
+        }
+        Ok(GcResponse::Failed(reason)) => {
+            eprintln!("gantry registry gc: {reason}");
+            ExitCode::FAILURE
+        }
+        Err(error) => {
+            eprintln!("gantry registry gc: {}", chain(&error));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_collection_is_made_by_who_serves_the_dir_or_in_the_dir_itself() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_path_buf();
+        let content = gantry_images::content::ContentStore::open(&path).unwrap();
+        let registry = Registry::open(&path).unwrap();
+        content.put(b"loose").unwrap();
+        let stop = CancellationToken::new();
+        listen(Arc::clone(&registry), &path, None, stop.clone()).unwrap();
+        let ask = |order: GcRequest| {
+            let path = path.clone();
+            tokio::task::spawn_blocking(move || collect(&path, order).unwrap())
+        };
+        let done = |blobs, bytes| GcResponse::Done {
+            manifests: 0,
+            blobs,
+            bytes,
+            spared: 0,
+            repositories: 0,
+            uploads: 0,
+        };
+        assert_eq!(ask(GcRequest::default()).await.unwrap(), done(1, 5));
+        content.put(b"again").unwrap();
+        stop.cancel();
+        drop(registry);
+        // A registry that dies leaves its socket behind.
+        while std::os::unix::net::UnixStream::connect(path.join(SOCKET)).is_ok() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(ask(GcRequest::default()).await.unwrap(), done(1, 5));
+    }
+
+    #[test]
+    fn the_retention_is_read_from_flags() {
+        let args = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let (data, order) = parse(&args("--data /d --keep-untagged=30d --keep-last 2")).unwrap().unwrap();
+        let month = Duration::from_secs(30 * 24 * 3600);
+        assert_eq!((data, order), ("/d".into(), GcRequest { grace: None, untagged: Some((month, 2)) }));
+        let refused = parse(&args("--keep-untagged soon")).unwrap_err().to_string();
+        assert!(refused.contains("\"soon\" for --keep-untagged"), "{refused}");
+        assert!(parse(&args("now")).is_err());
+    }
+}

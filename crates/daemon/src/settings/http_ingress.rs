@@ -1,0 +1,86 @@
+//! The settings of the front door: where the router listens, and who gives it certificates.
+
+use super::{SettingsError, bad};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
+
+/// The ACME server of Let's Encrypt.
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+const ANY_ADDRESS: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+
+/// The settings of this node's router.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpIngressSettings {
+    /// Where it takes requests without TLS; `None`: nowhere.
+    pub listen: Option<SocketAddr>,
+    /// Where it takes requests with TLS.
+    pub tls_listen: Option<SocketAddr>,
+    /// The file for a line about each request.
+    pub access_log: Option<PathBuf>,
+    /// Whom the ACME server can write to. Without it, no certificates are ordered.
+    pub acme_email: Option<String>,
+    /// The address of the ACME server's directory.
+    pub acme_server: String,
+}
+
+impl Default for HttpIngressSettings {
+    fn default() -> Self {
+        Self {
+            listen: Some(SocketAddr::new(ANY_ADDRESS, 80)),
+            tls_listen: Some(SocketAddr::new(ANY_ADDRESS, 443)),
+            access_log: None,
+            acme_email: None,
+            acme_server: LETS_ENCRYPT.to_owned(),
+        }
+    }
+}
+
+impl HttpIngressSettings {
+    /// Stores one setting. Returns false if the name is unknown here.
+    pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
+        match name {
+            "front-listen" => self.listen = address(name, value)?,
+            "front-tls-listen" => self.tls_listen = address(name, value)?,
+            "front-access-log" => self.access_log = Some(value.into()),
+            "acme-email" if value.contains('@') => self.acme_email = Some(value.to_owned()),
+            "acme-email" => return Err(bad(name, value, "an address such as admin@example.org")),
+            "acme-server" if value.starts_with("https://") => value.clone_into(&mut self.acme_server),
+            "acme-server" => return Err(bad(name, value, "https://…")),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+/// An address with a port, a port alone, or `off`.
+fn address(name: &str, value: &str) -> Result<Option<SocketAddr>, SettingsError> {
+    if value == "off" {
+        return Ok(None);
+    }
+    let port = value.trim_start_matches(':').parse().map(|port| SocketAddr::new(ANY_ADDRESS, port));
+    let address = port.or_else(|_| value.parse());
+    address
+        .map(Some)
+        .map_err(|_| bad(name, value, "an address with a port such as 192.0.2.1:80, a port, or off"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn doors_have_an_address_a_port_or_are_off() {
+        let mut http_ingress = HttpIngressSettings::default();
+        assert_eq!(http_ingress.listen.map(|address| address.to_string()).as_deref(), Some("[::]:80"));
+        for (value, expected) in
+            [("127.0.0.1:8080", "127.0.0.1:8080"), ("8080", "[::]:8080"), (":81", "[::]:81")]
+        {
+            assert!(http_ingress.apply("front-listen", value).unwrap());
+            assert_eq!(http_ingress.listen.unwrap().to_string(), expected);
+        }
+        assert!(http_ingress.apply("front-tls-listen", "off").unwrap() && http_ingress.tls_listen.is_none());
+        assert!(http_ingress.apply("front-listen", "everywhere").is_err());
+        assert!(http_ingress.apply("acme-email", "nobody").is_err());
+        assert!(!http_ingress.apply("front", "").unwrap());
+    }
+}

@@ -1,0 +1,130 @@
+//! The settings for access to registries: insecure registries, private certificates, mirrors, proxies, signatures.
+
+use super::{SettingsError, bad};
+use gantry_images::signature::Policy;
+use gantry_images::{InsecureRegistries, Mirror, Proxies, Registries};
+use std::path::PathBuf;
+
+/// The settings for access to registries.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RegistryAccess {
+    /// Registries that may use plain http or have unverified certificates: hosts or CIDR ranges.
+    pub insecure: Vec<String>,
+    /// Folders with certificates for each registry; empty: the default folders.
+    pub certificates: Vec<PathBuf>,
+    /// Mirrors of Docker Hub.
+    pub mirrors: Vec<Mirror>,
+    /// The file that says whose signatures images need.
+    pub signature_policy: Option<PathBuf>,
+    /// Proxies from flags or daemon.json.
+    proxies: [Option<Secret>; 3],
+}
+
+/// A text that may contain a password.
+#[derive(Clone, PartialEq, Eq)]
+struct Secret(String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// Flags, and the corresponding environment variables.
+const PROXIES: [(&str, &str); 3] =
+    [("http-proxy", "HTTP_PROXY"), ("https-proxy", "HTTPS_PROXY"), ("no-proxy", "NO_PROXY")];
+
+impl RegistryAccess {
+    /// Stores one setting. Returns false if the name is unknown here.
+    pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
+        match name {
+            "insecure-registries" => self.insecure.push(value.to_owned()),
+            "certs-dir" => self.certificates.push(value.into()),
+            "signature-policy" => self.signature_policy = Some(value.into()),
+            "registry-mirrors" => {
+                let mirror = Mirror::parse(value);
+                self.mirrors
+                    .push(mirror.map_err(|_| bad(name, value, "https://HOST[:PORT], without a path"))?);
+            }
+            _ => {
+                let Some(place) = PROXIES.iter().position(|(flag, _)| *flag == name) else {
+                    return Ok(false);
+                };
+                self.proxies[place] = Some(Secret(value.to_owned()));
+            }
+        }
+        Ok(true)
+    }
+
+    /// The proxy for an environment variable's name. The flag overrides the environment, where the lower-case
+    /// name also works.
+    fn proxy(&self, variable: &str) -> String {
+        let place = PROXIES.iter().position(|(_, name)| *name == variable);
+        match place.and_then(|place| self.proxies[place].as_ref()) {
+            Some(value) => value.0.clone(),
+            None => std::env::var(variable)
+                .ok()
+                .filter(|value| !value.is_empty())
+                .or_else(|| std::env::var(variable.to_ascii_lowercase()).ok())
+                .unwrap_or_default(),
+        }
+    }
+
+    /// The same for display, without the proxy's password.
+    pub fn shown_proxy(&self, variable: &str) -> String {
+        let value = self.proxy(variable);
+        match (value.find("://"), value.rfind('@')) {
+            (Some(scheme), Some(at)) if at > scheme => {
+                format!("{}xxxxx{}", &value[..scheme + 3], &value[at..])
+            }
+            (None, Some(at)) => format!("xxxxx{}", &value[at..]),
+            _ => value,
+        }
+    }
+
+    /// The configuration for the images crate.
+    pub fn registries(&self) -> Result<Registries, SettingsError> {
+        let proxy = |variable| self.proxy(variable);
+        let proxies = Proxies::new(&proxy("HTTP_PROXY"), &proxy("HTTPS_PROXY"), &proxy("NO_PROXY"));
+        let mut registries = Registries {
+            insecure: InsecureRegistries::new(&self.insecure),
+            mirrors: self.mirrors.clone(),
+            proxies: proxies.map_err(SettingsError::Proxy)?,
+            signature_policy: self.signature_policy.clone(),
+            ..Registries::default()
+        };
+        self.signature_policy.as_deref().map(Policy::read).transpose().map_err(SettingsError::Signatures)?;
+        if !self.certificates.is_empty() {
+            registries.certificates.clone_from(&self.certificates);
+        }
+        Ok(registries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_name_mirrors_directories_and_proxies() {
+        let mut reach = RegistryAccess::default();
+        for (name, value) in [
+            ("insecure-registries", "reg:5000"),
+            ("certs-dir", "/certs"),
+            ("registry-mirrors", "https://mirror.example/"),
+            ("https-proxy", "http://user:geheim@proxy:3128"),
+            ("no-proxy", "reg"),
+        ] {
+            assert!(reach.apply(name, value).unwrap(), "{name}");
+        }
+        assert!(!reach.apply("other", "x").unwrap());
+        assert!(reach.apply("registry-mirrors", "mirror/path").is_err());
+        assert_eq!(reach.shown_proxy("HTTPS_PROXY"), "http://xxxxx@proxy:3128");
+        assert!(!format!("{reach:?}").contains("geheim"));
+        let registries = reach.registries().unwrap();
+        assert_eq!(registries.certificates, [PathBuf::from("/certs")]);
+        assert_eq!(registries.mirrors.len(), 1);
+        reach.apply("http-proxy", "socks5://proxy").unwrap();
+        assert!(matches!(reach.registries(), Err(SettingsError::Proxy(_))));
+    }
+}

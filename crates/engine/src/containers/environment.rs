@@ -1,0 +1,247 @@
+//! What a start prepares around a process: its user, other containers' namespaces, shared memory, files in
+//! /etc, sources of mounts, its cgroup.
+
+use super::Containers;
+use super::mounts;
+use super::network::Network;
+use crate::container::Container;
+use crate::devices;
+use crate::error::{Conflict, Error, Result, io};
+use crate::index::host_name;
+use crate::record::Record;
+use crate::rootfs;
+use crate::spec::{Environment, NamespaceMode};
+use gantry_linux::mount::MountPoint;
+use gantry_model::container::{
+    ContainerMount, IpcMode, MountSource as Source, NetworkMode, PidMode, Propagation,
+};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Mounts with the host paths of their sources, and the descriptors that some of these paths refer to.
+type Sources = (Vec<(ContainerMount, PathBuf)>, Vec<Arc<OwnedFd>>);
+
+impl Containers {
+    /// Decides on all of it, and creates what is needed. Blocks.
+    pub(super) fn prepare_environment(
+        &self,
+        container: &Container,
+        record: &Record,
+        network: &Network,
+    ) -> Result<Environment> {
+        let config = &self.context.config;
+        let user = record.spec.program.user.as_str();
+        let identity = rootfs::identity(&record.rootfs, user, &record.spec.groups)?;
+        let uts_host = record.spec.host_uts;
+        let hostname = if uts_host { host_name() } else { self.index.hostname_of(record) };
+        let etc = self.write_etc(container, record, network, &hostname)?;
+        let (ipc, shm) = self.ipc(record)?;
+        let init = record.spec.init.unwrap_or(config.default_init).then(|| match &config.init_binary {
+            Some(path) => (path.clone(), vec!["--".to_owned()]),
+            None => (config.monitor.clone(), vec!["init".to_owned(), "--".to_owned()]),
+        });
+        let (mounts, held) = self.mount_sources(record)?;
+        Ok(Environment {
+            identity,
+            netns: network.netns.clone(),
+            ipc,
+            pid: match &record.spec.pid {
+                PidMode::Private => NamespaceMode::Own,
+                PidMode::Host => NamespaceMode::Host,
+                PidMode::Container(other) => self.joined("pid", other)?,
+            },
+            uts: if uts_host { NamespaceMode::Host } else { NamespaceMode::Own },
+            shm,
+            hostname,
+            links: self.index.link_environment(record),
+            etc,
+            mounts,
+            _held: held,
+            devices: devices::for_spec(&record.spec)?,
+            init,
+            files: record.files.clone(),
+            cgroup_v2: devices::unified_cgroups(),
+            cgroups_path: cgroups_path(&self.parent_cgroup(record), record.id.as_str()),
+            default_ulimits: config.default_ulimits.clone(),
+            default_security: config.default_security.clone(),
+            default_shm_size: config.default_shm_size,
+        })
+    }
+
+    fn parent_cgroup(&self, record: &Record) -> String {
+        let own = &record.spec.resources.cgroup_parent;
+        if own.is_empty() { self.context.config.cgroup_parent.clone() } else { own.clone() }
+    }
+
+    /// The cgroup of a container, as a path in every hierarchy.
+    pub(super) fn cgroup_of(&self, container: &Container) -> String {
+        let record = container.record();
+        cgroups_path(&self.parent_cgroup(&record), record.id.as_str())
+    }
+
+    /// A namespace of another running container.
+    fn joined(&self, kind: &str, other: &str) -> Result<NamespaceMode> {
+        let other = self.index.find(other)?;
+        let Some(run) = other.run() else {
+            return Err(
+                Conflict::JoinStopped { what: kind.to_ascii_uppercase(), other: other.id.clone() }.into()
+            );
+        };
+        Ok(NamespaceMode::Path(PathBuf::from(format!("/proc/{}/ns/{kind}", run.pid))))
+    }
+
+    /// The ipc namespace, and the folder for /dev/shm.
+    fn ipc(&self, record: &Record) -> Result<(NamespaceMode, Option<PathBuf>)> {
+        Ok(match &record.spec.ipc {
+            Some(IpcMode::Host) => (NamespaceMode::Host, Some(PathBuf::from("/dev/shm"))),
+            Some(IpcMode::Container(other)) => {
+                let share = self.joined("ipc", other)?;
+                let other = self.index.find(other)?;
+                let dir = self.context.container_dir(&other.id).join("shm");
+                if !dir.exists() {
+                    return Err(Conflict::PrivateIpc(other.id.clone()).into());
+                }
+                (share, Some(dir))
+            }
+            Some(IpcMode::Shareable) => (NamespaceMode::Own, Some(self.shared_memory(record)?)),
+            None | Some(IpcMode::None | IpcMode::Private) => (NamespaceMode::Own, None),
+        })
+    }
+
+    /// A tmpfs on the host that other containers can share.
+    fn shared_memory(&self, record: &Record) -> Result<PathBuf> {
+        use rustix::mount::{MountFlags, mount};
+        let dir = self.context.container_dir(&record.id).join("shm");
+        std::fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        let _ = gantry_linux::mount::unmount(&dir);
+        let size = record.spec.shm_size.unwrap_or(self.context.config.default_shm_size);
+        let options = std::ffi::CString::new(format!("mode=1777,size={size}"))
+            .map_err(|error| io("mount memory on", &dir)(std::io::Error::other(error)))?;
+        let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+        mount("shm", &dir, "tmpfs", flags, Some(options.as_c_str()))
+            .map_err(|error| io("mount memory on", &dir)(error.into()))?;
+        Ok(dir)
+    }
+
+    /// Writes /etc/hostname, /etc/hosts and /etc/resolv.conf. A container in another container's network uses
+    /// that one's files.
+    fn write_etc(
+        &self,
+        container: &Container,
+        record: &Record,
+        network: &Network,
+        hostname: &str,
+    ) -> Result<Vec<(&'static str, PathBuf)>> {
+        let mut owner = container.id.clone();
+        let Some((resolv_conf, hosts)) = &network.texts else {
+            if let NetworkMode::Container(other) = &record.spec.network {
+                owner = self.index.find(other)?.id.clone();
+            }
+            return Ok(etc_files(&self.context.container_dir(&owner), record));
+        };
+        self.write_texts(container, resolv_conf, hosts)?;
+        let dir = self.context.container_dir(&owner);
+        let path = dir.join("hostname");
+        std::fs::write(&path, format!("{hostname}\n")).map_err(io("write", &path))?;
+        Ok(etc_files(&dir, record))
+    }
+
+    /// The mounts with the host paths of their sources, which are created or mounted if necessary, and the
+    /// descriptors that some of these paths refer to.
+    fn mount_sources(&self, record: &Record) -> Result<Sources> {
+        let (mut all, mut held) = (Vec::new(), Vec::new());
+        for (number, mount) in record.mounts.iter().enumerate() {
+            let source = match &mount.source {
+                Source::Tmpfs { .. } => PathBuf::from("tmpfs"),
+                Source::Bind { path, create, .. } => {
+                    let path = bind_source(Path::new(path), *create)?;
+                    // If the engine chose the propagation itself, it also works with the host's setting.
+                    if !mounts::holds(&path, &self.context.config.data_dir) {
+                        check_propagation(mount.propagation, &path)?;
+                    }
+                    path
+                }
+                Source::Image { id, subpath, .. } => {
+                    let (path, fd) = self.image_source(record, number, id, subpath)?;
+                    held.extend(fd.map(Arc::new));
+                    path
+                }
+                Source::Volume { name, subpath, .. } => {
+                    let (path, fd) = self.volumes.mount(name, subpath, record.id.as_str())?;
+                    self.volumes.report_mount(name, record.id.as_str(), mount);
+                    held.extend(fd.map(Arc::new));
+                    path
+                }
+            };
+            all.push((mount.clone(), source));
+        }
+        Ok((all, held))
+    }
+
+    /// Removes the mounts that a start made on the host. Blocks.
+    pub(super) fn release_mounts(&self, container: &Container) {
+        let (mounts, ipc) = {
+            let record = container.record();
+            (record.mounts.clone(), record.spec.ipc.clone())
+        };
+        self.volumes.unmount(&mounts, container.id.as_str());
+        self.volumes.report_unmounts(&mounts, container.id.as_str());
+        self.release_images(container);
+        if ipc == Some(IpcMode::Shareable) {
+            let path = self.context.container_dir(&container.id).join("shm");
+            if path.exists()
+                && let Err(error) = gantry_linux::mount::unmount(&path)
+            {
+                tracing::debug!(container = container.id.short(), %error, "unmount shared memory");
+            }
+        }
+    }
+}
+
+/// A builder's step has the /etc/hostname of its image, as with BuildKit.
+fn etc_files(dir: &Path, record: &Record) -> Vec<(&'static str, PathBuf)> {
+    let mut files = vec![("/etc/resolv.conf", dir.join("resolv.conf"))];
+    files.extend((!record.is_transient()).then(|| ("/etc/hostname", dir.join("hostname"))));
+    files.push(("/etc/hosts", dir.join("hosts")));
+    files
+}
+
+fn cgroups_path(parent: &str, id: &str) -> String {
+    format!("/{}/{id}", parent.trim_matches('/'))
+}
+
+fn bind_source(path: &Path, create: bool) -> Result<PathBuf> {
+    match path.symlink_metadata() {
+        Ok(_) => {}
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && create => {
+            std::fs::create_dir_all(path).map_err(io("create bind source", path))?;
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return Err(Error::Parameter(format!(
+                "invalid mount config for type \"bind\": bind source path does not exist: {}",
+                path.display()
+            )));
+        }
+        Err(error) => return Err(io("look at bind source", path)(error)),
+    }
+    Ok(path.to_owned())
+}
+
+/// Refuses a propagation that cannot work, because the source is on a private mount of the host.
+fn check_propagation(wanted: Propagation, source: &Path) -> Result<()> {
+    if wanted.is_private() {
+        return Ok(());
+    }
+    let mount = MountPoint::for_path(source).map_err(io("find the mount of", source))?;
+    let missing = match wanted {
+        Propagation::Shared | Propagation::Rshared if !mount.is_shared => "shared",
+        Propagation::Slave | Propagation::Rslave if !mount.is_shared && !mount.is_slave => "shared or slave",
+        _ => return Ok(()),
+    };
+    Err(Error::Parameter(format!(
+        "path {} is mounted on {} but it is not a {missing} mount",
+        source.display(),
+        mount.path.display()
+    )))
+}

@@ -1,0 +1,47 @@
+//! The things that a new container names must be its maker's (see [`crate::label_guard`]).
+
+use super::Containers;
+use crate::error::{Conflict, Result, rejected};
+use crate::label_guard::{LABEL_SAME, check, check_image};
+use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+
+impl Containers {
+    /// Checks the containers and the mounted images that a new container names, and puts their ids in.
+    pub(super) fn check_label_guard(&self, spec: &mut Spec) -> Result<()> {
+        let own = &spec.program.labels;
+        if !own.contains_key(LABEL_SAME) {
+            return Ok(());
+        }
+        let joined = [
+            if let NetworkMode::Container(other) = &mut spec.network { Some(other) } else { None },
+            if let PidMode::Container(other) = &mut spec.pid { Some(other) } else { None },
+            if let Some(IpcMode::Container(other)) = &mut spec.ipc { Some(other) } else { None },
+        ];
+        for name in
+            joined.into_iter().flatten().chain(spec.volumes_from.iter_mut().map(|from| &mut from.container))
+        {
+            let other = self.named_in_request(name)?;
+            let record = other.record();
+            check("container", &record.name, &record.spec.program.labels, own)?;
+            // It may have parts of the host.
+            if !record.spec.program.labels.contains_key(LABEL_SAME) {
+                return Err(Conflict::Administrators(record.name.clone()).into());
+            }
+            *name = other.id.to_string();
+        }
+        // A link to a name without a container is refused later, if it matters.
+        for link in &spec.links {
+            if let Ok(other) = self.index.find(&link.container) {
+                check("container", &link.container, &other.record().spec.program.labels, own)?;
+            }
+        }
+        for mount in &mut spec.mounts {
+            if let MountSource::Image { name, id, .. } = &mut mount.source {
+                let image = self.image_for(name, None).map_err(rejected)?;
+                check_image(name, &image.program.labels, own)?;
+                *id = image.id;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! The user namespace of a container. It is made before the network namespace, which then belongs to it.
+//!
+//! Layers, volumes and the engine's files keep their owners on the disk, and are shown through id-mapped mounts. Paths of the
+//! host are not: there the container is the stranger that it is meant to be.
+
+use super::Containers;
+use crate::config::RuntimeKind;
+use crate::container::Container;
+use crate::error::{Conflict, Result, io, parameter};
+use crate::ids::{self, IdMap};
+use crate::record::Record;
+use crate::spec::{self, Environment};
+use gantry_linux::namespace::{self, Namespaces};
+use gantry_linux::userns;
+use gantry_model::container::{
+    ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Spec, UserNamespace,
+};
+use gantry_runtime::oci;
+use std::collections::BTreeSet;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The file system type of overlayfs in statfs(2).
+const OVERLAYFS_MAGIC: rustix::fs::FsWord = 0x794c_7630;
+
+/// An open user namespace.
+pub(super) struct UserNs {
+    shift: IdMap,
+    namespace: OwnedFd,
+}
+
+impl UserNs {
+    /// Where other processes find it, as long as this lives.
+    pub fn path(&self) -> PathBuf {
+        format!("/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd()).into()
+    }
+}
+
+/// The container with which this one shares a namespace. The kernel insists most on the first ones.
+fn namespace_peer(spec: &Spec) -> Option<&str> {
+    match (&spec.pid, &spec.ipc, &spec.network) {
+        (PidMode::Container(other), ..) | (_, Some(IpcMode::Container(other)), _) => Some(other),
+        (.., NetworkMode::Container(other)) => Some(other),
+        _ => None,
+    }
+}
+
+impl Containers {
+    /// Whether a container gets a user namespace. The caller must hold no record's lock.
+    pub(super) fn is_shifted(&self, spec: &Spec) -> bool {
+        match spec.users {
+            UserNamespace::Usual => {
+                self.context.config.remap.is_some()
+                    || namespace_peer(spec).is_some_and(|other| self.has_own_users(other))
+            }
+            UserNamespace::Host => false,
+            UserNamespace::Private => true,
+        }
+    }
+
+    /// The host's root must not get into the namespaces of such a container, unless the user asks for that.
+    fn has_own_users(&self, reference: &str) -> bool {
+        let Ok(other) = self.index.find(reference) else { return false };
+        let is_private = other.record().spec.users == UserNamespace::Private;
+        is_private || self.context.claims.root_of(other.id.as_str()).is_some()
+    }
+
+    /// Gives ids to a container that wants its own, and has none yet. The record has them before any file can.
+    pub(super) async fn choose_ids(&self, container: &Container) -> Result<()> {
+        let record = container.record().clone();
+        if record.spec.users != UserNamespace::Private
+            || namespace_peer(&record.spec).is_some()
+            || record.private_root.is_some()
+        {
+            return Ok(());
+        }
+        let all = self.index.all();
+        let (id, name) = (record.id.as_str(), record.name.as_str());
+        let mut taken: BTreeSet<u32> = all.iter().filter_map(|other| other.record().private_root).collect();
+        // The claims know what others have chosen since.
+        let root = self.context.claims.add((id, name), &self.context.run_dir(id), |own, others| {
+            taken.extend(others.iter().filter_map(|other| other.root));
+            Ok(*own.root.insert(ids::unused(id, &taken)?))
+        })?;
+        container.record().private_root = Some(root);
+        // A process without a name has no record on the disk.
+        if name.is_empty() { Ok(()) } else { self.index.save(container).await }
+    }
+
+    /// Refuses what a user namespace can't have.
+    pub(super) fn check_users(&self, spec: &Spec) -> Result<()> {
+        let runtime = self.context.config.runtimes.get(&spec.runtime);
+        let wish = match () {
+            () if !self.is_shifted(spec) => return Ok(()),
+            () if !userns::is_initial() => "an engine without root".to_owned(),
+            () if spec.security.privileged => "privileged mode".to_owned(),
+            () if spec.network == NetworkMode::Host => "the host's network namespace".to_owned(),
+            () if spec.shared_sandbox.is_some() => "a network namespace with listening sockets".to_owned(),
+            () if spec.pid == PidMode::Host => "the host's PID namespace".to_owned(),
+            () if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
+                format!("the runtime {}", spec.runtime)
+            }
+            () => return Ok(()),
+        };
+        Err(parameter(format!(
+            "{wish} is incompatible with user namespaces: use --userns=host, or build without it"
+        )))
+    }
+
+    /// Makes the user namespace of a run, or opens that of its companion. Blocks.
+    pub(super) fn begin_users(&self, record: &Record) -> Result<UserNs> {
+        self.check_users(&record.spec)?;
+        let joined = namespace_peer(&record.spec).map(|other| self.users_of(other)).transpose()?;
+        let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
+        let given = joined.as_ref().map(|users| users.shift.clone()).or(record.private_root.map(ids::block));
+        // Only a companion that has changed since leaves none.
+        let shift = given
+            .or_else(|| remap.cloned())
+            .ok_or_else(|| parameter("find ids for a user namespace: there are none"))?;
+        if record.spec.users == UserNamespace::Private && Some(&shift) == remap {
+            return Err(parameter("--userns private can't join a container that has the ids of all others"));
+        }
+        self.context.claims.add((id, &record.name), &self.context.run_dir(id), |own, _| {
+            own.root = shift.outside((0, 0)).map(|(uid, _)| uid);
+            Ok(())
+        })?;
+        make_bind_sources(record, &shift)?;
+        let namespace = match joined {
+            Some(users) => users.namespace,
+            None => shift.namespace().map_err(io("make a user namespace for", record.id.short()))?,
+        };
+        Ok(UserNs { shift, namespace })
+    }
+
+    fn users_of(&self, reference: &str) -> Result<UserNs> {
+        let other = self.index.find(reference)?;
+        let ended = || Conflict::JoinStopped { what: "namespaces".to_owned(), other: other.id.clone() };
+        let run = other.run().ok_or_else(ended)?;
+        let opened = namespace::of_process(run.pid, Namespaces::USER)
+            .and_then(|namespace| Ok((namespace, IdMap::of_process(run.pid)?)));
+        // Otherwise the pid may be that of another process.
+        if run.has_ended() {
+            return Err(ended().into());
+        }
+        match opened.map_err(io("open the user namespace of", other.id.short()))? {
+            (namespace, Some(shift)) => Ok(UserNs { shift, namespace }),
+            (_, None) => Err(parameter(format!(
+                "join container {}: it has no user namespace, so this one needs --userns=host",
+                other.id.short()
+            ))),
+        }
+    }
+
+    /// Puts a configuration into a user namespace. Blocks.
+    pub(super) fn shift(
+        &self,
+        record: &Record,
+        around: &Environment,
+        users: &UserNs,
+        config: &mut oci::Spec,
+    ) -> Result<()> {
+        config.process.iter().try_for_each(|process| check_ids(&process.user, &users.shift))?;
+        spec::userns::enter(config, &users.shift, users.path());
+        let label = config.linux.as_ref().and_then(|linux| linux.mount_label.as_ref());
+        for mount in &mut config.mounts {
+            let Some(source) = mount.source.as_deref().map(PathBuf::from) else { continue };
+            let is_asked = |(asked, _): &&(ContainerMount, PathBuf)| asked.destination == mount.destination;
+            let asked = around.mounts.iter().find(is_asked);
+            if around.files.iter().any(|(_, path)| *path == source) {
+                let copy = shifted_copy(&source, &users.shift)?;
+                label.iter().try_for_each(|label| crate::selinux::relabel(&copy, label))?;
+                mount.source = Some(copy.to_string_lossy().into_owned());
+            } else if around.etc.iter().any(|(_, path)| *path == source)
+                || asked.is_some_and(|(asked, _)| self.is_own(record, asked, &source))
+            {
+                mount.options.push("idmap".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the files of a mount are the engine's or the builder's, and not the host's.
+    fn is_own(&self, record: &Record, mount: &ContainerMount, source: &Path) -> bool {
+        match &mount.source {
+            MountSource::Volume { name, .. } => self.volumes.is_plain(name),
+            // A builder's step gets overlays whose layers are already shifted.
+            MountSource::Bind { .. } => {
+                record.is_transient()
+                    && rustix::fs::statfs(source).is_ok_and(|stat| stat.f_type != OVERLAYFS_MAGIC)
+            }
+            MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
+        }
+    }
+}
+
+/// Refuses ids that the user namespace lacks. The kernel would only call them invalid.
+fn check_ids(user: &oci::User, shift: &IdMap) -> Result<()> {
+    let groups = user.additional_gids.iter().chain([&user.gid]).map(|gid| ("group", *gid, &shift.gids));
+    for (kind, id, ranges) in std::iter::once(("user", user.uid, &shift.uids)).chain(groups) {
+        // The ranges follow each other from 0 on.
+        let last = ranges.iter().map(|(first, _, count)| first + (count - 1)).max().unwrap_or(0);
+        if id > last {
+            return Err(parameter(format!(
+                "become {kind} {id}: the user namespace has only the ids 0 to {last}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A folder of the host that is made for the container belongs to its root, who could not write there otherwise.
+fn make_bind_sources(record: &Record, shift: &IdMap) -> Result<()> {
+    let (uid, gid) = shift.outside((0, 0)).unzip();
+    for mount in &record.mounts {
+        if let MountSource::Bind { path, create: true, .. } = &mount.source
+            && Path::new(path).symlink_metadata().is_err()
+        {
+            let made = std::fs::create_dir_all(path).and_then(|()| std::os::unix::fs::lchown(path, uid, gid));
+            made.map_err(io("create bind source", path))?;
+        }
+    }
+    Ok(())
+}
+
+/// A copy of a file in memory, beside it. Linux maps the ids of a tmpfs only since 6.3.
+fn shifted_copy(path: &Path, shift: &IdMap) -> Result<PathBuf> {
+    let copy = path.with_extension("shifted");
+    let about = path.metadata().map_err(io("look at", path))?;
+    let (uid, gid) = shift.outside((about.uid(), about.gid())).ok_or_else(|| {
+        parameter(format!(
+            "give a file to {}:{}: the user namespace has no such ids",
+            about.uid(),
+            about.gid()
+        ))
+    })?;
+    let made =
+        if about.is_dir() { std::fs::create_dir_all(&copy) } else { std::fs::copy(path, &copy).map(drop) };
+    made.and_then(|()| std::os::unix::fs::chown(&copy, Some(uid), Some(gid)))
+        .and_then(|()| std::fs::set_permissions(&copy, about.permissions()))
+        .map_err(io("make", &copy))?;
+    Ok(copy)
+}

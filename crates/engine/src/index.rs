@@ -1,0 +1,167 @@
+//! The containers by id and by name, with their records.
+
+use crate::container::Container;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::events::Event;
+use crate::record::{CommitMode, Record, Table};
+use gantry_model::container::{ContainerStatus, NetworkMode};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// The containers of one engine.
+pub(crate) struct ContainerIndex {
+    context: Arc<Context>,
+    index: RwLock<Entries>,
+}
+
+#[derive(Default)]
+struct Entries {
+    by_id: BTreeMap<String, Arc<Container>>,
+    /// Names in use, including those of containers that are being created.
+    names: HashMap<String, String>,
+}
+
+impl ContainerIndex {
+    /// An empty directory.
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, index: RwLock::default() }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Entries> {
+        self.index.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Entries> {
+        self.index.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All containers in arbitrary order.
+    pub fn all(&self) -> Vec<Arc<Container>> {
+        self.read().by_id.values().cloned().collect()
+    }
+
+    /// A container by its complete id, its name, or a unique prefix of its id.
+    pub fn find(&self, reference: &str) -> Result<Arc<Container>> {
+        let index = self.read();
+        let reference = reference.strip_prefix('/').unwrap_or(reference);
+        if let Some(container) = index.by_id.get(reference) {
+            return Ok(Arc::clone(container));
+        }
+        if let Some(container) = index.names.get(reference).and_then(|id| index.by_id.get(id)) {
+            return Ok(Arc::clone(container));
+        }
+        let missing = || Error::NoSuchContainer(reference.to_owned());
+        if reference.is_empty() {
+            return Err(missing());
+        }
+        let mut fitting = index
+            .by_id
+            .range(reference.to_owned()..)
+            .take_while(|(id, _)| id.starts_with(reference))
+            .map(|(_, container)| container);
+        let first = fitting.next().ok_or_else(missing)?;
+        match fitting.next() {
+            Some(_) => Err(Error::Ambiguous(reference.to_owned())),
+            None => Ok(Arc::clone(first)),
+        }
+    }
+
+    /// A container's host name. As in Docker, a container in the host's network has the host's name unless it
+    /// requests its own. One in another container's network has that container's name.
+    pub fn hostname_of(&self, record: &Record) -> String {
+        match &record.spec.network {
+            _ if !record.spec.hostname.is_empty() => record.hostname(),
+            NetworkMode::Host => host_name(),
+            NetworkMode::Container(other) => {
+                // If the other container was removed meanwhile, this one can't start either.
+                self.find(other).map_or_else(|_| record.hostname(), |other| other.record().hostname())
+            }
+            NetworkMode::None | NetworkMode::Sandbox(_) | NetworkMode::Named(_) => record.hostname(),
+        }
+    }
+
+    /// Reserves a name for a container that is being created or renamed.
+    pub fn take_name(&self, name: &str, id: &str) -> Result<()> {
+        let mut index = self.write();
+        match index.names.get(name) {
+            Some(other) => Err(Error::NameInUse { name: name.to_owned(), id: other.clone() }),
+            None => {
+                index.names.insert(name.to_owned(), id.to_owned());
+                Ok(())
+            }
+        }
+    }
+
+    /// Releases a name.
+    pub fn free_name(&self, name: &str) {
+        self.write().names.remove(name);
+    }
+
+    /// Adds a container under its reserved name.
+    pub fn insert(&self, container: Arc<Container>) {
+        let name = container.name();
+        let mut index = self.write();
+        index.names.insert(name, container.id.to_string());
+        index.by_id.insert(container.id.to_string(), container);
+    }
+
+    /// Removes a container from the directory.
+    pub fn forget(&self, container: &Container) {
+        let name = container.name();
+        let mut index = self.write();
+        index.names.remove(&name);
+        index.by_id.remove(container.id.as_str());
+    }
+
+    /// Writes a container's record and waits until it is durable.
+    pub async fn save(&self, container: &Container) -> Result<()> {
+        match self.write_record(container, CommitMode::Now) {
+            Some(written) => written.await,
+            None => Ok(()),
+        }
+    }
+
+    /// Writes a container's record soon. The writer logs errors.
+    pub fn save_soon(&self, container: &Container) {
+        drop(self.write_record(container, CommitMode::Now));
+    }
+
+    /// The same for news that the monitor's folder has too: the start or the end of a run.
+    pub fn save_later(&self, container: &Container) {
+        drop(self.write_record(container, CommitMode::WithNext));
+    }
+
+    /// The record's lock is held until the write is queued, so the newest state is written last. Nothing is
+    /// written for a container that is being removed: that would bring back its record.
+    fn write_record(
+        &self,
+        container: &Container,
+        haste: CommitMode,
+    ) -> Option<impl Future<Output = Result<()>> + Send + use<>> {
+        let record = container.record();
+        let is_going = record.state.status == ContainerStatus::Removing;
+        (!is_going)
+            .then(|| self.context.records.put_with(haste, Table::Containers, container.id.as_str(), &*record))
+    }
+
+    /// Publishes an event about a container, with its labels, name and image.
+    pub fn event(&self, container: &Container, action: &str, more: &[(&str, String)]) {
+        let mut event = Event::local("container", action, container.id.as_str());
+        {
+            let record = container.record();
+            event.actor.attributes.clone_from(&record.spec.program.labels);
+            event = event.with("name", &record.name).with("image", &record.spec.image);
+        }
+        for (key, value) in more {
+            event = event.with(key, value);
+        }
+        self.context.publish(event);
+    }
+}
+
+/// The host's name.
+pub(crate) fn host_name() -> String {
+    let name = rustix::system::uname();
+    name.nodename().to_string_lossy().into_owned()
+}

@@ -1,0 +1,123 @@
+//! Compressing the rotated files of logs, one after the other, on a thread that lets everybody else go first.
+//!
+//! The compressed file gets its name when the disk has all of it, and only then the plain one is removed. So a process that
+//! dies, or a disk that is full, leaves the plain file or both, and the next round begins again.
+
+use super::Log;
+use super::file::LogFile;
+use crate::context::Context;
+use crate::error::{Result, io};
+use crate::index::ContainerIndex;
+use crate::record::LogChoice;
+use gantry_linux::scheduling::{SchedulerAttributes, set_scheduler};
+use gantry_runtime::monitor::rotation::{Form, RotationLock, name};
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between two rounds. Each costs one stat(2) for each container.
+const SCAN_INTERVAL: Duration = Duration::from_secs(5);
+/// With this nice value the thread still gets a tenth of a busy processor.
+const NICE: i32 = 10;
+/// The file that is being written, beside the log.
+const TEMP_FILE: &str = "packing.gz";
+/// A rotation is over in microseconds, unless the monitor has lost the processor. So often a millisecond is waited for it.
+const MAX_ROTATION_POLLS: usize = 200;
+
+/// Compresses the logs of all containers, until the engine closes.
+pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
+    while context.closing.run_until_cancelled(tokio::time::sleep(SCAN_INTERVAL)).await.is_some() {
+        let logs = directory.all().into_iter().filter_map(|container| match container.record().log {
+            LogChoice::JsonFile { max_file, compress: true, .. } => {
+                Some(Log { path: context.log_path(&container.id), max_file, monitor: None })
+            }
+            _ => None,
+        });
+        let (logs, closing): (Vec<Log>, _) = (logs.collect(), context.closing.clone());
+        if logs.is_empty() {
+            continue;
+        }
+        let (done, is_done) = tokio::sync::oneshot::channel::<()>();
+        // Not a thread of tokio's, which would keep the nice value. Without a thread, the next round tries again.
+        let _ = std::thread::Builder::new().name("log-packing".to_owned()).spawn(move || {
+            let _done = done;
+            let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
+            for log in logs.iter().take_while(|_| !closing.is_cancelled()) {
+                // A container that was removed meanwhile is no failure.
+                if let Some(error) = log.compress().err().filter(|_| log.path.exists()) {
+                    tracing::warn!(error = error.full_message(), "a log stays as it is for now");
+                }
+            }
+        });
+        let _ = is_done.await;
+    }
+}
+
+impl Log {
+    /// Compresses the rotated files. `path.1` comes last, so that it tells whether there is work. Blocks.
+    pub(super) fn compress(&self) -> Result<()> {
+        if !name(&self.path, 1, Form::Plain).exists() {
+            return Ok(());
+        }
+        let unfinished = self.path.with_file_name(TEMP_FILE);
+        // Files move meanwhile, so the oldest is looked for anew each time.
+        let oldest = || {
+            (1..self.max_file)
+                .rev()
+                .map(|number| name(&self.path, number, Form::Plain))
+                .find(|path| path.exists())
+        };
+        for path in std::iter::from_fn(oldest).take(self.max_file as usize) {
+            let packed = self.compress_one(&path, &unfinished);
+            let _none = fs::remove_file(&unfinished);
+            match packed {
+                Ok(Outcome::Done) => {}
+                Ok(Outcome::Later) => break,
+                Err(error) => return Err(io("compress log", path)(error)),
+            }
+        }
+        Ok(())
+    }
+
+    fn compress_one(&self, path: &Path, unfinished: &Path) -> std::io::Result<Outcome> {
+        let mut plain = match File::open(path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Outcome::Done),
+            file => LogFile::new(file?, Form::Plain)?,
+        };
+        // The last room of a disk belongs to the containers.
+        let disk = rustix::fs::fstatvfs(&plain.file)?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < plain.length()? {
+            return Ok(Outcome::Later);
+        }
+        let target = File::options().write(true).create(true).truncate(true).mode(0o640).open(unfinished)?;
+        let mut packer = plain.packer(target)?;
+        std::io::copy(&mut plain, &mut packer)?;
+        packer.finish()?.sync_all()?;
+        for _ in 0..MAX_ROTATION_POLLS {
+            if let Some(turn) = RotationLock::take(&self.path)? {
+                return self.replace(&plain, unfinished, &turn).map(|()| Outcome::Done);
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(Outcome::Later)
+    }
+
+    /// Puts a compressed file where rotations have taken the plain one meanwhile, unless that is gone.
+    fn replace(&self, plain: &LogFile, packed: &Path, _turn: &RotationLock) -> std::io::Result<()> {
+        let is_there = |number: &u32| {
+            let found = name(&self.path, *number, Form::Plain).metadata();
+            found.is_ok_and(|data| (data.dev(), data.ino()) == plain.id)
+        };
+        let Some(number) = (1..self.max_file).find(is_there) else { return Ok(()) };
+        fs::rename(packed, name(&self.path, number, Form::Packed))?;
+        fs::remove_file(name(&self.path, number, Form::Plain))
+    }
+}
+
+/// What became of a file.
+enum Outcome {
+    Done,
+    Later,
+}

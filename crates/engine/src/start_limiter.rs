@@ -1,0 +1,66 @@
+//! Turns: work that keeps processors busy is done a few pieces at a time. When hundreds of clients start a
+//! container at once, all of them are done sooner this way, because less of them stand in each other's way in the
+//! kernel.
+
+use std::future::Future;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Work that takes longer than this waits for something else (a hook, a slow mount). It goes on, and the next piece
+/// begins.
+const MAX_HOLD_TIME: Duration = Duration::from_millis(500);
+/// Pieces of work for each processor.
+const PERMITS_PER_CPU: usize = 4;
+
+/// Gives turns.
+#[derive(Debug)]
+pub(crate) struct StartLimiter(Semaphore);
+
+impl Default for StartLimiter {
+    fn default() -> Self {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        Self(Semaphore::new(cpus * PERMITS_PER_CPU))
+    }
+}
+
+impl StartLimiter {
+    /// Does the work when it is its turn.
+    pub async fn take<T>(&self, work: impl Future<Output = T>) -> T {
+        let turn = self.0.acquire().await;
+        let mut work = pin!(work);
+        let done = tokio::time::timeout(MAX_HOLD_TIME, &mut work).await;
+        drop(turn);
+        match done {
+            Ok(done) => done,
+            Err(_) => work.await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::pending;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn a_few_pieces_are_done_at_a_time_and_one_that_hangs_holds_up_nobody() {
+        let turns = StartLimiter(Semaphore::new(2));
+        let (now, most) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let piece = || async {
+            most.fetch_max(now.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+            tokio::time::sleep(MAX_HOLD_TIME / 100).await;
+            now.fetch_sub(1, Ordering::Relaxed);
+        };
+        let hang = || turns.take(pending::<()>());
+        let pieces = futures_util::future::join_all((0..20).map(|_| turns.take(piece())));
+        tokio::select! {
+            // Those that hang come first, and take all turns.
+            biased;
+            _ = futures_util::future::join(hang(), hang()) => {}
+            done = pieces => assert_eq!(done.len(), 20),
+        }
+        assert_eq!(most.load(Ordering::Relaxed), 2);
+    }
+}

@@ -1,0 +1,227 @@
+//! Statements about an image: how it was made, and which packages are in it.
+//!
+//! The node keeps them without a subject, because an image has its name and the digest of its manifest only where it goes.
+//! There each becomes an in-toto statement: in a registry a referrer of the manifest, in an archive a layer of the
+//! manifest that BuildKit writes beside the image's own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_model::digest::{Digest, ImageId};
+use gantry_model::platform::Platform;
+use gantry_model::reference::{DEFAULT_DOMAIN, Reference};
+use serde_json::{Value, json};
+
+use crate::catalog::ImageRecord;
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::oci::{Descriptor, IndexPlatform, OCI_CONFIG, OCI_MANIFEST};
+use crate::referrer::{Attachment, attach};
+use crate::store::Store;
+
+const STATEMENT: &str = "https://in-toto.io/Statement/v1";
+const MEDIA_TYPE: &str = "application/vnd.in-toto+json";
+/// The annotation that tells the kind of a statement in a registry's list.
+const PREDICATE: &str = "in-toto.io/predicate-type";
+/// The largest that is kept. An image with ten thousand packages has some 4 MB.
+const MAX_PREDICATE: u64 = 64 * 1024 * 1024;
+
+/// Something that is stated about an image.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Statement {
+    /// Its kind: in-toto's type of predicate.
+    pub kind: String,
+    /// What it says: in-toto's predicate.
+    pub predicate: Value,
+}
+
+/// What a build states about its image.
+#[derive(Clone, Debug, Default)]
+pub struct Statements {
+    /// One of each kind at most.
+    pub all: Vec<Statement>,
+    /// Whether somebody wants exactly these. Otherwise they only count for an image that has none.
+    pub are_asked: bool,
+}
+
+/// The manifest of an image's statements in an archive, and what it leads to.
+pub(crate) struct AttestationManifest {
+    pub entry: Descriptor,
+    pub documents: Vec<Vec<u8>>,
+}
+
+impl Statement {
+    /// Whether it differs from an earlier one at most in the times of the build.
+    fn repeats(&self, earlier: &Value) -> bool {
+        let timeless = |predicate: &Value| {
+            let mut predicate = predicate.clone();
+            predicate.pointer_mut("/runDetails/metadata").map(Value::take);
+            predicate
+        };
+        timeless(&self.predicate) == timeless(earlier)
+    }
+
+    /// The statement about an image that has these names and this manifest.
+    fn about(&self, names: &[String], manifest: &Digest) -> Attachment {
+        let subject = |name: &String| json!({"name": name, "digest": {"sha256": manifest.hex()}});
+        let text = json!({
+            "_type": STATEMENT,
+            "subject": names.iter().map(subject).collect::<Vec<_>>(),
+            "predicateType": self.kind,
+            "predicate": self.predicate,
+        });
+        let annotations = BTreeMap::from([(PREDICATE.to_owned(), self.kind.clone())]);
+        Attachment { media_type: MEDIA_TYPE.to_owned(), annotations, content: text.to_string().into_bytes() }
+    }
+}
+
+impl Store {
+    /// Keeps what a build states about its image, as blobs. `None`: what is known already holds.
+    pub(crate) fn keep_statements(
+        &self,
+        image: &Digest,
+        new: &Statements,
+    ) -> Result<Option<BTreeMap<String, Digest>>> {
+        let known = self.catalog.read().images.get(image).and_then(|record| record.statements.clone());
+        let known = known.unwrap_or_default();
+        if !new.are_asked && (new.all.is_empty() || known.values().any(|blob| self.content.has(blob))) {
+            return Ok(None);
+        }
+        let keep = |statement: &Statement| {
+            let earlier = known.get(&statement.kind);
+            let repeated =
+                earlier.filter(|blob| self.predicate(blob).is_ok_and(|known| statement.repeats(&known)));
+            let text = statement.predicate.to_string();
+            let blob = match repeated {
+                // The first one tells when the image was really made. A registry that has it gets no second one.
+                Some(blob) => *blob,
+                None if new.are_asked => self.content.put(text.as_bytes())?,
+                None => self.content.put_unsynced(text.as_bytes())?,
+            };
+            Ok((statement.kind.clone(), blob))
+        };
+        new.all.iter().map(keep).collect::<Result<_>>().map(Some)
+    }
+
+    fn predicate(&self, blob: &Digest) -> Result<Value> {
+        let text = self.content.read(blob, MAX_PREDICATE)?;
+        let invalid =
+            |error| Error::archive_because("read a statement about an image", "it is no JSON", error);
+        serde_json::from_slice(&text).map_err(invalid)
+    }
+
+    /// What is stated about an image.
+    fn statements(&self, record: &ImageRecord) -> Vec<Statement> {
+        let read = |(kind, blob): (&String, &Digest)| match self.predicate(blob) {
+            Ok(predicate) => Some(Statement { kind: kind.clone(), predicate }),
+            Err(error) => {
+                let error = gantry_model::error::chain(&error);
+                tracing::warn!(error, kind, "a statement about an image is lost");
+                None
+            }
+        };
+        record.statements.iter().flatten().filter_map(read).collect()
+    }
+
+    /// Sends what is stated about an image whose manifest is in the repository of `name`.
+    pub(crate) async fn push_statements(
+        &self,
+        client: &Client,
+        name: &Reference,
+        image: &ImageId,
+        record: &ImageRecord,
+    ) -> Result<()> {
+        let statements = self.statements(record);
+        if statements.is_empty() {
+            return Ok(());
+        }
+        // Without the tag: an image that is pushed under a second one gets no second set.
+        let subject = package_url(&name.repository(), &self.config_of(image)?.0.platform());
+        for statement in &statements {
+            let attachment = statement.about(std::slice::from_ref(&subject), &record.manifest.digest);
+            attach(client, &record.manifest, &attachment).await?;
+        }
+        Ok(())
+    }
+
+    /// What is stated about an image, as an archive has it; `None` if that is nothing.
+    pub(crate) fn attested(
+        &self,
+        image: &ImageId,
+        record: &ImageRecord,
+        names: &BTreeSet<Reference>,
+    ) -> Result<Option<AttestationManifest>> {
+        let statements = self.statements(record);
+        if statements.is_empty() {
+            return Ok(None);
+        }
+        let platform = self.config_of(image)?.0.platform();
+        let subjects: BTreeSet<String> =
+            names.iter().map(|name| package_url(&name.repository(), &platform)).collect();
+        let mut subjects: Vec<String> = subjects.into_iter().collect();
+        if subjects.is_empty() {
+            // in-toto's word for a subject that is known by its digest only.
+            subjects.push("_".to_owned());
+        }
+        let manifest = &record.manifest.digest;
+        Ok(Some(attested(manifest, statements.iter().map(|statement| statement.about(&subjects, manifest)))))
+    }
+}
+
+/// BuildKit's form: a manifest for no platform, whose layers are the statements.
+fn attested(subject: &Digest, statements: impl Iterator<Item = Attachment>) -> AttestationManifest {
+    let (mut documents, mut layers) = (Vec::new(), Vec::new());
+    for Attachment { media_type, annotations, content } in statements {
+        let layer = Descriptor::new(&media_type, Digest::from_content(&content), content.len() as u64);
+        layers.push(Descriptor { annotations: Some(annotations), ..layer });
+        documents.push(content);
+    }
+    let mut add = |media_type: &str, document: Value| {
+        let text = document.to_string().into_bytes();
+        let added = Descriptor::new(media_type, Digest::from_content(&text), text.len() as u64);
+        documents.push(text);
+        added
+    };
+    let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.digest).collect();
+    let unknown = IndexPlatform { architecture: "unknown".into(), os: "unknown".into(), variant: None };
+    let config = json!({
+        "architecture": unknown.architecture,
+        "os": unknown.os,
+        "config": {},
+        "rootfs": {"type": "layers", "diff_ids": diff_ids},
+    });
+    let config = add(OCI_CONFIG, config);
+    let manifest = json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": layers});
+    let annotations = BTreeMap::from([
+        ("vnd.docker.reference.type".to_owned(), "attestation-manifest".to_owned()),
+        ("vnd.docker.reference.digest".to_owned(), subject.to_string()),
+    ]);
+    let entry = add(OCI_MANIFEST, manifest);
+    AttestationManifest {
+        entry: Descriptor { platform: Some(unknown), annotations: Some(annotations), ..entry },
+        documents,
+    }
+}
+
+/// The package URL of an image: `pkg:docker/debian@12?platform=linux%2Famd64`.
+pub fn package_url(name: &Reference, platform: &Platform) -> String {
+    let path = match name.domain() {
+        DEFAULT_DOMAIN => name.familiar_name(),
+        domain => format!("{}/{}", domain.replace(':', "%3A"), name.path()),
+    };
+    let version = name.tag().map(|tag| format!("@{tag}")).unwrap_or_default();
+    format!("pkg:docker/{path}{version}?platform={}", platform.to_string().replace('/', "%2F"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn images_have_package_urls() {
+        let url = |name: &str| {
+            package_url(&Reference::parse(name).unwrap(), &Platform::parse("linux/arm64").unwrap())
+        };
+        assert_eq!(url("debian:12"), "pkg:docker/debian@12?platform=linux%2Farm64");
+        assert_eq!(url("x.io:5000/a/b:1"), "pkg:docker/x.io%3A5000/a/b@1?platform=linux%2Farm64");
+    }
+}

@@ -1,0 +1,129 @@
+//! Archives of `docker save` before 1.10 (2016): a folder for each layer with its own configuration, and
+//! names in `repositories`. The ids there are random. Today an image's id is the digest of its configuration,
+//! so that is built from the layers' configurations.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gantry_model::digest::Digest;
+use gantry_model::platform::Platform;
+use gantry_model::reference::Reference;
+use serde::Deserialize;
+
+use super::{Files, LoadedImage, OPERATION, missing, parse};
+use crate::attestation::Statements;
+use crate::create::{DigestPolicy, LayerSource};
+use crate::error::{Error, Result};
+use crate::oci::{History, ImageConfig, MAX_LAYERS, RootFs, RunConfig};
+use crate::store::Store;
+
+/// `repositories`: the old ids by name and tag.
+type Names = BTreeMap<String, BTreeMap<String, String>>;
+
+/// A layer, and the image that ends with it.
+struct Step {
+    origin: Origin,
+    image: ImageConfig,
+}
+
+/// The members of `<id>/json` besides the image's configuration.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Origin {
+    parent: Option<String>,
+    container_config: Option<RunConfig>,
+}
+
+impl Store {
+    /// The images of an old archive; `None` if it is not one.
+    pub(super) fn load_old(self: &Arc<Self>, files: &Files) -> Result<Option<Vec<LoadedImage>>> {
+        let steps: BTreeSet<&str> = files.names().filter_map(|path| path.strip_suffix("/json")).collect();
+        let names: Names = match files.document(self, "repositories")? {
+            Some(text) => parse(&text, "repositories")?,
+            None => Names::new(),
+        };
+        if steps.is_empty() && names.is_empty() {
+            return Ok(None);
+        }
+        let mut tops: BTreeMap<String, Vec<Reference>> = BTreeMap::new();
+        for (name, tags) in names {
+            for (tag, id) in tags {
+                tops.entry(id).or_default().push(Reference::parse(&name)?.with_tag(&tag)?);
+            }
+        }
+        if tops.is_empty() {
+            // An image that was saved by its id is a layer that is nobody's parent.
+            let read = |id: &&str| self.read_step(files, id);
+            let parents: BTreeSet<String> = steps
+                .iter()
+                .map(read)
+                .collect::<Result<Vec<Step>>>()?
+                .into_iter()
+                .filter_map(|s| s.origin.parent)
+                .collect();
+            let ends = steps.iter().filter(|id| !parents.contains(**id));
+            tops.extend(ends.map(|id| ((*id).to_owned(), Vec::new())));
+        }
+        let load = |(id, names)| self.load_old_image(files, id, names);
+        tops.into_iter().map(load).collect::<Result<_>>().map(Some)
+    }
+
+    fn read_step(&self, files: &Files, id: &str) -> Result<Step> {
+        let path = format!("{id}/json");
+        let text = files.document(self, &path)?.ok_or_else(|| missing(&path))?;
+        Ok(Step { origin: parse(&text, &path)?, image: parse(&text, &path)? })
+    }
+
+    fn load_old_image(&self, files: &Files, top: String, names: Vec<Reference>) -> Result<LoadedImage> {
+        let mut steps = Vec::new();
+        let mut next = Some(top);
+        while let Some(id) = next {
+            if steps.len() == MAX_LAYERS {
+                return Err(Error::archive(OPERATION, format!("an image has more than {MAX_LAYERS} layers")));
+            }
+            let step = self.read_step(files, &id)?;
+            next = step.origin.parent.clone().filter(|parent| !parent.is_empty());
+            steps.push((id, step));
+        }
+        let mut config = steps[0].1.image.clone();
+        let (mut layers, mut history) = (Vec::new(), Vec::new());
+        for (id, step) in steps.into_iter().rev() {
+            let path = format!("{id}/layer.tar");
+            let blob = files.find(&path).ok_or_else(|| missing(&path))?;
+            let below: Vec<Digest> =
+                layers.iter().map(|layer: &crate::catalog::LayerRef| layer.diff_id).collect();
+            let file = self.content.open_blob(&blob.digest)?;
+            layers.push(self.create_layer(LayerSource::Tar(Box::new(file)), &below, DigestPolicy::Named)?);
+            history.push(step.history());
+        }
+        config.rootfs =
+            RootFs { diff_ids: layers.iter().map(|layer| layer.diff_id).collect(), ..RootFs::default() };
+        config.history = Some(history);
+        // Old archives may omit the platform, because there was only one.
+        let host = Platform::new("linux", "amd64", None);
+        for (known, default) in [(&mut config.os, host.os), (&mut config.architecture, host.architecture)] {
+            if known.is_empty() {
+                *known = default;
+            }
+        }
+        let image = self.record_image(&config, layers.clone(), None, None, &Statements::default())?;
+        for name in &names {
+            self.tag(&image.to_string(), name)?;
+        }
+        Ok(LoadedImage { image, names: names.iter().map(Reference::familiar).collect() })
+    }
+}
+
+impl Step {
+    fn history(self) -> History {
+        let command =
+            self.origin.container_config.and_then(|config| config.cmd).unwrap_or_default().join(" ");
+        History {
+            created: self.image.created,
+            author: self.image.author,
+            created_by: Some(command).filter(|text| !text.is_empty()),
+            comment: self.image.comment.filter(|text| !text.is_empty()),
+            empty_layer: None,
+        }
+    }
+}

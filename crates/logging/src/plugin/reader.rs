@@ -1,0 +1,147 @@
+//! Reading a log back from its plug-in: `LogDriver.ReadLogs` answers with messages like those of the FIFO.
+
+use super::{Entry, info};
+use crate::origin::Origin;
+use bytes::{Buf, Bytes, BytesMut};
+use gantry_plugin::{Failure, Kind, Plugin, Plugins, Result, Stream};
+use jiff::Timestamp;
+use prost::Message;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The most bytes of a message. Lines are sent in pieces of 16 KiB, but a plug-in may have put them together.
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
+/// Go's word for no time.
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Capabilities {
+    cap: Capability,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Capability {
+    read_logs: bool,
+}
+
+/// The part of a log that is wanted.
+#[derive(Debug, Clone, Copy)]
+pub struct Selection {
+    /// No lines before this time.
+    pub since: Option<Timestamp>,
+    /// No lines after this time.
+    pub until: Option<Timestamp>,
+    /// Only so many of the last lines.
+    pub tail: Option<usize>,
+    /// Whether new lines follow, until the plug-in hears of the container's end.
+    pub follow: bool,
+}
+
+/// A line with its newline, or a piece of one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredLine {
+    /// Whether it was written to standard error.
+    pub is_stderr: bool,
+    /// When that was.
+    pub time: Timestamp,
+    /// Its text.
+    pub bytes: Bytes,
+}
+
+/// A plug-in that keeps the log of a container.
+pub struct Store {
+    plugin: Plugin,
+    info: Value,
+}
+
+impl Store {
+    /// The container's plug-in; `None` if its driver is built in, or can't read.
+    pub async fn for_origin(origin: &Origin, plugins: &Plugins) -> Result<Option<Store>> {
+        if crate::NAMES.contains(&origin.driver.as_str()) {
+            return Ok(None);
+        }
+        let plugin = plugins.find(Kind::Log, &origin.driver).await?;
+        match plugin.call::<Capabilities>("LogDriver.Capabilities", &json!({})).await {
+            Err(error) if matches!(error.failure(), Some(Failure::Unknown)) => Ok(None),
+            answer => Ok(answer?.cap.read_logs.then(|| Store { plugin, info: info(origin) })),
+        }
+    }
+
+    /// Asks for lines. A plug-in that follows may answer only with the first of them.
+    pub async fn read(&self, selection: Selection) -> Result<Entries> {
+        let Selection { since, until, tail, follow } = selection;
+        let [since, until] =
+            [since, until].map(|time| time.map_or(ZERO_TIME.to_owned(), |time| time.to_string()));
+        let tail = tail.and_then(|tail| i64::try_from(tail).ok()).unwrap_or(-1);
+        let config = json!({"Since": since, "Until": until, "Tail": tail, "Follow": follow});
+        let timeout = if follow { Duration::MAX } else { self.plugin.timeout() };
+        let request = json!({"Info": self.info, "Config": config});
+        let stream = self.plugin.stream("LogDriver.ReadLogs", &request, timeout).await?;
+        Ok(Entries { stream, rest: BytesMut::new() })
+    }
+}
+
+/// The lines that a plug-in sends.
+pub struct Entries {
+    stream: Stream,
+    rest: BytesMut,
+}
+
+impl Entries {
+    /// The next one; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<StoredLine>> {
+        loop {
+            if let Some(stored) = take(&mut self.rest).map_err(|reason| self.stream.invalid(reason))? {
+                return Ok(Some(stored));
+            }
+            match self.stream.next().await? {
+                Some(bytes) => self.rest.extend_from_slice(&bytes),
+                None if self.rest.is_empty() => return Ok(None),
+                None => return Err(self.stream.invalid("it ends within a message")),
+            }
+        }
+    }
+}
+
+/// Takes the first message, if it is whole.
+fn take(rest: &mut BytesMut) -> Result<Option<StoredLine>, String> {
+    let Some(length) = rest.first_chunk().map(|head| u32::from_be_bytes(*head) as usize) else {
+        return Ok(None);
+    };
+    if length > MAX_MESSAGE_BYTES {
+        return Err(format!("a message has {length} bytes"));
+    }
+    let Some(message) = rest.get(4..4 + length) else { return Ok(None) };
+    let mut entry = Entry::decode(message).map_err(|error| error.to_string())?;
+    rest.advance(4 + length);
+    // Lines go to a plug-in without their newline. Some give them back with one.
+    if entry.piece.map_or(!entry.partial, |piece| piece.last) && !entry.line.ends_with(b"\n") {
+        entry.line.push(b'\n');
+    }
+    let time = Timestamp::from_nanosecond(entry.time_nano.into()).unwrap_or_default();
+    Ok(Some(StoredLine { is_stderr: entry.source == "stderr", time, bytes: entry.line.into() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::PartialMetadata;
+    use super::*;
+
+    #[test]
+    fn only_the_end_of_a_line_gets_a_newline_and_only_one() {
+        let mut rest = BytesMut::new();
+        for (line, last) in [("a", None), ("b\n", None), ("c", Some(false)), ("d", Some(true))] {
+            let piece = last.map(|last| PartialMetadata { last, ..PartialMetadata::default() });
+            let entry = Entry { line: line.into(), partial: last.is_some(), piece, ..Entry::default() };
+            rest.extend(u32::try_from(entry.encoded_len()).unwrap().to_be_bytes());
+            rest.extend(entry.encode_to_vec());
+        }
+        rest.extend([0, 0, 0, 9, 26]);
+        let all: Vec<Bytes> = std::iter::from_fn(|| take(&mut rest).unwrap()).map(|it| it.bytes).collect();
+        assert_eq!((all.concat(), rest.len()), (b"a\nb\ncd\n".to_vec(), 5));
+        assert!(take(&mut BytesMut::from(&[0, 16, 0, 1][..])).unwrap_err().contains("1048577 bytes"));
+    }
+}

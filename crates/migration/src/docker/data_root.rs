@@ -1,0 +1,290 @@
+//! Docker's data folder, and the inventory of a stopped Docker.
+
+use super::swarm::Swarm;
+use super::{Container, Inventory, MountPoint, Volume, bolt};
+use crate::error::{Error, Result, on};
+use crate::files;
+use gantry_model::container::ContainerStatus;
+use gantry_model::error::chain;
+use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, Network, NetworkSpec};
+use gantry_model::nullable;
+use rustix::fs::FlockOperation;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The keys of networks begin like this.
+const NETWORK_KEY_PREFIX: &str = "docker/network/v1.0/network/";
+/// libnetwork puts a counter before each value.
+const COUNTER_LEN: usize = 8;
+
+/// The data folder of a Docker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct DataRoot {
+    pub root: PathBuf,
+}
+
+/// What `config.v2.json` has in another form than an inspection.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct StoredContainer {
+    #[serde(deserialize_with = "nullable")]
+    mount_points: BTreeMap<String, MountPoint>,
+    has_been_started_before: bool,
+    has_been_manually_stopped: bool,
+    state: StoredState,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct StoredState {
+    running: bool,
+    dead: bool,
+}
+
+impl DataRoot {
+    pub fn at(root: impl AsRef<Path>) -> Self {
+        Self { root: std::fs::canonicalize(&root).unwrap_or_else(|_| root.as_ref().to_owned()) }
+    }
+
+    /// The database that every Docker has, and locks while it runs.
+    pub fn lock(&self) -> PathBuf {
+        self.root.join("volumes/metadata.db")
+    }
+
+    pub fn is_dockers(&self) -> bool {
+        self.lock().is_file()
+    }
+
+    /// Whether a daemon runs in it.
+    pub fn is_in_use(&self) -> bool {
+        let taken = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_err();
+        std::fs::File::open(self.lock()).is_ok_and(taken)
+    }
+
+    pub fn container(&self, id: &str) -> PathBuf {
+        self.root.join("containers").join(id)
+    }
+
+    /// The content of a volume.
+    pub fn volume(&self, name: &str) -> PathBuf {
+        self.root.join("volumes").join(name).join("_data")
+    }
+
+    /// Adds what an inspection does not tell: whether it is a task, and which MAC addresses the user asked for.
+    pub fn add_stored_fields(&self, container: &mut Container) {
+        let Ok(filed) = read_container(&self.container(&container.id)) else { return };
+        container.is_task = filed.is_task;
+        for (network, endpoint) in filed.network_settings.networks {
+            if let Some(inspected) = container.network_settings.networks.get_mut(&network) {
+                inspected.desired_mac_address = endpoint.desired_mac_address;
+            }
+        }
+    }
+
+    /// The name of a container that still runs. With `live-restore`, containers outlive their daemon. Blocks.
+    pub fn running_container(&self) -> Result<Option<String>> {
+        let runs = |dir: &PathBuf| {
+            let filed: Value = files::json(&dir.join("config.v2.json")).ok()?;
+            is_alive(filed["State"]["Pid"].as_i64()?, &files::name(dir))
+                .then(|| filed["Name"].as_str().unwrap_or_default().replace('/', ""))
+        };
+        Ok(files::list(&self.root.join("containers"))?.iter().find_map(runs))
+    }
+
+    /// Reads what a stopped Docker has. Blocks.
+    pub fn inventory(self) -> Result<Inventory> {
+        let mut docker =
+            Inventory { networks: self.networks()?, volumes: self.volumes()?, ..Inventory::default() };
+        for dir in files::list(&self.root.join("containers"))? {
+            match read_container(&dir) {
+                Ok(container) => docker.containers.push(container),
+                Err(error) => docker.unreadable.push((files::name(&dir), chain(&error))),
+            }
+        }
+        if let Some(name) = self.running_container()? {
+            return Err(Error::Refused(format!(
+                "Docker is stopped, but its container {name} runs on: start Docker, so that it can be asked to stop it"
+            )));
+        }
+        // A Docker sees only the containers of its present store.
+        let newest = docker.containers.iter().max_by_key(|container| container.created);
+        docker.driver = newest.map_or_else(|| self.driver(), |container| container.driver.clone());
+        docker.containers.retain(|container| container.driver == docker.driver);
+        if self.root.join("swarm/raft").exists() {
+            docker.swarm = Swarm::Closed("a stopped Docker keeps its services encrypted: start it");
+        } else if self.root.join("swarm/docker-state.json").exists() {
+            docker.swarm = Swarm::Worker;
+        }
+        // Such a Docker works in a folder with a name like `100000.100000`.
+        let is_ids = |path: &PathBuf| files::name(path).split('.').all(|part| part.parse::<u32>().is_ok());
+        docker.shifts_users =
+            is_ids(&self.root) || std::fs::metadata(self.lock()).is_ok_and(|lock| owner(&lock) != 0);
+        Ok(Inventory { dir: self, ..docker })
+    }
+
+    /// The storage driver of a Docker without containers: the classic one that has images, or else containerd's.
+    fn driver(&self) -> String {
+        let has_images = |store: &&PathBuf| {
+            files::list(&store.join("imagedb/content/sha256")).is_ok_and(|all| !all.is_empty())
+        };
+        let stores = files::list(&self.root.join("image")).unwrap_or_default();
+        let classic = stores
+            .iter()
+            .find(has_images)
+            .or_else(|| stores.iter().find(|store| store.join("imagedb").exists()));
+        classic.map_or_else(|| super::containerd::OVERLAY.to_owned(), |store| files::name(store))
+    }
+
+    fn volumes(&self) -> Result<Vec<Volume>> {
+        let (path, mut volumes) = (self.lock(), BTreeMap::new());
+        for dir in files::list(&self.root.join("volumes"))?.iter().filter(|path| path.join("_data").exists())
+        {
+            let name = files::name(dir);
+            volumes.insert(name.clone(), Volume { name, driver: "local".to_owned(), ..Volume::default() });
+        }
+        for (name, record) in bolt::read(&path)?.at(&["volumes"]).iter().flat_map(|bucket| &bucket.values) {
+            let volume: Volume =
+                serde_json::from_slice(record).map_err(on(&format!("read volume {name} in"), &path))?;
+            if volume.driver != "local" && !volume.driver.is_empty() {
+                volumes.insert(name.clone(), volume);
+            } else if let Some(known) = volumes.get_mut(name) {
+                (known.labels, known.options) = (volume.labels, volume.options);
+            }
+        }
+        Ok(volumes.into_values().collect())
+    }
+
+    fn networks(&self) -> Result<Vec<Network>> {
+        let path = self.root.join("network/files/local-kv.db");
+        let mut networks = Vec::new();
+        for (key, value) in bolt::read(&path)?.at(&["libnetwork"]).iter().flat_map(|bucket| &bucket.values) {
+            if let Some(record) = value
+                .get(COUNTER_LEN..)
+                .filter(|record| key.starts_with(NETWORK_KEY_PREFIX) && !record.is_empty())
+            {
+                let filed: StoredNetwork =
+                    serde_json::from_slice(record).map_err(on(&format!("read {key} in"), &path))?;
+                networks.extend(filed.network());
+            }
+        }
+        networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        Ok(networks)
+    }
+}
+
+fn owner(file: &std::fs::Metadata) -> u32 {
+    std::os::unix::fs::MetadataExt::uid(file)
+}
+
+/// Whether a process is that of a container. After a crash of the machine, the number is somebody else's.
+fn is_alive(pid: i64, container: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|cgroups| cgroups.contains(container))
+}
+
+fn read_container(dir: &Path) -> Result<Container> {
+    let path = dir.join("config.v2.json");
+    let (mut container, filed): (Container, StoredContainer) = (files::json(&path)?, files::json(&path)?);
+    container.host_config = files::json(&dir.join("hostconfig.json"))?;
+    container.state.status = filed.status(&container);
+    container.mounts = filed.mount_points.into_values().collect();
+    container.state.pid = 0;
+    Ok(container)
+}
+
+impl StoredContainer {
+    /// What the container would be after Docker's next start.
+    fn status(&self, container: &Container) -> ContainerStatus {
+        let starts = match container.host_config.restart_policy.name.as_str() {
+            "always" => true,
+            "unless-stopped" => !self.has_been_manually_stopped,
+            "on-failure" => {
+                !self.has_been_manually_stopped && (self.state.running || container.state.exit_code != 0)
+            }
+            _ => false,
+        };
+        match (self.state.dead, self.has_been_started_before, starts) {
+            (true, ..) => ContainerStatus::Dead,
+            (_, false, _) => ContainerStatus::Created,
+            (_, _, true) => ContainerStatus::Running,
+            (_, _, false) => ContainerStatus::Exited,
+        }
+    }
+}
+
+/// A network as libnetwork keeps it. The parts about addresses are JSON within JSON.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct StoredNetwork {
+    id: String,
+    name: String,
+    created: String,
+    network_type: String,
+    scope: String,
+    internal: bool,
+    attachable: bool,
+    in_delete: bool,
+    config_only: bool,
+    config_from: String,
+    #[serde(rename = "enableIPv4")]
+    enable_ipv4: Option<bool>,
+    #[serde(rename = "enableIPv6")]
+    enable_ipv6: Option<bool>,
+    #[serde(deserialize_with = "nullable")]
+    labels: BTreeMap<String, String>,
+    generic: Value,
+    ipam_type: String,
+    ipam_v4_config: String,
+    ipam_v4_info: String,
+    ipam_v6_config: String,
+    ipam_v6_info: String,
+}
+
+impl StoredNetwork {
+    fn network(self) -> Option<Network> {
+        let options = BTreeMap::deserialize(&self.generic["com.docker.network.generic"]).unwrap_or_default();
+        let mut config = subnets(&self.ipam_v4_config, &self.ipam_v4_info);
+        config.extend(subnets(&self.ipam_v6_config, &self.ipam_v6_info));
+        let spec = NetworkSpec {
+            name: self.name,
+            driver: self.network_type,
+            scope: self.scope,
+            internal: self.internal,
+            attachable: self.attachable,
+            ingress: false,
+            config_only: self.config_only,
+            config_from: Some(ConfigFrom { network: self.config_from }),
+            enable_ipv4: self.enable_ipv4,
+            enable_ipv6: self.enable_ipv6,
+            ipam: Ipam { driver: self.ipam_type, options: BTreeMap::new(), config },
+            options,
+            labels: self.labels,
+        };
+        (!self.in_delete).then_some(Network { id: self.id, created: self.created, spec })
+    }
+}
+
+/// The subnets of one family, from what was asked and what was given.
+fn subnets(asked: &str, given: &str) -> Vec<IpamConfig> {
+    let inner = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let (asked, given) = (inner(asked), inner(given));
+    let count = [&asked, &given].map(|list| list.as_array().map_or(0, Vec::len));
+    let subnet = |index: usize| {
+        let (asked, given) = (&asked[index], inner(&text(&given[index]["IPAMData"])));
+        let either = |given: &Value, asked: &Value| text(if given.is_string() { given } else { asked });
+        IpamConfig {
+            subnet: either(&given["Pool"], &asked["PreferredPool"]),
+            ip_range: text(&asked["SubPool"]),
+            gateway: either(&given["Gateway"], &asked["Gateway"])
+                .split('/')
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
+            aux_addresses: BTreeMap::deserialize(&asked["AuxAddresses"]).unwrap_or_default(),
+        }
+    };
+    (0..count[0].max(count[1])).map(subnet).filter(|config| !config.subnet.is_empty()).collect()
+}

@@ -1,0 +1,109 @@
+//! The front door as all routers see it: the services that people reach by a host name, and their tasks.
+
+use super::mesh::{addresses_of, gateway_addresses};
+use super::network::{lingers, serves};
+use crate::autoscaler::sleeps;
+use crate::state::State;
+use crate::subnet::address_of;
+use crate::table::Keyed;
+use gantry_model::function::Function;
+use gantry_model::http_ingress::{self, HttpIngressService, HttpIngressTask};
+use gantry_model::overlay::Transport;
+use gantry_model::service::{PortConfig, PublishMode, Service};
+use gantry_model::shared::Shared;
+use gantry_model::task::Task;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The services of the front door by their ids.
+pub type HttpIngressServices = BTreeMap<String, Shared<HttpIngressService>>;
+
+/// The front door, made from a state alone.
+pub fn whole(state: &State) -> HttpIngressServices {
+    let services = state.persistent_services().map(AsRef::as_ref);
+    services
+        .filter_map(|service| Some((service.id.to_string(), http_ingress_service(state, service)?.into())))
+        .collect()
+}
+
+/// Brings the front door from one state to a newer one. Only services that have changed are looked at, unless nodes
+/// or networks have. Returns whether there is a difference.
+pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool {
+    if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
+        let now = whole(new);
+        let differs = now != *front;
+        if differs {
+            *front = now;
+        }
+        return differs;
+    }
+    let mut touched = BTreeSet::new();
+    new.indexes.by_service.differences(&old.indexes.by_service, &mut |_, before, after| {
+        touched.extend([before, after].into_iter().flatten().map(|group| group.key().to_owned()));
+    });
+    let mut differs = false;
+    for id in touched {
+        let now = new.services().get(&id).and_then(|service| http_ingress_service(new, service));
+        if now.as_ref() == front.get(&id).map(|service| &**service) {
+            continue;
+        }
+        differs = true;
+        match now {
+            Some(service) => drop(front.insert(id, service.into())),
+            None => drop(front.remove(&id)),
+        }
+    }
+    differs
+}
+
+fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressService> {
+    let (is_fronted, is_scaled) =
+        (http_ingress::uses_http_ingress(&service.spec), http_ingress::is_scaled(&service.spec));
+    if !is_fronted && !is_scaled {
+        return None;
+    }
+    let wakes = sleeps(&service.spec);
+    let those = |which: fn(&State, &Task) -> bool| -> Vec<HttpIngressTask> {
+        let found = state.tasks_of_service(&service.id).filter(|task| which(state, task));
+        let mut tasks: Vec<HttpIngressTask> = found
+            .filter_map(|task| {
+                // In a network without a way out, only members reach a service. Their first connection comes here.
+                let inner = || task.networks_attachments.first().filter(|_| wakes).map(addresses_of);
+                let addresses = gateway_addresses(state, task).or_else(inner)?;
+                Some(HttpIngressTask { id: task.id.clone(), node: task.node_id.clone(), addresses })
+            })
+            .collect();
+        tasks.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        tasks
+    };
+    let mut tasks = those(serves);
+    if tasks.is_empty() {
+        tasks = those(lingers);
+    }
+    let container = service.spec.task_template.container_spec.as_ref();
+    let exposed = service.spec.ports().iter().filter(|port| port.protocol == Transport::Tcp);
+    let exposed = exposed.map(|port| port.target_port);
+    let mut ports: Vec<u16> = Vec::new();
+    for port in exposed.chain(container.iter().flat_map(|container| container.ready_ports.iter().copied())) {
+        if !ports.contains(&port) {
+            ports.push(port);
+        }
+    }
+    let meshed =
+        |port: &&PortConfig| port.protocol == Transport::Tcp && port.publish_mode == PublishMode::Ingress;
+    let meshed = service.endpoint.ports.iter().filter(meshed);
+    let unfinished = state.tasks_of_service(&service.id).filter(|task| !task.status.state.is_terminal());
+    let dead = unfinished.filter_map(|task| state.node(&task.node_id)).filter(|node| node.status.gone);
+    Some(HttpIngressService {
+        id: service.id.clone(),
+        name: service.spec.name.clone(),
+        labels: if is_fronted { http_ingress::labels(&service.spec) } else { BTreeMap::new() },
+        ports,
+        is_scaled,
+        wakes,
+        is_function: matches!(Function::from_spec(&service.spec), Ok(Some(_))),
+        vips: service.endpoint.virtual_ips.iter().filter_map(|vip| address_of(&vip.addr)).collect(),
+        published: meshed.map(|port| (port.published_port, port.target_port)).collect(),
+        tasks,
+        dead: dead.map(|node| node.id.clone()).collect(),
+    })
+}

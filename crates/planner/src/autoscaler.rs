@@ -1,0 +1,452 @@
+//! The scaler: how many tasks a service needs for what is asked of it. Pure: a mind remembers what it saw, and a
+//! decision follows from that and the time.
+//!
+//! The policy stands in labels of the service, so every client can write it. The user's own number is the one to begin
+//! with, and stays as it is.
+
+mod policy;
+
+pub use policy::Policy;
+
+use gantry_model::duration;
+use gantry_model::http_ingress;
+use gantry_model::id::NodeId;
+use gantry_model::load::{ServiceLoad, TaskUsage};
+use gantry_model::service::{Scale, Service, ServiceMode, ServiceSpec};
+use jiff::Timestamp;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The span for which the policy's speeds hold.
+const MINUTE: Duration = Duration::from_secs(60);
+/// How the reason begins while the user's figure is not known.
+const UNKNOWN_METRIC_PREFIX: &str = "it stays as it is, because its metric is not known: ";
+/// Tasks may use so much more processor time or memory than their share before there are more of them.
+const TOLERANCE: f64 = 0.1;
+
+/// Whether a service may have no task for a while. Connections to it wait until it has one.
+pub fn sleeps(spec: &ServiceSpec) -> bool {
+    http_ingress::is_scaled(spec) && matches!(Policy::from_spec(spec), Ok(Some(policy)) if policy.min == 0)
+}
+
+/// What the managers know of a service now.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Observation<'s> {
+    /// The reports of the nodes with their times.
+    pub loads: &'s [(NodeId, Timestamp, ServiceLoad)],
+    /// The user's figure, if the policy names one, or why it is not known.
+    pub metric: Option<&'s Result<f64, String>>,
+    /// Whether all nodes have reported. Otherwise nothing is removed.
+    pub is_whole: bool,
+}
+
+/// What a node has reported, and what follows from its report before.
+#[derive(Debug, Default)]
+struct Report {
+    at: Timestamp,
+    load: ServiceLoad,
+    at_once: f64,
+    rate: f64,
+    /// Processors in use, in this report and the one before.
+    cpus: [f64; 2],
+    /// Whether somebody has connected to a task.
+    is_called: bool,
+}
+
+impl Report {
+    fn new(at: Timestamp, load: &ServiceLoad) -> Self {
+        Self { at, load: load.clone(), at_once: load.at_once as f64, ..Self::default() }
+    }
+
+    /// The next report of the same node.
+    fn next(&self, at: Timestamp, load: &ServiceLoad) -> Self {
+        let (old, seconds) = (&self.load, since(self.at, at).as_secs_f64().max(0.001));
+        let before = |task: &TaskUsage| old.tasks.iter().find(|old| old.task == task.task);
+        // A new router begins at zero.
+        let answers = load.answers.saturating_sub(old.answers) as f64;
+        let busy = (load.seconds - old.seconds).max(0.0) / seconds;
+        // A new task counts from its second report on.
+        let used = |task: &TaskUsage| Some((task.processor - before(task)?.processor).max(0.0));
+        let called = |task: &TaskUsage| {
+            task.traffic.is_called_since(before(task).map(|old| old.traffic).unwrap_or_default())
+        };
+        Self {
+            at,
+            at_once: busy.max(load.at_once as f64),
+            rate: answers / seconds,
+            cpus: [load.tasks.iter().filter_map(used).sum::<f64>() / seconds, self.cpus[0]],
+            is_called: load.tasks.iter().any(called),
+            load: load.clone(),
+        }
+    }
+}
+
+/// What was seen of one service.
+#[derive(Debug, Default)]
+pub struct Autoscaler {
+    /// The last report of each node.
+    seen: BTreeMap<NodeId, Report>,
+    /// How many tasks were needed at each moment of the calm time.
+    needed: VecDeque<(Timestamp, u64)>,
+    /// How many there were at each moment of the last minute.
+    present: VecDeque<(Timestamp, u64)>,
+    busy: Option<Timestamp>,
+    /// When it saw the service first. A new leader knows nothing of the time before.
+    begun: Option<Timestamp>,
+}
+
+/// What is asked of a service on all nodes.
+#[derive(Debug, Default, PartialEq)]
+struct Demand {
+    waiting: u64,
+    at_once: f64,
+    rate: f64,
+    is_called: bool,
+    cpus: f64,
+    memory: u64,
+}
+
+impl Autoscaler {
+    /// Decides how many tasks a service needs. `None`: it stays as it is.
+    pub fn decide(
+        &mut self,
+        service: &Service,
+        policy: &Policy,
+        seen: Observation<'_>,
+        now: Timestamp,
+    ) -> Option<Scale> {
+        let present = service.replicas()?;
+        let demand = self.demand(seen.loads);
+        let figure = seen.metric.and_then(|metric| metric.as_ref().ok().copied());
+        let is_busy = demand.is_busy() || figure.is_some_and(|figure| figure > 0.0);
+        let busy = *self.busy.get_or_insert(now);
+        if is_busy {
+            self.busy = Some(now);
+        }
+        let (needed, cause) = needed(service, policy, &demand, figure);
+        remember(&mut self.needed, (now, needed), policy.calm);
+        remember(&mut self.present, (now, present), MINUTE);
+        let lately = self.needed.iter().map(|(_, needed)| *needed).max().unwrap_or(needed);
+        let window =
+            policy.windows.iter().filter(|window| window.is_open(now)).max_by_key(|window| window.min);
+        let least = policy.min.max(window.map_or(0, |window| window.min));
+        let mut wanted = lately.clamp(least.max(1), policy.max);
+        let mut reason =
+            if lately > needed { format!("{lately} were needed lately, now {needed}") } else { cause };
+        if let Some(window) = window.filter(|window| window.min == wanted && lately < wanted) {
+            reason = format!("the schedule says {}", window.text);
+        } else if least == 0 && !is_busy && (present == 0 || since(busy, now) >= policy.idle) {
+            wanted = 0;
+            reason = format!("no request for {}", duration::human(policy.idle));
+        } else if present == 0 && is_busy {
+            reason = format!("a request came, {reason}");
+        }
+        let wanted = self.within_speed(wanted, policy);
+        let trouble = seen.metric.and_then(|metric| metric.as_ref().err());
+        if let Some(trouble) = trouble.filter(|_| wanted <= present) {
+            // People must learn why nothing changes, but only once.
+            let reason = format!("{UNKNOWN_METRIC_PREFIX}{trouble}");
+            let is_said =
+                service.scale.as_ref().is_some_and(|scale| scale.reason.starts_with(UNKNOWN_METRIC_PREFIX));
+            return (!is_said).then(|| Scale { replicas: present, reason, since: Some(now.into()) });
+        }
+        let has_scale = service.scale.is_some();
+        let knows_metric = policy.metric.is_none() || seen.metric.is_some();
+        let is_sure =
+            seen.is_whole && knows_metric && since(*self.begun.get_or_insert(now), now) >= policy.calm;
+        if wanted == present && has_scale || wanted < present && !is_sure {
+            return None;
+        }
+        Some(Scale { replicas: wanted, reason, since: Some(now.into()) })
+    }
+
+    /// As near to a number as the policy's speeds allow.
+    fn within_speed(&self, wanted: u64, policy: &Policy) -> u64 {
+        let lately = || self.present.iter().map(|(_, present)| *present);
+        let most = policy.up.zip(lately().min()).map_or(u64::MAX, |(up, from)| from.saturating_add(up));
+        let least = policy.down.zip(lately().max()).map_or(0, |(down, from)| from.saturating_sub(down));
+        wanted.min(most).max(least.min(policy.max))
+    }
+
+    /// What the nodes' last reports say together.
+    fn demand(&mut self, loads: &[(NodeId, Timestamp, ServiceLoad)]) -> Demand {
+        self.seen.retain(|node, _| loads.iter().any(|(other, ..)| other == node));
+        let mut demand = Demand::default();
+        for (node, at, load) in loads {
+            let report = match self.seen.remove(node) {
+                None => Report::new(*at, load),
+                Some(same) if same.at == *at => same,
+                Some(before) => before.next(*at, load),
+            };
+            demand.waiting += load.waiting;
+            demand.at_once += report.at_once;
+            demand.rate += report.rate;
+            // Programs need more while they start. That is no reason for more of them.
+            demand.cpus += report.cpus[0].min(report.cpus[1]);
+            demand.memory += load.tasks.iter().map(|task| task.memory).sum::<u64>();
+            demand.is_called |= report.is_called || load.tasks.iter().any(|task| task.connections > 0);
+            self.seen.insert(node.clone(), report);
+        }
+        demand
+    }
+}
+
+impl Demand {
+    fn is_busy(&self) -> bool {
+        self.waiting > 0 || self.is_called || self.at_once > 0.0 || self.rate > 0.0
+    }
+}
+
+/// Remembers a number for a span.
+fn remember(numbers: &mut VecDeque<(Timestamp, u64)>, number: (Timestamp, u64), span: Duration) {
+    numbers.push_back(number);
+    while numbers.front().is_some_and(|(then, _)| since(*then, number.0) > span) {
+        numbers.pop_front();
+    }
+}
+
+fn since(then: Timestamp, now: Timestamp) -> Duration {
+    Duration::try_from(now.duration_since(then)).unwrap_or_default()
+}
+
+/// How many tasks are needed, and why.
+fn needed(service: &Service, policy: &Policy, demand: &Demand, figure: Option<f64>) -> (u64, String) {
+    let each = policy.each;
+    let tasks = |amount: f64, each: f64| (amount / each).ceil() as u64;
+    let used = |amount: f64, each: f64| (amount / each - TOLERANCE).ceil() as u64;
+    let by_count = each.at_once.map(|each| {
+        let amount = demand.at_once + demand.waiting as f64;
+        (tasks(amount, each), format!("{amount:.0} requests at once, {each} for each task"))
+    });
+    let by_rate = each.rate.map(|each| {
+        (tasks(demand.rate, each), format!("{:.0} requests in a second, {each} for each task", demand.rate))
+    });
+    let by_processor = each.cpu.map(|each| {
+        let amount = demand.cpus;
+        (used(amount, each), format!("{amount:.2} processors in use, {each:.2} for each task"))
+    });
+    let by_memory = each.memory.map(|each| {
+        let [all, own] = [demand.memory as f64, each].map(|bytes| bytes / f64::from(1 << 20));
+        let reason = format!("{all:.0} MiB of memory in use, {own:.0} for each task");
+        (used(demand.memory as f64, each), reason)
+    });
+    let by_metric = each.metric.zip(figure).map(|(each, figure)| {
+        (tasks(figure.max(0.0), each), format!("the metric is {}, {each} for each task", figure.max(0.0)))
+    });
+    let all = [by_count, by_rate, by_processor, by_memory, by_metric];
+    let most = all.into_iter().flatten().max_by_key(|(tasks, _)| *tasks);
+    // Without a measure, it has the user's number of tasks or none.
+    most.unwrap_or_else(|| match service.spec.mode {
+        ServiceMode::Replicated { replicas } => {
+            (replicas.max(1), format!("{} are configured", replicas.max(1)))
+        }
+        _ => (1, String::new()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::http_ingress::SCALE_PREFIX as PREFIX;
+    use gantry_model::load::Traffic;
+
+    pub fn service(labels: &[(&str, &str)], replicas: u64, present: Option<u64>) -> Service {
+        let labels = labels.iter().map(|(key, value)| (format!("{PREFIX}{key}"), (*value).to_owned()));
+        let spec = ServiceSpec {
+            labels: labels.collect(),
+            mode: ServiceMode::Replicated { replicas },
+            ..ServiceSpec::default()
+        };
+        let scale = present.map(|replicas| Scale { replicas, ..Scale::default() });
+        Service { spec, scale, ..Service::default() }
+    }
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(1_000_000 + second).expect("a time")
+    }
+
+    fn load(second: i64, at_once: u64, waiting: u64) -> Vec<(NodeId, Timestamp, ServiceLoad)> {
+        let load = ServiceLoad { at_once, waiting, ..ServiceLoad::default() };
+        vec![(NodeId::default(), at(second), load)]
+    }
+
+    fn whole(loads: &[(NodeId, Timestamp, ServiceLoad)]) -> Observation<'_> {
+        Observation { loads, metric: None, is_whole: true }
+    }
+
+    fn policy(service: &Service) -> Policy {
+        Policy::from_spec(&service.spec).expect("right labels").expect("a policy")
+    }
+
+    #[test]
+    fn it_grows_at_once_and_shrinks_when_it_was_calm() {
+        let labels = [("max", "10"), ("at-once", "20"), ("calm", "30s")];
+        let mut mind = Autoscaler::default();
+        let mut present = 1;
+        for (second, at_once, expected) in
+            [(0, 0, 1), (5, 100, 5), (10, 500, 10), (15, 100, 10), (30, 100, 10), (41, 100, 5), (80, 0, 1)]
+        {
+            let service = service(&labels, 1, Some(present));
+            let loads = load(second, at_once, 0);
+            let decided = mind.decide(&service, &policy(&service), whole(&loads), at(second));
+            present = decided.map_or(present, |scale| scale.replicas);
+            assert_eq!(present, expected, "after {second} s");
+        }
+    }
+
+    #[test]
+    fn without_requests_it_has_no_task_and_the_first_request_brings_one() {
+        let labels = [("min", "0"), ("max", "3"), ("idle", "10s"), ("calm", "0s")];
+        let mut mind = Autoscaler::default();
+        let decide = |mind: &mut Autoscaler, present, second, at_once, waiting, is_whole| {
+            let service = service(&labels, 2, Some(present));
+            let loads = load(second, at_once, waiting);
+            let seen = Observation { is_whole, ..whole(&loads) };
+            let decided = mind.decide(&service, &policy(&service), seen, at(second));
+            decided.map(|scale| (scale.replicas, scale.reason))
+        };
+        assert_eq!(decide(&mut mind, 2, 0, 1, 0, true), None);
+        assert_eq!(decide(&mut mind, 2, 9, 0, 0, true), None);
+        assert_eq!(decide(&mut mind, 2, 12, 0, 0, false), None, "a node is silent");
+        assert_eq!(decide(&mut mind, 2, 13, 0, 0, true), Some((0, "no request for 10 seconds".to_owned())));
+        assert_eq!(decide(&mut mind, 0, 14, 0, 0, true), None);
+        let woken = decide(&mut mind, 0, 15, 0, 1, false).expect("it is woken");
+        assert!(woken.0 == 2 && woken.1.contains("a request came"), "{woken:?}");
+    }
+
+    #[test]
+    fn rates_follow_from_counts() {
+        let service = service(&[("max", "10"), ("rate", "50")], 1, Some(1));
+        let mut mind = Autoscaler::default();
+        let load = |second, answers| {
+            vec![(NodeId::default(), at(second), ServiceLoad { answers, ..ServiceLoad::default() })]
+        };
+        assert_eq!(mind.decide(&service, &policy(&service), whole(&load(0, 1000)), at(0)), None);
+        let scale = mind.decide(&service, &policy(&service), whole(&load(5, 2000)), at(5)).expect("a change");
+        assert_eq!(
+            (scale.replicas, scale.reason.as_str()),
+            (4, "200 requests in a second, 50 for each task")
+        );
+    }
+
+    /// Decides once after the other, and returns the number of tasks and the last reason.
+    fn play(labels: &[(&str, &str)], moments: &[(i64, Result<f64, String>)]) -> (Vec<u64>, String) {
+        let (mut mind, mut present, mut reason) = (Autoscaler::default(), 1, String::new());
+        let mut numbers = Vec::new();
+        for (second, metric) in moments {
+            let mut service = service(labels, 1, Some(present));
+            service.scale.as_mut().expect("a scale").reason.clone_from(&reason);
+            let seen = Observation { metric: Some(metric), ..whole(&[]) };
+            if let Some(scale) = mind.decide(&service, &policy(&service), seen, at(*second)) {
+                (present, reason) = (scale.replicas, scale.reason);
+            }
+            numbers.push(present);
+        }
+        (numbers, reason)
+    }
+
+    #[test]
+    fn a_figure_of_the_user_decides_and_without_it_nothing_is_removed() {
+        let labels = [("max", "9"), ("metric", "http://a/"), ("metric-each", "10"), ("calm", "0s")];
+        let lost = || Err("it does not answer".to_owned());
+        let (numbers, reason) = play(
+            &labels,
+            &[(0, Ok(45.0)), (5, lost()), (6, lost()), (70, Ok(12.0)), (75, Ok(0.0)), (80, lost())],
+        );
+        assert_eq!(numbers, [5, 5, 5, 2, 1, 1]);
+        assert!(reason.contains("it does not answer"), "{reason}");
+    }
+
+    #[test]
+    fn it_is_no_faster_than_it_may_be() {
+        let labels = [
+            ("max", "99"),
+            ("metric", "http://a/"),
+            ("metric-each", "1"),
+            ("calm", "0s"),
+            ("up", "4"),
+            ("down", "2"),
+        ];
+        let (numbers, _) = play(
+            &labels,
+            &[(0, Ok(50.0)), (30, Ok(50.0)), (61, Ok(50.0)), (122, Ok(1.0)), (150, Ok(1.0)), (190, Ok(1.0))],
+        );
+        assert_eq!(numbers, [5, 5, 9, 7, 7, 5]);
+    }
+
+    #[test]
+    fn cpus_and_memory_count_over_all_tasks() {
+        let service = service(&[("max", "9"), ("cpu", "0.5"), ("memory", "100m")], 1, Some(2));
+        let mut mind = Autoscaler::default();
+        let load = |second: i64, used: [f64; 2], memory: u64| {
+            let task = |(name, processor): (&str, f64)| TaskUsage {
+                task: gantry_model::id::TaskId::parse(name).expect("an id"),
+                processor,
+                memory,
+                ..TaskUsage::default()
+            };
+            let tasks = ["a", "b"].into_iter().zip(used).map(task).collect();
+            vec![(NodeId::default(), at(second), ServiceLoad { tasks, ..ServiceLoad::default() })]
+        };
+        let mut decide = |second, used, memory| {
+            let loads = load(second, used, memory);
+            mind.decide(&service, &policy(&service), whole(&loads), at(second))
+        };
+        assert_eq!(decide(0, [100.0, 7.0], 50 << 20), None);
+        assert_eq!(decide(10, [105.0, 12.2], 50 << 20), None, "a little more than its share is no reason");
+        assert_eq!(decide(20, [115.0, 22.2], 50 << 20), None, "perhaps they only start");
+        let more = decide(30, [125.0, 32.2], 50 << 20).expect("a change");
+        assert_eq!((more.replicas, more.reason.as_str()), (4, "2.00 processors in use, 0.50 for each task"));
+        let more = decide(40, [125.0, 32.2], 250 << 20).expect("a change");
+        assert_eq!((more.replicas, more.reason.as_str()), (5, "500 MiB of memory in use, 100 for each task"));
+    }
+
+    #[test]
+    fn the_last_report_of_each_node_counts_until_the_next_one() {
+        let service = service(&[("max", "9"), ("rate", "10"), ("calm", "0s")], 1, Some(4));
+        let mut mind = Autoscaler::default();
+        let nodes = ["a", "b"].map(|name| NodeId::parse(name).expect("an id"));
+        let load = |answers| ServiceLoad { answers, ..ServiceLoad::default() };
+        let mut decide = |second, reports: [(i64, u64); 2]| {
+            let loads: Vec<_> =
+                (0..2).map(|n| (nodes[n].clone(), at(reports[n].0), load(reports[n].1))).collect();
+            let scale = mind.decide(&service, &policy(&service), whole(&loads), at(second));
+            scale.map_or(4, |scale| scale.replicas)
+        };
+        decide(0, [(0, 0), (0, 0)]);
+        // Each node answers 20 requests in a second, and they report in turn.
+        assert_eq!(decide(5, [(5, 100), (5, 100)]), 4);
+        assert_eq!(decide(8, [(10, 200), (5, 100)]), 4);
+        assert_eq!(decide(10, [(10, 200), (10, 200)]), 4);
+        assert_eq!(decide(11, [(10, 200), (10, 200)]), 4);
+    }
+
+    #[test]
+    fn a_service_that_others_call_stays_awake_and_checks_from_inside_do_not_count() {
+        let labels = [("min", "0"), ("max", "3"), ("idle", "10s"), ("calm", "0s")];
+        let play = |step: Traffic| {
+            let mut mind = Autoscaler::default();
+            (0..8)
+                .filter_map(|n: u32| {
+                    let service = service(&labels, 1, Some(1));
+                    let n64 = u64::from(n);
+                    let traffic = Traffic {
+                        accepted: step.accepted * n64,
+                        made: step.made * n64,
+                        inner: step.inner * n64,
+                    };
+                    let tasks = vec![TaskUsage { traffic, ..TaskUsage::default() }];
+                    let now = at(5 * i64::from(n));
+                    let loads =
+                        vec![(NodeId::default(), now, ServiceLoad { tasks, ..ServiceLoad::default() })];
+                    mind.decide(&service, &policy(&service), whole(&loads), now)
+                })
+                .last()
+                .map(|scale| scale.replicas)
+        };
+        assert_eq!(play(Traffic { accepted: 1, made: 0, inner: 0 }), None, "clients come");
+        assert_eq!(play(Traffic { accepted: 1, made: 1, inner: 0 }), None, "and it asks others for them");
+        assert_eq!(play(Traffic { accepted: 1, made: 1, inner: 9 }), Some(0), "it is checked");
+        assert_eq!(play(Traffic::default()), Some(0));
+    }
+}

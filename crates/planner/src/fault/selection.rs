@@ -1,0 +1,309 @@
+//! The choice of victims.
+//!
+//! A container is *whole* if it is healthy, and neither it nor its node is hit by any fault. Budgets count whole containers, as the
+//! disruption budgets of Kubernetes do. So faults share a budget with each other, and with real failures.
+
+use super::snapshot::{ClusterSnapshot, ContainerSnapshot, NodeSnapshot};
+use super::{StoredFault, later};
+use gantry_model::digest::Digest;
+use gantry_model::fault::{EXEMPT_LABEL, Effect, Injection, Policy, SchedulePhase, Victim};
+use gantry_model::id::{ConfigId, NodeId};
+use gantry_model::subnet::Subnet;
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Managers bear so much between them. Without their majority the stop button would not reach a node.
+const MAX_MANAGER_LATENCY: Duration = Duration::from_millis(250);
+const MAX_MANAGER_LOSS: f64 = 0.1;
+
+/// What should be done now.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Decision {
+    /// All injections that should exist, by node.
+    pub injections: BTreeMap<NodeId, Vec<Injection>>,
+    /// Why a fault hits nobody in its round, or lets somebody go.
+    pub held_back: Vec<(ConfigId, u64, String)>,
+    /// Rounds that must be in the store before their injections are sent, because these can't be taken back.
+    pub to_store: Vec<(ConfigId, u64)>,
+}
+
+/// A container or a node.
+#[derive(Clone, Copy)]
+struct Target<'s> {
+    host: &'s NodeSnapshot,
+    member: Option<&'s ContainerSnapshot>,
+}
+
+impl<'s> Target<'s> {
+    fn key(self) -> &'s str {
+        self.member.map_or(self.host.id.as_str(), |member| &member.seen.id)
+    }
+
+    fn has(self, injection: &Injection) -> bool {
+        injection.victim.container.as_deref() == self.member.map(|member| member.seen.id.as_str())
+    }
+
+    fn for_injection(host: &'s NodeSnapshot, injection: &Injection) -> Option<Self> {
+        let Some(id) = &injection.victim.container else { return Some(Self { host, member: None }) };
+        host.members
+            .iter()
+            .find(|member| member.seen.id == *id)
+            .map(|member| Self { host, member: Some(member) })
+    }
+}
+
+/// One fault in a round.
+struct Round<'f> {
+    fault: &'f StoredFault,
+    number: u64,
+    ends_at: Timestamp,
+}
+
+impl Round<'_> {
+    fn has(&self, injection: &Injection) -> bool {
+        injection.fault == self.fault.id && injection.round == self.number
+    }
+}
+
+/// The decision while it is made.
+struct Selection<'s> {
+    snapshot: &'s ClusterSnapshot,
+    /// The containers of each group.
+    groups: BTreeMap<&'s str, Vec<Target<'s>>>,
+    /// The effects on each container and node, by its id.
+    hit: BTreeMap<&'s str, Vec<&'s Effect>>,
+    decision: Decision,
+}
+
+/// Decides which injections should exist now.
+pub fn decide(snapshot: &ClusterSnapshot, faults: &[StoredFault], now: Timestamp) -> Decision {
+    let round = |fault| match StoredFault::at(fault, now) {
+        (SchedulePhase::Round(number), left) => Some(Round { fault, number, ends_at: later(now, left) }),
+        _ => None,
+    };
+    let rounds: Vec<Round<'_>> = faults.iter().filter_map(round).collect();
+    let mut choice =
+        Selection { snapshot, groups: BTreeMap::new(), hit: BTreeMap::new(), decision: Decision::default() };
+    for (host, member) in snapshot.members() {
+        let Some(group) = member.group() else { continue };
+        choice.groups.entry(group).or_default().push(Target { host, member: Some(member) });
+    }
+    rounds.iter().for_each(|round| choice.go_on(round));
+    rounds.iter().for_each(|round| choice.add(round));
+    choice.decision
+}
+
+impl<'s> Selection<'s> {
+    /// Keeps a fault's injections, unless too few containers are whole by now, or a victim is exempt.
+    fn go_on(&mut self, round: &Round<'s>) {
+        let policy = &round.fault.policy;
+        for host in &self.snapshot.hosts {
+            let places = |all: &'s [Injection]| {
+                let own = all.iter().filter(|injection| round.has(injection));
+                own.filter_map(|injection| Target::for_injection(host, injection)).collect::<Vec<_>>()
+            };
+            // A container that got a signal may take its time to end.
+            for place in places(&host.past).into_iter().filter(|_| policy.effect.is_once()) {
+                self.hit.entry(place.key()).or_default().push(&policy.effect);
+            }
+            for place in places(&host.injections) {
+                match self.spares_exempt(policy, place).and_then(|()| self.keeps_enough(policy, place)) {
+                    Ok(()) => self.inject(round, place),
+                    Err(reason) => {
+                        self.hold_back(round, format!("{} is let go: {reason}", victim(place).name))
+                    }
+                }
+            }
+        }
+    }
+
+    /// Adds as many victims as the budget allows.
+    fn add(&mut self, round: &Round<'s>) {
+        let (fault, policy) = (round.fault, &round.fault.policy);
+        if policy.effect.is_once() && fault.last_round >= round.number {
+            return;
+        }
+        let had = |place: &Target<'_>| {
+            place.host.injections.iter().chain(&place.host.past).any(|one| round.has(one) && place.has(one))
+        };
+        let (had, mut places): (Vec<_>, Vec<_>) = self.targets(policy).into_iter().partition(had);
+        // Each round has another order, and every leader finds the same.
+        places.sort_by_cached_key(|place| {
+            Digest::from_content(format!("{}/{}/{}", fault.id, round.number, place.key()).as_bytes()).hex()
+        });
+        let (mut cause, mut has_new) = (None, false);
+        for place in places {
+            match self.allows(policy, place) {
+                Ok(()) => {
+                    self.inject(round, place);
+                    has_new = true;
+                }
+                Err(reason) => cause = cause.or(Some(reason)),
+            }
+        }
+        if has_new && policy.effect.is_once() {
+            self.decision.to_store.push((fault.id.clone(), round.number));
+        }
+        if !has_new && had.is_empty() {
+            self.hold_back(round, cause.unwrap_or_else(|| "nothing that runs fits the target".to_owned()));
+        }
+    }
+
+    fn targets(&self, policy: &Policy) -> Vec<Target<'s>> {
+        let (snapshot, target) = (self.snapshot, &policy.target);
+        if target.means_nodes() {
+            return snapshot
+                .hosts
+                .iter()
+                .filter(|host| host.fits(target))
+                .map(|host| Target { host, member: None })
+                .collect();
+        }
+        let members = snapshot.members().filter(|(host, member)| snapshot.fits(target, host, member));
+        members.map(|(host, member)| Target { host, member: Some(member) }).collect()
+    }
+
+    fn allows(&self, policy: &Policy, place: Target<'s>) -> Result<(), String> {
+        let (host, name) = (place.host, victim(place).name);
+        self.spares_exempt(policy, place)?;
+        if !host.answers {
+            return Err(format!("{name} does not answer, perhaps because it has this fault already"));
+        }
+        if place.member.is_some_and(|member| !member.seen.is_healthy) {
+            return Err(format!("{name} is not healthy"));
+        }
+        if let Some(other) =
+            self.hit.get(place.key()).into_iter().flatten().find(|other| other.excludes(&policy.effect))
+        {
+            return Err(format!("{name} has {other}, which excludes it"));
+        }
+        let peers = self.snapshot.peers(policy, host, place.member);
+        let needs_peers = policy.effect.direction().is_some() || policy.effect == Effect::NodeDown;
+        if needs_peers && peers.as_ref().is_some_and(Vec::is_empty) {
+            return Err(format!("{name} shares no network with a peer"));
+        }
+        let (group, size, whole) = self.count(policy, place, place);
+        let most = policy.budget.most(size);
+        if size - whole > most {
+            return Err(format!(
+                "{} of {size} of {group} would be hit or missing, and max is {most}",
+                size - whole
+            ));
+        }
+        if place.member.is_none() {
+            self.keeps_majority(policy, place, &peers.unwrap_or_default())?;
+        }
+        self.keeps_enough(policy, place)
+    }
+
+    fn spares_exempt(&self, policy: &Policy, place: Target<'s>) -> Result<(), String> {
+        let host = place.host;
+        let has_packets = policy.effect.direction().is_some() || matches!(policy.effect, Effect::Dns { .. });
+        let suffers = |other: &&ContainerSnapshot| {
+            place.member.is_none_or(|own| {
+                own.seen.id == other.seen.id || has_packets && own.network() == other.network()
+            })
+        };
+        match host.labels.contains_key(EXEMPT_LABEL)
+            || host.members.iter().filter(suffers).any(|member| self.snapshot.is_exempt(host, member))
+        {
+            true => Err(format!("{} is protected by the label {EXEMPT_LABEL}", victim(place).name)),
+            false => Ok(()),
+        }
+    }
+
+    /// The name and the size of the group of `one`, and how many of it are whole if `victim` is hit. Nodes, and containers outside
+    /// services, form a group with the other targets of their kind.
+    fn count(&self, policy: &Policy, one: Target<'s>, victim: Target<'s>) -> (&'s str, u64, u64) {
+        let alone;
+        let (name, places) = match one.member.map(ContainerSnapshot::group) {
+            Some(Some(group)) => (group, &self.groups[group]),
+            kind => {
+                alone = self
+                    .targets(policy)
+                    .into_iter()
+                    .filter(|place| place.member.map(ContainerSnapshot::group) == kind)
+                    .collect();
+                (if kind.is_some() { "the containers" } else { "the nodes" }, &alone)
+            }
+        };
+        let desired = self.snapshot.services.get(name).map_or(0, |service| service.desired);
+        let whole = places.iter().filter(|place| self.is_whole(**place, victim)).count() as u64;
+        (name, desired.max(places.len() as u64), whole)
+    }
+
+    fn is_whole(&self, place: Target<'_>, victim: Target<'_>) -> bool {
+        let is_hit = |key: &str| key == victim.key() || self.hit.contains_key(key);
+        place.host.answers
+            && place.member.is_none_or(|member| member.seen.is_healthy)
+            && !is_hit(place.key())
+            && !is_hit(place.host.id.as_str())
+    }
+
+    /// Checks `min-healthy`: for a container's group, or for each service on a node.
+    fn keeps_enough(&self, policy: &Policy, victim: Target<'s>) -> Result<(), String> {
+        let concerned: Vec<&ContainerSnapshot> = match victim.member {
+            Some(member) => vec![member],
+            None => victim.host.members.iter().filter(|member| member.group().is_some()).collect(),
+        };
+        let mut seen = BTreeSet::new();
+        for member in concerned.into_iter().filter(|member| seen.insert(member.group())) {
+            let (group, size, whole) = self.count(policy, Target { member: Some(member), ..victim }, victim);
+            let least = policy.budget.least(size);
+            if whole < least {
+                return Err(format!(
+                    "{whole} of {size} of {group} would be healthy and untouched, and min-healthy is {least}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// No fault parts so many managers from the others that they can't decide any more.
+    fn keeps_majority(&self, policy: &Policy, victim: Target<'s>, peers: &[Subnet]) -> Result<(), String> {
+        let parts = match policy.effect {
+            Effect::Latency { delay, jitter } => delay + jitter > MAX_MANAGER_LATENCY,
+            Effect::Loss(share, _) => share > MAX_MANAGER_LOSS,
+            Effect::Duplicate(_) | Effect::Reorder(_) | Effect::Dns { .. } | Effect::Cpu(_) => false,
+            _ => true,
+        };
+        let hosts = &self.snapshot.hosts;
+        let is_peer =
+            |host: &NodeSnapshot| host.addresses.iter().any(|ip| peers.iter().any(|peer| peer.contains(*ip)));
+        let managers = hosts.iter().filter(|host| host.is_manager).map(|host| Target { host, member: None });
+        let whole = managers.clone().filter(|place| self.is_whole(*place, victim)).count();
+        if parts && victim.host.is_manager && hosts.iter().any(is_peer) && whole * 2 <= managers.count() {
+            return Err(format!("the managers might lose their majority without {}", victim.host.name));
+        }
+        Ok(())
+    }
+
+    fn inject(&mut self, round: &Round<'s>, place: Target<'s>) {
+        let fault = round.fault;
+        self.hit.entry(place.key()).or_default().push(&fault.policy.effect);
+        self.decision.injections.entry(place.host.id.clone()).or_default().push(Injection {
+            fault: fault.id.clone(),
+            name: fault.spec.name.clone(),
+            settings: fault.spec.settings.clone(),
+            round: round.number,
+            victim: victim(place),
+            peers: self.snapshot.peers(&fault.policy, place.host, place.member),
+            ends_at: round.ends_at,
+            node: place.host.name.clone(),
+        });
+    }
+
+    fn hold_back(&mut self, round: &Round<'_>, reason: String) {
+        self.decision.held_back.push((round.fault.id.clone(), round.number, reason));
+    }
+}
+
+fn victim(place: Target<'_>) -> Victim {
+    match place.member {
+        Some(ContainerSnapshot { seen, .. }) => {
+            Victim { container: Some(seen.id.clone()), name: seen.name.clone() }
+        }
+        None => Victim { container: None, name: format!("node {}", place.host.name) },
+    }
+}

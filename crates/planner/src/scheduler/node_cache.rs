@@ -1,0 +1,223 @@
+//! The field: the nodes as the scheduler sees them during one plan, with cached facts about them.
+//!
+//! Many services ask the same questions, so their answers are worked out once: which nodes meet a list of
+//! constraints, how nodes lie in the tree of some labels, and that nothing of a certain size fits anywhere.
+
+use super::filter::{Filter, NodeKind, NodeWithLoad, Requirements};
+use super::is_open;
+use super::order::{NodeOrder, NodeSet};
+use super::tree::Shape;
+use crate::draft::Draft;
+use crate::state::State;
+use crate::team::Ledger;
+use gantry_model::id::NodeId;
+use gantry_model::node::Node;
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The nodes that accept tasks, with their free resources, ordered by their number of tasks. A node's
+/// position in `nodes` is called its place.
+pub struct NodeCache {
+    /// The nodes, sorted by id.
+    pub nodes: Vec<Arc<Node>>,
+    /// The free resources of each node.
+    pub spare: Vec<FreeResources>,
+    /// The nodes that take tasks only when the others are full.
+    pub reserve: NodeSet,
+    /// The nodes that are reserved for an owner.
+    pub owned: NodeSet,
+    /// These owners.
+    pub owners: HashSet<String>,
+    /// What the owners have; `None` if nothing has an owner.
+    pub ledger: Option<Ledger>,
+    /// The places of the nodes, ordered by their number of tasks.
+    pub order: NodeOrder,
+    index_of: HashMap<NodeId, usize>,
+    shapes: HashMap<Vec<String>, Rc<Shape>>,
+    suited: HashMap<NodeKind, Suitability>,
+    /// Number of tasks placed so far.
+    pub placements: usize,
+    /// Requirements that no node meets, with the reason, and the number of tasks that had been placed when
+    /// this was found.
+    hopeless: HashMap<Requirements, (usize, String)>,
+}
+
+/// The free resources of a node.
+#[derive(Debug, Clone, Copy)]
+pub struct FreeResources {
+    /// Billionths of a CPU.
+    pub nano_cpus: i64,
+    /// Bytes.
+    pub memory_bytes: i64,
+    /// Number of tasks that are meant to run there.
+    pub active: u32,
+}
+
+impl FreeResources {
+    fn for_node(draft: &Draft<'_>, node: &Node) -> Self {
+        let has = &node.description.resources;
+        let load = draft.state.load_of(&node.id);
+        let (cpus, memory, active) =
+            load.map_or((0, 0, 0), |load| (load.nano_cpus, load.memory_bytes, load.active));
+        Self {
+            nano_cpus: has.nano_cpus.saturating_sub(cpus),
+            memory_bytes: has.memory_bytes.saturating_sub(memory),
+            active,
+        }
+    }
+}
+
+impl NodeCache {
+    /// A field of the nodes that accept tasks now.
+    pub fn new(draft: &Draft<'_>) -> Self {
+        let mut nodes: Vec<Arc<Node>> =
+            draft.state.nodes().iter().filter(|node| is_open(node)).cloned().collect();
+        nodes.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        let spare: Vec<FreeResources> =
+            nodes.iter().map(|node| FreeResources::for_node(draft, node)).collect();
+        let mut order = NodeOrder::new(nodes.len());
+        for (place, spare) in spare.iter().enumerate() {
+            order.put(spare.active, place);
+        }
+        let places = |belongs: fn(&Node) -> bool| {
+            let mut places = NodeSet::none(nodes.len());
+            for (place, _) in nodes.iter().enumerate().filter(|(_, node)| belongs(node)) {
+                places.put(place);
+            }
+            places
+        };
+        Self {
+            reserve: places(Node::is_reserve),
+            owned: places(|node| node.owner().is_some()),
+            owners: nodes.iter().filter_map(|node| node.owner()).map(str::to_owned).collect(),
+            ledger: draft.state.indexes.accounts.are_used().then(|| Ledger::new(&draft.state)),
+            index_of: nodes.iter().enumerate().map(|(place, node)| (node.id.clone(), place)).collect(),
+            nodes,
+            spare,
+            order,
+            shapes: HashMap::new(),
+            suited: HashMap::new(),
+            placements: 0,
+            hopeless: HashMap::new(),
+        }
+    }
+
+    /// The place of a node, if it accepts tasks.
+    pub fn index_of(&self, node: &NodeId) -> Option<usize> {
+        self.index_of.get(node).copied()
+    }
+
+    /// A number that sorts owners by their shares.
+    pub fn rank(&self, state: &State, owner: &str) -> u64 {
+        self.ledger.as_ref().map_or(0, |ledger| ledger.rank(state, owner))
+    }
+
+    /// Keeps the room of a node from the tasks that follow in this plan.
+    pub fn close(&mut self, place: usize) {
+        self.spare[place] = FreeResources { nano_cpus: 0, memory_bytes: 0, ..self.spare[place] };
+    }
+
+    /// Whether a task would take room that is kept from it.
+    pub fn is_closed(&self, node: &NodeId, needs: &Requirements) -> bool {
+        let spare = self.index_of(node).map(|place| self.spare[place]);
+        spare.is_some_and(|spare| !needs.fit_into(spare.nano_cpus, spare.memory_bytes))
+    }
+
+    /// Subtracts the resources of a new task from its node. [`NodeCache::reorder`] updates the order.
+    pub fn take(&mut self, place: usize, needs: &Requirements) {
+        let spare = &mut self.spare[place];
+        spare.nano_cpus = spare.nano_cpus.saturating_sub(needs.nano_cpus);
+        spare.memory_bytes = spare.memory_bytes.saturating_sub(needs.memory_bytes);
+        spare.active += 1;
+        self.placements += 1;
+    }
+
+    /// Counts a task that could have no other node.
+    pub fn count(&mut self, node: &NodeId, needs: &Requirements) {
+        if let Some(place) = self.index_of(node) {
+            let before = self.spare[place].active;
+            self.take(place, needs);
+            self.reorder(place, before);
+        }
+    }
+
+    /// Moves a node to its new position in the order. `total_before` is the number of tasks by which it was
+    /// last sorted.
+    pub fn reorder(&mut self, place: usize, total_before: u32) {
+        self.order.take(total_before, place);
+        self.order.put(self.spare[place].active, place);
+    }
+
+    /// The tree of nodes over the values of some labels.
+    pub fn shape(&mut self, labels: &[String]) -> Rc<Shape> {
+        if let Some(shape) = self.shapes.get(labels) {
+            return Rc::clone(shape);
+        }
+        let shape = Rc::new(Shape::new(&self.nodes, labels));
+        self.shapes.insert(labels.to_vec(), Rc::clone(&shape));
+        shape
+    }
+
+    /// Takes out the known answers for a kind of node. The caller returns them with [`NodeCache::learn`].
+    pub fn suited(&mut self, kind: &NodeKind) -> Suitability {
+        if kind.is_any() {
+            return Suitability::default();
+        }
+        self.suited.remove(kind).unwrap_or_else(|| Suitability {
+            known: NodeSet::none(self.nodes.len()),
+            right: NodeSet::none(self.nodes.len()),
+        })
+    }
+
+    /// Stores the known answers for a kind of node.
+    pub fn learn(&mut self, kind: &NodeKind, suited: Suitability) {
+        if !kind.is_any() {
+            self.suited.insert(kind.clone(), suited);
+        }
+    }
+
+    /// Whether it is already known that no node meets these requirements. That stays true, because nodes only
+    /// get fuller during a plan.
+    pub fn is_hopeless(&self, needs: &Requirements) -> bool {
+        self.hopeless.contains_key(needs)
+    }
+
+    /// Why no node is left: how many nodes each filter rejected.
+    pub fn explain(&mut self, draft: &Draft<'_>, needs: &Requirements) -> String {
+        if let Some((placements, reason)) = self.hopeless.get(needs)
+            && *placements == self.placements
+        {
+            return reason.clone();
+        }
+        let reason = super::explain(draft, needs);
+        if needs.max_replicas == 0 {
+            self.hopeless.insert(needs.clone(), (self.placements, reason.clone()));
+        }
+        reason
+    }
+}
+
+/// Which nodes are of the right kind, as far as they were checked.
+#[derive(Debug, Default)]
+pub struct Suitability {
+    known: NodeSet,
+    right: NodeSet,
+}
+
+impl Suitability {
+    /// Whether a node is of the right kind.
+    pub fn has(&mut self, needs: &Requirements, draft: &Draft<'_>, node: &Node, place: usize) -> bool {
+        if needs.kind.is_any() {
+            return needs.constraints.is_some();
+        }
+        if !self.known.has(place) {
+            self.known.put(place);
+            let node = NodeWithLoad { state: &draft.state, node, load: None };
+            if Filter::STATIC.into_iter().all(|filter| filter.passes(needs, node)) {
+                self.right.put(place);
+            }
+        }
+        self.right.has(place)
+    }
+}

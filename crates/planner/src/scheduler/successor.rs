@@ -1,0 +1,131 @@
+//! An heir is a task that gets sockets or state from the running task of its slot. So it has to run on the same node. With
+//! the sockets it also gets the berth: the same network namespace, addresses and ports of the node.
+
+use super::filter::{Failures, Filter, NodeWithLoad, Requirements};
+use super::node_cache::NodeCache;
+use super::quota::QuotaCheck;
+use super::{Group, PendingStatus, addressed, assign, joining, wait};
+use crate::allocator::{TaskNetworks, lacks_ingress_address};
+use crate::draft::Draft;
+use crate::index::is_live;
+use crate::state::State;
+use crate::table::Handle;
+use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::task::{Task, TaskState};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A slot: its number, and the node if the service is global.
+pub(super) type Slot = (u64, Option<NodeId>);
+
+pub(super) fn slot_of(task: &Task) -> Slot {
+    (task.slot, (task.slot == 0).then(|| task.node_id.clone()))
+}
+
+/// Takes the heirs out of a group. Each gets the node of its predecessor, or waits for it.
+pub(super) fn place_successors(
+    draft: &mut Draft<'_>,
+    field: &mut NodeCache,
+    service: &ServiceId,
+    group: &mut Group,
+) {
+    let first = group.first(draft).filter(|task| !task.spec.handover.is_empty());
+    let Some(first) = first.filter(|_| draft.blocked(service).is_none()) else { return };
+    let (needs, joining) = (Requirements::for_task(&draft.state, first), joining(draft, service, first));
+    let mut allowance = QuotaCheck::for_task(&draft.state, first);
+    let runs = |task: &&Arc<Task>| is_live(task) && task.status.state == TaskState::Running;
+    let mut running: Vec<&Arc<Task>> = draft.state.tasks_of_service(service).filter(runs).collect();
+    running.sort_unstable_by_key(|task| task.created_at);
+    let newest: BTreeMap<Slot, Arc<Task>> =
+        running.into_iter().map(|task| (slot_of(task), Arc::clone(task))).collect();
+    for tasks in [&mut group.bound, &mut group.free] {
+        tasks.retain(|handle| {
+            let Some(successor) = Successor::for_task(&draft.state, *handle, &newest, &needs) else {
+                return true;
+            };
+            if allowance.admits(draft, field, *handle) {
+                successor.place(draft, field, &needs, &joining);
+            }
+            false
+        });
+    }
+}
+
+struct Successor {
+    handle: Handle,
+    node: Arc<Node>,
+    /// The predecessor, if the two share a berth.
+    host: Option<Arc<Task>>,
+}
+
+impl Successor {
+    /// `None` if there is nothing to inherit, or if the slot has to leave its node.
+    fn for_task(
+        state: &State,
+        handle: Handle,
+        running: &BTreeMap<Slot, Arc<Task>>,
+        needs: &Requirements,
+    ) -> Option<Self> {
+        let task = state.tasks.at(handle)?;
+        let old = running.get(&slot_of(task))?;
+        let node = state.node(&old.node_id)?;
+        let suits = node.status.state == NodeState::Ready
+            && node.availability() != Availability::Drain
+            && Filter::STATIC.into_iter().all(|filter| filter.passes(needs, NodeWithLoad::new(state, node)));
+        let host = fits_shared_sandbox(state, old, task).then(|| Arc::clone(old));
+        let gets_state = task.spec.handover.state.is_some() && old.spec.handover.state.is_some();
+        (suits && (host.is_some() || gets_state)).then(|| Self { handle, node: Arc::clone(node), host })
+    }
+
+    fn place(
+        self,
+        draft: &mut Draft<'_>,
+        field: &mut NodeCache,
+        needs: &Requirements,
+        joining: &Result<TaskNetworks, String>,
+    ) {
+        if let Some(reason) = self.obstacle(&draft.state, needs) {
+            return wait(draft, self.handle, PendingStatus::for_node(&reason), Vec::new());
+        }
+        let attachments = match (&self.host, draft.state.tasks.at(self.handle)) {
+            (Some(host), Some(task)) => {
+                let task = Task { inherited_sandbox: host.shared_sandbox().cloned(), ..Task::clone(task) };
+                draft.put_task(task);
+                Some(host.networks_attachments.clone())
+            }
+            _ => addressed(draft, joining, self.handle),
+        };
+        let Some(attachments) = attachments else { return };
+        assign(draft, self.handle, &self.node, needs, attachments);
+        field.count(&self.node.id, needs);
+    }
+
+    /// Why the node can't take it now. It is no further replica, and the ports of a berth are its own.
+    fn obstacle(&self, state: &State, needs: &Requirements) -> Option<String> {
+        let ports = self.host.is_none().then_some(Filter::HostPorts);
+        let mut filters = [Filter::Ready, Filter::Resources].into_iter().chain(ports);
+        let mut failures = Failures::default();
+        let failed = filters.find(|filter| !filter.passes(needs, NodeWithLoad::new(state, &self.node)))?;
+        failures.count(failed, needs, &self.node);
+        let node = &self.node.description.hostname;
+        Some(format!("{}: it takes over from a task on {node}", failures.explain()))
+    }
+}
+
+/// Whether a new task asks for the network namespace that an old one has.
+fn fits_shared_sandbox(state: &State, old: &Task, new: &Task) -> bool {
+    fn sysctls(task: &Task) -> impl Iterator<Item = (&String, &String)> {
+        let all = task.spec.container_spec.iter().flat_map(|container| &container.sysctls);
+        all.filter(|(key, _)| key.starts_with("net."))
+    }
+    let rates = |task: &Task| task.spec.class.as_ref().map(|class| class.network).unwrap_or_default();
+    old.shared_sandbox().is_some()
+        && new.shared_sandbox().is_some()
+        && new.networks_attachments.is_empty()
+        && old.spec.networks == new.spec.networks
+        && old.host_ports == new.host_ports
+        && rates(old) == rates(new)
+        && sysctls(old).eq(sysctls(new))
+        && state.service(&new.service_id).is_some_and(|service| !lacks_ingress_address(state, service, old))
+}

@@ -1,0 +1,216 @@
+//! The record of debts, in memory and in a folder: a file for each holder's open account, and one for each debt that is due.
+
+use crate::error::{Error, Result};
+use crate::kind::Kind;
+use crate::plugins::lock;
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+/// A call that is owed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PendingCleanup {
+    pub plugin: String,
+    pub kind: Kind,
+    pub method: String,
+    pub request: Value,
+}
+
+/// The open debts of a holder.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct HolderRecord {
+    holder: String,
+    #[serde(rename = "debts")]
+    pub pending: Vec<PendingCleanup>,
+    /// What the holder has got, in its own words.
+    #[serde(default)]
+    pub memo: Value,
+}
+
+/// A debt that is to be paid.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DueCleanup {
+    /// Its place among all that are due.
+    number: u64,
+    /// The debts of one lane are paid one after the other.
+    lane: String,
+    pub since: SystemTime,
+    #[serde(rename = "debt")]
+    pub cleanup: PendingCleanup,
+}
+
+/// All debts.
+#[derive(Debug, Default)]
+pub(crate) struct CleanupLog {
+    dir: Option<PathBuf>,
+    pub open: Mutex<BTreeMap<String, HolderRecord>>,
+    due: Mutex<BTreeMap<u64, DueCleanup>>,
+    lane_locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    pub is_worker_started: AtomicBool,
+}
+
+fn unusable(path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::CleanupLog { path: path.to_owned(), source }
+}
+
+fn holder_file(holder: &str) -> String {
+    Digest::from_content(holder.as_bytes()).hex() + ".open"
+}
+
+fn due_file(due: &DueCleanup) -> String {
+    format!("{}.due", due.number)
+}
+
+fn warn(written: Result<()>) {
+    if let Err(error) = written {
+        tracing::warn!(error = chain(&error), "only this daemon knows what it owes");
+    }
+}
+
+impl CleanupLog {
+    pub fn open(dir: PathBuf) -> Result<Self> {
+        let entries = match fs::read_dir(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            other => Some(other.map_err(unusable(&dir))?),
+        };
+        let (mut open, mut due) = (BTreeMap::new(), BTreeMap::new());
+        for path in entries.into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let text = fs::read(&path).map_err(unusable(&path))?;
+            let read = match path.extension().and_then(|extension| extension.to_str()) {
+                Some("open") => serde_json::from_slice(&text)
+                    .ok()
+                    .map(|it: HolderRecord| drop(open.insert(it.holder.clone(), it))),
+                Some("due") => {
+                    serde_json::from_slice(&text).ok().map(|it: DueCleanup| drop(due.insert(it.number, it)))
+                }
+                _ => None,
+            };
+            // Its writer was killed, or the power failed.
+            if read.is_none() {
+                fs::remove_file(&path).map_err(unusable(&path))?;
+            }
+        }
+        Ok(Self { dir: Some(dir), open: open.into(), due: due.into(), ..Self::default() })
+    }
+
+    /// Replaces a file, or removes it.
+    fn write(&self, name: &str, content: Option<&impl Serialize>) -> Result<()> {
+        let Some(dir) = &self.dir else { return Ok(()) };
+        let path = dir.join(name);
+        let write = || {
+            let Some(content) = content else {
+                return fs::remove_file(&path)
+                    .or_else(|error| if path.exists() { Err(error) } else { Ok(()) });
+            };
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            let draft = path.with_added_extension("new");
+            fs::write(&draft, serde_json::to_vec(content)?)?;
+            fs::rename(&draft, &path)
+        };
+        write().map_err(unusable(&path))
+    }
+
+    /// Changes an open account. One holder is changed by one caller at a time. Even if the disk is full, this daemon knows of it.
+    pub fn change(&self, holder: &str, change: impl FnOnce(&mut HolderRecord)) -> Result<()> {
+        let known = lock(&self.open).get(holder).cloned();
+        let mut account =
+            known.unwrap_or_else(|| HolderRecord { holder: holder.to_owned(), ..HolderRecord::default() });
+        change(&mut account);
+        let account = Some(account).filter(|account| !account.pending.is_empty());
+        let written = self.write(&holder_file(holder), account.as_ref());
+        match account {
+            Some(account) => lock(&self.open).insert(holder.to_owned(), account),
+            None => lock(&self.open).remove(holder),
+        };
+        written
+    }
+
+    /// Waits until the disk has an account.
+    pub fn flush(&self, holder: &str) -> Result<()> {
+        let path = self.dir.as_ref().map(|dir| dir.join(holder_file(holder)));
+        let sync = |path: &Path| File::open(path).and_then(|file| file.sync_all()).map_err(unusable(path));
+        path.iter().flat_map(|path| path.ancestors().take(3)).try_for_each(sync)
+    }
+
+    /// Makes the debts of a holder due. Returns their lanes, in the order of payment.
+    pub fn close(&self, holder: &str) -> Vec<String> {
+        let Some(account) = lock(&self.open).remove(holder) else { return Vec::new() };
+        let (mut all, mut lanes) = (lock(&self.due), Vec::new());
+        for cleanup in account.pending.into_iter().rev() {
+            // Each mount has an id of its own. So one that hangs need not hold up another.
+            let lane = if cleanup.kind == Kind::Volume { holder } else { &cleanup.plugin }.to_owned();
+            let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
+            let due = DueCleanup { number, lane: lane.clone(), since: SystemTime::now(), cleanup };
+            self.file(&due);
+            all.insert(number, due);
+            lanes.push(lane);
+        }
+        warn(self.write(&holder_file(holder), None::<&()>));
+        lanes.dedup();
+        lanes
+    }
+
+    /// The lanes in which something is due.
+    pub fn lanes(&self) -> BTreeSet<String> {
+        lock(&self.due).values().map(|due| due.lane.clone()).collect()
+    }
+
+    /// The oldest debt of a lane.
+    pub fn first(&self, lane: &str) -> Option<DueCleanup> {
+        lock(&self.due).values().find(|due| due.lane == lane).cloned()
+    }
+
+    /// Waits until nobody else pays in a lane.
+    pub async fn lock_lane(&self, lane: &str) -> tokio::sync::OwnedMutexGuard<()> {
+        let turn = {
+            let mut turns = lock(&self.lane_locks);
+            turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+            Arc::clone(turns.entry(lane.to_owned()).or_default())
+        };
+        turn.lock_owned().await
+    }
+
+    /// Lets the next daemon know of a debt.
+    pub fn file(&self, due: &DueCleanup) {
+        warn(self.write(&due_file(due), Some(due)));
+    }
+
+    /// Hides a debt from the next daemon.
+    pub fn unfile(&self, due: &DueCleanup) {
+        warn(self.write(&due_file(due), None::<&()>));
+    }
+
+    pub fn forget(&self, due: &DueCleanup) {
+        self.unfile(due);
+        lock(&self.due).remove(&due.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pending_cleanups_of_this_release_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        for file in
+            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release")).unwrap().flatten()
+        {
+            fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
+        }
+        let log = CleanupLog::open(dir.path().to_owned()).unwrap();
+        let holder = lock(&log.open).keys().next().cloned().unwrap();
+        assert!(dir.path().join(holder_file(&holder)).exists());
+        let PendingCleanup { plugin, method, .. } = log.first(&log.close(&holder)[0]).unwrap().cleanup;
+        assert_eq!((plugin.as_str(), method.as_str()), ("vols", "VolumeDriver.Unmount"));
+    }
+}

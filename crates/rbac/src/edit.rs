@@ -1,0 +1,246 @@
+//! An edit: a change of records that happens as a whole, or not at all. The leader checks it against all other records.
+
+use crate::record::{
+    self, Entry, Group, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, User,
+};
+use crate::{Policy, Verb, grant, role};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most sessions of one user. The oldest one makes room.
+const MAX_SESSIONS_PER_USER: usize = 50;
+/// The most other tokens of one user, and the most sockets.
+const MAX_CREDENTIALS_PER_USER: usize = 200;
+/// The longest description, in bytes.
+const MAX_DESCRIPTION_LEN: usize = 200;
+
+/// One step of an edit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Adds a record whose name is free.
+    Create(Record),
+    /// Replaces a record that still has this version.
+    Replace(Record, u64),
+    /// Adds or replaces a record. A password ends the sessions of its user.
+    Set(Record),
+    /// Removes the record with this key. A user takes its password, tokens and sockets along, and a provider its users.
+    Remove(String),
+    /// Changes nothing, but refuses the edit unless the record with this key still has this version.
+    Rely(String, u64),
+    /// Lets the other steps remove the last user. Then whoever reaches the API is root again.
+    Reopen,
+}
+
+/// Why an edit is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EditError {
+    /// A record is wrong, or the result would be.
+    #[error("{0}")]
+    Invalid(String),
+    /// No record has this key.
+    #[error("no such {}", .0.replacen('/', ": ", 1))]
+    Missing(String),
+    /// A record has this key.
+    #[error("the {} exists already", display_key(.0))]
+    Exists(String),
+    /// The record with this key has another version.
+    #[error("somebody else has changed the {} meanwhile: try again", display_key(.0))]
+    Changed(String),
+}
+
+fn display_key(key: &str) -> String {
+    key.replacen('/', " ", 1)
+}
+
+/// What the store has to do for an edit.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// New and changed entries. The store gives them their versions.
+    pub put: Vec<Entry>,
+    /// The keys of the entries that go, also those of expired tokens.
+    pub remove: Vec<String>,
+}
+
+type Entries = BTreeMap<String, Arc<Entry>>;
+
+/// Works an edit out.
+pub fn apply(before: &Policy, steps: &[Step], now: Timestamp) -> Result<Outcome, EditError> {
+    let mut entries = before.entries().clone();
+    for step in steps {
+        take(&mut entries, step, now)?;
+    }
+    drop_orphans(&mut entries, now);
+    let after = Policy::new(entries.into_values());
+    check_references(before, &after)
+        .and_then(|()| check_administrator(before, &after, steps))
+        .map_err(EditError::Invalid)?;
+    let is_new =
+        |entry: &&Arc<Entry>| before.entries().get(&entry.key).is_none_or(|old| !Arc::ptr_eq(old, entry));
+    Ok(Outcome {
+        put: after.entries().values().filter(is_new).map(|entry| Entry::clone(entry)).collect(),
+        remove: before.entries().keys().filter(|key| !after.entries().contains_key(*key)).cloned().collect(),
+    })
+}
+
+fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditError> {
+    let rely = |key: &str, version: u64| match entries.get(key) {
+        None => Err(EditError::Missing(key.to_owned())),
+        Some(entry) if entry.version != version => Err(EditError::Changed(key.to_owned())),
+        Some(_) => Ok(()),
+    };
+    let record = match step {
+        Step::Reopen => return Ok(()),
+        Step::Rely(key, version) => return rely(key, *version),
+        Step::Remove(key) => {
+            return entries.remove(key).map(drop).ok_or_else(|| EditError::Missing(key.clone()));
+        }
+        Step::Create(record) if entries.contains_key(&record.key()) => {
+            return Err(EditError::Exists(record.key()));
+        }
+        Step::Replace(record, version) => rely(&record.key(), *version).map(|()| record)?,
+        Step::Create(record) | Step::Set(record) => record,
+    };
+    check(record).map_err(EditError::Invalid)?;
+    if let Some(user) = owner(record).filter(|user| !entries.contains_key(&User::key(user))) {
+        return Err(EditError::Missing(User::key(user)));
+    }
+    enforce_limits(entries, record, now)?;
+    let key = record.key();
+    let (version, created_at) = entries.get(&key).map_or((0, now), |old| (old.version, old.created_at));
+    entries.insert(key.clone(), Arc::new(Entry { key, version, created_at, record: record.clone() }));
+    Ok(())
+}
+
+/// The user without whom a record has no meaning.
+fn owner(record: &Record) -> Option<&str> {
+    match record {
+        Record::Password(Password { name: user, .. }) | Record::Token(Token { user, .. }) => Some(user),
+        Record::Socket(Socket { user, .. }) if !user.is_empty() => Some(user),
+        _ => None,
+    }
+}
+
+/// Ends the sessions that a new record displaces, and refuses too many tokens and sockets. Every node holds them all.
+fn enforce_limits(entries: &mut Entries, new: &Record, now: Timestamp) -> Result<(), EditError> {
+    let Some(user) = owner(new) else { return Ok(()) };
+    let key = new.key();
+    let own = entries.values().filter(|entry| owner(&entry.record) == Some(user) && entry.key != key);
+    let own =
+        own.filter(|entry| Token::from_record(&entry.record).is_none_or(|token| token.expires_at > now));
+    let is_session = |record: &Record| Token::from_record(record).is_some_and(|token| token.session);
+    let (mut sessions, others): (Vec<_>, Vec<_>) = own.cloned().partition(|entry| is_session(&entry.record));
+    let kept = match new {
+        Record::Password(_) => 0,
+        _ if is_session(new) => MAX_SESSIONS_PER_USER - 1,
+        _ if others.len() < MAX_CREDENTIALS_PER_USER => MAX_SESSIONS_PER_USER,
+        _ => {
+            return Err(EditError::Invalid(format!(
+                "{user} has {MAX_CREDENTIALS_PER_USER} tokens and sockets: remove some first"
+            )));
+        }
+    };
+    sessions.sort_by_key(|entry| std::cmp::Reverse(entry.version));
+    sessions.iter().skip(kept).for_each(|old| drop(entries.remove(&old.key)));
+    Ok(())
+}
+
+fn drop_orphans(entries: &mut Entries, now: Timestamp) {
+    let mut drop_where = |needs: &dyn Fn(&Record) -> Option<String>| {
+        let is_orphan =
+            |entry: &&Arc<Entry>| needs(&entry.record).is_some_and(|key| !entries.contains_key(&key));
+        let orphans: Vec<String> =
+            entries.values().filter(is_orphan).map(|entry| entry.key.clone()).collect();
+        orphans.iter().for_each(|key| drop(entries.remove(key)));
+    };
+    drop_where(&|record| Some(Provider::key(&User::from_record(record)?.origin.as_ref()?.provider)));
+    drop_where(&|record| owner(record).map(User::key));
+    entries.retain(|_, entry| Token::from_record(&entry.record).is_none_or(|token| token.expires_at > now));
+}
+
+/// Checks one record by itself.
+pub fn check(record: &Record) -> Result<(), String> {
+    let key = record.key();
+    let (noun, name) = key.split_once('/').unwrap_or_default();
+    if noun != Password::NOUN {
+        record::check_name(noun, name)?;
+    }
+    let refused = |reason: &str| Err(format!("{noun} {name}: {reason}"));
+    let is_word = || name == grant::ALL || Verb::ALL.iter().any(|verb| verb.as_str() == name);
+    match record {
+        Record::User(_) if name.eq_ignore_ascii_case(ROOT) => {
+            refused("that is the name of the nodes' own root")
+        }
+        Record::Role(_) if role::built_in().iter().any(|role| role.name == name) => refused("it is built in"),
+        Record::Role(_) if is_word() => refused("that is the name of a verb"),
+        Record::Role(role) if role.grants.iter().any(|grant| !grant.roles.is_empty()) => {
+            refused(&format!("its grants have verbs, and no roles. The verbs are {}", verbs()))
+        }
+        Record::Role(Role { description, .. }) | Record::Token(Token { description, .. })
+            if description.len() > MAX_DESCRIPTION_LEN || description.contains(char::is_control) =>
+        {
+            refused(&format!("its description must be one line of at most {MAX_DESCRIPTION_LEN} bytes"))
+        }
+        Record::Group(group) if group.claims.iter().any(|claim| !claim.contains(':')) => {
+            refused("a claim has the form PROVIDER:GROUP")
+        }
+        Record::Socket(socket) if socket.only.is_empty() => refused("it needs a grant, such as --only read"),
+        Record::Token(Token { only, .. }) | Record::Socket(Socket { only, .. })
+            if only.len() > MAX_CREDENTIALS_PER_USER =>
+        {
+            refused(&format!("it has more than {MAX_CREDENTIALS_PER_USER} grants: make a role of them"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn verbs() -> String {
+    Verb::ALL.iter().map(|verb| verb.as_str()).chain([grant::ALL]).collect::<Vec<_>>().join(", ")
+}
+
+/// A misspelt verb reads as a role, so it is found here.
+fn check_references(before: &Policy, policy: &Policy) -> Result<(), String> {
+    let built_in = role::built_in();
+    let is_role =
+        |name: &str| policy.get::<Role>(name).is_some() || built_in.iter().any(|role| role.name == name);
+    for entry in policy.entries().values() {
+        let who = || display_key(&entry.key);
+        if let Some(name) =
+            entry.record.grants().iter().flat_map(|grant| &grant.roles).find(|name| !is_role(name))
+        {
+            let own = policy.all::<Role>().map(|(_, role)| role);
+            let roles: Vec<&str> =
+                built_in.iter().chain(own).map(|role| role.name.as_str()).take(20).collect();
+            return Err(match before.get::<Role>(name) {
+                Some(_) => format!("the {} still has the role {name}", who()),
+                None => format!("{name} is no role ({}) and no verb ({})", roles.join(", "), verbs()),
+            });
+        }
+        let mut groups = User::from_record(&entry.record).into_iter().flat_map(|user| &user.groups);
+        if let Some(name) = groups.find(|name| policy.get::<Group>(name).is_none()) {
+            return Err(format!("no such group: {name}"));
+        }
+    }
+    Ok(())
+}
+
+/// A provider may be down, or change its mind. So its users do not count.
+fn check_administrator(before: &Policy, after: &Policy, steps: &[Step]) -> Result<(), String> {
+    let own = |policy: &Policy| {
+        policy.administrators().find(|user| user.origin.is_none()).map(|user| user.name.clone())
+    };
+    let needs_one = after.has_users() || after.all::<Provider>().next().is_some();
+    let is_open = !needs_one && (!before.has_users() || steps.contains(&Step::Reopen));
+    if is_open || own(after).is_some() {
+        return Ok(());
+    }
+    Err(match own(before) {
+        Some(last) if needs_one => format!("{last} is the last administrator: make another one first"),
+        Some(last) => format!(
+            "{last} is the last administrator, and without users whoever reaches the API is root. If you want that, use --force"
+        ),
+        None => "the cluster needs an administrator first: gantry user create NAME --grant administrator"
+            .to_owned(),
+    })
+}

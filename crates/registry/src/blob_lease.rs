@@ -1,0 +1,116 @@
+//! A claim keeps a blob that no manifest refers to yet. A push under way has sent the blob, or was told that
+//! it is here.
+//!
+//! A claim ends with the manifest that it was made for, so content that is replaced or deleted later can go
+//! at once. Claims are in memory. After a restart the files' times protect older blobs.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use gantry_model::digest::Digest;
+
+use crate::repository::Name;
+
+/// The longest tick that Linux is built with (HZ=100).
+const MAX_KERNEL_TICK: Duration = Duration::from_millis(10);
+
+/// The claims of all pushes.
+#[derive(Debug)]
+pub(crate) struct BlobLeases {
+    opened: SystemTime,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    leases: HashMap<Digest, BTreeMap<Name, Instant>>,
+    /// What manifests refer to since a collection began to look for unused blobs.
+    referred: Option<HashSet<Digest>>,
+}
+
+impl BlobLeases {
+    pub fn new() -> BlobLeases {
+        // The kernel takes file times from its coarse clock, so a new file may seem a tick old.
+        BlobLeases { opened: SystemTime::now() - MAX_KERNEL_TICK, state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Each change is one call on a map.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A push to this repository relies on the blob.
+    pub fn make(&self, name: &Name, digest: &Digest) {
+        self.state().leases.entry(*digest).or_default().insert(name.clone(), Instant::now());
+    }
+
+    /// A manifest of this repository refers to these blobs and manifests.
+    pub fn fulfil<'a>(&self, name: &Name, digests: impl Iterator<Item = &'a Digest>) {
+        let mut state = self.state();
+        for digest in digests {
+            if let Some(claims) = state.leases.get_mut(digest) {
+                claims.remove(name);
+                if claims.is_empty() {
+                    state.leases.remove(digest);
+                }
+            }
+            if let Some(referred) = &mut state.referred {
+                referred.insert(*digest);
+            }
+        }
+    }
+
+    /// A collection begins.
+    pub fn watch(&self) {
+        self.state().referred = Some(HashSet::new());
+    }
+
+    /// A collection has ended. Claims older than `grace` belong to pushes that were given up.
+    pub fn end_watch(&self, grace: Duration) {
+        let mut state = self.state();
+        state.referred = None;
+        state.leases.retain(|_, claims| {
+            claims.retain(|_, made| made.elapsed() < grace);
+            !claims.is_empty()
+        });
+    }
+
+    /// Whether a push within the last `grace` needs this; `touched` is the time of its file.
+    pub fn holds(&self, digest: &Digest, touched: SystemTime, grace: Duration) -> bool {
+        let state = self.state();
+        let claimed =
+            state.leases.get(digest).is_some_and(|claims| claims.values().any(|made| made.elapsed() < grace));
+        let referred = state.referred.as_ref().is_some_and(|referred| referred.contains(digest));
+        let former = touched < self.opened && touched.elapsed().map_or(!grace.is_zero(), |age| age < grace);
+        claimed || referred || former
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_ends_with_its_manifest() {
+        let claims = BlobLeases::new();
+        let (blob, one, two) =
+            (Digest::from_content(b""), Name::parse("one").expect("name"), Name::parse("two").expect("name"));
+        let hour = Duration::from_secs(3600);
+        let now = SystemTime::now() + Duration::from_secs(1);
+        assert!(!claims.holds(&blob, now, hour));
+        claims.make(&one, &blob);
+        claims.make(&two, &blob);
+        claims.fulfil(&one, [blob].iter());
+        assert!(claims.holds(&blob, now, hour), "the other push goes on");
+        assert!(!claims.holds(&blob, now, Duration::ZERO));
+        claims.fulfil(&two, [blob].iter());
+        assert!(!claims.holds(&blob, now, hour));
+        assert!(claims.holds(&blob, claims.opened - Duration::from_secs(60), hour), "from before the start");
+        claims.watch();
+        claims.fulfil(&one, [blob].iter());
+        assert!(claims.holds(&blob, now, Duration::ZERO), "a manifest refers to it since the look around");
+        claims.end_watch(hour);
+        assert!(!claims.holds(&blob, now, hour));
+    }
+}

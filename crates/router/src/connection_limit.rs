@@ -1,0 +1,80 @@
+//! Connections of clients. They are limited, because a process needs descriptors for everything else, too.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The open connections: all, and those of each client.
+#[derive(Debug)]
+pub struct ConnectionLimiter {
+    most: usize,
+    of_one: usize,
+    open: Mutex<(usize, HashMap<IpAddr, usize>)>,
+}
+
+/// One connection. Dropping it ends the count.
+#[derive(Debug)]
+pub struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
+    client: Option<IpAddr>,
+}
+
+impl ConnectionLimiter {
+    /// Nobody yet. There may be `most` connections, and `of_one` client so many.
+    pub fn new(most: usize, of_one: usize) -> Arc<Self> {
+        Arc::new(Self { most, of_one, open: Mutex::default() })
+    }
+
+    /// How many connections are open.
+    pub fn count(&self) -> usize {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Counts a connection; `None` if there are too many. One client must leave room for others.
+    pub fn try_acquire(self: &Arc<Self>, client: Option<IpAddr>) -> Option<ConnectionPermit> {
+        let mut inner = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let (all, clients) = &mut *inner;
+        let own = client.map_or(0, |client| clients.get(&client).copied().unwrap_or_default());
+        if *all >= self.most || own >= self.of_one {
+            return None;
+        }
+        *all += 1;
+        if let Some(client) = client {
+            clients.insert(client, own + 1);
+        }
+        Some(ConnectionPermit { limiter: Arc::clone(self), client })
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let mut inner = self.limiter.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let (all, clients) = &mut *inner;
+        *all -= 1;
+        if let Some(client) = self.client
+            && let Some(own) = clients.get_mut(&client)
+        {
+            *own -= 1;
+            if *own == 0 {
+                clients.remove(&client);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_client_leaves_room_for_others() {
+        let (guests, greedy) = (ConnectionLimiter::new(1024, 256), IpAddr::from([10, 0, 0, 1]));
+        let mut inside: Vec<ConnectionPermit> =
+            std::iter::from_fn(|| guests.try_acquire(Some(greedy))).collect();
+        assert_eq!(inside.len(), 256);
+        inside.extend(std::iter::from_fn(|| guests.try_acquire(None)));
+        assert_eq!((inside.len(), guests.count()), (1024, 1024));
+        inside.clear();
+        assert!(guests.try_acquire(Some(greedy)).is_some());
+    }
+}

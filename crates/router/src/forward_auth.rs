@@ -1,0 +1,173 @@
+//! A service that decides who may come in: each request is shown to it first (`forwardauth`).
+
+use crate::dial;
+use crate::headers;
+use crate::labels::Target;
+use crate::local_response::LocalResponse;
+use crate::middleware::RequestContext;
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
+use http::request::Parts;
+use http::{Request, StatusCode, Uri};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use regex::Regex;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// How long it may take to decide.
+const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest page that it shows to strangers.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
+const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+
+/// How it is asked.
+#[derive(Debug)]
+pub struct ForwardAuth {
+    address: Uri,
+    target: AuthTarget,
+    port: u16,
+    /// The headers that it sees; all if there are none.
+    pub request_headers: Vec<HeaderName>,
+    /// Headers of its answer that the service gets.
+    pub response_headers: Vec<HeaderName>,
+    /// The same by a pattern.
+    pub response_headers_regex: Option<Regex>,
+}
+
+/// What the host of an address means. The address alone decides this, so no service that comes or goes can change it.
+#[derive(Debug)]
+pub enum AuthTarget {
+    /// A name without a dot is a service: the first of these that has routes.
+    Service(Vec<String>),
+    /// Any other is reached from the router's host.
+    Host(String),
+}
+
+impl AuthTarget {
+    /// Reads an address without TLS in the labels of a service. For `shop_web`, `auth` is `shop_auth` or else `auth`.
+    pub fn parse(address: &str, service: &str) -> Result<(Uri, Self), String> {
+        let uri: Uri = address.parse().map_err(|_| format!("{address:?} is no address"))?;
+        let host = uri.host().filter(|_| uri.scheme_str() == Some("http"));
+        let host = host.ok_or_else(|| format!("{address:?} does not begin with http://"))?.to_owned();
+        if host.contains(['.', ':']) || host == "localhost" {
+            return Ok((uri, Self::Host(host)));
+        }
+        let applications = service.rmatch_indices('_').map(|(at, _)| &service[..=at]).chain([""]);
+        Ok((uri, Self::Service(applications.map(|application| format!("{application}{host}")).collect())))
+    }
+}
+
+impl ForwardAuth {
+    /// The one at an address that the labels of a service name.
+    pub fn at(address: &str, service: &str) -> Result<Self, String> {
+        let (address, target) = AuthTarget::parse(address, service)?;
+        let port = address.port_u16().unwrap_or(80);
+        Ok(Self {
+            address,
+            target,
+            port,
+            request_headers: Vec::new(),
+            response_headers: Vec::new(),
+            response_headers_regex: None,
+        })
+    }
+
+    /// Asks whether a request may go on. `Err` is what the client gets instead.
+    pub async fn ask(&self, head: &mut Parts, context: RequestContext<'_>) -> Result<(), LocalResponse> {
+        let silent = |reason: &str| {
+            tracing::warn!(address = %self.address, reason, "nobody decides who may come in");
+            LocalResponse::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the service that decides who may come in does not answer",
+            )
+        };
+        let answer = timeout(AUTH_TIMEOUT, self.answer(head, context)).await;
+        let (answer, body) =
+            answer.map_err(|_| silent("it takes too long"))?.map_err(|reason| silent(&reason))?;
+        if !answer.status.is_success() {
+            let mut headers = answer.headers;
+            headers::backward(&mut headers);
+            headers.remove(CONTENT_LENGTH);
+            return Err(LocalResponse::from_parts(answer.status, headers, body));
+        }
+        let is_told = |name: &HeaderName| {
+            self.response_headers.contains(name)
+                || self.response_headers_regex.as_ref().is_some_and(|like| like.is_match(name.as_str()))
+        };
+        // Nobody else may say who he is.
+        let forged: Vec<HeaderName> = head.headers.keys().filter(|name| is_told(name)).cloned().collect();
+        for name in forged {
+            head.headers.remove(name);
+        }
+        for (name, value) in answer.headers.iter().filter(|(name, _)| is_told(name)) {
+            head.headers.append(name, value.clone());
+        }
+        Ok(())
+    }
+
+    async fn answer(
+        &self,
+        head: &Parts,
+        context: RequestContext<'_>,
+    ) -> Result<(http::response::Parts, Bytes), String> {
+        let stream = self.connect(context).await?;
+        let text = |error: hyper::Error| error.to_string();
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
+        // Its errors reach the request.
+        tokio::task::spawn_local(async move { drop(connection.await) });
+        let answer = sender.send_request(self.question(head)?).await.map_err(text)?;
+        let (answer, body) = answer.into_parts();
+        let body =
+            Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?;
+        Ok((answer, body.to_bytes()))
+    }
+
+    fn question(&self, head: &Parts) -> Result<Request<Empty<Bytes>>, String> {
+        let is_asked = |name: &HeaderName| {
+            let is_forwarded = name.as_str().starts_with("x-forwarded-");
+            self.request_headers.is_empty() || is_forwarded || self.request_headers.contains(name)
+        };
+        let mut headers = HeaderMap::new();
+        for (name, value) in head.headers.iter().filter(|(name, _)| is_asked(name)) {
+            headers.append(name, value.clone());
+        }
+        // The question has no body.
+        headers::take_off(&mut headers);
+        headers.remove(CONTENT_LENGTH);
+        let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
+        headers.insert(FORWARDED_METHOD, value(head.method.as_str())?);
+        headers.insert(FORWARDED_URI, value(head.uri.path_and_query().map_or("/", |path| path.as_str()))?);
+        headers.insert(HOST, value(self.address.authority().map_or("", |authority| authority.as_str()))?);
+        let path = self.address.path_and_query().map_or("/", |path| path.as_str());
+        let mut question = Request::new(Empty::new());
+        *question.uri_mut() = path.parse().map_err(|_| format!("{path:?} is no path"))?;
+        *question.headers_mut() = headers;
+        Ok(question)
+    }
+
+    async fn connect(&self, context: RequestContext<'_>) -> Result<TcpStream, String> {
+        let names = match &self.target {
+            AuthTarget::Service(names) => names,
+            AuthTarget::Host(host) => {
+                let stream = TcpStream::connect((host.trim_matches(['[', ']']), self.port)).await;
+                return stream.map_err(|error| format!("connect to {host}: {error}"));
+            }
+        };
+        let service =
+            names.iter().find_map(|name| context.services.values().find(|service| service.name == *name));
+        let service = service.ok_or_else(|| format!("no service {} has routes", names.join(" or ")))?;
+        let target = Target { port: Some(self.port), ..Target::default() };
+        let mut tried = Vec::new();
+        while let Some(task) = service.choose(None, &tried, 0) {
+            match dial::connect(service.address(task, &target)).await {
+                Ok(stream) => return Ok(stream),
+                Err(_) => tried.push(task.id().clone()),
+            }
+        }
+        Err(format!("no task of service {} takes a connection", service.name))
+    }
+}

@@ -1,0 +1,475 @@
+//! The daemon's side of the front door: it starts the router when a service wants requests, and tells it what changes.
+//!
+//! The daemon keeps the sockets. So while a router that died is replaced, clients wait a moment and are not refused.
+//! After a restart, the daemon takes the sockets from the router that runs.
+
+use crate::protocol::{
+    Challenge, EntryPoint, IDENTITY, Metrics, NodeConfig, RELAY_PORT, Reply, Request, Update,
+};
+use gantry_helper::Supervisor;
+use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::id::ServiceId;
+use gantry_model::load::ServiceLoad;
+use gantry_model::overlay::WAKE_PORT;
+use gantry_model::shared::Shared;
+use rustix::fd::{AsFd, OwnedFd};
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// How often the daemon looks whether the router answers.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often it tries to get a port that somebody else has.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How many connections wait until the router accepts them.
+const BACKLOG: i32 = 4096;
+/// Settings of glibc's allocator, which it reads only at the start. A worker serves many requests at once, but by default it
+/// keeps only seven free blocks of each size, and gives memory back to the kernel between two bursts.
+const MALLOC_TUNABLES: &str = "glibc.malloc.tcache_count=512:glibc.malloc.trim_threshold=4194304";
+
+/// Why the router does not follow.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpIngressError {
+    /// The process could not be started.
+    #[error("start the router")]
+    Start(#[source] gantry_helper::Error),
+    /// The process did not answer.
+    #[error("tell the router what has changed")]
+    Ask(#[source] io::Error),
+    /// The process could not do what it was asked for.
+    #[error("the router can't follow: {0}")]
+    Refused(String),
+}
+
+/// The settings of a node's router.
+#[derive(Debug, Clone)]
+pub struct HttpIngressConfig {
+    /// The command that runs the router.
+    pub command: Vec<OsString>,
+    /// Folder for its socket and its log.
+    pub dir: PathBuf,
+    /// Where it takes requests without TLS; `None`: nowhere.
+    pub plain: Option<SocketAddr>,
+    /// Where it takes requests with TLS.
+    pub secure: Option<SocketAddr>,
+    /// The file for a line about each request.
+    pub access_log: Option<PathBuf>,
+}
+
+/// What the router has to know.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct DesiredRouterState {
+    /// The services that want requests, by id.
+    pub services: BTreeMap<ServiceId, Shared<HttpIngressService>>,
+    /// Certificates with their keys, in PEM form.
+    pub certificates: Vec<String>,
+    /// Proofs for ACME servers.
+    pub challenges: Vec<Challenge>,
+    /// The node and its neighbours.
+    pub place: NodeConfig,
+    /// The address at which other nodes' routers reach this one.
+    pub relay: Option<IpAddr>,
+    /// Whether the services are known. Until then, a router that runs is left alone.
+    pub is_known: bool,
+}
+
+/// The router of this node.
+#[derive(Debug)]
+pub struct HttpIngress {
+    config: HttpIngressConfig,
+    supervisor: Supervisor,
+    wanted: Mutex<DesiredRouterState>,
+    /// Held while the router is told, so that older news never overwrite newer ones.
+    state: Mutex<State>,
+    /// Changes when requests begin to wait for other services than before.
+    waiting: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// What the router knows; `None`: nothing, or nobody knows.
+    told: Option<DesiredRouterState>,
+    sockets: BTreeMap<EntryPoint, OwnedFd>,
+    /// Why a door is closed.
+    closed: BTreeMap<EntryPoint, String>,
+    tried: Option<Instant>,
+    has_looked: bool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl DesiredRouterState {
+    /// Whether a service has something for a router to do.
+    fn needs_router(&self) -> bool {
+        self.services.values().any(|service| service.has_routes() || service.wakes)
+    }
+}
+
+impl HttpIngress {
+    /// A router that is not started yet.
+    pub fn new(config: HttpIngressConfig) -> Self {
+        let supervisor = Supervisor::new(IDENTITY, config.command.clone(), &config.dir);
+        Self {
+            config,
+            supervisor,
+            wanted: Mutex::default(),
+            state: Mutex::default(),
+            waiting: watch::Sender::default(),
+        }
+    }
+
+    /// Changes what is wanted. [`HttpIngress::follow`] does the rest.
+    pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
+        change(&mut lock(&self.wanted));
+    }
+
+    /// Makes the router follow. When this returns, no new request goes to a task that is gone. Blocks.
+    pub fn follow(&self) -> Result<(), HttpIngressError> {
+        let mut state = lock(&self.state);
+        let mut wanted = lock(&self.wanted).clone();
+        wanted.place.access_log.clone_from(&self.config.access_log);
+        if !wanted.is_known {
+            return Ok(());
+        }
+        if !wanted.needs_router() {
+            // An earlier daemon may have left one.
+            let is_first = !std::mem::replace(&mut state.has_looked, true);
+            if state.told.take().is_some() || is_first && self.supervisor.find().is_some() {
+                self.supervisor.end();
+            }
+            (state.sockets, state.closed) = (BTreeMap::new(), BTreeMap::new());
+            return Ok(());
+        }
+        if state.told.as_ref() == Some(&wanted) && state.closed.is_empty() {
+            return Ok(());
+        }
+        if state.told.is_none() {
+            self.take_over(&mut state);
+            let spawn = |command: &mut Command| command.env("GLIBC_TUNABLES", MALLOC_TUNABLES).spawn();
+            self.supervisor.start(spawn).map_err(HttpIngressError::Start)?;
+        }
+        let told = state.told.take();
+        let had = told.as_ref().map(|told| self.entry_points(told)).unwrap_or_default();
+        let entry_points = self.entry_points(&wanted);
+        // A router of an earlier daemon may have more doors than are needed now.
+        let unneeded: Vec<EntryPoint> = state
+            .sockets
+            .keys()
+            .filter(|entry_point| !entry_points.contains_key(entry_point))
+            .copied()
+            .collect();
+        let new = self.open(&mut state, &entry_points, &had);
+        let update = difference(told.as_ref(), &wanted);
+        self.ask(&Request::Follow(Box::new(update)), &[])?;
+        for entry_point in unneeded {
+            self.ask(&Request::Close(entry_point), &[])?;
+        }
+        // A new process answers only when it knows for whom.
+        for (entry_point, socket) in
+            state.sockets.iter().filter(|(entry_point, _)| told.is_none() || new.contains(entry_point))
+        {
+            self.ask(&Request::Listen(*entry_point), &[socket.as_fd()])?;
+        }
+        state.told = Some(wanted);
+        Ok(())
+    }
+
+    fn ask(&self, request: &Request, fds: &[rustix::fd::BorrowedFd<'_>]) -> Result<Reply, HttpIngressError> {
+        match self.supervisor.ask(request, fds).map_err(HttpIngressError::Ask)? {
+            Reply::Failed(reason) => Err(HttpIngressError::Refused(reason)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Takes the sockets of the router that an earlier daemon has started. It may be of another version.
+    fn take_over(&self, state: &mut State) {
+        let Some(pid) = self.supervisor.find() else { return };
+        let Ok(Reply::Sockets(numbers)) = self.supervisor.ask(&Request::Sockets, &[]) else { return };
+        let process = i32::try_from(pid).ok().and_then(Pid::from_raw);
+        let Some(Ok(process)) = process.map(|pid| pidfd_open(pid, PidfdFlags::empty())) else { return };
+        for (entry_point, number) in numbers {
+            // Without it, the port is free when the old process has left it.
+            if let Ok(socket) = pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
+                state.sockets.entry(entry_point).or_insert(socket);
+            }
+        }
+    }
+
+    /// The doors that somebody needs, and their addresses.
+    fn entry_points(&self, wanted: &DesiredRouterState) -> BTreeMap<EntryPoint, SocketAddr> {
+        let services = || wanted.services.values();
+        let has_routes = services().any(|service| service.has_routes());
+        let wakes = services().any(|service| service.wakes);
+        let all = [
+            (EntryPoint::Plain, self.config.plain.filter(|_| has_routes)),
+            (EntryPoint::Secure, self.config.secure.filter(|_| has_routes)),
+            (EntryPoint::Relay, wanted.relay.map(|ip| SocketAddr::new(ip, RELAY_PORT))),
+            (
+                EntryPoint::Wake,
+                wakes.then_some(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), WAKE_PORT)),
+            ),
+        ];
+        all.into_iter().filter_map(|(entry_point, address)| Some((entry_point, address?))).collect()
+    }
+
+    /// Opens the doors that are not open, and closes those that nobody needs. Returns those that now are open.
+    fn open(
+        &self,
+        state: &mut State,
+        entry_points: &BTreeMap<EntryPoint, SocketAddr>,
+        had: &BTreeMap<EntryPoint, SocketAddr>,
+    ) -> Vec<EntryPoint> {
+        let is_same = |entry_point: &EntryPoint| {
+            had.get(entry_point).is_none_or(|before| entry_points.get(entry_point) == Some(before))
+        };
+        state.sockets.retain(|entry_point, _| entry_points.contains_key(entry_point) && is_same(entry_point));
+        state.closed.retain(|entry_point, _| entry_points.contains_key(entry_point));
+        state.tried = Some(Instant::now());
+        let mut new = Vec::new();
+        for (entry_point, address) in
+            entry_points.iter().map(|(entry_point, address)| (*entry_point, *address))
+        {
+            if state.sockets.contains_key(&entry_point) {
+                continue;
+            }
+            match listen(address) {
+                Ok(socket) => {
+                    state.closed.remove(&entry_point);
+                    state.sockets.insert(entry_point, socket);
+                    new.push(entry_point);
+                }
+                Err(error) => {
+                    let reason = format!("listen on {address}: {error}");
+                    if state.closed.insert(entry_point, reason.clone()).as_ref() != Some(&reason) {
+                        tracing::error!(reason, "the front door is closed there");
+                    }
+                }
+            }
+        }
+        new
+    }
+
+    /// Why doors are closed that services need.
+    pub fn problems(&self) -> Vec<String> {
+        lock(&self.state).closed.values().cloned().collect()
+    }
+
+    /// The name of a service that wants requests.
+    pub fn name_of(&self, id: &ServiceId) -> Option<String> {
+        lock(&self.wanted).services.get(id).map(|service| service.name.clone())
+    }
+
+    /// The services whose number of tasks follows what is asked of them.
+    pub fn scaled(&self) -> Vec<ServiceId> {
+        let wanted = lock(&self.wanted);
+        wanted
+            .services
+            .values()
+            .filter(|service| service.is_scaled)
+            .map(|service| service.id.clone())
+            .collect()
+    }
+
+    /// The requests for these services.
+    pub fn loads(&self, services: Vec<ServiceId>) -> Vec<ServiceLoad> {
+        let mut metrics = if services.is_empty() { Vec::new() } else { self.metrics() };
+        let load = |service| {
+            let place = metrics.iter().position(|metrics| metrics.service == service);
+            let metrics = place.map(|place| metrics.swap_remove(place)).unwrap_or_default();
+            ServiceLoad {
+                waiting: metrics.waiting,
+                at_once: metrics.at_once,
+                answers: metrics.answers.iter().sum(),
+                seconds: metrics.seconds,
+                service,
+                tasks: Vec::new(),
+            }
+        };
+        services.into_iter().map(load).collect()
+    }
+
+    /// Follows news of requests that wait for a task.
+    pub fn waiting(&self) -> watch::Receiver<u64> {
+        self.waiting.subscribe()
+    }
+
+    /// Asks the router again and again for which services requests wait. It has a connection of its own, because answers
+    /// take long.
+    fn watch_waiting(this: &Arc<Self>) {
+        let this: Weak<Self> = Arc::downgrade(this);
+        std::thread::spawn(move || {
+            let mut known = BTreeSet::new();
+            let mut connection: Option<Supervisor> = None;
+            loop {
+                let Some(this) = this.upgrade() else { return };
+                let is_needed = lock(&this.wanted).services.values().any(|service| service.is_scaled);
+                let is_there = is_needed && lock(&this.state).told.is_some();
+                if !is_there {
+                    connection = None;
+                    drop(this);
+                    std::thread::sleep(POLL_INTERVAL);
+                    continue;
+                }
+                let own = connection.get_or_insert_with(|| {
+                    let own = Supervisor::new(IDENTITY, this.config.command.clone(), &this.config.dir);
+                    own.find();
+                    own
+                });
+                match own.ask(&Request::Waiting(known.clone()), &[]) {
+                    Ok(Reply::Waiting(now)) => {
+                        if now.difference(&known).next().is_some() {
+                            this.waiting.send_modify(|count| *count += 1);
+                        }
+                        known = now;
+                    }
+                    _ => {
+                        connection = None;
+                        drop(this);
+                        std::thread::sleep(POLL_INTERVAL);
+                    }
+                }
+            }
+        });
+    }
+
+    /// What the router has counted.
+    pub fn metrics(&self) -> Vec<Metrics> {
+        if !lock(&self.wanted).needs_router() {
+            return Vec::new();
+        }
+        match self.supervisor.ask(&Request::Metrics, &[]) {
+            Ok(Reply::Metrics(metrics)) => metrics,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Watches the router as long as somebody has a part in it: starts it again when it does not answer, and tries again
+    /// to open doors.
+    pub fn watch(this: &Arc<Self>) {
+        Self::watch_waiting(this);
+        let this: Weak<Self> = Arc::downgrade(this);
+        std::thread::spawn(move || {
+            loop {
+                std::thread::sleep(POLL_INTERVAL);
+                let Some(this) = this.upgrade() else { return };
+                if let Err(error) = this.poll() {
+                    tracing::warn!(error = gantry_model::error::chain(&error), "the router does not follow");
+                }
+            }
+        });
+    }
+
+    fn poll(&self) -> Result<(), HttpIngressError> {
+        let (is_told, is_closed) = {
+            let state = lock(&self.state);
+            let is_due = state.tried.is_none_or(|tried| tried.elapsed() > BIND_RETRY_INTERVAL);
+            (state.told.is_some(), !state.closed.is_empty() && is_due)
+        };
+        let is_dead = is_told && !self.supervisor.is_alive();
+        if is_dead {
+            tracing::warn!("the router does not answer; starting it again");
+            lock(&self.state).told = None;
+        }
+        // After a failure nobody knows what the router has heard.
+        let is_behind = !is_told && lock(&self.wanted).needs_router();
+        if is_dead || is_closed || is_behind { self.follow() } else { Ok(()) }
+    }
+}
+
+/// What has to be told to a router that knows `told`.
+fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) -> Update {
+    let known = told.map(|told| &told.services);
+    let is_new = |(id, service): &(&ServiceId, &Shared<HttpIngressService>)| {
+        known.and_then(|known| known.get(*id)) != Some(*service)
+    };
+    let gone = known.into_iter().flatten().map(|(id, _)| id).filter(|id| !wanted.services.contains_key(*id));
+    Update {
+        afresh: told.is_none(),
+        services: wanted
+            .services
+            .iter()
+            .filter(is_new)
+            .map(|(_, service)| HttpIngressService::clone(service))
+            .collect(),
+        gone: gone.cloned().collect(),
+        place: (told.map(|told| &told.place) != Some(&wanted.place)).then(|| wanted.place.clone()),
+        certificates: (told.map(|told| &told.certificates) != Some(&wanted.certificates))
+            .then(|| wanted.certificates.clone()),
+        challenges: (told.map(|told| &told.challenges) != Some(&wanted.challenges))
+            .then(|| wanted.challenges.clone()),
+    }
+}
+
+/// Listens on an address, which need not exist yet. The unspecified IPv6 address takes IPv4, too.
+fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
+    let open = |address: SocketAddr| -> io::Result<OwnedFd> {
+        let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        if address.is_ipv4() {
+            sockopt::set_ip_freebind(&socket, true)?;
+        } else {
+            sockopt::set_ipv6_v6only(&socket, false)?;
+        }
+        net::bind(&socket, &address)?;
+        net::listen(&socket, BACKLOG)?;
+        Ok(socket)
+    };
+    match open(address) {
+        // The kernel has no IPv6.
+        Err(error)
+            if address.ip().is_unspecified()
+                && address.is_ipv6()
+                && error.kind() != io::ErrorKind::AddrInUse =>
+        {
+            open(SocketAddr::new(IpAddr::from([0, 0, 0, 0]), address.port()))
+        }
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(names: &[&str]) -> DesiredRouterState {
+        let service = |name: &&str| {
+            let id = ServiceId::parse(name).unwrap_or_else(|_| panic!("{name} is no id"));
+            (
+                id.clone(),
+                Shared::from(HttpIngressService {
+                    id,
+                    name: (*name).to_owned(),
+                    ..HttpIngressService::default()
+                }),
+            )
+        };
+        DesiredRouterState {
+            services: names.iter().map(service).collect(),
+            is_known: true,
+            ..DesiredRouterState::default()
+        }
+    }
+
+    #[test]
+    fn only_what_has_changed_is_told() {
+        let first = difference(None, &wanted(&["a", "b"]));
+        assert!(first.afresh && first.services.len() == 2 && first.place.is_some());
+        let next = difference(Some(&wanted(&["a", "b"])), &wanted(&["b", "c"]));
+        let names: Vec<&str> = next.services.iter().map(|service| service.name.as_str()).collect();
+        assert_eq!((names, next.gone.len()), (vec!["c"], 1));
+        assert!(
+            !next.afresh && next.place.is_none() && next.certificates.is_none() && next.challenges.is_none()
+        );
+    }
+}

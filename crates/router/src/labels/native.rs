@@ -1,0 +1,180 @@
+//! Gantry's own labels.
+
+use super::{EntryPoints, Route, Scheme, ServiceRoutes, Target};
+use crate::auth::Users;
+use crate::middleware::{Middleware, Redirect};
+use crate::rate::RateLimit;
+use crate::rule::{self, Rule};
+use gantry_model::http_ingress::HttpIngressService;
+use std::sync::Arc;
+
+const PREFIX: &str = "gantry.http.";
+/// Routes of own labels go before those of Traefik's with an equally long rule.
+const BASE_PRIORITY: u64 = 1;
+
+/// Reads them. A wrong one closes all routes of the service.
+pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
+    let mut form = RouteOptions::default();
+    let mut closed = None;
+    for (key, value) in &service.labels {
+        let Some(name) = key.strip_prefix(PREFIX) else { continue };
+        match form.set(name, value.trim(), &service.name) {
+            Ok(true) => {}
+            // It may be a misspelt one that protects something.
+            Ok(false) => {
+                let reason = format!("label {key} is not known");
+                options.warnings.push(format!("{reason}; nobody gets an answer until it is right"));
+                closed = Some(reason);
+            }
+            Err(reason) => {
+                let reason = format!("label {key}: {reason}");
+                options.warnings.push(format!("{reason}; nobody gets an answer until it is right"));
+                closed = Some(reason);
+            }
+        }
+    }
+    if form.places.is_empty() {
+        if form.is_used {
+            options.warnings.push(format!("no label {PREFIX}host says for which host"));
+        }
+        return;
+    }
+    for place in form.places {
+        let mut middlewares = form.middlewares.clone();
+        let dir = place.find('/').map(|at| place[at..].trim_end_matches('/')).filter(|path| !path.is_empty());
+        if let Some(dir) = dir.filter(|_| form.strips) {
+            middlewares.push(Arc::new(Middleware::StripPrefix(vec![dir.to_owned()])));
+        }
+        let host = place.split('/').next().unwrap_or_default().to_ascii_lowercase();
+        let host = match host.strip_prefix("*.") {
+            Some(domain) => match rule::pattern(&format!("^[^.]+\\.{}$", regex::escape(domain))) {
+                Ok(pattern) => Rule::HostPattern(pattern),
+                Err(_) => continue,
+            },
+            None => Rule::Host(host),
+        };
+        let rule = match dir {
+            Some(dir) => Rule::All(vec![host, Rule::Below(dir.to_owned())]),
+            None => host,
+        };
+        options.routes.push(Route {
+            name: service.name.clone(),
+            rule,
+            priority: BASE_PRIORITY + place.len() as u64,
+            entry_points: form.entry_points,
+            middlewares,
+            target: form.target.clone(),
+            text: place.clone(),
+            closed: closed.clone(),
+        });
+    }
+}
+
+/// What the labels say together.
+struct RouteOptions {
+    places: Vec<String>,
+    target: Target,
+    entry_points: EntryPoints,
+    middlewares: Vec<Arc<Middleware>>,
+    strips: bool,
+    is_used: bool,
+}
+
+impl Default for RouteOptions {
+    fn default() -> Self {
+        let (places, middlewares) = (Vec::new(), Vec::new());
+        Self {
+            places,
+            target: Target::default(),
+            entry_points: EntryPoints::Best,
+            middlewares,
+            strips: false,
+            is_used: false,
+        }
+    }
+}
+
+impl RouteOptions {
+    /// Takes one label. Returns whether it is known.
+    fn set(&mut self, name: &str, value: &str, service: &str) -> Result<bool, String> {
+        let list = || value.split(',').map(str::trim).filter(|value| !value.is_empty());
+        self.is_used = true;
+        match name {
+            "host" => {
+                let is_host = |place: &&str| {
+                    let host = place.split('/').next().unwrap_or_default();
+                    let host = host.strip_prefix("*.").unwrap_or(host);
+                    !host.is_empty()
+                        && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
+                };
+                if let Some(bad) = list().find(|place| !is_host(place)) {
+                    return Err(format!(
+                        "{bad:?} is no host name such as shop.example.org, or shop.example.org/folder"
+                    ));
+                }
+                self.places = list().map(str::to_owned).collect();
+            }
+            "port" => {
+                let port = value.parse().ok().filter(|port| *port != 0);
+                self.target.port = Some(port.ok_or_else(|| format!("{value:?} is no port"))?);
+            }
+            "scheme" => {
+                self.target.scheme = match value {
+                    "http" => Scheme::Http,
+                    "h2c" | "grpc" => Scheme::H2c,
+                    _ => return Err(format!("{value:?} is neither http nor h2c")),
+                }
+            }
+            "weight" => {
+                self.target.weight =
+                    value.parse().map_err(|_| format!("{value:?} is no whole number from 0"))?;
+            }
+            "sticky" => {
+                self.target.sticky = match value {
+                    "false" => None,
+                    "true" => Some("gantry-task".to_owned()),
+                    name if name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_')) => {
+                        Some(name.to_owned())
+                    }
+                    _ => return Err(format!("{value:?} is neither true nor the name of a cookie")),
+                }
+            }
+            "tls" => {
+                let (scheme, port, is_permanent) = ("https".to_owned(), None, true);
+                if value == "only" {
+                    self.middlewares.insert(
+                        0,
+                        Arc::new(Middleware::Redirect(Redirect::Scheme { scheme, port, is_permanent })),
+                    );
+                }
+                self.entry_points = match value {
+                    "auto" => EntryPoints::Best,
+                    "only" => EntryPoints::Both,
+                    "off" => EntryPoints::Plain,
+                    "both" => EntryPoints::Both,
+                    _ => return Err(format!("{value:?} is none of auto, only, off, both")),
+                }
+            }
+            "strip" => self.strips = value == "true",
+            "maintenance" => self.middlewares.insert(0, Arc::new(Middleware::Maintenance(value.to_owned()))),
+            "users" => self.middlewares.push(Arc::new(Middleware::Login(Users::parse(list(), service)?))),
+            "allow" => {
+                let networks = list().map(rule::network).collect::<Result<Vec<_>, _>>()?;
+                self.middlewares.insert(0, Arc::new(Middleware::Allow(networks)));
+            }
+            "limit" => {
+                let average: f64 =
+                    value.parse().map_err(|_| format!("{value:?} is no number of requests in a second"))?;
+                let rate = RateLimit::new(service, average, average.max(1.0))?;
+                self.middlewares.insert(0, Arc::new(Middleware::Limit(rate)));
+            }
+            "max-body" => {
+                let size = gantry_model::size::parse(value)
+                    .map_err(|_| format!("{value:?} is no size such as 10m"))?;
+                self.middlewares.push(Arc::new(Middleware::MaxBody(size)));
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}

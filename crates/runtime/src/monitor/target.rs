@@ -1,0 +1,309 @@
+//! The subject of a monitor: a container or an exec, of this runtime or of another.
+
+use std::{
+    os::fd::{AsFd, OwnedFd},
+    path::{Path, PathBuf},
+};
+
+use gantry_linux::{
+    cgroup::{Cgroup, Hierarchies},
+    mount,
+    process::{self, WaitMode},
+};
+use rustix::fs::{FileType, Mode};
+
+use super::{MonitorConfig, MonitorKind, Overlay, RuntimeChoice, external::External, stdio::Streams};
+use crate::{
+    error::{Context, Error, Result},
+    exec::{self, ExecProcess, SubGroups, WhenPaused},
+    inherited_fds::InheritedFds,
+    launch::{self, CreatedContainer},
+    oci::{Hooks, Process, Spec, Status},
+    plan::{CgroupManager, Keyring, LaunchOptions, StartTrigger, Stdio},
+    state::{Owner, Store},
+};
+
+/// The subject, by who made it.
+pub enum Target {
+    /// A container of this runtime.
+    Container {
+        /// Where its state is.
+        store: Store,
+        /// What was made.
+        created: Box<CreatedContainer>,
+        /// Its hooks.
+        hooks: Option<Hooks>,
+    },
+    /// An exec of this runtime.
+    Exec(Box<ExecProcess>),
+    /// A container of another runtime.
+    ExternalContainer {
+        /// The runtime.
+        runtime: External,
+        /// The container.
+        id: String,
+        /// Its first process.
+        pid: i32,
+        /// Its cgroup, for the memory killer's count.
+        group: Option<Cgroup>,
+        /// What the monitor has mounted.
+        mounted: Option<PathBuf>,
+    },
+    /// An exec of another runtime; it exists only from the start on.
+    ExternalExec {
+        /// The runtime.
+        runtime: External,
+        /// The container.
+        container: String,
+        /// OCI process document.
+        process: PathBuf,
+        /// The container's ends of the streams, until the start.
+        stdio: Option<Stdio>,
+        /// The process; 0 before the start.
+        pid: i32,
+    },
+}
+
+/// Makes the subject with its streams, up to the start order.
+pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
+    let (mut streams, stdio) = if config.terminal {
+        (Streams::without_pipes(), Stdio::Terminal)
+    } else {
+        Streams::pipes(config.open_stdin)?
+    };
+    let (subject, terminal) = match (&config.kind, &config.runtime) {
+        (MonitorKind::Container { bundle, rootfs }, RuntimeChoice::Own { root }) => {
+            own_container(config, &Store::new(root), bundle, rootfs.clone(), stdio)?
+        }
+        (MonitorKind::Exec { container, process }, RuntimeChoice::Own { root }) => {
+            own_exec(config, &Store::new(root), container, process, stdio)?
+        }
+        (kind, RuntimeChoice::External { path, root, systemd_cgroup }) => {
+            let runtime = External {
+                path: path.clone(),
+                root: root.clone(),
+                systemd_cgroup: *systemd_cgroup,
+                dir: dir.to_owned(),
+                restore: config.restore.clone(),
+            };
+            match kind {
+                MonitorKind::Container { bundle, rootfs } => {
+                    external_container(&config.id, runtime, bundle, rootfs.as_ref(), stdio)?
+                }
+                MonitorKind::Exec { container, process } => {
+                    let (container, process) = (container.clone(), process.clone());
+                    (Target::ExternalExec { runtime, container, process, stdio: Some(stdio), pid: 0 }, None)
+                }
+            }
+        }
+    };
+    if let Some(master) = terminal {
+        join_terminal(&mut streams, master, config)?;
+    }
+    Ok((subject, streams))
+}
+
+fn join_terminal(streams: &mut Streams, master: OwnedFd, config: &MonitorConfig) -> Result<()> {
+    streams.join_terminal(master, config.open_stdin).context(|| "join the terminal".to_owned())?;
+    if let Some((rows, columns)) = config.console_size.filter(|size| *size != (0, 0)) {
+        streams.resize(rows, columns);
+    }
+    Ok(())
+}
+
+type CreateResult = Result<(Target, Option<OwnedFd>)>;
+
+fn own_container(
+    config: &MonitorConfig,
+    store: &Store,
+    bundle: &Path,
+    overlay: Option<Overlay>,
+    stdio: Stdio,
+) -> CreateResult {
+    let mut spec = Spec::load(bundle)?;
+    // The monitor's own score is lower than a container's should be.
+    if let Some(process) = spec.process.as_mut() {
+        process.oom_score_adj = process.oom_score_adj.or(Some(0));
+    }
+    open_to_shifted_users(&spec, &stdio)?;
+    let hooks = spec.hooks.clone();
+    store.reserve(&config.id)?;
+    let choices = LaunchOptions {
+        overlay,
+        stdio,
+        gate: StartTrigger::Channel,
+        console_size: config.console_size,
+        inherited: InheritedFds::sockets(config.sockets),
+        keyring: Keyring::New,
+        no_pivot: false,
+        // Without the monitor, nobody would watch the lease.
+        dies_with_parent: config.lease.is_some(),
+        manager: CgroupManager::Files,
+    };
+    let request = launch::Request { store, id: &config.id, bundle, spec, owner: Owner::Monitor, choices };
+    let mut created = launch::create(request)?;
+    let terminal = created.terminal.take();
+    Ok((Target::Container { store: store.clone(), created: Box::new(created), hooks }, terminal))
+}
+
+fn own_exec(
+    config: &MonitorConfig,
+    store: &Store,
+    container: &str,
+    process: &Path,
+    stdio: Stdio,
+) -> CreateResult {
+    let mut process = Process::load(process)?;
+    process.oom_score_adj = process.oom_score_adj.or(Some(0));
+    let record = store.load(container)?;
+    let spec = store.config(&record)?;
+    open_to_shifted_users(&spec, &stdio)?;
+    let mut entered = exec::enter(exec::Request {
+        record: &record,
+        spec: &spec,
+        process,
+        stdio,
+        console_size: config.console_size,
+        inherited: InheritedFds::default(),
+        cgroups: SubGroups::default(),
+        when_paused: WhenPaused::Refuse,
+    })?;
+    let terminal = entered.terminal.take();
+    Ok((Target::Exec(Box::new(entered)), terminal))
+}
+
+/// Programs open their streams again as /dev/stdout. A user namespace can't take the pipes over, because it lacks their
+/// owner. They have no path, so nobody else reaches them.
+fn open_to_shifted_users(spec: &Spec, stdio: &Stdio) -> Result<()> {
+    let is_shifted = spec.linux.as_ref().is_some_and(|linux| !linux.uid_mappings.is_empty());
+    let (true, Stdio::Given(streams)) = (is_shifted, stdio) else { return Ok(()) };
+    let words = || "open the pipes to the container's users".to_owned();
+    for stream in streams {
+        if FileType::from_raw_mode(rustix::fs::fstat(stream).context(words)?.st_mode) == FileType::Fifo {
+            rustix::fs::fchmod(stream, Mode::from_raw_mode(0o666)).context(words)?;
+        }
+    }
+    Ok(())
+}
+
+fn external_container(
+    id: &str,
+    runtime: External,
+    bundle: &Path,
+    overlay: Option<&Overlay>,
+    stdio: Stdio,
+) -> CreateResult {
+    let mounted = overlay.map(|overlay| mount_at(bundle, overlay)).transpose()?;
+    match runtime.create(id, bundle, stdio) {
+        Ok((pid, terminal)) => {
+            let group = Hierarchies::detect().ok().and_then(|all| Cgroup::of_process(&all, pid).ok());
+            Ok((Target::ExternalContainer { runtime, id: id.to_owned(), pid, group, mounted }, terminal))
+        }
+        Err(error) => {
+            // The first failure matters more than failures of the clean-up.
+            let _ = runtime.delete(id);
+            if let Some(path) = mounted {
+                let _ = mount::unmount(&path);
+            }
+            Err(error)
+        }
+    }
+}
+
+/// Mounts the overlay where the other runtime expects the root file system.
+fn mount_at(bundle: &Path, overlay: &Overlay) -> Result<PathBuf> {
+    let spec = Spec::load(bundle)?;
+    let path = crate::plan::rootfs_path(bundle, &spec)?;
+    let words = || format!("mount root file system to {}", path.display());
+    let tree = crate::plan::mount_overlay(overlay, &spec)?;
+    std::fs::create_dir_all(&path).context(words)?;
+    let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
+    let place = rustix::fs::open(&path, flags, rustix::fs::Mode::empty()).context(words)?;
+    tree.attach(place.as_fd()).context(words)?;
+    Ok(path)
+}
+
+impl Target {
+    /// Its process; 0 when it does not exist yet.
+    pub fn pid(&self) -> i32 {
+        match self {
+            Target::Container { created, .. } => created.child.pid,
+            Target::Exec(entered) => entered.child.pid,
+            Target::ExternalContainer { pid, .. } | Target::ExternalExec { pid, .. } => *pid,
+        }
+    }
+
+    /// Whether it is an exec.
+    pub fn is_exec(&self) -> bool {
+        matches!(self, Target::Exec(_) | Target::ExternalExec { .. })
+    }
+
+    /// Lets the program run.
+    pub fn start(&mut self, streams: &mut Streams, config: &MonitorConfig) -> Result<()> {
+        match self {
+            Target::Container { store, created, hooks } => {
+                created.mark_started(store)?;
+                created.request_start()?;
+                if let Some(hooks) = hooks.take() {
+                    let state = created.record.state(Status::Running);
+                    crate::hooks::run("poststart", &hooks.poststart, &state)?;
+                }
+                Ok(())
+            }
+            Target::Exec(entered) => entered.start(),
+            Target::ExternalContainer { runtime, id, .. } => runtime.start(id),
+            Target::ExternalExec { runtime, container, process, stdio, pid } => {
+                let stdio = stdio.take().unwrap_or(Stdio::Inherit);
+                let (started, terminal) = runtime.exec(container, process, stdio)?;
+                *pid = started;
+                match terminal {
+                    Some(master) => join_terminal(streams, master, config),
+                    None => Ok(()),
+                }
+            }
+        }
+    }
+
+    /// Whether the kernel killed a process in it because memory ran out.
+    pub fn oom_killed(&self) -> bool {
+        match self {
+            Target::Container { created, .. } => created.group.oom_kills() > 0,
+            Target::ExternalContainer { group, .. } => {
+                group.as_ref().is_some_and(|group| group.oom_kills() > 0)
+            }
+            Target::Exec(_) | Target::ExternalExec { .. } => false,
+        }
+    }
+
+    /// Kills and reaps its process.
+    pub fn kill(&self) {
+        let pid = self.pid();
+        if pid == 0 {
+            return;
+        }
+        if let Ok(pidfd) = process::pidfd(pid) {
+            // It may have ended by itself; either way it is gone after the wait.
+            let _ = process::signal(pidfd.as_fd(), libc::SIGKILL);
+        }
+        let _ = process::wait(pid, WaitMode::Block);
+    }
+
+    /// Removes what is left of a container without processes. Continues after errors, and returns the first
+    /// one.
+    pub fn clean_up(&self) -> Result<(), Error> {
+        match self {
+            Target::Container { store, created, .. } => {
+                launch::delete(store, &created.record, &created.group)
+            }
+            Target::Exec(_) | Target::ExternalExec { .. } => Ok(()),
+            Target::ExternalContainer { runtime, id, mounted, .. } => {
+                let deleted = runtime.delete(id);
+                let unmounted = match mounted {
+                    Some(path) => mount::unmount(path).context(|| format!("unmount {}", path.display())),
+                    None => Ok(()),
+                };
+                deleted.and(unmounted)
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The older build, from which the upgrade tests start. It is built once from its commit and kept in the
+//! target directory.
+
+use crate::{Outcome, build, cargo, create_directory, root, run};
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The oldest commit from which a running cluster must be able to upgrade.
+const COMMIT: &str = "1108bca9";
+
+/// That build is made once and never debugged.
+const FAST_BUILD_ENV: [(&str, &str); 2] = [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")];
+
+/// Path of its `gantry`, with `gantry-runtime` in the same directory. Returns the one that `GANTRY_BEFORE`
+/// names, or builds one.
+pub fn gantry() -> Result<PathBuf, String> {
+    if let Some(given) = std::env::var_os("GANTRY_BEFORE") {
+        return Ok(given.into());
+    }
+    let directory = build::target().join("before").join(COMMIT);
+    let gantry = directory.join("gantry");
+    if !gantry.exists() {
+        eprintln!("building commit {COMMIT} to upgrade from; it is kept in {}", directory.display());
+        make(&directory)?;
+    }
+    Ok(gantry)
+}
+
+fn make(directory: &std::path::Path) -> Outcome {
+    let (source, target) = (directory.join("source"), directory.join("target"));
+    create_directory(&source)?;
+    let archive = directory.join("source.tar");
+    // This fails in a shallow clone, which lacks the commit.
+    run(Command::new("git").args(["archive", COMMIT, "--output"]).arg(&archive).current_dir(root()))?;
+    run(Command::new("tar").arg("-x").arg("-f").arg(&archive).arg("-C").arg(&source))?;
+    run(cargo()
+        .args(["xtask", "build"])
+        .current_dir(&source)
+        .env("CARGO_TARGET_DIR", &target)
+        .envs(FAST_BUILD_ENV))?;
+    // `gantry` is copied last, because its presence means that the build is complete.
+    for name in ["gantry-runtime", "gantry"] {
+        build::place(&target.join("dist/debug").join(name), &directory.join(name))?;
+    }
+    for done in [&source, &target] {
+        std::fs::remove_dir_all(done).map_err(|e| format!("remove {}: {e}", done.display()))?;
+    }
+    std::fs::remove_file(&archive).map_err(|e| format!("remove {}: {e}", archive.display()))
+}
