@@ -1,4 +1,4 @@
-//! The panel in a real browser, on three nodes. What is clicked there stands in `crates/dashboard/web/test/browser.mjs`.
+//! The panel in a real browser, on three nodes. What is clicked there stands in `crates/serve/dashboard/web/test/browser.mjs`.
 
 mod access;
 mod collector;
@@ -116,13 +116,13 @@ impl Fixture {
 fn firefox(bench: &Fixture) {
     let programs = fixtures::conda(&["firefox=157.0", "geckodriver=0.37.1"]);
     let dashboard = Dashboard::open(&bench.nodes, "");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/dashboard/web/test/firefox.mjs");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/serve/dashboard/web/test/firefox.mjs");
     let mut look = Command::new("node");
     println!("{}", wait::stdout(look.arg(script).arg(programs.join("bin")).arg(&dashboard.address)));
 }
 
 fn browser(case: &str, address: &str) -> Command {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/dashboard/web/test/browser.mjs");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/serve/dashboard/web/test/browser.mjs");
     let picture = acceptance::artifact(&format!("panel-{case}.png"));
     let mut command = Command::new("node");
     command.arg(script).args([case, address]).env("FAILED", picture);

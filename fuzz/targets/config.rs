@@ -1,7 +1,7 @@
 //! Any bytes for the reader `config`.
 #![no_main]
 
-#[path = "../../crates/runtime/tests/integration/parsers/mod.rs"]
+#[path = "../../crates/node/runtime/tests/integration/parsers/mod.rs"]
 #[allow(dead_code, reason = "each target calls one reader")]
 mod parsers;
 

@@ -4,8 +4,8 @@ use crate::root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// The crates to which the rule applies.
-const CRATES: &[&str] = &["engine", "registry"];
+/// The crates to which the rule applies, relative to `crates/`.
+const CRATES: &[&str] = &["node/engine", "image/registry"];
 
 /// For each module of a crate, the modules that it uses.
 type ModuleGraph = BTreeMap<String, BTreeSet<String>>;
@@ -14,6 +14,9 @@ type ModuleGraph = BTreeMap<String, BTreeSet<String>>;
 pub fn check(sources: &[(PathBuf, String)], broken: &mut Vec<String>) {
     for name in CRATES {
         let directory = root().join("crates").join(name).join("src");
+        if !directory.is_dir() {
+            broken.push(format!("crates/{name} does not exist (CRATES in xtask/src/cycles.rs)"));
+        }
         let files = sources.iter().filter_map(|(path, text)| {
             let inside = path.strip_prefix(&directory).ok()?;
             let module = inside.iter().next()?.to_str()?;

@@ -9,8 +9,8 @@ use std::{fs, io};
 
 /// Bundles the pages if their sources are newer. Without npm, the executable says that it has no panel.
 pub fn bundle() -> Outcome {
-    let web = root().join("crates/dashboard/web");
-    let page = root().join("crates/dashboard/dist/index.html.gz");
+    let web = root().join("crates/serve/dashboard/web");
+    let page = root().join("crates/serve/dashboard/dist/index.html.gz");
     let made = fs::metadata(&page).and_then(|file| file.modified()).ok();
     if made.is_some_and(|made| newest(&web).is_ok_and(|newest| newest <= made)) {
         return Ok(());

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use crate::{Outcome, cargo, create_directory, root, run};
 
 /// The source of each is `fuzz/targets/NAME.rs`. The parsers themselves are called in
-/// crates/runtime/tests/integration/parsers.
+/// crates/node/runtime/tests/integration/parsers.
 const TARGETS: [&str; 7] =
     ["config", "state", "id_maps", "mount_options", "cgroup_path", "seccomp", "monitor"];
 

@@ -39,7 +39,7 @@ pub fn run_all(args: &[String]) -> Outcome {
 
 /// Packs finished executables. Returns the directory of the [`PRODUCTS`].
 pub fn make(built: &Artifacts, profile: Profile) -> Result<PathBuf, String> {
-    if profile == Profile::Release && !root().join("crates/dashboard/dist/index.html.gz").exists() {
+    if profile == Profile::Release && !root().join("crates/serve/dashboard/dist/index.html.gz").exists() {
         return Err("a package needs the panel: install npm".to_owned());
     }
     packages::install(packages::FOR_PACKAGES)?;

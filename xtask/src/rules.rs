@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The workspace crates on which each crate may depend. They follow the five floors of ARCHITECTURE.md, where
-/// no crate depends on a higher one.
+/// The directories in `crates/`, lowest layer first. A crate may depend on its own layer and on lower ones.
+const LAYERS: &[&str] = &["base", "spec", "node", "image", "control", "serve", "bin"];
+
+/// The workspace crates on which each crate may depend. This is stricter than [`LAYERS`]: for example, `cluster`
+/// must not know about containers, and `cli` reaches the daemon only through its API.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-model", &[]),
     ("gantry-linux", &[]),
@@ -88,7 +91,7 @@ const IMPURE_WORDS: &[&str] = &[
 /// Crates that know containers only as `gantry_model::container`, not as Docker's API describes them.
 const API_INDEPENDENT: &[&str] = &["engine", "network", "images", "runtime"];
 /// The one file in them that may use Docker's API. It reads old records, which were stored in that format.
-const OLD_FORMATS: &str = "crates/engine/src/record/format.rs";
+const OLD_FORMATS: &str = "crates/node/engine/src/record/format.rs";
 
 /// Commands that the product must not run. It uses system calls or libraries instead.
 const BANNED_COMMANDS: &[&str] =
@@ -126,21 +129,42 @@ fn dependencies(broken: &mut Vec<String>) -> Outcome {
         .map_err(|e| format!("run cargo metadata: {e}"))?;
     let metadata: serde_json::Value =
         serde_json::from_slice(&output.stdout).map_err(|e| format!("read cargo metadata: {e}"))?;
-    for package in metadata["packages"].as_array().into_iter().flatten() {
+    check_dependencies(metadata["packages"].as_array().map_or(&[], Vec::as_slice), broken);
+    Ok(())
+}
+
+/// Checks the packages of `cargo metadata` against [`LAYERS`] and [`ALLOWED`]. Tests may depend on any crate.
+fn check_dependencies(packages: &[serde_json::Value], broken: &mut Vec<String>) {
+    let layer = |path: &serde_json::Value| {
+        let (layer, _) = locate(Path::new(path.as_str()?))?;
+        Some(LAYERS.iter().position(|known| *known == layer))
+    };
+    for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
-        let Some((_, allowed)) = ALLOWED.iter().find(|(n, _)| *n == name) else { continue };
+        let Some(own_layer) = layer(&package["manifest_path"]) else { continue };
+        let (Some(own_layer), Some((_, allowed))) = (own_layer, ALLOWED.iter().find(|(n, _)| *n == name))
+        else {
+            broken.push(format!("{name} needs a directory in LAYERS and an entry in ALLOWED (xtask/src/rules.rs)"));
+            continue;
+        };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let target = dependency["name"].as_str().unwrap_or_default();
-            let normal = dependency["kind"].is_null();
-            if let Some(short) = target.strip_prefix("gantry-")
-                && normal
-                && !allowed.contains(&short)
-            {
-                broken.push(format!("{name} may not depend on {target} (ARCHITECTURE.md, floors)"));
+            let Some(short) = target.strip_prefix("gantry-").filter(|_| dependency["kind"].is_null()) else {
+                continue;
+            };
+            if layer(&dependency["path"]).flatten() > Some(own_layer) {
+                broken.push(format!("{name} may not depend on {target}, which is in a higher layer"));
+            } else if !allowed.contains(&short) {
+                broken.push(format!("{name} may not depend on {target} (ALLOWED in xtask/src/rules.rs)"));
             }
         }
     }
-    Ok(())
+}
+
+/// Returns the layer and the crate of a path in `crates/LAYER/CRATE`, which is absolute or relative to the root.
+fn locate(path: &Path) -> Option<(&str, &str)> {
+    let mut names = path.strip_prefix(root()).unwrap_or(path).strip_prefix("crates").ok()?.iter();
+    Some((names.next()?.to_str()?, names.next()?.to_str()?))
 }
 
 fn sources() -> Result<Vec<(PathBuf, String)>, String> {
@@ -173,8 +197,7 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
     if !text.trim_start().starts_with("//!") {
         broken.push(format!("{shown}: does not open with a //! sentence"));
     }
-    let krate = shown.strip_prefix("crates/").and_then(|rest| rest.split('/').next());
-    let Some(krate) = krate else { return };
+    let Some((_, krate)) = locate(Path::new(shown)) else { return };
     let product = shown.contains("/src/");
     let mut seen = BTreeSet::new();
     for line in text.lines().take_while(|l| !l.starts_with("#[cfg(test)]")) {
@@ -182,7 +205,7 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
         let says_unsafe =
             ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern"].iter().any(|w| code.contains(w));
         if krate != "linux" && product && says_unsafe {
-            seen.insert("unsafe belongs into crates/linux".to_owned());
+            seen.insert("unsafe belongs into crates/base/linux".to_owned());
         }
         if PURE.contains(&krate) && product {
             for word in IMPURE_WORDS.iter().filter(|w| code.contains(**w)) {
@@ -192,7 +215,7 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
         if API_INDEPENDENT.contains(&krate) && product && shown != OLD_FORMATS && code.contains("gantry_api")
         {
             seen.insert(
-                "Docker's API is read and written at the edge (crates/api, crates/daemon)".to_owned(),
+                "Docker's API is read and written at the edge (crates/spec/api, crates/bin/daemon)".to_owned(),
             );
         }
         let spawns = ["tokio::spawn(", "tokio::task::spawn(", "tokio::task::spawn_blocking("]
@@ -209,4 +232,46 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
         }
     }
     broken.extend(seen.into_iter().map(|what| format!("{shown}: {what}")));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn violations(directory: &str, dependency: &str) -> Vec<String> {
+        let name = |directory: &str| format!("gantry-{}", directory.rsplit('/').next().unwrap());
+        let package = json!({
+            "name": name(directory),
+            "manifest_path": root().join(directory).join("Cargo.toml"),
+            "dependencies": [{"name": name(dependency), "path": root().join(dependency), "kind": null}],
+        });
+        let mut broken = Vec::new();
+        check_dependencies(&[package], &mut broken);
+        broken
+    }
+
+    #[test]
+    fn a_crate_depends_only_on_allowed_crates_of_its_own_or_a_lower_layer() {
+        assert!(violations("crates/node/engine", "crates/base/model").is_empty());
+        assert!(violations("crates/node/engine", "crates/node/images").is_empty());
+        assert!(violations("acceptance", "crates/bin/cli").is_empty());
+        assert!(violations("crates/node/engine", "crates/control/model")[0].contains("higher layer"));
+        assert!(violations("crates/control/cluster", "crates/node/engine")[0].contains("ALLOWED"));
+        assert!(violations("crates/node/unlisted", "crates/base/model")[0].contains("an entry in ALLOWED"));
+        assert!(violations("crates/unlisted/engine", "crates/base/model")[0].contains("LAYERS"));
+    }
+
+    #[test]
+    fn source_rules_apply_to_the_crate_inside_the_layer() {
+        let count = |path: &str, code: &str| {
+            let mut broken = Vec::new();
+            source(path, &format!("//! A module.\n{code}"), &mut broken);
+            broken.len()
+        };
+        assert_eq!(count("crates/control/planner/src/a.rs", "use std::fs;"), 1);
+        assert_eq!(count("crates/control/cluster/src/a.rs", "use std::fs;"), 0);
+        assert_eq!(count("crates/base/model/src/a.rs", "unsafe {}"), 1);
+        assert_eq!(count("crates/base/linux/src/a.rs", "unsafe {}"), 0);
+    }
 }

@@ -262,7 +262,7 @@ fn a_browser_logs_in_at_a_provider_and_reads_refusals(site: &Fixture) {
         ));
     }
     let mut node = Command::new("node");
-    node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/dashboard/web/test/browser.mjs"))
+    node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/serve/dashboard/web/test/browser.mjs"))
         .args(["provider", DASHBOARD]);
     node.stdout(Stdio::piped()).stderr(Stdio::piped());
     succeeds(&docker::answer(wait::finish(&mut site.spawn_on(1, node)).expect("run node")));

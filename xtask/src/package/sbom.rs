@@ -78,7 +78,7 @@ impl Sbom {
     }
 
     fn add_npm(&mut self) -> Result<(), String> {
-        let web = root().join("crates/dashboard/web");
+        let web = root().join("crates/serve/dashboard/web");
         let lock: Value = serde_json::from_str(&read(&web.join("package-lock.json"))?)
             .map_err(|e| format!("read the panel's package-lock.json: {e}"))?;
         for (path, package) in lock["packages"].as_object().into_iter().flatten() {

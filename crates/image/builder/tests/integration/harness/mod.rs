@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "the examples use only a part of it")]
 
 // It needs gantry_api and gantry_network.
-#[path = "../../../../engine/tests/integration/harness/mod.rs"]
+#[path = "../../../../../node/engine/tests/integration/harness/mod.rs"]
 pub mod engine;
 
 use engine::Node;

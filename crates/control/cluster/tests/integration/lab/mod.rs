@@ -3,7 +3,7 @@
 
 #![allow(dead_code)]
 
-#[path = "../../../../../acceptance/src/etcd.rs"]
+#[path = "../../../../../../acceptance/src/etcd.rs"]
 pub mod etcd;
 
 use etcd::Etcd;

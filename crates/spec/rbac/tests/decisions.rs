@@ -87,7 +87,7 @@ fn permissions(granted: &str) -> Permissions {
 fn the_table_of_the_documents_is_the_codes() {
     let table = role::table();
     assert!(
-        include_str!("../../../docs/rights.md").contains(&table),
+        include_str!("../../../../docs/rights.md").contains(&table),
         "docs/rights.md needs `gantry role table`:\n{table}"
     );
 }

@@ -23,7 +23,7 @@ use gantry_model::swarm::SwarmSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-const DOCUMENT: &str = include_str!("../../../../docs/docker-compatibility.md");
+const DOCUMENT: &str = include_str!("../../../../../docs/docker-compatibility.md");
 
 /// Checks the list's lines about a request against the type of its body, and all keys of the type against the
 /// list.
