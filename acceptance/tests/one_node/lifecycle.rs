@@ -241,6 +241,8 @@ fn ps_filters_and_formats(nodes: &Nodes) {
     docker.ok(&format!("run -d --name red --label colour=red {IMAGE} sleep 300"));
     docker.ok(&format!("run -d --name blue --label colour=blue {IMAGE} sleep 300"));
     assert_eq!(docker.ok_args(&["ps", "--filter", "label=colour=red", "--format", "{{.Names}}"]), "red");
+    assert_eq!(docker.ok("ps --filter name=^/(red|green)$ --format {{.Names}}"), "red");
+    assert_eq!(docker.ok("network ls --filter name=^(none|other)$ --format {{.Name}}"), "none");
     let both =
         docker.ok_args(&["ps", "--filter", "label=colour", "--format", "{{.Names}} {{.Image}} {{.State}}"]);
     assert_eq!(both.lines().count(), 2, "{both}");

@@ -27,7 +27,6 @@ pub mod network;
 pub mod node;
 pub mod one_or_many;
 pub mod overlay;
-pub mod pattern;
 pub mod platform;
 pub mod proxy_protocol;
 pub mod pull_auth;

@@ -4,8 +4,8 @@ use crate::error::{Result, invalid, parameter, rejected};
 use crate::request::{Filters, VolumeView};
 use crate::view::{ContainerView, HealthStatus};
 use gantry_model::container::ContainerStatus;
-use gantry_model::pattern::name_matches;
 use jiff::Timestamp;
+use regex::bytes::{Regex, RegexBuilder};
 
 const CONTAINER_KEYS: [&str; 18] = [
     "ancestor",
@@ -30,6 +30,58 @@ const CONTAINER_KEYS: [&str; 18] = [
 
 /// The label that marks containers of the cluster.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
+
+/// The size limit of one compiled pattern, in bytes. It also bounds the time of a match.
+const MAX_PATTERN_SIZE: usize = 256 << 10;
+/// The sum of the size limits of one filter's patterns. regex applies a limit to each automaton and cache of a
+/// pattern, so the memory in use can be a small multiple of this.
+const MAX_FILTER_SIZE: usize = 16 << 20;
+
+/// The values of a `name` filter, compiled once per request.
+///
+/// As in Docker (`filters.Args.Match`), a name matches if it equals a value, or if a value is a regular
+/// expression that matches part of it. A value that is not a valid expression matches only by equality.
+#[derive(Debug)]
+pub struct NameFilter<'a> {
+    values: Vec<&'a str>,
+    patterns: Vec<Regex>,
+}
+
+impl<'a> NameFilter<'a> {
+    /// Compiles the values. A filter without values matches every name.
+    ///
+    /// # Errors
+    /// Fails with an invalid parameter if a compiled pattern exceeds 256 KiB, or its share of 16 MiB.
+    pub fn new(values: impl IntoIterator<Item = &'a str>) -> Result<Self> {
+        let values: Vec<&str> = values.into_iter().collect();
+        let limit = MAX_PATTERN_SIZE.min(MAX_FILTER_SIZE / values.len().max(1));
+        let mut patterns = Vec::new();
+        for value in &values {
+            // In Go, `\w`, `\d` and `\s` are ASCII classes.
+            match RegexBuilder::new(value).unicode(false).size_limit(limit).dfa_size_limit(limit).build() {
+                Ok(pattern) => patterns.push(pattern),
+                Err(regex::Error::CompiledTooBig(_)) => {
+                    return Err(parameter(format!(
+                        "invalid filter 'name={value}': the pattern is too large; use fewer or simpler patterns"
+                    )));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(Self { values, patterns })
+    }
+
+    pub(crate) fn from_filters(filters: &'a Filters) -> Result<Self> {
+        Self::new(filters.get("name").into_iter().flatten().map(String::as_str))
+    }
+
+    /// Returns whether any value matches the name.
+    pub fn matches(&self, name: &str) -> bool {
+        self.values.is_empty()
+            || self.values.contains(&name)
+            || self.patterns.iter().any(|pattern| pattern.is_match(name.as_bytes()))
+    }
+}
 
 /// Checks the keys and values of container filters, so that a typing error is reported instead of giving an
 /// empty list.
@@ -95,6 +147,7 @@ pub(crate) fn containers(
     ancestors: &dyn Fn(&ContainerView, &str) -> bool,
 ) -> Result<Vec<ContainerView>> {
     check_containers(filters)?;
+    let names = NameFilter::from_filters(filters)?;
     let all = all || filters.contains_key("status") || filters.contains_key("exited");
     let moment = |key: &str| -> Result<Option<Timestamp>> {
         let Some(reference) = filters.get(key).and_then(|values| values.first()) else { return Ok(None) };
@@ -109,7 +162,9 @@ pub(crate) fn containers(
         (all || running)
             && before.is_none_or(|time| c.created < time)
             && since.is_none_or(|time| c.created > time)
-            && filters.iter().all(|(key, values)| values.is_empty() || one_key(c, key, values, ancestors))
+            && filters
+                .iter()
+                .all(|(key, values)| values.is_empty() || one_key(c, key, values, &names, ancestors))
     });
     Ok(shown.collect())
 }
@@ -118,12 +173,13 @@ fn one_key(
     c: &ContainerView,
     key: &str,
     values: &[String],
+    names: &NameFilter,
     ancestors: &dyn Fn(&ContainerView, &str) -> bool,
 ) -> bool {
     let any = |test: &dyn Fn(&str) -> bool| values.iter().any(|value| test(value));
     match key {
         "id" => any(&|v| c.id.as_str().starts_with(v)),
-        "name" => any(&|v| name_matches(v, &c.name) || name_matches(v, &format!("/{}", c.name))),
+        "name" => names.matches(&c.name) || names.matches(&format!("/{}", c.name)),
         // All labels must match, as in Docker.
         "label" => values.iter().all(|v| label_matches(&c.spec.program.labels, v)),
         "label!" => !values.iter().any(|v| label_matches(&c.spec.program.labels, v)),
@@ -198,11 +254,11 @@ pub(crate) fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestam
 
 /// Whether a volume matches `name`, `driver` and `label`. The caller passes whether it is in use, for
 /// `dangling`.
-pub(crate) fn volume(v: &VolumeView, filters: &Filters, used: bool) -> bool {
+pub(crate) fn volume(v: &VolumeView, filters: &Filters, names: &NameFilter, used: bool) -> bool {
     filters.iter().all(|(key, values)| {
         values.is_empty()
             || match key.as_str() {
-                "name" => values.iter().any(|value| name_matches(value, &v.name)),
+                "name" => names.matches(&v.name),
                 "driver" => values.contains(&v.driver),
                 "label" => values.iter().all(|value| label_matches(&v.labels, value)),
                 "label!" => !values.iter().any(|value| label_matches(&v.labels, value)),
@@ -284,6 +340,35 @@ mod tests {
         assert_eq!(names(&[("expose", "80")], true).unwrap().len(), 3);
         assert_eq!(names(&[("health", "none")], true).unwrap().len(), 3);
         assert_eq!(names(&[("is-task", "true")], true).unwrap().len(), 0);
+    }
+
+    #[test]
+    fn the_name_filter_is_a_regular_expression() {
+        for (pattern, expected) in [
+            ("web|db", &["web", "db"][..]),
+            ("^/(web|cache)$", &["web", "cache"]),
+            (r"^\w{2}$", &["db"]),
+            ("(?i)WEB", &["web"]),
+            ("^/?web$", &["web"]),
+            ("^eb", &[]),
+            ("c.c[a-h]+$", &["cache"]),
+            ("[^b]$", &["cache"]),
+            ("(web", &[]),
+        ] {
+            assert_eq!(names(&[("name", pattern)], true).unwrap(), expected, "{pattern}");
+        }
+        assert!(NameFilter::new(["a(b"]).unwrap().matches("a(b"));
+    }
+
+    #[test]
+    fn name_patterns_have_bounded_cost() {
+        let pattern = "a*".repeat(200) + "b$";
+        assert!(!NameFilter::new([pattern.as_str()]).unwrap().matches(&"a".repeat(250)));
+        assert!(NameFilter::new(["[a-z]{1000}"]).is_ok() && NameFilter::new(["[a-z]{20000}"]).is_err());
+        let error = NameFilter::new(vec!["[a-z]{1000}"; 4000]).unwrap_err().to_string();
+        assert!(error.contains("the pattern is too large"), "{error}");
+        let many: Vec<String> = (0..500).map(|number| format!("^/?web-{number}$")).collect();
+        assert!(NameFilter::new(many.iter().map(String::as_str)).unwrap().matches("web-499"));
     }
 
     #[test]

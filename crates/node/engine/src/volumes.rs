@@ -230,12 +230,13 @@ impl Volumes {
     /// Volumes that match the filters (name, label, driver, dangling), sorted by name.
     pub fn list(&self, filters: &Filters) -> Result<Vec<VolumeView>> {
         filter::only(filters, &["name", "label", "label!", "driver", "dangling", "scope"])?;
+        let names = filter::NameFilter::from_filters(filters)?;
         let used = self.users();
         let known = lock(&self.inner.known).clone();
         let mut list: Vec<VolumeView> = known
             .into_values()
             .map(|record| self.view(record))
-            .filter(|v| filter::volume(v, filters, used.contains_key(&v.name)))
+            .filter(|v| filter::volume(v, filters, &names, used.contains_key(&v.name)))
             .collect();
         list.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(list)

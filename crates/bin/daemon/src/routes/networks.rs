@@ -13,11 +13,11 @@ use gantry_api::network::{
     EndpointResource, NetworkCreateBody, NetworkCreateResponse, NetworkInspect, NetworksPruned,
 };
 use gantry_api::time::parse_bound;
+use gantry_engine::filter::NameFilter;
 use gantry_engine::{ContainerView, Event};
 use gantry_linux::netlink::link::Mac;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::overlay::IpFamily;
-use gantry_model::pattern::name_matches;
 use gantry_network::{ErrorKind, Networks};
 use gantry_rbac::{Labels, Verb};
 use http::StatusCode;
@@ -47,9 +47,10 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     {
         return Err(ApiError::bad_request(format!("invalid filter: 'type'='{kind}'")));
     }
+    let names = NameFilter::new(filters.values("name"))?;
     let mut found: Vec<Network> = all(&daemon).await;
     found.retain(|network| {
-        matches(&filters, network) && admission::network::is_seen(&principal, &network.spec)
+        matches(&filters, &names, network) && admission::network::is_seen(&principal, &network.spec)
     });
     if let Some(wanted) = dangling {
         let unused = |network: &Network| !predefined(network) && !used(&daemon, network);
@@ -85,14 +86,14 @@ fn used(daemon: &Daemon, network: &Network) -> bool {
         })
 }
 
-fn matches(filters: &Filters, network: &Network) -> bool {
+fn matches(filters: &Filters, names: &NameFilter, network: &Network) -> bool {
     let spec = &network.spec;
     let scope = if spec.scope.is_empty() { "local" } else { &spec.scope };
     let kind = filters.one("type").is_none_or(|kind| (kind == "builtin") == predefined(network));
     kind && filters.exact("driver", &spec.driver)
         && filters.exact("scope", scope)
         && filters.prefix("id", &network.id)
-        && (!filters.has("name") || filters.values("name").any(|value| name_matches(value, &spec.name)))
+        && names.matches(&spec.name)
         && filters.labels(&spec.labels)
 }
 

@@ -230,6 +230,7 @@ impl Volumes {
         let mut all: BTreeMap<String, VolumeView> =
             self.list(filters)?.into_iter().map(|view| (view.name.clone(), view)).collect();
         let plugins = &self.inner.context.config.plugins;
+        let names = filter::NameFilter::from_filters(filters)?;
         let mut warnings = Vec::new();
         for (driver, answer) in
             plugins.broadcast::<VolumeResponse>(Kind::Volume, "VolumeDriver.List", &json!({})).await
@@ -247,7 +248,7 @@ impl Volumes {
             let is_global = external.is_global().await;
             for (name, described) in listed {
                 let view = self.view(described.record(driver.clone(), is_global));
-                if filter::volume(&view, filters, false) {
+                if filter::volume(&view, filters, &names, false) {
                     all.entry(name).or_insert(described.complete(view));
                 }
             }
