@@ -343,7 +343,7 @@ impl Demo {
         }
         if let Some(node) = self.alive().next() {
             println!(
-                "  gantry -H unix://{} panel             # all of it in a browser",
+                "  gantry -H unix://{} dashboard         # all of it in a browser",
                 node.socket.display()
             );
         }

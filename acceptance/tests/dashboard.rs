@@ -75,10 +75,10 @@ impl Fixture {
         };
         let own = rcgen::generate_simple_self_signed(["node1".to_owned()]).expect("make a certificate");
         let flags = [
-            "--panel-listen=0.0.0.0:9321".to_owned(),
-            format!("--panel-tls-cert={}", write("cert.pem", &own.cert.pem())),
-            format!("--panel-tls-key={}", write("key.pem", &own.signing_key.serialize_pem())),
-            format!("--panel-htpasswd={}", write("users", USERS)),
+            "--dashboard-listen=0.0.0.0:9321".to_owned(),
+            format!("--dashboard-tls-cert={}", write("cert.pem", &own.cert.pem())),
+            format!("--dashboard-tls-key={}", write("key.pem", &own.signing_key.serialize_pem())),
+            format!("--dashboard-htpasswd={}", write("users", USERS)),
             "--alert-webhook=http://127.0.0.1:9999/alerts".to_owned(),
             format!("--alert-rules={}", write("rules.json", RULES)),
             "--otlp-endpoint=http://127.0.0.1:4318".to_owned(),
@@ -97,7 +97,7 @@ impl Fixture {
         assert_eq!(answer.code, 0, "{}", answer.err);
     }
 
-    /// Opens the panel by `gantry panel`, and does there what the case says.
+    /// Opens the panel by `gantry dashboard`, and does there what the case says.
     fn shows(&self, case: &str) {
         let dashboard = Dashboard::open(&self.nodes, "");
         self.browse(case, &dashboard.address);
@@ -129,7 +129,7 @@ fn browser(case: &str, address: &str) -> Command {
     command
 }
 
-/// A running `gantry panel`.
+/// A running `gantry dashboard`.
 pub struct Dashboard {
     process: Child,
     /// The link that it has printed.
@@ -139,7 +139,7 @@ pub struct Dashboard {
 impl Dashboard {
     /// Starts it on this machine, for the first node.
     pub fn open(nodes: &Nodes, flags: &str) -> Dashboard {
-        Dashboard::by(&nodes.cli(1), &format!("panel {flags}"))
+        Dashboard::by(&nodes.cli(1), &format!("dashboard {flags}"))
     }
 
     /// Starts it with a command line that ends in `panel` or its flags.

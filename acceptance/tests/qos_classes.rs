@@ -92,7 +92,7 @@ fn tc(nodes: &Nodes, line: &str) -> String {
 }
 
 fn promises(nodes: &Nodes) {
-    nodes.cli(1).ok("class create video --network-in 150mbit --network-out 150mbit");
+    nodes.cli(1).ok("qos-class create video --network-in 150mbit --network-out 150mbit");
     nodes.docker(1).ok("network create -d overlay --attachable town");
     let (own, noisy) =
         (task(nodes, "own", "video", "--network town"), task(nodes, "noisy", "", "--network town"));
@@ -133,7 +133,7 @@ fn priorities(nodes: &Nodes) {
 
 fn limits(nodes: &Nodes) {
     let gantry = nodes.cli(1);
-    gantry.ok("class create small --network-in-limit 40mbit --network-out-limit 20mbit");
+    gantry.ok("qos-class create small --network-in-limit 40mbit --network-out-limit 20mbit");
     let (own, neighbour) = (task(nodes, "own", "small", ""), Container::run(nodes, 1, "neighbour", ""));
     let (stats, tasks, rate) = std::thread::scope(|scope| {
         let flow = own.flow_to(&neighbour.listen());
@@ -157,10 +157,10 @@ fn limits(nodes: &Nodes) {
 
     // The stock client does not know the class's numbers, and does not lose them.
     nodes.docker(1).ok("service update -d --label-add other=label own");
-    has(&gantry.ok("class ls"), &["network-out-limit=20mbit", "own", "best-effort"]);
-    has(&gantry.fails("class rm small").err, &["in use", "own"]);
+    has(&gantry.ok("qos-class ls"), &["network-out-limit=20mbit", "own", "best-effort"]);
+    has(&gantry.fails("qos-class rm small").err, &["in use", "own"]);
     assert_eq!(nodes.docker(1).ok("service ps -q own").lines().count(), 1);
-    gantry.ok("class update small --network-out-limit=");
+    gantry.ok("qos-class update small --network-out-limit=");
     let new = wait::until("the task is replaced", WAIT_TIMEOUT, || {
         nodes.try_container_of("own").and_then(|(_, id)| wait::that(id != own.name, "no").map(|()| id))
     });
@@ -177,23 +177,23 @@ fn waits_for(nodes: &Nodes, service: &str, words: &[&str]) {
 }
 
 fn reservations(nodes: &Nodes) {
-    nodes.cli(1).ok("class create wide --network-out 100mbit");
+    nodes.cli(1).ok("qos-class create wide --network-out 100mbit");
     let _wide = nodes.service("wide").replicas(4).flags("--label gantry.class=wide").submit();
     waits_for(nodes, "wide", &["insufficient resources on 3 nodes", "has network-out-kbit 100000 on node1"]);
     wait::until("three tasks run", WAIT_TIMEOUT, || {
         wait::that(nodes.docker(1).ok("service ls").contains("3/4"), "no")
     });
-    nodes.cli(1).ok("class create wider --network-in 1gbit");
+    nodes.cli(1).ok("qos-class create wider --network-in 1gbit");
     submit(nodes, "wider", "wider", "");
     waits_for(nodes, "wider", &["promises 1gbit (network-in), and no node can promise more than 180mbit"]);
-    nodes.cli(1).ok("class create huge --memory-protection 100t");
+    nodes.cli(1).ok("qos-class create huge --memory-protection 100t");
     submit(nodes, "huge", "huge", "");
     waits_for(nodes, "huge", &["insufficient resources"]);
 }
 
 fn disk_and_cpus(nodes: &Nodes) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    nodes.cli(1).ok("class create slow --disk-rate 512k");
+    nodes.cli(1).ok("qos-class create slow --disk-rate 512k");
     let mount = format!("--mount type=bind,src={},dst=/store", dir.path().display());
     let write = |guest: Container| {
         let begin = Instant::now();
@@ -205,7 +205,7 @@ fn disk_and_cpus(nodes: &Nodes) {
     };
     assert!(write(task(nodes, "slow", "slow", &mount)) > MEASUREMENT_DURATION);
     // The kernel keeps this number. With 8 it would allow 13 (findings/).
-    nodes.cli(1).ok("class create rare --disk-iops 5");
+    nodes.cli(1).ok("qos-class create rare --disk-iops 5");
     let file = nodes.path("rare.yaml");
     let text = format!(
         "services:\n  db:\n    image: {}\n    volumes: ['{}:/store']\n    x-gantry: {{class: rare}}\n    \
@@ -255,16 +255,16 @@ fn refusals(nodes: &Nodes) {
         &["no class glod", "gold"],
     );
     has(
-        &gantry.fails("class create odd --network-in 2mbit --network-in-limit 1mbit").err,
+        &gantry.fails("qos-class create odd --network-in 2mbit --network-in-limit 1mbit").err,
         &["network-in: it is more than"],
     );
-    has(&gantry.fails("class create gold --cpu-shares 9").err, &["is there"]);
-    has(&gantry.fails("class rm gold").err, &["built in"]);
-    gantry.ok("class create small --network-out-limit 1mbit");
+    has(&gantry.fails("qos-class create gold --cpu-shares 9").err, &["is there"]);
+    has(&gantry.fails("qos-class rm gold").err, &["built in"]);
+    gantry.ok("qos-class create small --network-out-limit 1mbit");
     submit(nodes, "open", "small", "--network host");
     waits_for(nodes, "open", &["class small", "no network of its own"]);
     if !std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
-        gantry.ok("class create quick --disk-latency 5ms");
+        gantry.ok("qos-class create quick --disk-latency 5ms");
         submit(nodes, "quick", "quick", "");
         waits_for(nodes, "quick", &["disk-latency needs cgroup v2"]);
     }

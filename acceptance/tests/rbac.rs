@@ -77,8 +77,10 @@ impl Fixture {
         let mut flags = tls_flags(&keys, Some("server"));
         let users = keys.join("panel.users");
         std::fs::write(&users, dashboard::HTPASSWD).expect("a file");
-        flags.push(format!("--panel-htpasswd={}", users.display()));
-        flags.extend(["--panel-listen=127.0.0.1:9321", "--registry-listen=0.0.0.0:5000"].map(str::to_owned));
+        flags.push(format!("--dashboard-htpasswd={}", users.display()));
+        flags.extend(
+            ["--dashboard-listen=127.0.0.1:9321", "--registry-listen=0.0.0.0:5000"].map(str::to_owned),
+        );
         let nodes = setup.flags(&flags.iter().map(String::as_str).collect::<Vec<_>>()).up();
         (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
         Fixture(nodes, keys)

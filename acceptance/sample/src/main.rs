@@ -19,7 +19,7 @@ sample-server udp ADDRESS:PORT TEXT [COUNT]
 sample-server dns NAME [SERVER[:PORT]]  addresses, one a line
 sample-server ptr ADDRESS
 sample-server sink PORT | blast ADDRESS:PORT SECONDS | connects ADDRESS:PORT COUNT
-sample-server work FOLDER MILLISECONDS  an attempt of a job, witnessed in FOLDER/starts
+sample-server work DIR MILLISECONDS  an attempt of a job, witnessed in DIR/starts
 sample-server exit CODE | sleep SECONDS | cat FILE | env | lines COUNT";
 
 fn main() -> ExitCode {

@@ -17,8 +17,8 @@ const LIMITS: &str = "--network-in-limit 400gbit --network-out-limit 400gbit";
 pub fn run() -> Result<(), String> {
     let plain = with_image(Setup::new(2).up());
     let shaped = with_image(Setup::new(2).flags(&["--network-rate=eth0=900gbit"]).up());
-    plain.cli(1).ok(&format!("class create own {LIMITS}"));
-    shaped.cli(1).ok(&format!("class create own {LIMITS} --network-in 1gbit --network-out 1gbit"));
+    plain.cli(1).ok(&format!("qos-class create own {LIMITS}"));
+    shaped.cli(1).ok(&format!("qos-class create own {LIMITS} --network-in 1gbit --network-out 1gbit"));
     for nodes in [&plain, &shaped] {
         nodes.docker(1).ok("network create -d overlay town");
     }

@@ -98,11 +98,12 @@ fn streams(bench: &Fixture) -> [String; 3] {
 fn needs_tls(bench: &Fixture) {
     let settings = bench.nodes.path("empty.json");
     std::fs::write(&settings, "{}").expect("write the settings");
-    let check =
-        |address| format!("daemon --validate --config-file {} --panel-listen {address}", settings.display());
+    let check = |address| {
+        format!("daemon --validate --config-file {} --dashboard-listen {address}", settings.display())
+    };
     bench.nodes.cli(1).ok(&check("127.0.0.1:9321"));
     let refusal = bench.nodes.cli(1).fails(&check("0.0.0.0:9321")).err;
-    assert!(refusal.contains("the panel needs --panel-tls-cert"), "{refusal}");
+    assert!(refusal.contains("the dashboard needs --dashboard-tls-cert"), "{refusal}");
 }
 
 pub fn refused(bench: &Fixture) {

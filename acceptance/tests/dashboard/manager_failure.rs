@@ -37,20 +37,23 @@ pub fn api_flags(dir: &Path) -> Vec<String> {
     tls_flags(dir).into_iter().chain(["--host=tcp://0.0.0.0:2376".to_owned()]).collect()
 }
 
-/// `gantry panel` finds the others by itself, by their sockets or by TLS, and prefers those that the user has named.
+/// `gantry dashboard` finds the others by itself, by their sockets or by TLS, and prefers those that the user has named.
 pub fn loss(bench: &Fixture) {
     let nodes = &bench.nodes;
     let tls = tls_flags(&nodes.path("panel"));
     let far = |flags: &[String]| {
         Dashboard::by(
             &nodes.cli(1),
-            &format!("--host tcp://{}:2376 {} panel", nodes.address(1), flags.join(" ")),
+            &format!("--host tcp://{}:2376 {} dashboard", nodes.address(1), flags.join(" ")),
         )
     };
     let dashboard = Dashboard::open(nodes, "");
     let others = [
         (far(&tls), Some(2)),
-        (Dashboard::open(nodes, &format!("--also unix://{}", nodes.docker(3).socket().display())), Some(3)),
+        (
+            Dashboard::open(nodes, &format!("--fallback-host unix://{}", nodes.docker(3).socket().display())),
+            Some(3),
+        ),
         // Nobody checks certificates here, so anybody could be at an address that the user has not named.
         (far(&[&["--tls".to_owned()], &tls[1..]].concat()), None),
     ];

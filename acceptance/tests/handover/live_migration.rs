@@ -104,7 +104,7 @@ fn there_and_back(nodes: &Nodes) {
         let (from, old) = web.container();
         let to = 3 - from;
         nodes.docker(from).ok_args(&["exec", &old, "sh", "-c", "echo moved >> /var/file"]);
-        let said = nodes.cli(1).ok(&format!("move {name} {}", nodes.hostname(to)));
+        let said = nodes.cli(1).ok(&format!("live-migrate {name} {}", nodes.hostname(to)));
         assert!(said.contains(&format!("runs on {}", nodes.hostname(to))), "{said}");
         println!("  {}", said.trim());
         assert_eq!(callers.each_mut().map(Caller::ask), before);
@@ -145,7 +145,7 @@ fn failures(nodes: &Nodes) {
         ("[ $1 = restore ] && sleep 3", "--timeout 2s", "not done within 2s"),
     ] {
         set_criu(nodes, trouble);
-        let refusal = nodes.cli(1).fails(&format!("move {flags} web {target}")).err;
+        let refusal = nodes.cli(1).fails(&format!("live-migrate {flags} web {target}")).err;
         assert!(refusal.contains(reason), "{refusal}");
         assert_eq!(callers.each_mut().map(Caller::ask), before, "{trouble}");
         wait::until("the new task is gone", WAIT_TIMEOUT, || {
@@ -155,7 +155,7 @@ fn failures(nodes: &Nodes) {
     }
     // The daemon of the frozen container also carries the move out. Its successor knows only the time.
     set_criu(nodes, "[ $1 = restore ] && sleep 2");
-    let mut client = nodes.cli(from).spawn(&format!("move --timeout 3s web {target}"));
+    let mut client = nodes.cli(from).spawn(&format!("live-migrate --timeout 3s web {target}"));
     let is_paused = || nodes.docker(from).inspect(&old)["State"]["Paused"] == true;
     wait::until("the task is frozen", WAIT_TIMEOUT, || wait::that(is_paused(), "it runs"));
     nodes.kill_daemon(from);
@@ -166,9 +166,9 @@ fn failures(nodes: &Nodes) {
     assert_eq!(callers.each_mut().map(Caller::answer), before);
     assert_eq!(web.containers_on(from), std::slice::from_ref(&old));
     // A second command disturbs no move that is under way.
-    let mut client = nodes.cli(1).spawn(&format!("move web {target}"));
+    let mut client = nodes.cli(1).spawn(&format!("live-migrate web {target}"));
     wait::until("the task is frozen", WAIT_TIMEOUT, || wait::that(is_paused(), "it runs"));
-    let refusal = nodes.cli(1).fails(&format!("move web {target}")).err;
+    let refusal = nodes.cli(1).fails(&format!("live-migrate web {target}")).err;
     assert!(refusal.contains("moving already"), "{refusal}");
     assert!(wait::finish(&mut client).expect("the client's end").status.success());
     assert_eq!(callers.each_mut().map(Caller::ask), before);
@@ -184,13 +184,13 @@ fn refusals(nodes: &Nodes) {
     ] {
         let web = nodes.service("web").flags(flags).create();
         let (from, old) = web.container();
-        let refusal = nodes.cli(1).fails(&format!("move web {}", nodes.hostname(3 - from))).err;
+        let refusal = nodes.cli(1).fails(&format!("live-migrate web {}", nodes.hostname(3 - from))).err;
         assert!(refusal.contains(reason), "{refusal}");
         assert_eq!(web.containers(), [old].into());
     }
     let web = nodes.service("web").create();
     let (from, old) = web.container();
-    let refusal = || nodes.cli(1).fails(&format!("move web {}", nodes.hostname(3 - from))).err;
+    let refusal = || nodes.cli(1).fails(&format!("live-migrate web {}", nodes.hostname(3 - from))).err;
     nodes.cli(1).ok("fault create late --target service=web --clock 1h --for 5m");
     wait::until("the fault has begun", WAIT_TIMEOUT, || {
         wait::that(!nodes.cli(1).ok("fault ps -q").is_empty(), "no")

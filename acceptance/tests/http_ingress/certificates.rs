@@ -124,7 +124,7 @@ fn by_themselves(nodes: &Nodes) {
 }
 
 fn by_alpn(_: &Nodes) {
-    let flags = ["--acme-email=admin@shop.example", "--acme-server", PEBBLE, "--front-listen=off"];
+    let flags = ["--acme-email=admin@shop.example", "--acme-server", PEBBLE, "--http-ingress-listen=off"];
     let nodes = &with_image(Setup::new(2).flags(&flags).up());
     let _servers = pebble(nodes, VALIDITY_SECS);
     let _shop = nodes.service("shop").flags("--label gantry.http.host=www.shop.example").create();

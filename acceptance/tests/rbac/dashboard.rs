@@ -147,7 +147,7 @@ fn a_link_to_the_dashboard_is_worth_what_its_maker_is(site: &Fixture) {
     answers(&early.get(WHOAMI), 200, r#""Name":"root""#);
     site.token("alice", "viewer");
     answers(&early.get(WHOAMI), 401, "log in first");
-    answers(&web.dashboard("POST", "/session", &unused), 403, "run `gantry panel` again");
+    answers(&web.dashboard("POST", "/session", &unused), 403, "run `gantry dashboard` again");
     let own = web.bearing(&web.session(&of_alice())).get(WHOAMI).json();
     assert_eq!(own["Name"], "alice");
     has(&site.cli(1).ok("token ls"), &[own["TokenID"].as_str().expect("an id")]);

@@ -68,7 +68,7 @@ create setting POST /gantry/quotas {}
 update setting PUT /gantry/quotas/none {}
 delete setting DELETE /gantry/quotas/none
 read system GET /gantry/alerts
-delete system POST /gantry/collection
+delete system POST /gantry/gc
 read fault GET /gantry/faults/none
 operate fault POST /gantry/faults/none/stop
 create fault POST /gantry/faults {}

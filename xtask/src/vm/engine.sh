@@ -108,14 +108,14 @@ latency_uses_netem_and_else_the_queue() {
 
 a_class_reaches_cgroup_v2() {
     daemon gantry daemon --data-root /ext4/classes
-    gantry class create own --memory-protection 16m --disk-rate 1m --cpu-shares 4096 > /dev/null
+    gantry qos-class create own --memory-protection 16m --disk-rate 1m --cpu-shares 4096 > /dev/null
     gantry service create -d --name own --no-resolve-image --label gantry.class=own box sleep 1000 > /dev/null
     soon sh -c 'gantry ps | grep own'
     group=/sys/fs/cgroup/gantry/$(gantry ps -q --no-trunc)
     is "$(cat $group/memory.low /sys/fs/cgroup/gantry/memory.low | uniq)" 16777216
     has "$(cat $group/io.max)" "rbps=1048576 wbps=1048576"
     is $(($(cat $group/cpu.weight) / 200)) 1
-    gantry class update own --disk-latency 5ms > /dev/null 2>&1
+    gantry qos-class update own --disk-latency 5ms > /dev/null 2>&1
     if [ -e $group/io.latency ]; then
         soon sh -c 'cat /sys/fs/cgroup/gantry/*/io.latency | grep target=5000'
     else

@@ -28,7 +28,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// A helper that `command` starts, with `--dir FOLDER` appended. Nothing is started yet.
+    /// A helper that `command` starts, with `--dir DIR` appended. Nothing is started yet.
     pub fn new(identity: Identity, command: Vec<OsString>, dir: impl Into<PathBuf>) -> Self {
         Self { identity, command, dir: dir.into(), stream: Mutex::default() }
     }

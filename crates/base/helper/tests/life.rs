@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const OLD: Identity = Identity { name: "counter", version: "1" };
 const NEW: Identity = Identity { name: "counter", version: "2" };
-const DIR: &str = "HELPER_FOLDER";
+const DIR: &str = "HELPER_DIR";
 const VERSION: &str = "HELPER_VERSION";
 
 /// Adds numbers, and tells the sum and its own process id.

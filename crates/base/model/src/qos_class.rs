@@ -169,7 +169,7 @@ impl QosClass {
             "memory-protection" => {
                 self.memory_protection = within(size::parse(text), 4 << 20, 1 << 50, "4m at least")?
             }
-            _ => return Err("there is no such setting; see `gantry class create --help`".to_owned()),
+            _ => return Err("there is no such setting; see `gantry qos-class create --help`".to_owned()),
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ pub struct Credentials {
 }
 
 impl ConfigFile {
-    /// Reads `FOLDER/config.json`; a missing file is an empty one.
+    /// Reads `DIR/config.json`; a missing file is an empty one.
     pub fn read(dir: &Path) -> Result<ConfigFile> {
         let path = dir.join("config.json");
         let content = match std::fs::read(&path) {

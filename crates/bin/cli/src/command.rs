@@ -15,10 +15,10 @@ pub mod fault;
 pub mod image;
 pub mod inspect;
 pub mod job;
+pub mod live_migrate;
 pub mod maintenance;
 pub mod manual;
 pub mod migrate;
-pub mod move_task;
 pub mod network;
 pub mod node;
 pub mod playground;
@@ -88,9 +88,8 @@ pub enum Command {
     /// Take over what Docker runs on this machine, or give it back
     Migrate(migrate::Arguments),
     /// Move a running task to another node, with its memory
-    Move(move_task::Arguments),
-    /// Show the cluster in a browser
-    #[command(name = "panel")]
+    LiveMigrate(live_migrate::Arguments),
+    /// Open the dashboard in a browser
     Dashboard(dashboard::Arguments),
     /// A cluster of real nodes on this machine, to try things out
     Playground(playground::Arguments),
@@ -127,9 +126,9 @@ pub enum Command {
     /// Manage services of the cluster
     #[command(subcommand)]
     Service(service::Service),
-    /// Manage quality classes: what services are promised of network, disk, processors and memory
+    /// Manage QoS classes: guarantees and limits for network, disk, CPU and memory
     #[command(subcommand)]
-    Class(qos_class::QosClass),
+    QosClass(qos_class::QosClass),
     /// Manage users of the cluster
     #[command(subcommand)]
     User(rbac::user::Users),
@@ -241,7 +240,7 @@ impl Command {
             Command::Up(arguments) => arguments.run(context).await,
             Command::Down(arguments) => arguments.run(context).await,
             Command::Deploy(arguments) => deploy::run(arguments, context).await,
-            Command::Move(arguments) => move_task::run(arguments, context).await,
+            Command::LiveMigrate(arguments) => live_migrate::run(arguments, context).await,
             Command::Releases(arguments) => arguments.run(context).await,
             Command::Rollback(arguments) => arguments.run(context).await,
             Command::Compose(arguments) => compose::run(*arguments, context).await,
@@ -273,7 +272,7 @@ impl Command {
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
-            Command::Class(command) => command.run(context).await,
+            Command::QosClass(command) => command.run(context).await,
             Command::User(command) => command.run(context).await,
             Command::Group(command) => command.run(context).await,
             Command::Role(command) => command.run(context).await,

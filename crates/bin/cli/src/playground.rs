@@ -192,7 +192,7 @@ pub struct Playground {
     gantry: PathBuf,
     daemon_flags: Vec<String>,
     switch: processes::ProcessId,
-    /// `gantry panel`, if it was started for this playground.
+    /// `gantry dashboard`, if it was started for this playground.
     #[serde(default, rename = "panel")]
     dashboard: Option<processes::ProcessId>,
 }
@@ -402,10 +402,10 @@ impl Playground {
         cluster::wait_for_answer(&self.nodes[index], Duration::from_secs(30))
     }
 
-    /// Starts `gantry panel` for a node. It runs on this host until the playground goes. Returns the file with its output.
+    /// Starts `gantry dashboard` for a node. It runs on this host until the playground goes. Returns the file with its output.
     pub fn start_dashboard(&mut self, number: usize) -> Result<PathBuf, Error> {
         let host = format!("unix://{}", self.node(number)?.socket.display());
-        let args = ["--host", &host, "panel", "--no-browser"].map(str::to_owned);
+        let args = ["--host", &host, "dashboard", "--no-browser"].map(str::to_owned);
         let log = run_dir(&self.name).join("panel.log");
         // The output has a link that logs in.
         let mut private = fs::File::options();

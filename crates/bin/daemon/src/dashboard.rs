@@ -10,7 +10,7 @@
 //! | `/api/NODE/…` | the API of a node; `local` is the one that answers |
 //! | `/follow/NODE/…` | the same for answers that don't end, over a WebSocket: browsers open few other connections |
 //!
-//! It listens on an address only if the settings name one. Otherwise `gantry panel` listens on the user's own machine, and
+//! It listens on an address only if the settings name one. Otherwise `gantry dashboard` listens on the user's own machine, and
 //! its connections come through the API's socket.
 
 mod access;

@@ -112,7 +112,7 @@ pub enum SettingsError {
     Proxy(#[source] gantry_images::client::ProxyError),
     /// The panel would be served to other machines without TLS, or only one of the two files is given.
     #[error(
-        "the panel needs --panel-tls-cert and --panel-tls-key, unless it listens on a loopback address only"
+        "the dashboard needs --dashboard-tls-cert and --dashboard-tls-key, unless it listens on a loopback address only"
     )]
     DashboardWithoutTls,
     /// Only one of the two files is given.
@@ -131,7 +131,7 @@ pub enum SettingsError {
     )]
     TwoWaysIn,
     /// There is no cgroup to which processes could be handed over.
-    #[error("--hand-over needs --delegated-cgroup")]
+    #[error("--handover needs --delegated-cgroup")]
     NoDelegation,
     /// The default runtime is not among the runtimes.
     #[error("default runtime {0:?} is not configured: add it with --add-runtime {0}=/path/to/it")]
@@ -391,7 +391,7 @@ fn read_with(args: &[String], usual: Option<PathBuf>) -> Result<Invocation, Sett
         None => Vec::new(),
     };
     let is_on = |switch: &str| flags.iter().any(|(name, value)| name == switch && value != "false");
-    let (validate, halt, hand_over) = (is_on("validate"), is_on("halt"), is_on("hand-over"));
+    let (validate, halt, hand_over) = (is_on("validate"), is_on("halt"), is_on("handover"));
     let mut tls = Tls::default();
     for (name, value) in from_file.into_iter().chain(flags) {
         apply(&mut settings, &mut tls, &name, &value)?;
@@ -420,7 +420,7 @@ struct Tls {
 fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Result<(), SettingsError> {
     let text = || value.to_owned();
     match name {
-        "config-file" | "validate" | "halt" | "hand-over" => {}
+        "config-file" | "validate" | "halt" | "handover" => {}
         "delegated-cgroup" => settings.delegated_cgroup = Some(value.trim_matches('/').to_owned()),
         "data-root" => settings.data_root = value.into(),
         "run-root" | "exec-root" => settings.run_root = value.into(),
@@ -492,13 +492,13 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
             settings.otlp_endpoint = Some(text());
         }
         "alert-webhooks" | "otlp-endpoint" => return Err(bad(name, value, "http://… or https://…")),
-        "panel-listen" => {
+        "dashboard-listen" => {
             settings.dashboard.listen =
                 Some(number(name, value, "an address with a port, such as 0.0.0.0:9321")?);
         }
-        "panel-tls-cert" => settings.dashboard.tls_cert = Some(value.into()),
-        "panel-tls-key" => settings.dashboard.tls_key = Some(value.into()),
-        "panel-htpasswd" => settings.dashboard.htpasswd = Some(value.into()),
+        "dashboard-tls-cert" => settings.dashboard.tls_cert = Some(value.into()),
+        "dashboard-tls-key" => settings.dashboard.tls_key = Some(value.into()),
+        "dashboard-htpasswd" => settings.dashboard.htpasswd = Some(value.into()),
         _ if settings.registries.apply(name, value)? => {}
         _ if settings.defaults.apply(name, value)? => {}
         _ if settings.isolation.apply(name, value)? => {}

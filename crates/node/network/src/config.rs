@@ -73,7 +73,7 @@ pub struct NetworkConfig {
     pub probe_port: u16,
     /// Name of our nftables table.
     pub table: String,
-    /// Command that starts the resolver process (`--dir FOLDER` is appended), such as
+    /// Command that starts the resolver process (`--dir DIR` is appended), such as
     /// `[/proc/self/exe, resolver]`; `None`: containers get the node's DNS servers only.
     pub resolver: Option<Vec<OsString>>,
     /// The plug-ins of the node.

@@ -1,7 +1,7 @@
 //! The resolver: a small process on each node that answers DNS for its containers, even while the daemon is
 //! not running.
 //!
-//! The daemon starts it (`gantry resolver --dir FOLDER`) and finds it again, as [`gantry_helper`] describes. For
+//! The daemon starts it (`gantry resolver --dir DIR`) and finds it again, as [`gantry_helper`] describes. For
 //! each sandbox the resolver gets two sockets that were opened inside the sandbox's namespace (127.0.0.11, UDP and
 //! TCP), the sandbox's own names, and the servers to forward to. The names of cluster networks are shared by all
 //! sandboxes.
@@ -24,7 +24,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The arguments are wrong.
-    #[error("usage: resolver --dir FOLDER")]
+    #[error("usage: resolver --dir DIR")]
     Usage,
     /// The runtime could not be started.
     #[error("start the runtime")]

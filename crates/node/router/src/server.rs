@@ -18,7 +18,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The arguments are wrong.
-    #[error("usage: router --dir FOLDER")]
+    #[error("usage: router --dir DIR")]
     Usage,
     /// The threads could not be started.
     #[error("start the workers")]

@@ -64,10 +64,10 @@ pub struct Arguments {
     /// Build, or ask about the Dockerfile: check, outline or targets
     #[arg(long, value_name = "METHOD", default_value = "build")]
     call: String,
-    /// Take results of steps from an image or cache elsewhere: IMAGE, type=registry,ref=NAME or type=local,src=FOLDER
+    /// Take results of steps from an image or cache elsewhere: IMAGE, type=registry,ref=NAME or type=local,src=DIR
     #[arg(long, value_name = "CACHE")]
     cache_from: Vec<String>,
-    /// Leave results of steps for other builds: type=registry,ref=NAME, type=local,dest=FOLDER or type=inline
+    /// Leave results of steps for other builds: type=registry,ref=NAME, type=local,dest=DIR or type=inline
     #[arg(long, value_name = "CACHE")]
     cache_to: Vec<String>,
     /// Control group above those of the steps

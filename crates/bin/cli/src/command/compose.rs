@@ -288,7 +288,7 @@ pub struct Files {
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
     /// Folder from which paths in the files count [default: that of the first file]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     project_directory: Option<String>,
     /// Name of the application
     #[arg(short, long, value_name = "NAME")]

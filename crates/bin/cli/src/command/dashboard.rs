@@ -1,4 +1,4 @@
-//! `gantry panel`: the panel in a browser on this machine, wherever the managers are.
+//! `gantry dashboard`: the panel in a browser on this machine, wherever the managers are.
 //!
 //! The browser talks to this process, which passes every connection on through the API. So no node has to listen for it.
 
@@ -30,16 +30,16 @@ pub struct Arguments {
     no_browser: bool,
     /// Another manager that takes over if the first one does not answer; its address is like that of --host
     #[arg(long, value_name = "HOST")]
-    also: Vec<String>,
+    fallback_host: Vec<String>,
 }
 
 /// Serves the panel until it is interrupted.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let own = Arc::clone(&context.client);
-    let also = arguments.also.iter().map(|address| {
+    let fallbacks = arguments.fallback_host.iter().map(|address| {
         Ok(Arc::new(Client::new(own.host().another(address)?).with_token(own.token().map(str::to_owned))))
     });
-    let managers = Arc::new(Managers::new(Arc::clone(&own), also.collect::<Result<_>>()?));
+    let managers = Arc::new(Managers::new(Arc::clone(&own), fallbacks.collect::<Result<_>>()?));
     let link: Value = own.json_unversioned(Call::post("/gantry/panel/link")).await?;
     managers.refresh_loop().await;
     let listener = listen(arguments.port).await?;

@@ -53,13 +53,13 @@ pub struct Arguments {
     #[arg(long)]
     show_dockerfile: bool,
     /// Make a git repository in this folder that deploys what is pushed to it
-    #[arg(long, value_name = "FOLDER", conflicts_with = "source")]
+    #[arg(long, value_name = "DIR", conflicts_with = "source")]
     receive: Option<String>,
     /// Show nothing but errors and the address
     #[arg(short, long)]
     quiet: bool,
-    /// Folder, or git URL[#BRANCH[:FOLDER]]
-    #[arg(value_name = "FOLDER|URL", default_value = ".")]
+    /// Folder, or git URL[#BRANCH[:DIR]]
+    #[arg(value_name = "DIR|URL", default_value = ".")]
     source: String,
 }
 

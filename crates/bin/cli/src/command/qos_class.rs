@@ -1,4 +1,4 @@
-//! `gantry class …`
+//! `gantry qos-class …`
 
 use crate::client::{Call, segment};
 use crate::command::compose::project::ensure_cluster;

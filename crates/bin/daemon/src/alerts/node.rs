@@ -105,7 +105,7 @@ fn http_ingress(daemon: &Daemon) -> Option<Alert> {
     }
     let summary =
         format!("Services can't be reached by their host names on {}: {}.", daemon.name, reason.join("; "));
-    let advice = "`ss -ltnp` names the program that has the port. End it, or give the router another address (--front-listen, --front-tls-listen)";
+    let advice = "`ss -ltnp` names the program that has the port. End it, or give the router another address (--http-ingress-listen, --http-ingress-tls-listen)";
     Some(Alert::new("FrontDoorClosed", Severity::Critical, &daemon.name).summary(summary).advice(advice))
 }
 

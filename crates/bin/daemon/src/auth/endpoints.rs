@@ -153,10 +153,10 @@ const TABLE: &[(&str, Requirement)] = &[
         Everything,
     ),
     (
-        "GET /metrics /system/df /gantry/alerts /gantry/history /gantry/connections /gantry/collection",
+        "GET /metrics /system/df /gantry/alerts /gantry/history /gantry/connections /gantry/gc",
         All(Read, Kind::System),
     ),
-    ("POST /gantry/collection", All(Delete, Kind::System)),
+    ("POST /gantry/gc", All(Delete, Kind::System)),
     ("GET /gantry/registry", All(Read, Kind::Repository)),
     ("POST /gantry/registry/prune", All(Delete, Kind::Repository)),
     ("GET /gantry/faults/{name} /gantry/faults/{name}/report /gantry/injections", All(Read, Kind::Fault)),

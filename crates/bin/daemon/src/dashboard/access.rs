@@ -87,6 +87,7 @@ impl Access {
 
     /// The keys of sessions. The first one signs.
     fn keys(&self, daemon: &Daemon) -> Vec<hmac::Key> {
+        // The text is an input of the key derivation, so all managers must use the same one.
         let shared = credentials::managers_key(daemon, "gantry panel");
         // Those who were logged in before the node had a cluster stay so.
         shared.into_iter().chain([self.own.clone()]).collect()
@@ -118,7 +119,7 @@ impl Access {
         let link = link.filter(|link| self.stands(daemon, link) && self.spend(&link.id, link.until));
         let Some(link) = link else {
             credentials::count_unauthenticated(daemon, audit_event);
-            return Err(ApiError::forbidden("this link was used or is too old: run `gantry panel` again"));
+            return Err(ApiError::forbidden("this link was used or is too old: run `gantry dashboard` again"));
         };
         Principal::new(daemon, identity(&link.holder), "link", audit_event.clone())?;
         if let Holder::User(name) = &link.holder {
@@ -178,7 +179,7 @@ impl Access {
     ) -> Result<(), ApiError> {
         let Some(users) = &self.users else {
             return Err(ApiError::forbidden(
-                "this node has no passwords for the panel: run `gantry panel`, which prints a link",
+                "this node has no passwords for the panel: run `gantry dashboard`, which prints a link",
             ));
         };
         if credentials::guess(daemon, audit_event, user, async { Ok(users.verify(user, password).await) })
@@ -216,7 +217,7 @@ impl Access {
             let is_session = |id: &str| principal.policy.get::<Token>(id).is_some_and(|token| token.session);
             return match &principal.identity {
                 Identity::Token(id) if is_session(id) => Ok(Session { principal, signed: None }),
-                _ => Err(unknown("the panel takes sessions, and no other tokens: run `gantry panel`")),
+                _ => Err(unknown("the panel takes sessions, and no other tokens: run `gantry dashboard`")),
             };
         }
         let now = Timestamp::now().as_second();

@@ -30,10 +30,10 @@ const PASTA_START_TIMEOUT: Duration = Duration::from_secs(10);
 const PASTA_ARGS: &str = "--foreground --quiet --config-net --no-map-gw --ns-ifname uplink --mtu 1500 \
                      --address 10.0.2.100 --netmask 24 --gateway 10.0.2.2 -t none -u none -T none -U none";
 
-/// `gantry keeper FOLDER`.
+/// `gantry keeper DIR`.
 pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(dir) = args.next().map(|path| PauseDir(path.into())) else {
-        eprintln!("usage: gantry keeper FOLDER (the daemon starts it)");
+        eprintln!("usage: gantry keeper DIR (the daemon starts it)");
         return ExitCode::from(2);
     };
     match begin(&dir) {

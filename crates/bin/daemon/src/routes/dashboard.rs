@@ -1,4 +1,4 @@
-//! `gantry panel`'s way in.
+//! `gantry dashboard`'s way in.
 //!
 //! `POST /gantry/panel/link`: a link for one log-in as the client. `POST /gantry/panel/connect`: the connection becomes one to the panel.
 //! `POST /gantry/panel/end`: ends a session that another manager has ended.

@@ -1,4 +1,4 @@
-//! `GET /gantry/collection`: what a collection would remove, what stays, and why. `POST` collects. With `all=1` the disk
+//! `GET /gantry/gc`: what a collection would remove, what stays, and why. `POST` collects. With `all=1` the disk
 //! counts as full.
 
 use crate::daemon::{Daemon, Shared};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default().route("/gantry/collection", get(forecast).post(collect))
+    Routes::default().route("/gantry/gc", get(forecast).post(collect))
 }
 
 #[derive(Serialize)]

@@ -19,6 +19,18 @@ pub(super) fn usual() -> PathBuf {
 /// Keys of the file that differ from the name of the flag.
 const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
 
+/// Keys that Gantry used up to commit 1108bca9, with their current names. An upgrade must not require an edit
+/// of daemon.json, or the node could not return to the previous release.
+const LEGACY_KEYS: [(&str, &str); 7] = [
+    ("front-access-log", "http-ingress-access-log"),
+    ("front-listen", "http-ingress-listen"),
+    ("front-tls-listen", "http-ingress-tls-listen"),
+    ("panel-htpasswd", "dashboard-htpasswd"),
+    ("panel-listen", "dashboard-listen"),
+    ("panel-tls-cert", "dashboard-tls-cert"),
+    ("panel-tls-key", "dashboard-tls-key"),
+];
+
 /// Reads the file as pairs of key and text. Lists and maps become several pairs. Adds a warning for each
 /// value that has no effect.
 pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>, SettingsError> {
@@ -38,12 +50,18 @@ pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>,
     let parsed: serde_json::Map<String, Value> = serde_json::from_slice(&text)
         .map_err(|source| SettingsError::ParseFile { path: path.to_owned(), source })?;
     let mut pairs = Vec::new();
-    for (key, value) in parsed {
-        let name = RENAMED.iter().find(|(old, _)| *old == key).map_or(key.as_str(), |(_, new)| new);
-        if !super::flags::known(name) {
-            return Err(SettingsError::UnknownKey { path: path.to_owned(), key });
+    for (key, value) in &parsed {
+        let key = key.as_str();
+        let name =
+            RENAMED.iter().chain(&LEGACY_KEYS).find(|(old, _)| *old == key).map_or(key, |(_, new)| new);
+        if LEGACY_KEYS.contains(&(key, name)) && parsed.contains_key(name) {
+            warnings.push(format!("{key} has no effect, because {name} is set; remove {key}"));
+            continue;
         }
-        flatten(name, &value, &mut pairs, warnings);
+        if !super::flags::known(name) {
+            return Err(SettingsError::UnknownKey { path: path.to_owned(), key: key.to_owned() });
+        }
+        flatten(name, value, &mut pairs, warnings);
     }
     Ok(pairs)
 }

@@ -31,8 +31,10 @@ The API
       --alert-webhook URL          Tell this address what needs attention, as Alertmanager does, repeatable
       --alert-rules FILE           Other limits and rules of alerts, read anew when the file changes (docs/panel.md)
       --job-trace FILE|URL         On a manager: write the events of jobs as lines of JSON, or to postgres://… (docs/jobs.md)
-      --panel-listen ADDRESS       Serve the panel there, too; see `gantry panel`. Other machines need --panel-tls-cert and
-                                   --panel-tls-key; --panel-htpasswd FILE has users, as htpasswd -B writes them
+      --dashboard-listen ADDRESS   Serve the dashboard at this address; see `gantry dashboard`
+      --dashboard-tls-cert FILE    Its certificate; required unless the address is a loopback address
+      --dashboard-tls-key FILE     Its private key
+      --dashboard-htpasswd FILE    Its users, in the format of htpasswd -B
 
 Containers
       --add-runtime NAME=PATH      Another OCI runtime, repeatable
@@ -84,10 +86,10 @@ Plug-ins (docs/plugins.md)
                                    /run/docker/plugins, /etc/docker/plugins, /usr/lib/docker/plugins)
       --plugin-timeout SECONDS     How long a plug-in may take for an answer (default 120)
 
-The front door (docs/front-door.md)
-      --front-listen ADDRESS       Where the router takes requests for services with a host name (default [::]:80), or off
-      --front-tls-listen ADDRESS   The same with TLS (default [::]:443)
-      --front-access-log FILE      Write a line about each request there
+HTTP ingress (docs/front-door.md)
+      --http-ingress-listen ADDRESS      Address for HTTP requests to services with a hostname (default [::]:80), or off
+      --http-ingress-tls-listen ADDRESS  Address for HTTPS requests (default [::]:443), or off
+      --http-ingress-access-log FILE     Write an access log to this file
       --acme-email ADDRESS         Order certificates for these hosts, renew them, and give this address to the ACME server
       --acme-server URL            Its directory (default: that of Let's Encrypt). Its own CA may be in --certs-dir
 
@@ -101,7 +103,7 @@ The cluster
 
 Under systemd (docs/install.md)
       --delegated-cgroup PATH      Cgroup for all that outlives the daemon: containers, their monitors, resolver and router
-      --hand-over                  Move such processes of a daemon that has ended there, and end
+      --handover                   Move such processes of a daemon that has ended there, and end
       --halt                       Stop all containers as at a shutdown of the machine, and end. No daemon may run
 
 Logs
@@ -122,7 +124,7 @@ pub(super) enum ParsedArgs {
 /// Flags without a value.
 const SWITCHES: [&str; 27] = [
     "halt",
-    "hand-over",
+    "handover",
     "allow-direct-routing",
     "cri-containerd",
     "icc",

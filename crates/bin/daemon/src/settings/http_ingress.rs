@@ -39,9 +39,9 @@ impl HttpIngressSettings {
     /// Stores one setting. Returns false if the name is unknown here.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
-            "front-listen" => self.listen = address(name, value)?,
-            "front-tls-listen" => self.tls_listen = address(name, value)?,
-            "front-access-log" => self.access_log = Some(value.into()),
+            "http-ingress-listen" => self.listen = address(name, value)?,
+            "http-ingress-tls-listen" => self.tls_listen = address(name, value)?,
+            "http-ingress-access-log" => self.access_log = Some(value.into()),
             "acme-email" if value.contains('@') => self.acme_email = Some(value.to_owned()),
             "acme-email" => return Err(bad(name, value, "an address such as admin@example.org")),
             "acme-server" if value.starts_with("https://") => value.clone_into(&mut self.acme_server),
@@ -75,11 +75,14 @@ mod tests {
         for (value, expected) in
             [("127.0.0.1:8080", "127.0.0.1:8080"), ("8080", "[::]:8080"), (":81", "[::]:81")]
         {
-            assert!(http_ingress.apply("front-listen", value).unwrap());
+            assert!(http_ingress.apply("http-ingress-listen", value).unwrap());
             assert_eq!(http_ingress.listen.unwrap().to_string(), expected);
         }
-        assert!(http_ingress.apply("front-tls-listen", "off").unwrap() && http_ingress.tls_listen.is_none());
-        assert!(http_ingress.apply("front-listen", "everywhere").is_err());
+        assert!(
+            http_ingress.apply("http-ingress-tls-listen", "off").unwrap()
+                && http_ingress.tls_listen.is_none()
+        );
+        assert!(http_ingress.apply("http-ingress-listen", "everywhere").is_err());
         assert!(http_ingress.apply("acme-email", "nobody").is_err());
         assert!(!http_ingress.apply("front", "").unwrap());
     }

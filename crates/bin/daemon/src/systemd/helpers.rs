@@ -2,7 +2,7 @@
 //!
 //! They are born there all the same. The kernel takes milliseconds to move a process, and meanwhile nobody can make a
 //! cgroup, so each container would start later. Instead they are gathered now and then, and once more by the unit when the
-//! daemon has ended in whatever way (`--hand-over`).
+//! daemon has ended in whatever way (`--handover`).
 
 use gantry_linux::cgroup::{Cgroup, CgroupDir, CgroupError, Hierarchies, Version};
 use std::fs;

@@ -53,7 +53,7 @@ impl Containers {
     }
 
     /// Returns a path in a container as a tar stream. The names of its entries start with the last component
-    /// of the path; that is `.` for `FOLDER/.` and `/` for the root. Clients replace it by the name that they
+    /// of the path; that is `.` for `DIR/.` and `/` for the root. Clients replace it by the name that they
     /// want.
     pub async fn archive_get(&self, reference: &str, path: &str) -> Result<(PathStat, ArchiveReader)> {
         let (this, container) = (self.clone(), self.index.find(reference)?);

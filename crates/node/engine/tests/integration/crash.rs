@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The variable with the node's folder, for the process that is killed.
-const DIR: &str = "GTY_CRASH_FOLDER";
+const DIR: &str = "GTY_CRASH_DIR";
 const ROUNDS: u32 = 12;
 
 #[test]

@@ -42,7 +42,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
 fn run(args: impl Iterator<Item = OsString>) -> io::Result<()> {
     let dir =
-        gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir FOLDER"))?;
+        gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir DIR"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let relay = Arc::new(Relay { runtime: runtime.handle().clone(), ports: Mutex::default() });
     let serving = gantry_helper::serve(IDENTITY, &dir, relay).map_err(io::Error::other)?;

@@ -12,7 +12,7 @@ use gantry_network::{Attachment, NetworkConfig, Networks, PortSpec};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const DIR: &str = "GTY_CRASH_FOLDER";
+const DIR: &str = "GTY_CRASH_DIR";
 
 /// The code of the child process. Without the variable, this test does nothing.
 #[test]

@@ -206,7 +206,7 @@ export function follow(): void {
 
 async function again(): Promise<void> {
   try {
-    // A machine that is off refuses nothing. `gantry panel` waits ten seconds for it before it asks the next one.
+    // A machine that is off refuses nothing. `gantry dashboard` waits ten seconds for it before it asks the next one.
     await ask("/api/here/_ping", { signal: AbortSignal.timeout(15_000) });
   } catch {
     // Without a session the page asks for one. Without an answer it tries again.

@@ -140,7 +140,7 @@ function LogIn() {
     <main class="login">
       <form onSubmit={submit}>
         <h1><img src="/icon.svg" alt="" width="40" height="40" /> Gantry</h1>
-        <p><code>gantry panel</code> opens this page without a password.</p>
+        <p><code>gantry dashboard</code> opens this page without a password.</p>
         <label>User<input name="user" autocomplete="username" required /></label>
         <label>Password<input name="password" type="password" autocomplete="current-password" required /></label>
         {refusal.value && <p class="error" role="alert">{refusal.value}</p>}

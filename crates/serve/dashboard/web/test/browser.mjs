@@ -426,7 +426,7 @@ const CASES = {
     check(!(await page.evaluate(() => "hacked" in window)), "a script of a container ran in the page");
   },
 
-  /** One page comes by `gantry panel`, the other one from the address of the same manager. */
+  /** One page comes by `gantry dashboard`, the other one from the address of the same manager. */
   async loss(page) {
     await page.getByText("3 of 3").first().waitFor();
     const far = await page.context().newPage();

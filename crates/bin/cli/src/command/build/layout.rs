@@ -63,7 +63,7 @@ pub fn write(archive: impl Read, names: &[String], dir: &Path) -> io::Result<()>
     index.list("manifests").iter().try_for_each(add)
 }
 
-/// Reads `FOLDER[:TAG][@DIGEST]`, and gives the folder and the digest. A folder with one image needs no tag.
+/// Reads `DIR[:TAG][@DIGEST]`, and gives the folder and the digest. A folder with one image needs no tag.
 pub fn find(text: &str) -> Result<(PathBuf, String)> {
     let (place, digest) = text.rsplit_once('@').filter(|(_, digest)| Digest::parse(digest).is_ok()).unzip();
     let place = place.unwrap_or(text);

@@ -160,7 +160,7 @@ pub enum NamedContext {
     },
 }
 
-/// Reads `NAME=FOLDER`, `NAME=docker-image://IMAGE`, `NAME=oci-layout://FOLDER` or `NAME=URL`.
+/// Reads `NAME=DIR`, `NAME=docker-image://IMAGE`, `NAME=oci-layout://DIR` or `NAME=URL`.
 pub fn named_context(text: &str) -> Result<(String, NamedContext)> {
     const REMOTE_PREFIXES: [&str; 5] = ["docker-image://", "https://", "http://", "git://", "ssh://"];
     let bad = |reason: &str| Error::invalid(format!("invalid --build-context {text:?}: {reason}"));

@@ -62,7 +62,7 @@ pub struct Install {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Folder for the application's files [default: its name]
-    #[arg(value_name = "FOLDER")]
+    #[arg(value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 

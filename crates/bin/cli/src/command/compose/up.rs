@@ -113,7 +113,7 @@ pub struct Arguments {
 
 /// Runs an application, or brings it up to date.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let menu = "there is none: --watch carries changes into the containers, and `gantry panel` shows all in a browser";
+    let menu = "there is none: --watch carries changes into the containers, and `gantry dashboard` shows all in a browser";
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
     let mut project = project::read(files.clone(), arguments.services.clone(), context).await?;

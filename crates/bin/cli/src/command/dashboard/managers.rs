@@ -25,15 +25,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// All of them.
 pub struct Managers {
     own: Arc<Client>,
-    also: Vec<Arc<Client>>,
+    fallbacks: Vec<Arc<Client>>,
     learned: watch::Sender<Vec<Arc<Client>>>,
     /// The one that answered last.
     present: watch::Sender<Arc<Client>>,
 }
 
 impl Managers {
-    pub fn new(own: Arc<Client>, also: Vec<Arc<Client>>) -> Self {
-        Self { present: watch::Sender::new(Arc::clone(&own)), learned: watch::Sender::default(), own, also }
+    pub fn new(own: Arc<Client>, fallbacks: Vec<Arc<Client>>) -> Self {
+        Self {
+            present: watch::Sender::new(Arc::clone(&own)),
+            learned: watch::Sender::default(),
+            own,
+            fallbacks,
+        }
     }
 
     /// Learns the other managers now, and again and again for as long as the process runs.
@@ -88,7 +93,7 @@ impl Managers {
     /// Each of them once, the present one first.
     fn in_order(&self) -> Vec<Arc<Client>> {
         let mut all = vec![Arc::clone(&self.present.borrow())];
-        for client in [&self.own].into_iter().chain(&self.also).chain(self.learned.borrow().iter()) {
+        for client in [&self.own].into_iter().chain(&self.fallbacks).chain(self.learned.borrow().iter()) {
             if all.iter().all(|known| known.host() != client.host()) {
                 all.push(Arc::clone(client));
             }

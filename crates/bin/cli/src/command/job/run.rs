@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Arguments {
     /// Do not run the jobs that follow this one
     #[arg(long, conflicts_with = "failed")]
-    alone: bool,
+    no_downstream: bool,
     /// Print the number of the run, and do not wait for it
     #[arg(short, long)]
     detach: bool,
@@ -38,7 +38,7 @@ pub struct Arguments {
 /// Starts a run, and follows it and the runs after it. Ends with the exit code of the first one that fails.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new()
-        .flag("alone", arguments.alone)
+        .flag("alone", arguments.no_downstream)
         .flag("failed", arguments.failed)
         .option("run", arguments.run);
     let runs: Vec<Run> = context.client.json(Call::post(path(&arguments.job, "/run")).query(query)).await?;

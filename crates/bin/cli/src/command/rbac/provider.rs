@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// The end of the help of `create`.
 const REDIRECTS_HELP: &str = "The provider must allow these redirect URIs:
   http://127.0.0.1:9322/callback     for `gantry login --cluster --provider NAME`
-  http://localhost:9321/callback     for `gantry panel`
+  http://localhost:9321/callback     for `gantry dashboard`
   https://HOST:PORT/callback         for each address at which managers serve the panel
 
 Its users have no rights at first: gantry group create NAME --claim PROVIDER:GROUP --grant GRANT";

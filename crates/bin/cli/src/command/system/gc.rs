@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The daemon's endpoint.
-pub const PATH: &str = "/gantry/collection";
+pub const PATH: &str = "/gantry/gc";
 /// The fates, in the order in which they are shown.
 const DISPOSITIONS: [&str; 3] = ["goes", "could go", "stays"];
 

@@ -1,4 +1,4 @@
-//! `gantry move`
+//! `gantry live-migrate`
 
 use crate::client::{Call, Query, segment};
 use crate::context::Context;
