@@ -5,6 +5,7 @@ mod cycles;
 mod dashboard;
 mod dependencies;
 mod fuzz;
+mod names;
 mod package;
 mod packages;
 mod previous_build;

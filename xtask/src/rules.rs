@@ -113,6 +113,7 @@ pub fn check_all() -> Outcome {
     for (file, text) in &sources {
         let shown = file.strip_prefix(root()).unwrap_or(file).display().to_string();
         source(&shown, text, &mut broken);
+        broken.extend(crate::names::check(text).into_iter().map(|message| format!("{shown}: {message}")));
     }
     crate::cycles::check(&sources, &mut broken);
     if broken.is_empty() {

@@ -1,0 +1,132 @@
+//! Rejects identifiers that use a retired term, and names the standard term to use instead.
+//!
+//! Only terms that have no legitimate use in this project are listed. Comments and string literals are not
+//! checked, so a stored name can stay in a `#[serde(rename = "…")]` attribute.
+
+use proc_macro2::{TokenStream, TokenTree};
+use std::collections::BTreeSet;
+
+/// Words that may not be part of an identifier, in the singular, with their replacements.
+const RETIRED_WORDS: &[(&str, &str)] = &[
+    ("berth", "shared_sandbox"),
+    ("complaint", "warning"),
+    ("conductor", "controller"),
+    ("cord", "abort_handle"),
+    ("crew", "pool"),
+    ("debt", "pending_cleanup"),
+    ("desk", "worker_load"),
+    ("doorkeeper", "forward_auth"),
+    ("figures", "metrics"),
+    ("folder", "dir"),
+    ("heir", "successor"),
+    ("novice", "rejoin_guard"),
+    ("panel", "dashboard"),
+    ("patience", "timeout"),
+    ("pulse", "heartbeat"),
+    ("rehearsal", "dry_run"),
+    ("settler", "flusher"),
+    ("shelf", "store_dir"),
+    ("surroundings", "environment"),
+    ("untold", "unnotified"),
+    ("warden", "authorizer"),
+    ("wishes", "options"),
+];
+
+/// Whole identifiers that are retired, with their replacements.
+const RETIRED_IDENTIFIERS: &[(&str, &str)] = &[
+    ("AT_ONCE", "*_CONCURRENCY"),
+    ("LONGEST", "MAX_*"),
+    ("LOOK", "POLL_INTERVAL"),
+    ("MOST", "MAX_*"),
+    ("Place", "a name that says what it is"),
+    ("Thing", "Resource"),
+    ("why", "reason"),
+];
+
+/// Returns one message for each distinct retired identifier in a Rust source file.
+pub fn check(source: &str) -> BTreeSet<String> {
+    let mut messages = BTreeSet::new();
+    match source.parse() {
+        Ok(tokens) => visit(tokens, &mut messages),
+        Err(error) => messages.extend([format!("is not valid Rust: {error}")]),
+    }
+    messages
+}
+
+fn visit(tokens: TokenStream, messages: &mut BTreeSet<String>) {
+    let mut follows_fn = false;
+    for token in tokens {
+        let mut name = String::new();
+        match token {
+            TokenTree::Group(group) => visit(group.stream(), messages),
+            TokenTree::Ident(identifier) => name = identifier.to_string(),
+            TokenTree::Punct(_) | TokenTree::Literal(_) => {}
+        }
+        // Libraries have functions named `of`, so only definitions are rejected.
+        let advice =
+            if follows_fn && name == "of" { Some("new, from_* or parse") } else { replacement(&name) };
+        messages.extend(advice.map(|advice| format!("`{name}` uses a retired term; use {advice}")));
+        follows_fn = name == "fn";
+    }
+}
+
+fn replacement(identifier: &str) -> Option<&'static str> {
+    let lookup = |table: &[(&str, &'static str)], key: &str| {
+        table.iter().find(|(retired, _)| *retired == key).map(|(_, replacement)| *replacement)
+    };
+    if identifier.is_empty() {
+        return None;
+    }
+    lookup(RETIRED_IDENTIFIERS, identifier).or_else(|| {
+        to_snake_case(identifier).split('_').find_map(|word| {
+            lookup(RETIRED_WORDS, word).or_else(|| lookup(RETIRED_WORDS, word.strip_suffix('s')?))
+        })
+    })
+}
+
+fn to_snake_case(identifier: &str) -> String {
+    let mut snake = String::new();
+    let mut follows_lowercase = false;
+    for character in identifier.chars() {
+        if follows_lowercase && character.is_ascii_uppercase() {
+            snake.push('_');
+        }
+        follows_lowercase = character.is_ascii_lowercase() || character.is_ascii_digit();
+        snake.push(character.to_ascii_lowercase());
+    }
+    snake
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retired_terms_are_found_in_every_naming_style() {
+        for source in [
+            "const READ_PATIENCE: u8 = 1;",
+            "struct HostFolder;",
+            "fn a() { m!(own_folders); }",
+            "mod panel;",
+            "impl A { pub fn of() {} }",
+            "enum Place {}",
+        ] {
+            assert_eq!(check(source).len(), 1, "{source}");
+        }
+        assert_eq!(
+            check("let folder;"),
+            BTreeSet::from(["`folder` uses a retired term; use dir".to_owned()])
+        );
+    }
+
+    #[test]
+    fn comments_literals_and_longer_words_are_accepted() {
+        let source = r#"
+            /// A folder.
+            #[serde(rename = "folder")] // A folder.
+            struct Record(Placement, Theirs);
+            fn size_of() { option::of(1); configures("{panel}"); }
+        "#;
+        assert_eq!(check(source), BTreeSet::new());
+    }
+}
