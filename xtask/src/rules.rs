@@ -33,7 +33,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-logging", &["model", "linux", "runtime", "images", "plugin"]),
     (
         "gantry-engine",
-        &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging", "task"],
+        &[
+            "model",
+            "api",
+            "dockerfile",
+            "linux",
+            "database",
+            "runtime",
+            "network",
+            "images",
+            "plugin",
+            "logging",
+            "task",
+        ],
     ),
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine", "task"]),
     ("gantry-registry", &["model", "images", "s3", "task"]),
@@ -145,7 +157,9 @@ fn check_dependencies(packages: &[serde_json::Value], broken: &mut Vec<String>) 
         let Some(own_layer) = layer(&package["manifest_path"]) else { continue };
         let (Some(own_layer), Some((_, allowed))) = (own_layer, ALLOWED.iter().find(|(n, _)| *n == name))
         else {
-            broken.push(format!("{name} needs a directory in LAYERS and an entry in ALLOWED (xtask/src/rules.rs)"));
+            broken.push(format!(
+                "{name} needs a directory in LAYERS and an entry in ALLOWED (xtask/src/rules.rs)"
+            ));
             continue;
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
@@ -216,7 +230,8 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
         if API_INDEPENDENT.contains(&krate) && product && shown != OLD_FORMATS && code.contains("gantry_api")
         {
             seen.insert(
-                "Docker's API is read and written at the edge (crates/spec/api, crates/bin/daemon)".to_owned(),
+                "Docker's API is read and written at the edge (crates/spec/api, crates/bin/daemon)"
+                    .to_owned(),
             );
         }
         let spawns = ["tokio::spawn(", "tokio::task::spawn(", "tokio::task::spawn_blocking("]

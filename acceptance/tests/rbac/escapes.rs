@@ -458,7 +458,9 @@ fn images(site: &Fixture) {
     ] {
         refused(&a, line, right);
     }
-    has(&a.try_run(["commit", "-c", "CMD sh \\", "own", "postgres:17"]).err, &["ends with a backslash"]);
+    // No change can override or swallow the label that makes the image the team's.
+    a.ok_args(&["commit", "-c", "LABEL team=b", "-c", "CMD sh \\", "own", "mine:3"]);
+    assert_eq!(a.ok("image inspect -f {{.Config.Labels.team}} mine:3"), "a");
     a.ok("tag mine:1 mine:2");
     a.ok("rm own");
     a.ok("image prune -af");

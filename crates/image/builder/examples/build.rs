@@ -29,7 +29,10 @@ fn main() {
             let changes: Vec<String> =
                 rest.iter().filter(|word| **word != "-c").map(|word| (*word).to_owned()).collect();
             let name = name.parse().expect("a name");
-            let image = images.import(Box::new(std::io::stdin()), &changes, "", None, Some(name));
+            let program =
+                gantry_dockerfile::apply_changes(Default::default(), &changes).expect("valid changes");
+            let config = gantry_engine::run_config(&program);
+            let image = images.import(Box::new(std::io::stdin()), config, "", None, Some(name));
             println!("{}", image.expect("an image"));
         }
         ["save", "-o", file, name] => {

@@ -336,6 +336,8 @@ pub struct CommitRequest {
     /// Dockerfile instructions (CMD, ENTRYPOINT, ENV, EXPOSE, LABEL, USER, VOLUME, WORKDIR, ONBUILD,
     /// STOPSIGNAL, HEALTHCHECK).
     pub changes: Vec<String>,
+    /// Labels that are set after the changes, which therefore can't override them.
+    pub labels: BTreeMap<String, String>,
     /// Settings for the image's containers, which override those of this container.
     pub program: Option<ProcessConfig>,
 }

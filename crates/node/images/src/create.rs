@@ -32,11 +32,6 @@ use crate::store::Store;
 use crate::tar_split;
 use crate::unpack::{Unpacked, Whiteouts};
 
-mod instruction;
-mod word;
-
-pub use instruction::{apply_changes, exposed_ports};
-
 /// Where the files of a new layer come from.
 pub enum LayerSource {
     /// A tarball, packed or plain, whose whiteouts hide files of the layers below.
@@ -139,17 +134,15 @@ impl Store {
         self.record_image(&config, layers, image.base, image.name, &Statements::default())
     }
 
-    /// `docker import`: one layer from a tarball, with a configuration made of Dockerfile instructions. Blocks.
+    /// `docker import`: creates an image with one layer from a tarball. Blocks.
     pub fn import(
         self: &Arc<Self>,
         archive: Box<dyn Read + Send>,
-        changes: &[String],
+        config: RunConfig,
         message: &str,
         platform: Option<Platform>,
         name: Option<Reference>,
     ) -> Result<ImageId> {
-        let mut config = RunConfig::default();
-        apply_changes(&mut config, changes)?;
         let mut image = NewImage::single_layer(LayerSource::Tar(archive), config, Timestamp::now());
         image.layers[0].comment = message.to_owned();
         (image.comment, image.platform, image.name) = (message.to_owned(), platform, name);

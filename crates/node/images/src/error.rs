@@ -115,14 +115,6 @@ pub enum Error {
         #[source]
         source: Option<Box<dyn StdError + Send + Sync>>,
     },
-    /// A change (`--change`) that can't be applied.
-    #[error("invalid change {change:?}: {reason}")]
-    Change {
-        /// The instruction.
-        change: String,
-        /// What is wrong with it.
-        reason: String,
-    },
     /// The content store failed.
     #[error(transparent)]
     Content(#[from] ContentError),
@@ -198,7 +190,6 @@ impl Error {
             Error::Ambiguous(_)
             | Error::Reference(_)
             | Error::TagWithDigest(_)
-            | Error::Change { .. }
             | Error::ContainerId(_)
             | Error::Archive { .. } => ErrorKind::Invalid,
             Error::Client(error) => error.kind(),

@@ -56,8 +56,10 @@ pub(crate) fn stage(
     let unknown = || Error::new(InvalidPlan::UnknownBase(global_scope.name(stage)));
     let state = match &planned.from {
         Source::Stage(_) => below.ok_or_else(unknown)?.state.next(),
-        Source::Scratch | Source::Context => State::new(&Base::default()),
-        Source::Image(..) | Source::Named(_) => State::new(planned.base.as_ref().ok_or_else(unknown)?),
+        Source::Scratch | Source::Context => State::new(&Base::default(), planned.adds_default_path),
+        Source::Image(..) | Source::Named(_) => {
+            State::new(planned.base.as_ref().ok_or_else(unknown)?, planned.adds_default_path)
+        }
     };
     budget.spend(state.bytes())?;
     let instructions = instructions(global_scope, planned, stage);

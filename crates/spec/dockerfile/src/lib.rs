@@ -40,6 +40,7 @@
 //! | `expand` | variables and quotes of a word | [`expand()`], [`Style`] |
 //! | `plan` | global arguments, needed stages, sources | [`Plan`], [`Options`], [`Base`] |
 //! | `evaluate`, `step` | instructions to steps, history, configuration | [`EvaluatedStage`], [`Step`], [`Operation`], [`Source`] |
+//! | `changes` | `--change` of `docker commit` and `docker import` | [`apply_changes`] |
 //! | `key`, `required_paths` | what a cache key and a transfer of files need | [`Operation::key`], [`RequiredPaths::for_source`] |
 //! | [`ignore`], [`glob`] | `.dockerignore`, `--exclude`, wildcards | [`ignore::Patterns`], [`glob::Glob`] |
 //! | `mode`, `git` | values of `--chmod` and git URLs | [`Mode`], [`Git`] |
@@ -52,6 +53,7 @@
 //! - A Dockerfile is foreign input. Parsing is linear in its size; all later work has a limit (`plan::Budget`).
 
 mod boolean;
+mod changes;
 pub mod error;
 mod evaluate;
 mod expand;
@@ -72,6 +74,7 @@ mod step;
 mod suggest;
 mod variables;
 
+pub use changes::{ChangeError, apply_changes};
 pub use error::Error;
 pub use evaluate::EvaluatedStage;
 pub use expand::{Expanded, Style, expand};

@@ -45,6 +45,8 @@ pub(crate) struct PlannedStage {
     pub is_replaced: bool,
     pub platform: Platform,
     is_needed: bool,
+    /// Whether `PATH` gets a default value if the base has none.
+    pub adds_default_path: bool,
     /// What `ONBUILD` of the base says.
     pub triggers: Vec<Instruction>,
     pub base: Option<Base>,
@@ -107,6 +109,11 @@ impl Plan {
             stage.is_needed && stage.base.is_none() && has_configuration
         });
         missing.map(|(index, stage)| (StageId(index), &stage.from)).collect()
+    }
+
+    /// Leaves `PATH` unset in a stage whose base has none.
+    pub(crate) fn omit_default_path(&mut self, stage: StageId) {
+        self.stages[stage.0].adds_default_path = false;
     }
 
     /// Tells what a stage begins with. Its triggers may need further stages: ask [`Plan::missing`] again.

@@ -4,9 +4,9 @@
 //! that no container can have are left out, as in Docker: the user cannot fix them, and the program may not
 //! need them. The user's own settings are checked and refused elsewhere.
 
-use gantry_images::create::exposed_ports;
 use gantry_images::oci::{Healthcheck, RunConfig};
-use gantry_model::container::{Empty, HealthCheck, HealthTest, ProcessConfig, StopTimeout, clean_path};
+use gantry_model::container::{Empty, HealthCheck, HealthTest, Port, ProcessConfig, StopTimeout, clean_path};
+use gantry_model::overlay::Transport;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const MIN_HEALTH_DURATION: i64 = 1_000_000;
 pub fn program(image: Option<&RunConfig>) -> ProcessConfig {
     let Some(image) = image else { return ProcessConfig::default() };
     let path = |path: &str| clean_path(path).to_string_lossy().into_owned();
-    let ports = image.exposed_ports.iter().flatten().filter_map(|(port, _)| exposed_ports(port).ok());
+    let ports = image.exposed_ports.iter().flatten().filter_map(|(port, _)| exposed_ports(port));
     let variables = image.env.iter().flatten();
     let volumes = image.volumes.iter().flatten().map(|(volume, _)| clean_path(volume));
     ProcessConfig {
@@ -31,7 +31,7 @@ pub fn program(image: Option<&RunConfig>) -> ProcessConfig {
         cmd: image.cmd.clone(),
         working_dir: if image.working_dir.is_empty() { String::new() } else { path(&image.working_dir) },
         shell: image.shell.clone(),
-        exposed_ports: ports.flatten().filter_map(|port| port.parse().ok()).collect(),
+        exposed_ports: ports.flatten().collect(),
         volumes: volumes
             .filter(|path| path != Path::new("/"))
             .map(|path| path.to_string_lossy().into_owned())
@@ -42,6 +42,16 @@ pub fn program(image: Option<&RunConfig>) -> ProcessConfig {
         health: image.healthcheck.as_ref().and_then(health),
         on_build: None,
     }
+}
+
+/// Parses a key of `ExposedPorts`: `80`, `80/udp` or `8000-8010`. Of `8080:80`, only the container's port counts.
+fn exposed_ports(text: &str) -> Option<impl Iterator<Item = Port> + use<>> {
+    let (ports, protocol) = text.split_once('/').unwrap_or((text, ""));
+    let protocol = Transport::parse(protocol)?;
+    let ports = ports.rsplit(':').next()?;
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    let numbers = first.parse::<u16>().ok()?..=last.parse().ok()?;
+    Some(numbers.filter(|number| *number > 0).map(move |number| Port { number, protocol }))
 }
 
 fn health(check: &Healthcheck) -> Option<HealthCheck> {

@@ -7,7 +7,8 @@ use crate::devices;
 use crate::error::{Conflict, Error, Result, rejected};
 use crate::request::{Change, ChangeKind, CommitRequest, ProcessList, ResultStream};
 use crate::stats::{self, BlkioEntry, CpuStats, MemoryStats, Stats};
-use gantry_images::create::{LayerSource, NewImage, NewLayer, apply_changes};
+use gantry_dockerfile::apply_changes;
+use gantry_images::create::{LayerSource, NewImage, NewLayer};
 use gantry_model::container::ContainerStatus;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
@@ -89,13 +90,16 @@ impl Containers {
     /// Creates an image from a container. Returns its id.
     pub async fn commit(&self, reference: &str, request: CommitRequest) -> Result<String> {
         let container = self.index.find(reference)?;
+        let own = container.record().spec.program.clone();
+        // Settings that the request leaves out come from the container.
+        let given = request.program.clone().map(|given| merge::merge(given, &own));
+        let (program, changes) = (given.transpose()?.unwrap_or(own), request.changes.clone());
+        let mut program =
+            blocking("applying changes", move || apply_changes(program, &changes).map_err(rejected)).await?;
+        program.labels.extend(request.labels.clone());
+        let config = run_config(&program);
         let image = {
             let record = container.record();
-            // Settings that the request leaves out come from the container.
-            let given = request.program.clone().map(|given| merge::merge(given, &record.spec.program));
-            let program = given.transpose()?.unwrap_or_else(|| record.spec.program.clone());
-            let mut config = run_config(&program);
-            apply_changes(&mut config, &request.changes).map_err(rejected)?;
             let name = request
                 .reference
                 .as_deref()

@@ -496,18 +496,16 @@ fn changes_are_listed_and_committed() {
 }
 
 #[test]
-fn import_applies_instructions_and_takes_any_packing() {
+fn import_stores_the_configuration_and_takes_any_packing() {
     let (_dir, store) = store();
     let packed = zstd::encode_all(Cursor::new(base()), 1).expect("zstd");
-    let changes = ["CMD [\"/bin/x\"]".to_owned(), "ENV A=b".to_owned()];
+    let config = RunConfig { env: Some(vec!["A=b".to_owned()]), ..RunConfig::default() };
     let id = store
-        .import(Box::new(Cursor::new(packed)), &changes, "Imported", None, Some(reference("imported")))
+        .import(Box::new(Cursor::new(packed)), config, "Imported", None, Some(reference("imported")))
         .expect("import");
     let image = store.get("imported").expect("image");
     assert_eq!((image.id, image.config.comment.as_deref()), (id, Some("Imported")));
     assert_eq!(image.config.config.expect("config").env, Some(vec!["A=b".to_owned()]));
-    let bad = store.import(Box::new(Cursor::new(base())), &["RUN x".to_owned()], "", None, None);
-    assert_eq!(bad.expect_err("instruction").kind(), ErrorKind::Invalid);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use gantry_model::id::ContainerId;
 use serde_json::json;
 
 fn import(store: &Arc<Store>, tarball: Vec<u8>) -> ImageId {
-    store.import(Box::new(Cursor::new(tarball)), &[], "", None, None).expect("import")
+    store.import(Box::new(Cursor::new(tarball)), Default::default(), "", None, None).expect("import")
 }
 
 /// Mode and owner of a file in an image's topmost layer.
@@ -205,7 +205,9 @@ fn a_small_archive_of_endless_holes_is_a_bomb() {
     let (_dir, store) = store();
     let tarball = Archive::new().pax(&sparse).file("p", b"ab").done();
     let error = gantry_model::error::chain(
-        &store.import(Box::new(Cursor::new(tarball)), &[], "", None, None).expect_err("a bomb"),
+        &store
+            .import(Box::new(Cursor::new(tarball)), Default::default(), "", None, None)
+            .expect_err("a bomb"),
     );
     assert!(error.contains("times its packed size"), "{error}");
 }

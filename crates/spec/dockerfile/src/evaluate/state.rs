@@ -29,9 +29,9 @@ pub(super) struct State {
 
 impl State {
     /// Begins with an image.
-    pub fn new(base: &Base) -> State {
+    pub fn new(base: &Base, adds_default_path: bool) -> State {
         let mut env = Variables::from_lines(&base.program.env);
-        if env.get("PATH").is_none() {
+        if adds_default_path && env.get("PATH").is_none() {
             env.set("PATH", PATH);
         }
         let mut program = ProcessConfig { env: Vec::new(), on_build: None, ..base.program.clone() };

@@ -93,6 +93,7 @@ impl GlobalScope {
                     is_replaced,
                     platform,
                     is_needed: false,
+                    adds_default_path: true,
                     triggers: Vec::new(),
                     base: None,
                     evaluated: None,

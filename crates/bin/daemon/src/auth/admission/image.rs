@@ -144,29 +144,3 @@ fn take_name(daemon: &Daemon, principal: &Principal, verb: Verb, name: &str) -> 
     let holder = (!principal.is_unlimited() && !name.is_empty()).then(|| labels(daemon, name)).flatten();
     holder.map_or(Ok(()), |labels| principal.require(&Operation::new(verb, Kind::Image, name, &labels)))
 }
-
-/// Admits an import or a commit, whose instructions get one more for the labels.
-pub fn create_with_changes(
-    daemon: &Daemon,
-    principal: &Principal,
-    name: Option<&Reference>,
-    changes: &mut Vec<String>,
-) -> Result<(), ApiError> {
-    let mut labels = Labels::new();
-    create(daemon, principal, name, &mut labels)?;
-    let lines = changes.iter().flat_map(|change| change.lines()).map(str::trim);
-    // It would go on with the labels' line.
-    if !labels.is_empty()
-        && lines
-            .rev()
-            .find(|line| !line.is_empty() && !line.starts_with('#'))
-            .is_some_and(|line| line.ends_with('\\'))
-    {
-        return Err(ApiError::bad_request("the last change ends with a backslash, and nothing follows it"));
-    }
-    let quoted = |text: &String| {
-        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$"))
-    };
-    changes.extend(labels.iter().map(|(key, value)| format!("LABEL {}={}", quoted(key), quoted(value))));
-    Ok(())
-}

@@ -14,14 +14,17 @@ use gantry_api::config::ContainerConfig;
 use gantry_api::container::IdResponse;
 use gantry_api::image::{Descriptor, DistributionInspect, DistributionPlatform};
 use gantry_api::progress::JsonMessage;
-use gantry_engine::CommitRequest;
+use gantry_dockerfile::apply_changes;
+use gantry_engine::{CommitRequest, run_config};
 use gantry_images::client::fetch;
-use gantry_images::oci::IndexPlatform;
+use gantry_images::oci::{IndexPlatform, RunConfig};
 use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
+use gantry_model::container::ProcessConfig;
+use gantry_model::error::chain;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use gantry_model::url::without_logins;
-use gantry_rbac::{Kind, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
 use http::StatusCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::AsyncRead;
@@ -168,13 +171,13 @@ async fn pull(daemon: &Arc<Daemon>, principal: &Principal, image: &str, call: &R
 /// The parameters of `docker import` for the new image.
 struct Import {
     name: Option<Reference>,
-    changes: Vec<String>,
+    config: RunConfig,
     message: String,
     platform: Option<Platform>,
 }
 
 impl Import {
-    fn from_request(
+    async fn from_request(
         daemon: &Daemon,
         principal: &Principal,
         call: &RequestContext,
@@ -183,17 +186,26 @@ impl Import {
         if platform.as_ref().is_some_and(|platform| platform.os != "linux") {
             return Err(ApiError::bad_request("operating system is not supported"));
         }
-        let mut import = Import {
-            name: call.query.text("repo").map(|repo| target(repo, call.query.text("tag"))).transpose()?,
-            changes: call.query.all("changes").map(str::to_owned).collect(),
+        let name = call.query.text("repo").map(|repo| target(repo, call.query.text("tag"))).transpose()?;
+        let mut labels = Labels::new();
+        admission::create(daemon, principal, name.as_ref(), &mut labels)?;
+        let changes: Vec<String> = call.query.all("changes").map(str::to_owned).collect();
+        // Expanding variables can take long.
+        let mut program =
+            gantry_task::spawn_blocking(move || apply_changes(ProcessConfig::default(), &changes))
+                .await
+                .map_err(|error| ApiError::internal(format!("apply the changes: {error}")))?
+                .map_err(|error| ApiError::bad_request(chain(&error)))?;
+        program.labels.extend(labels);
+        Ok(Import {
+            name,
+            config: run_config(&program),
             message: match call.query.text("message") {
                 Some(message) if !message.is_empty() => message.to_owned(),
                 _ => without_logins(&format!("Imported from {}", call.query.text("fromSrc").unwrap_or("-"))),
             },
             platform,
-        };
-        admission::create_with_changes(daemon, principal, import.name.as_ref(), &mut import.changes)?;
-        Ok(import)
+        })
     }
 
     async fn run(
@@ -203,10 +215,10 @@ impl Import {
         reports: &ProgressSender,
     ) -> Result<(), ApiError> {
         let reader = body::blocking(archive);
-        let Import { name, changes, message, platform } = self;
+        let Import { name, config, message, platform } = self;
         let wanted = name.clone();
         let import =
-            move |images: &Arc<Store>| images.import(Box::new(reader), &changes, &message, platform, wanted);
+            move |images: &Arc<Store>| images.import(Box::new(reader), config, &message, platform, wanted);
         let id = blocking(daemon, import).await?;
         let shown = name.map_or_else(|| id.to_string(), |name| name.familiar());
         publish(daemon, "import", &id.to_string(), &shown);
@@ -216,7 +228,7 @@ impl Import {
 }
 
 async fn import(daemon: &Arc<Daemon>, principal: &Principal, call: &RequestContext, body: Body) -> Reply {
-    let import = Import::from_request(daemon, principal, call)?;
+    let import = Import::from_request(daemon, principal, call).await?;
     let daemon = Arc::clone(daemon);
     progress::run(move |reports| async move { import.run(&daemon, body::reader(body), &reports).await }).await
 }
@@ -228,7 +240,7 @@ async fn import_from(
     call: &RequestContext,
     address: &str,
 ) -> Reply {
-    let import = Import::from_request(daemon, principal, call)?;
+    let import = Import::from_request(daemon, principal, call).await?;
     // The daemon asks from the host, so it reaches what listens only there.
     principal.require(&Operation::named(Verb::Use, Kind::HostNetwork, "download"))?;
     let (daemon, address) = (Arc::clone(daemon), address.to_owned());
@@ -368,8 +380,8 @@ pub(super) async fn commit(
             .to_string();
     let reference = query.text("repo").map(|repo| target(repo, query.text("tag"))).transpose()?;
     let named = reference.as_ref().map(Reference::familiar);
-    let mut changes = query.all("changes").map(str::to_owned).collect();
-    admission::create_with_changes(&daemon, &principal, reference.as_ref(), &mut changes)?;
+    let mut labels = Labels::new();
+    admission::create(&daemon, &principal, reference.as_ref(), &mut labels)?;
     let given = (config != ContainerConfig::default()).then_some(config);
     let program = given.map(gantry_api::config::program).transpose()?;
     let request = CommitRequest {
@@ -377,7 +389,8 @@ pub(super) async fn commit(
         comment: query.text("comment").unwrap_or("").to_owned(),
         author: query.text("author").unwrap_or("").to_owned(),
         pause: query.flag_or("pause", true),
-        changes,
+        changes: query.all("changes").map(str::to_owned).collect(),
+        labels,
         program,
     };
     let id = daemon.engine.containers.commit(&container, request).await?;
