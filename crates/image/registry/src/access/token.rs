@@ -4,19 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use gantry_credentials::jwt::{Expected, KeySet, PublicKey};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 use serde::Deserialize;
-use x509_parser::prelude::FromDer;
-use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::RequiredAccess;
 
-/// How far the clocks of issuer and registry may differ.
-const LEEWAY: f64 = 60.0;
 /// The longest token that is looked at.
 const MAX_TOKEN: usize = 64 * 1024;
 
@@ -54,46 +48,13 @@ pub struct Tokens {
     realm: String,
     service: String,
     issuer: String,
-    keys: Vec<Key>,
-}
-
-/// A public key of the issuer.
-#[derive(Debug)]
-struct Key {
-    kind: Kind,
-    bytes: Vec<u8>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Rsa,
-    P256,
-    P384,
-    Ed25519,
-}
-
-#[derive(Deserialize)]
-struct Header {
-    alg: String,
-    /// Extensions that must be understood: this registry has none (RFC 7515, 4.1.11).
-    crit: Option<serde_json::Value>,
+    keys: KeySet,
 }
 
 #[derive(Deserialize)]
 struct Claims {
-    iss: String,
-    aud: Audience,
-    exp: f64,
-    nbf: Option<f64>,
     #[serde(default)]
     access: Option<Vec<Grant>>,
-}
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Audience {
-    One(String),
-    Many(Vec<String>),
 }
 
 #[derive(Deserialize)]
@@ -134,54 +95,20 @@ impl Tokens {
     }
 
     fn verify_at(&self, token: &str, wanted: &RequiredAccess, now: SystemTime) -> Result<(), &'static str> {
-        let claims = self.claims(token).ok_or("invalid_token")?;
         let now = now.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
-        let in_time = claims.exp + LEEWAY > now && claims.nbf.is_none_or(|from| from - LEEWAY <= now);
-        let for_us = match &claims.aud {
-            Audience::One(audience) => *audience == self.service,
-            Audience::Many(audiences) => audiences.contains(&self.service),
-        };
-        if !in_time || !for_us || claims.iss != self.issuer {
-            return Err("invalid_token");
-        }
+        let claims = self.claims(token, now).ok_or("invalid_token")?;
         match grants(&claims, wanted) {
             true => Ok(()),
             false => Err("insufficient_scope"),
         }
     }
 
-    /// The content of a token whose signature is right.
-    fn claims(&self, token: &str) -> Option<Claims> {
+    /// The content of a token that is valid at this Unix time.
+    fn claims(&self, token: &str, now: f64) -> Option<Claims> {
         let token = Some(token).filter(|token| token.len() <= MAX_TOKEN)?;
-        let (signed, signature) = token.rsplit_once('.')?;
-        let (header, claims) = signed.split_once('.')?;
-        let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        let header: Header = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
-        let (kind, algorithm) = algorithm(&header.alg).filter(|_| header.crit.is_none())?;
-        let fitting = self.keys.iter().filter(|key| key.kind == kind);
-        let verified = fitting
-            .map(|key| UnparsedPublicKey::new(algorithm, &key.bytes))
-            .any(|key| key.verify(signed.as_bytes(), &signature).is_ok());
-        let claims = URL_SAFE_NO_PAD.decode(claims).ok().filter(|_| verified)?;
-        serde_json::from_slice(&claims).ok()
+        let expected = Expected { issuer: &self.issuer, audience: &self.service, now };
+        serde_json::from_value(self.keys.verify(token, &expected).ok()?.into()).ok()
     }
-}
-
-/// The key decides which algorithms are allowed. `none`, and secrets that are shared with the issuer, never
-/// are.
-fn algorithm(name: &str) -> Option<(Kind, &'static dyn VerificationAlgorithm)> {
-    Some(match name {
-        "RS256" => (Kind::Rsa, &signature::RSA_PKCS1_2048_8192_SHA256),
-        "RS384" => (Kind::Rsa, &signature::RSA_PKCS1_2048_8192_SHA384),
-        "RS512" => (Kind::Rsa, &signature::RSA_PKCS1_2048_8192_SHA512),
-        "PS256" => (Kind::Rsa, &signature::RSA_PSS_2048_8192_SHA256),
-        "PS384" => (Kind::Rsa, &signature::RSA_PSS_2048_8192_SHA384),
-        "PS512" => (Kind::Rsa, &signature::RSA_PSS_2048_8192_SHA512),
-        "ES256" => (Kind::P256, &signature::ECDSA_P256_SHA256_FIXED),
-        "ES384" => (Kind::P384, &signature::ECDSA_P384_SHA384_FIXED),
-        "EdDSA" => (Kind::Ed25519, &signature::ED25519),
-        _ => return None,
-    })
 }
 
 fn grants(claims: &Claims, wanted: &RequiredAccess) -> bool {
@@ -208,45 +135,28 @@ fn quotable(name: &'static str, value: String) -> Result<String, TokenError> {
     }
 }
 
-fn read_keys(path: &Path) -> Result<Vec<Key>, TokenError> {
+fn read_keys(path: &Path) -> Result<KeySet, TokenError> {
     let failed = |source| TokenError::Pem { path: path.to_owned(), source };
     let kind = || TokenError::Kind(path.to_owned());
     let mut keys = Vec::new();
     for certificate in CertificateDer::pem_file_iter(path).map_err(failed)? {
         let certificate = certificate.map_err(failed)?;
         let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|_| kind())?;
-        keys.push(Key::from_spki(&parsed.tbs_certificate.subject_pki).ok_or_else(kind)?);
+        keys.push(PublicKey::from_spki(parsed.tbs_certificate.subject_pki.raw).ok_or_else(kind)?);
     }
     for key in SubjectPublicKeyInfoDer::pem_file_iter(path).map_err(failed)? {
         let key = key.map_err(failed)?;
-        let (_, parsed) = SubjectPublicKeyInfo::from_der(&key).map_err(|_| kind())?;
-        keys.push(Key::from_spki(&parsed).ok_or_else(kind)?);
+        keys.push(PublicKey::from_spki(&key).ok_or_else(kind)?);
     }
-    if keys.is_empty() { Err(TokenError::Empty(path.to_owned())) } else { Ok(keys) }
-}
-
-impl Key {
-    fn from_spki(info: &SubjectPublicKeyInfo<'_>) -> Option<Key> {
-        let parameters = || info.algorithm.parameters.as_ref()?.as_oid().ok();
-        // RFC 3279, 5480 and 8410.
-        let kind = match info.algorithm.algorithm.to_id_string().as_str() {
-            "1.2.840.113549.1.1.1" => Kind::Rsa,
-            "1.2.840.10045.2.1" => match parameters()?.to_id_string().as_str() {
-                "1.2.840.10045.3.1.7" => Kind::P256,
-                "1.3.132.0.34" => Kind::P384,
-                _ => return None,
-            },
-            "1.3.101.112" => Kind::Ed25519,
-            _ => return None,
-        };
-        Some(Key { kind, bytes: info.subject_public_key.data.to_vec() })
-    }
+    if keys.is_empty() { Err(TokenError::Empty(path.to_owned())) } else { Ok(KeySet::new(keys)) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::{PULL, PUSH, Scope};
     use super::*;
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     use ring::rand::SystemRandom;
     use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
     use serde_json::json;
