@@ -5,10 +5,10 @@
 //! of the files that the lines speak of are whole. Therefore only a process that runs since the same start of the machine
 //! reads the lines again.
 
+use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// The kernel draws it at each start of the machine (random(4)).
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
@@ -40,7 +40,7 @@ impl Journal {
 
     /// Adds a line, which must not contain a line break. After an error there is none.
     pub fn append(&self, line: &str) -> io::Result<()> {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.lock();
         let length = file.metadata()?.len();
         let head = if length == 0 { self.head.as_str() } else { "" };
         let written = file.write_all(format!("{head}{line}\n").as_bytes());
@@ -53,7 +53,7 @@ impl Journal {
     /// Forgets all lines but these, because the database has the others. After an error all are still there. To forget all needs
     /// no room on the disk.
     pub fn restart(&self, lines: &[String]) -> io::Result<()> {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.lock();
         if lines.is_empty() {
             return file.set_len(0);
         }

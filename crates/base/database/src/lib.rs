@@ -14,11 +14,11 @@ mod journal;
 
 pub use journal::Journal;
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::{ReadTransaction, ReadableDatabase, WriteTransaction};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Any failure of redb.
 pub type Result<T, E = redb::Error> = std::result::Result<T, E>;
@@ -100,7 +100,7 @@ impl Database {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // A panic drops its transaction, which then has no effect.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn opened<'a>(&self, state: &'a mut State) -> Result<&'a redb::Database> {

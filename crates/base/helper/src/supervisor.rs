@@ -2,6 +2,7 @@
 
 use crate::frame::{self, Control, ControlReply};
 use crate::{Error, Identity, failed};
+use parking_lot::Mutex;
 use rustix::fd::BorrowedFd;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,7 +11,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// How long a helper may take to listen, and to answer.
@@ -88,7 +89,7 @@ impl Supervisor {
     fn reach(&self) -> Option<(String, u32)> {
         let stream = UnixStream::connect(self.dir.join(self.identity.socket())).ok();
         let listener = stream.as_ref().and_then(|stream| rustix::net::sockopt::socket_peercred(stream).ok());
-        *self.stream.lock().unwrap_or_else(PoisonError::into_inner) = stream;
+        *self.stream.lock() = stream;
         match self.ask(&Control::Hello, &[]) {
             Ok(ControlReply::Hello { version, pid }) => Some((version, pid)),
             _ => {
@@ -125,7 +126,7 @@ impl Supervisor {
     /// Ends the process. One that does not answer ends when its folder is removed.
     pub fn end(&self) {
         let _ = self.ask::<_, ControlReply>(&Control::End, &[]);
-        *self.stream.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.stream.lock() = None;
     }
 
     /// Sends a request and waits for the reply. After an error the process counts as dead.
@@ -134,7 +135,7 @@ impl Supervisor {
         request: &Q,
         fds: &[BorrowedFd<'_>],
     ) -> io::Result<A> {
-        let mut connection = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = self.stream.lock();
         let Some(stream) = &*connection else { return Err(io::ErrorKind::NotConnected.into()) };
         let talk = || -> io::Result<A> {
             stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;

@@ -2,10 +2,11 @@
 //! test program is the helper, too: it calls itself.
 
 use gantry_helper::{Identity, Service, Supervisor, serve, watch};
+use parking_lot::Mutex;
 use rustix::fd::OwnedFd;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const OLD: Identity = Identity { name: "counter", version: "1" };
@@ -22,7 +23,7 @@ impl Service for Counter {
     type Reply = (u64, u32);
 
     fn answer(&self, request: u64, _fds: Vec<OwnedFd>) -> (u64, u32) {
-        let mut sum = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sum = self.0.lock();
         *sum += request;
         (*sum, std::process::id())
     }

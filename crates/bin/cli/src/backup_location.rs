@@ -83,12 +83,9 @@ impl BackupLocation {
                 let object = object.ok_or_else(|| Error::invalid(format!("there is no backup {self}")))?;
                 let pieces = bucket.read(address.key(), 0..object.size).map_err(io::Error::other).boxed();
                 // Bodies of requests must be `Sync`.
-                let mut pieces = std::sync::Mutex::new(pieces);
+                let mut pieces = parking_lot::Mutex::new(pieces);
                 Ok(Box::pin(StreamReader::new(futures_util::stream::poll_fn(move |context| {
-                    pieces
-                        .get_mut()
-                        .unwrap_or_else(std::sync::PoisonError::into_inner)
-                        .poll_next_unpin(context)
+                    pieces.get_mut().poll_next_unpin(context)
                 }))))
             }
         }

@@ -11,12 +11,13 @@ mod webhook;
 
 use crate::daemon::Daemon;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use rules::{ActiveRules, Rules};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -108,7 +109,7 @@ struct AlertChanges {
 
 impl Alerts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(Cow<'static, str>, String), Alert>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 
     /// Those that have lasted long enough, the worst first.

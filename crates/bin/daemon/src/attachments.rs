@@ -10,9 +10,10 @@ use gantry_engine::{BoxFuture, ClusterAttachment, Engine, NetworkSource};
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::id::{ContainerId, TaskId};
 use gantry_model::overlay::{IpFamily, Subnet};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,7 @@ impl ClusterNetworks {
     }
 
     fn given_back(&self) -> MutexGuard<'_, HashSet<TaskId>> {
-        self.given_back.lock().unwrap_or_else(PoisonError::into_inner)
+        self.given_back.lock()
     }
 
     /// The attachment that a container already has.

@@ -46,8 +46,9 @@ use gantry_model::task::Task;
 use gantry_network::Networks;
 use gantry_planner::State;
 use gantry_router::HttpIngress;
+use parking_lot::RwLock;
 use std::collections::HashSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
@@ -122,7 +123,7 @@ impl OwnNetworks {
     async fn ensure(&self, task: &Task) -> Result<(), TaskError> {
         let joins = |network: &&Network| task.networks_attachments.iter().any(|a| a.network_id == network.id);
         let needed: Vec<Network> = {
-            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+            let known = self.known.read();
             known.iter().filter(joins).cloned().collect()
         };
         if needed.is_empty() {
@@ -177,7 +178,7 @@ impl Executor for NodeExecutor {
     }
 
     async fn learn_networks(&self, wanted: &[Network]) {
-        wanted.clone_into(&mut self.own_networks.write().unwrap_or_else(PoisonError::into_inner));
+        wanted.clone_into(&mut self.own_networks.write());
         let (networks, wanted) = (Arc::clone(&self.networks), wanted.to_vec());
         let made = gantry_task::spawn_blocking(move || {
             networks.retain_adopted(&wanted);

@@ -19,10 +19,11 @@ use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::ContainerView;
 use gantry_engine::stats::Stats;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -234,7 +235,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Subject, Series>> {
-        self.tracks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tracks.lock()
     }
 
     /// The curves of a subject; empty ones if it has no history.
@@ -306,7 +307,7 @@ async fn read_all(daemon: &Daemon) {
     let running = running.into_iter().map(|((id, service), stats)| (id, service, (&stats).into()));
     let known = daemon.engine.containers.each().map(|view| view.id.to_string()).collect();
     let now = (Instant::now(), u32::try_from(Timestamp::now().as_second()).unwrap_or_default());
-    let mut volumes = daemon.history.volumes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let mut volumes = daemon.history.volumes.lock().clone();
     let exists = |name: &str| daemon.engine.volumes.get(name).is_ok();
     volumes.retain(|name, _| exists(name));
     let mut tracks = daemon.history.lock();

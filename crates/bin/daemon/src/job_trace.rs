@@ -11,12 +11,13 @@ use gantry_model::error::chain;
 use gantry_model::job::Run;
 use gantry_planner::{Changed, State};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::HashSet;
 use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +57,7 @@ pub struct LastError(Mutex<Option<String>>);
 impl LastError {
     /// The reason, if the last write has failed.
     pub fn get(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -168,7 +169,7 @@ pub async fn write(daemon: Arc<Daemon>, stop: CancellationToken) {
             if failure.is_none() {
                 written = state;
             }
-            *daemon.job_trace.0.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+            *daemon.job_trace.0.lock() = failure;
             tokio::time::sleep(pause).await;
         }
     };

@@ -15,10 +15,11 @@ use gantry_images::client;
 use gantry_model::error::chain;
 use jiff::Timestamp;
 use message::{Log, Source};
+use parking_lot::Mutex;
 use span::{Span, SpanContext};
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -113,7 +114,7 @@ impl Visit for EventFields {
 /// Sends everything until the daemon stops.
 pub async fn send(daemon: Arc<Daemon>, stop: CancellationToken) {
     let (Some(endpoint), Some(queue)) = (&daemon.settings.otlp_endpoint, RECORDS.get()) else { return };
-    let end = queue.end.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let end = queue.end.lock().take();
     let Some(mut records) = end else { return };
     let following = [
         gantry_task::spawn(containers::follow_all(Arc::clone(&daemon), queue, stop.clone())),

@@ -8,7 +8,8 @@ pub use change::AssignmentChange;
 use gantry_model::id::NodeId;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::{AffectedNodes, Assigner, Assignment, Revision, State};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// An assignment, and what identifies it.
 type RevisedAssignment = (Revision, Assignment);
@@ -22,7 +23,7 @@ pub struct Assignments {
 
 impl Assignments {
     fn lock(&self) -> MutexGuard<'_, Option<Assigner>> {
-        self.assigner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.assigner.lock()
     }
 
     /// Moves on to a state, unless it has a newer one. `tell` gets the index of the present state and the nodes that the step

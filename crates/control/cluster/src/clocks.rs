@@ -2,8 +2,8 @@
 
 use gantry_model::id::NodeId;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// What each node's clock showed, and when. So the readings stay true when somebody sets this node's clock.
@@ -12,7 +12,7 @@ pub struct Clocks(Mutex<HashMap<NodeId, (Timestamp, Instant)>>);
 
 impl Clocks {
     fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, (Timestamp, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes what a node's clock shows now.

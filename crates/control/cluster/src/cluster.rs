@@ -17,8 +17,9 @@ use crate::node::{Layout, Node, Settings};
 use crate::store::LogState;
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
+use parking_lot::RwLock;
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// This node's part in a cluster. Clones are handles to the same object.
@@ -57,11 +58,11 @@ enum Membership {
 
 impl Cluster {
     fn membership(&self) -> Membership {
-        self.shared.membership.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.membership.read().clone()
     }
 
     fn set_membership(&self, slot: Membership) {
-        *self.shared.membership.write().unwrap_or_else(PoisonError::into_inner) = slot;
+        *self.shared.membership.write() = slot;
     }
 
     fn inside(&self) -> Result<Node> {

@@ -25,12 +25,13 @@ use crate::store::{Backend, Command, LogProgress, LogState, Members, ProposeErro
 use gantry_model::id::NodeId;
 use gantry_planner::State;
 use log::Proposal;
+use parking_lot::{RwLock, RwLockReadGuard};
 use proto::KeyValue;
 use replica::{Entry, Replica};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -142,11 +143,11 @@ impl View {
 
 impl Shared {
     fn view(&self) -> RwLockReadGuard<'_, View> {
-        self.view.read().unwrap_or_else(PoisonError::into_inner)
+        self.view.read()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
-        change(&mut self.view.write().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.view.write())
     }
 
     fn publish(&self, replica: Replica) {

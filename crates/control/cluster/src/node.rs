@@ -34,10 +34,11 @@ use futures_util::future::BoxFuture;
 use gantry_model::format;
 use gantry_model::id::{ClusterId, NodeId};
 use gantry_model::node::NodeRole;
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -238,7 +239,7 @@ impl Node {
 
     /// The present settings.
     pub fn settings(&self) -> Settings {
-        self.shared.settings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.settings.lock().clone()
     }
 
     /// The vault that seals this node's files.
@@ -262,11 +263,11 @@ impl Node {
 
     /// The manager, while this node is one.
     pub fn manager(&self) -> Option<Manager> {
-        self.shared.manager.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.manager.read().clone()
     }
 
     fn set_manager(&self, manager: Option<Manager>) {
-        *self.shared.manager.write().unwrap_or_else(PoisonError::into_inner) = manager;
+        *self.shared.manager.write() = manager;
     }
 
     /// Whether this node is a member of the store, as far as it knows.

@@ -13,8 +13,9 @@ use gantry_model::digest::{Digest, ImageId};
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// An image that is here.
 #[derive(Debug)]
@@ -192,7 +193,7 @@ impl ProgressSink for TransferSink {
             _ => return,
         };
         let begun = {
-            let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut begun = self.begun.lock();
             *begun.entry(id.clone()).or_insert_with(Timestamp::now)
         };
         self.reporter.transfer(&id, current, total, begun, is_complete);

@@ -21,9 +21,10 @@ use gantry_images::{BuildLease, RemoteCache};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
 /// What all stages of a build for one platform share.
@@ -159,13 +160,13 @@ impl BuildState {
 
     /// Takes note that the result of a step is there.
     pub fn done(&self, key: Digest) {
-        self.done.lock().unwrap_or_else(PoisonError::into_inner).push(key);
+        self.done.lock().push(key);
     }
 
     /// The keys of all steps that are done. Records that their results were used, because the age decides what is
     /// removed first.
     pub async fn record_use(&self) -> Result<Vec<Digest>> {
-        let keys = self.done.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let keys = self.done.lock().clone();
         let images = Arc::clone(&self.builder.inner.images);
         let note = move || {
             images.record_use(&keys)?;

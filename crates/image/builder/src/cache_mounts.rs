@@ -11,11 +11,12 @@ use crate::usage::{CacheRecord, CacheRecordKind, last_change, record_use};
 use gantry_dockerfile::{Access, Sharing};
 use gantry_images::trash::Trash;
 use gantry_model::digest::Digest;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// User, group and mode of a cache whose mount names none.
@@ -63,7 +64,7 @@ impl Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        let mut users = lock(&self.users);
+        let mut users = self.users.lock();
         if let Some(now) = users.get_mut(&self.dir) {
             now.count -= 1;
             if now.count == 0 {
@@ -73,10 +74,6 @@ impl Drop for Guard {
         drop(users);
         self.freed.notify_waiters();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Caches {
@@ -129,7 +126,7 @@ impl Caches {
     }
 
     fn try_take(&self, name: &str, sharing: Sharing) -> Option<Guard> {
-        let mut users = lock(&self.users);
+        let mut users = self.users.lock();
         let mut number = 0;
         loop {
             let dir = self.dir.join(if number == 0 { name.to_owned() } else { format!("{name}-{number}") });
@@ -165,7 +162,7 @@ impl Caches {
                 created: last_change(&entry.path().join("name")),
                 used: last_change(&entry.path()),
                 uses: 0,
-                is_busy: lock(&self.users).contains_key(&entry.path()),
+                is_busy: self.users.lock().contains_key(&entry.path()),
                 is_shared: false,
                 parents: Vec::new(),
             });
@@ -178,7 +175,7 @@ impl Caches {
         for id in ids {
             let dir = self.dir.join(id);
             // Nobody takes it meanwhile.
-            let users = lock(&self.users);
+            let users = self.users.lock();
             if users.contains_key(&dir) || !dir.exists() {
                 continue;
             }

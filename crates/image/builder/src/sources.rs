@@ -11,8 +11,9 @@ use gantry_dockerfile::Source;
 use gantry_images::package_url;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::OnceCell;
 
 /// Values that are made once, by whoever needs them first. An error is final, too: a silent server is waited for only once.
@@ -27,7 +28,7 @@ impl<K: Ord, V> OnceMap<K, V> {
 
     /// The value of a key. `make` runs if there is none yet.
     pub async fn get_or_init(&self, key: K, make: impl Future<Output = Result<Arc<V>>>) -> Result<Arc<V>> {
-        let cell = Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default());
+        let cell = Arc::clone(self.0.lock().entry(key).or_default());
         cell.get_or_init(|| make).await.clone()
     }
 }
@@ -57,7 +58,7 @@ impl Images {
 
     /// Takes note of something from elsewhere that the build uses.
     pub fn record_material(&self, material: Material) {
-        let mut materials = self.materials.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut materials = self.materials.lock();
         if !materials.contains(&material) {
             materials.push(material);
         }
@@ -65,7 +66,7 @@ impl Images {
 
     /// What the build used from elsewhere.
     pub fn materials(&self) -> Vec<Material> {
-        self.materials.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.materials.lock().clone()
     }
 
     /// The image behind a source; none if that has only files.

@@ -4,10 +4,11 @@ use crate::exporter::Exporter;
 use crate::options::Cache;
 use crate::progress::Progress;
 use crate::session::{Session, SessionError, Sessions};
+use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::io::AsyncRead;
 use tokio_util::sync::CancellationToken;
 
@@ -100,7 +101,7 @@ impl Build {
     }
 
     pub(crate) fn take_archive(&self) -> Option<Archive> {
-        self.0.archive.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.archive.lock().take()
     }
 
     /// The session that has a directory: the one that the options name for it, or the build's own.

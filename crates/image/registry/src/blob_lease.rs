@@ -4,8 +4,8 @@
 //! A claim ends with the manifest that it was made for, so content that is replaced or deleted later can go
 //! at once. Claims are in memory. After a restart the files' times protect older blobs.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use gantry_model::digest::Digest;
@@ -37,7 +37,7 @@ impl BlobLeases {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Each change is one call on a map.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// A push to this repository relies on the blob.

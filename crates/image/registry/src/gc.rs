@@ -8,7 +8,6 @@
 //! can't be read is never taken for missing.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use gantry_model::digest::Digest;
@@ -75,7 +74,7 @@ impl Registry {
         if self.is_read_only {
             return Err(Problem::ReadOnly("it is read-only, and leaves collections to the one that writes"));
         }
-        let _alone = self.collecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.collecting.lock();
         self.uploads.expire(grace);
         self.blob_leases.watch();
         let done = self.collect_all(grace, self.retention(untagged));

@@ -3,9 +3,10 @@
 //! It works for each thing by itself. The collector never waits, and others wait only for the removal of their own thing.
 //! So a slow storage makes a collection slow, and nothing else.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A gate for things with keys of one type.
 #[derive(Debug)]
@@ -32,7 +33,7 @@ pub(crate) struct GcGuard<K: Eq + Hash> {
 
 impl<K> Shared<K> {
     fn entries(&self) -> MutexGuard<'_, HashMap<K, State>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 
@@ -46,8 +47,7 @@ impl<K: Clone + Eq + Hash> GcLock<K> {
         let keys: Vec<K> = keys.into_iter().collect();
         let mut things = self.0.entries();
         for key in &keys {
-            let waited = self.0.removed.wait_while(things, |things| things.get(key) == Some(&State::Leaving));
-            things = waited.unwrap_or_else(PoisonError::into_inner);
+            self.0.removed.wait_while(&mut things, |things| things.get(key) == Some(&State::Leaving));
             if let State::Kept(count) = things.entry(key.clone()).or_insert(State::Kept(0)) {
                 *count += 1;
             }

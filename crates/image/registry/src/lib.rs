@@ -11,9 +11,10 @@
 //! replica; with TLS one that accepts, and one for each handshake. All end with the stop signal. A change and a cache's
 //! download have a task each, which goes on if the client leaves.
 
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gantry_images::content::ContentStore;

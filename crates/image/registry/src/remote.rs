@@ -1,9 +1,10 @@
 //! A remote is another registry: the upstream of a cache, or a replica.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gantry_images::client::{ClientError, Peer};
@@ -103,7 +104,7 @@ impl RemoteClient {
     }
 
     fn peers(&self) -> MutexGuard<'_, HashMap<Name, (Peer, Instant)>> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         peers.retain(|_, (_, opened)| opened.elapsed() < PEER_TTL);
         peers
     }

@@ -1,10 +1,11 @@
 //! TLS of the registry: its certificate, which is read again when the files change, and a listener that
 //! performs handshakes beside open connections.
 
+use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
@@ -140,7 +141,7 @@ struct ReloadingResolver {
 
 impl ResolvesServerCert for ReloadingResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         // A file that is missing for a moment is about to be replaced.
         if let Some(stamps) = self.files.stamps().ok().filter(|stamps| *stamps != loaded.stamps) {
             loaded.stamps = stamps;

@@ -1,8 +1,9 @@
 //! An upload is a blob that arrives in pieces, in one request or several.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
@@ -53,8 +54,8 @@ impl OpenUpload {
 }
 
 impl Uploads {
-    fn sessions(&self) -> std::sync::MutexGuard<'_, HashMap<String, Session>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sessions(&self) -> parking_lot::MutexGuard<'_, HashMap<String, Session>> {
+        self.0.lock()
     }
 
     /// Ends uploads that nobody has used for this long, and removes their files.

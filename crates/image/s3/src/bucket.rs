@@ -1,7 +1,8 @@
 //! A bucket holds objects by their keys.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -135,7 +136,7 @@ impl Bucket {
     }
 
     fn pending_deletes(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        let mut doubts = self.pending_deletes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut doubts = self.pending_deletes.lock();
         doubts.retain(|_, until| *until > Instant::now());
         doubts
     }

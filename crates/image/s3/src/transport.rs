@@ -1,10 +1,11 @@
 //! The transport signs a request, sends it, and repeats it while there is hope.
 
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -160,7 +161,7 @@ impl Transport {
     }
 
     fn credentials(&self) -> Credentials {
-        let mut known = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.credentials.lock();
         if known.1.elapsed() > CREDENTIALS_TTL {
             match Settings::find(&self.address, variable) {
                 Ok(settings) => known.0 = settings.credentials,

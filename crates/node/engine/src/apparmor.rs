@@ -2,10 +2,11 @@
 
 use crate::error::{Result, io, parameter};
 use gantry_model::container::Security;
+use parking_lot::Mutex;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 /// The name of the engine's profile.
 const DEFAULT_PROFILE: &str = "gantry-default";
@@ -77,7 +78,7 @@ pub(crate) fn for_runtime(profile: &str) -> Option<String> {
 pub(crate) fn ensure(profile: &str) -> Result<()> {
     static IS_CURRENT: Mutex<bool> = Mutex::new(false);
     let Some(parser) = parser().filter(|_| profile != UNCONFINED) else { return Ok(()) };
-    let mut is_current = IS_CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut is_current = IS_CURRENT.lock();
     let loaded = std::fs::read_to_string(LOADED_PROFILES_PATH).map_err(io("read", LOADED_PROFILES_PATH))?;
     let is_loaded =
         loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile));

@@ -2,10 +2,10 @@
 //! run's folder before the process exists, so a later engine finds it.
 
 use crate::error::{Result, io};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const FILE: &str = "claim.json";
 
@@ -54,7 +54,7 @@ pub(crate) struct Claims(Mutex<BTreeMap<String, Claim>>);
 
 impl Claims {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Claim>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds to the claim of a run whose folder is `dir`. `decide` also gets those of the others, which stay as they are

@@ -13,9 +13,9 @@ use crate::request::{Exit, WaitCondition};
 use crate::run::Run;
 use gantry_model::container::ContainerStatus;
 use gantry_model::id::ContainerId;
+use parking_lot::{Mutex, MutexGuard};
 use state::Step;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -85,17 +85,17 @@ impl Container {
 
     /// The record, for reading or changing some fields at once.
     pub fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// The present run.
     pub fn run(&self) -> Option<Run> {
-        self.run.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.run.lock().clone()
     }
 
     /// Sets or clears the present run.
     pub fn set_run(&self, run: Option<Run>) {
-        let old = std::mem::replace(&mut *self.run.lock().unwrap_or_else(PoisonError::into_inner), run);
+        let old = std::mem::replace(&mut *self.run.lock(), run);
         if let Some(old) = old {
             old.over.cancel();
         }
@@ -129,13 +129,13 @@ impl Container {
 
     /// Cancels a pending restart. Returns whether there was one.
     pub fn cancel_restart(&self) -> bool {
-        let pending = self.restart.lock().unwrap_or_else(PoisonError::into_inner).pending.take();
+        let pending = self.restart.lock().pending.take();
         pending.map(|token| token.cancel()).is_some()
     }
 
     /// Disconnects clients that wait for a start which will not come.
     pub fn drop_pending(&self) {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.pending.lock().clear();
     }
 
     /// Waits until the condition is met. `seen` is the state when the wait was registered.

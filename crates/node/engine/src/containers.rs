@@ -63,9 +63,10 @@ use exits::Exits;
 use gantry_images::Store;
 use gantry_model::container::{ContainerMount, ContainerStatus, MountSource as Source};
 use gantry_model::id::ContainerId;
+use parking_lot::{Mutex, MutexGuard};
 use shared_sandbox::SharedSandboxes;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::watch;
 
@@ -117,11 +118,11 @@ impl Containers {
 
     /// The exits of removed containers.
     fn exits(&self) -> MutexGuard<'_, Exits> {
-        self.exits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.exits.lock()
     }
 
     fn former_addresses(&self) -> MutexGuard<'_, FormerAddresses> {
-        self.former_addresses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.former_addresses.lock()
     }
 
     /// A container by id, unique prefix of the id, or name.

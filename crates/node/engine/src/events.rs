@@ -5,9 +5,10 @@ mod history;
 use crate::request::Filters;
 use history::History;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// What happened.
@@ -122,14 +123,14 @@ impl EventLog {
     /// Publishes an event.
     pub fn publish(&self, event: Event) {
         // The lock is held while sending, so that a new subscriber sees each event once.
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         kept.push(&event);
         let _ = self.live.send(Arc::new(event));
     }
 
     /// The kept events since a time, and a receiver for those that follow.
     fn snapshot(&self, since: Option<Timestamp>) -> (Vec<Event>, broadcast::Receiver<Arc<Event>>) {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.kept.lock();
         let past = match since {
             Some(since) => kept.all().filter(|event| event.time >= since).collect(),
             None => Vec::new(),

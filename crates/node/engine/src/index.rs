@@ -6,8 +6,9 @@ use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::record::{CommitMode, Record, Table};
 use gantry_model::container::{ContainerStatus, NetworkMode};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 /// The containers of one engine.
 pub(crate) struct ContainerIndex {
@@ -29,11 +30,11 @@ impl ContainerIndex {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Entries> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Entries> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 
     /// All containers in arbitrary order.

@@ -1,7 +1,8 @@
 //! Locks by name, so that only one operation at a time works on a volume or a berth.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A lock for each name that is in use by an operation.
 #[derive(Debug, Default)]
@@ -11,7 +12,7 @@ impl Locks {
     /// Waits for other operations on this name. There will be no other one until the guard is dropped.
     pub async fn acquire(&self, wanted: &str) -> tokio::sync::OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.0.lock();
             // Locks are cloned only under the map's lock. So if the map has the last reference, no operation
             // uses the lock.
             locks.retain(|name, lock| name == wanted || Arc::strong_count(lock) > 1);

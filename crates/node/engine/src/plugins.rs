@@ -21,9 +21,10 @@ use gantry_images::{PluginPackage, ProgressSink, RemotePlugin};
 use gantry_model::reference::Reference;
 use gantry_plugin::config::{Config, Installed, Layers, Privilege, Settings};
 use gantry_plugin::{EmptyResponse, Kind, Plugin};
+use parking_lot::Mutex;
 use process::Supervisor;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The managed plug-ins of one engine. Cloning is cheap.
@@ -64,13 +65,9 @@ impl std::fmt::Debug for ManagedPlugins {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Entry {
     fn record(&self) -> Record {
-        lock(&self.record).clone()
+        self.record.lock().clone()
     }
 
     /// Changes the record, on the disk first.
@@ -79,7 +76,7 @@ impl Entry {
         change(&mut record);
         let (dir, saved) = (self.dir.clone(), record.clone());
         blocking("saving a plugin", move || dir.write(&saved)).await?;
-        lock(&self.record).clone_from(&record);
+        self.record.lock().clone_from(&record);
         Ok(record)
     }
 }
@@ -106,14 +103,14 @@ impl ManagedPlugins {
             };
             let name = record.plugin.name.clone();
             let entry = Entry { dir, record: Mutex::new(record), state: state.into() };
-            lock(&this.all).insert(name, Arc::new(entry));
+            this.all.lock().insert(name, Arc::new(entry));
         }
         Ok(this)
     }
 
     /// All of them, by name.
     pub fn list(&self) -> Vec<Installed> {
-        lock(&self.all).values().map(|entry| entry.record().plugin).collect()
+        self.all.lock().values().map(|entry| entry.record().plugin).collect()
     }
 
     /// One by its name, or by a unique prefix of its id.
@@ -128,7 +125,7 @@ impl ManagedPlugins {
     }
 
     fn find(&self, reference: &str) -> Result<Arc<Entry>> {
-        let all = lock(&self.all);
+        let all = self.all.lock();
         if let Some(entry) = all.get(&gantry_plugin::full_name(reference)) {
             return Ok(Arc::clone(entry));
         }
@@ -212,7 +209,7 @@ impl ManagedPlugins {
         let (this, record) = (self.clone(), Record { plugin, package: draft.name.clone() });
         blocking("adding a plugin", move || {
             let (dir, name) = (PluginDirs::new(&this.context, &record.plugin.id), record.plugin.name.clone());
-            let mut all = lock(&this.all);
+            let mut all = this.all.lock();
             if all.contains_key(&name) {
                 return Err(taken(&name));
             }
@@ -332,7 +329,7 @@ impl ManagedPlugins {
             entry.dir.forget()?;
             this.stop(&name, std::mem::replace(&mut *state, State::Removed)).await;
             this.context.config.plugins.withdraw(&name);
-            lock(&this.all).remove(&name);
+            this.all.lock().remove(&name);
             entry.dir.discard();
             this.event("remove", &name);
             Ok(())
@@ -342,7 +339,7 @@ impl ManagedPlugins {
 
     /// Stops all processes, because the machine goes down. Enabled plug-ins start with the next engine.
     pub async fn halt(&self) {
-        let all: Vec<Arc<Entry>> = lock(&self.all).values().cloned().collect();
+        let all: Vec<Arc<Entry>> = self.all.lock().values().cloned().collect();
         let halt = async |entry: Arc<Entry>| {
             let state = std::mem::replace(&mut *entry.state.lock().await, State::Disabled);
             self.stop(&entry.record().plugin.name, state).await;

@@ -9,8 +9,9 @@ use crate::context::Context;
 use crate::index::ContainerIndex;
 use exec::Exec;
 use gantry_logging::Forwarders;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The processes of one engine besides the containers' own. Cloning is cheap.
 #[derive(Clone)]

@@ -2,10 +2,10 @@
 
 use crate::error::{Result, io, parameter};
 use gantry_linux::{quota, userns};
+use parking_lot::Mutex;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 /// The first project. Administrators give small numbers to theirs.
 const FIRST_PROJECT_ID: u32 = 1 << 24;
@@ -30,7 +30,7 @@ pub(crate) fn limit(setting: &str, first: &Path, more: &[&Path], bytes: u64) -> 
     check(setting, first)?;
     let failed = || io("set the quota of", first);
     let dir = File::open(first).map_err(failed())?;
-    let mut project = NEXT_PROJECT_ID.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut project = NEXT_PROJECT_ID.lock();
     while quota::is_used(dir.as_fd(), *project).map_err(failed())? {
         *project += 1;
     }

@@ -15,12 +15,13 @@ use gantry_model::container::{BoundAddress, ContainerMount, Port, Spec};
 use gantry_model::endpoint::Memberships;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use redb::{ReadableTable, TableDefinition};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -282,7 +283,7 @@ impl Records {
     }
 
     fn send(&self, change: Change) {
-        if let Some(queue) = self.queue.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
+        if let Some(queue) = self.queue.lock().as_ref() {
             let _ = queue.send(change);
         }
     }
@@ -327,8 +328,8 @@ impl Records {
 
     /// Writes all pending records, and closes the database.
     pub fn close(&self) {
-        drop(self.queue.lock().unwrap_or_else(PoisonError::into_inner).take());
-        if let Some(writer) = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        drop(self.queue.lock().take());
+        if let Some(writer) = self.writer.lock().take() {
             let _ = writer.join();
         }
     }

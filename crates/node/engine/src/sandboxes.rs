@@ -11,9 +11,10 @@ use gantry_model::endpoint::{Endpoint, EndpointSpec};
 use gantry_model::id::ContainerId;
 use gantry_network::{Attachment, NetworkError, Networks, Sandbox, SandboxSpec};
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// Provides attachments to networks that this node itself does not know: those of the cluster.
 pub trait NetworkSource: Send + Sync + 'static {
@@ -90,7 +91,7 @@ impl Sandboxes {
     }
 
     fn standalone(&self) -> MutexGuard<'_, BTreeMap<String, StandaloneSandbox>> {
-        self.inner.standalone.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.standalone.lock()
     }
 
     /// Creates a sandbox that containers join with
@@ -185,11 +186,11 @@ impl Sandboxes {
 impl Sandboxes {
     /// Sets the source of attachments to networks of the cluster.
     pub fn set_source(&self, source: Arc<dyn NetworkSource>) {
-        *self.inner.source.write().unwrap_or_else(PoisonError::into_inner) = Some(source);
+        *self.inner.source.write() = Some(source);
     }
 
     pub(crate) fn source(&self) -> Option<Arc<dyn NetworkSource>> {
-        self.inner.source.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.source.read().clone()
     }
 
     /// Name and id of a network that this node itself knows.

@@ -30,10 +30,11 @@ use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
 use gantry_model::container::check_volume_name;
 use jiff::Timestamp;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// Docker's label for volumes without a name from the user. `volume prune` removes these.
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
@@ -68,10 +69,6 @@ impl std::fmt::Debug for Volumes {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Volumes {
     pub(crate) fn new(context: Arc<Context>, known: HashMap<String, VolumeRecord>) -> Self {
         let local: Arc<dyn VolumeDriver> = Arc::new(local::Local::new(Arc::clone(&context)));
@@ -89,13 +86,13 @@ impl Volumes {
 
     /// Registers a driver under a name.
     pub fn add_driver(&self, name: &str, driver: Arc<dyn VolumeDriver>) {
-        let mut drivers = self.inner.drivers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut drivers = self.inner.drivers.write();
         drivers.insert(name.to_owned(), driver);
     }
 
     fn built_in(&self, name: &str) -> Option<Arc<dyn VolumeDriver>> {
         let name = if name.is_empty() { LOCAL } else { name };
-        self.inner.drivers.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+        self.inner.drivers.read().get(name).cloned()
     }
 
     /// The driver of this name. Each name that the engine does not have is that of a plug-in, which may be absent.
@@ -104,7 +101,7 @@ impl Volumes {
     }
 
     fn known(&self, name: &str) -> Option<VolumeRecord> {
-        lock(&self.inner.known).get(name).cloned()
+        self.inner.known.lock().get(name).cloned()
     }
 
     fn record(&self, name: &str) -> Result<VolumeRecord> {
@@ -112,7 +109,7 @@ impl Volumes {
     }
 
     fn know(&self, record: VolumeRecord) {
-        lock(&self.inner.known).insert(record.name.clone(), record);
+        self.inner.known.lock().insert(record.name.clone(), record);
     }
 
     /// The path of a volume's content; empty if it belongs to a plug-in.
@@ -232,7 +229,7 @@ impl Volumes {
         filter::only(filters, &["name", "label", "label!", "driver", "dangling", "scope"])?;
         let names = filter::NameFilter::from_filters(filters)?;
         let used = self.users();
-        let known = lock(&self.inner.known).clone();
+        let known = self.inner.known.lock().clone();
         let mut list: Vec<VolumeView> = known
             .into_values()
             .map(|record| self.view(record))
@@ -289,7 +286,7 @@ impl Volumes {
                     "a volume is only forgotten"
                 );
                 self.inner.context.records.remove(Table::Volumes, name).await?;
-                lock(&self.inner.known).remove(name);
+                self.inner.known.lock().remove(name);
                 self.event("destroy", &record);
                 Ok(())
             }
@@ -323,7 +320,7 @@ impl Volumes {
             }
             return Err(error);
         }
-        lock(&self.inner.known).remove(&name);
+        self.inner.known.lock().remove(&name);
         driver.discard(&name)?;
         self.event("destroy", &record);
         Ok(())
@@ -423,7 +420,7 @@ impl Volumes {
             .pending_cleanups()
             .release_orphans(plugin::HOLDER_PREFIX, user_runs);
         let users = self.users();
-        let known = lock(&self.inner.known).clone();
+        let known = self.inner.known.lock().clone();
         for (name, record) in known {
             // A previous engine may have left it mounted without a user.
             self.unmount_one(&name, "");

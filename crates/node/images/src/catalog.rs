@@ -15,9 +15,10 @@ mod unsynced;
 pub(crate) use record::chain_of;
 pub use record::{ContainerRecord, ImageRecord, LayerRecord, LayerRef, MountedImage, PinRecord, StepRecord};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use disk::Disk;
@@ -220,7 +221,7 @@ impl Catalog {
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
         // A panic during the lock can't leave the state half changed: changes are applied after every step
         // that can fail.
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     /// Makes the changes that `decide` derives from the state, durably and in one step. But no change overtakes a loose one: as long as
@@ -274,7 +275,7 @@ impl Catalog {
             }
         });
         keep(&documents.collect::<Result<Vec<Document>>>()?)?;
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         changes.into_iter().for_each(|change| change.apply(&mut state));
         Ok(result)
     }

@@ -191,7 +191,7 @@ impl Store {
         let chain: Vec<Digest> = below.iter().copied().chain([layer.diff_id]).collect();
         let chain = chain_ids(&chain).pop().unwrap_or(layer.diff_id);
         let chain_lock = self.chain_lock(&chain);
-        let _guard = crate::store::lock(&chain_lock);
+        let _guard = chain_lock.lock();
         if self.catalog.read().layers.contains_key(&chain) {
             self.take_tar_split(&diff, &chain)?;
             self.trash.discard(dir)?;

@@ -5,8 +5,9 @@
 //!
 //! The last use of an image is the time of its configuration's file. A record would cost a write for each container.
 
+use parking_lot::MutexGuard;
 use std::collections::HashSet;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::BoxFuture;
@@ -18,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::images::Image;
 use crate::lease::{Lease, Leases, parts_of};
 use crate::oci::OCI_LAYER;
-use crate::store::{LiveSet, Store, forget_image, lock};
+use crate::store::{LiveSet, Store, forget_image};
 
 /// How long an eviction waits for work that protects everything.
 const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,7 +97,7 @@ impl Store {
 
     /// Bytes that the pulls in progress are expected to write.
     pub fn pending_bytes(&self) -> u64 {
-        lock(&self.leases).pending_bytes()
+        self.leases.lock().pending_bytes()
     }
 
     /// Protects everything, for work that has told somebody else what the store has.
@@ -122,7 +123,7 @@ impl Store {
     /// Notes that an image was in use at a time. A failure only lets it look older.
     pub fn record_image_use(&self, image: &ImageId, time: Timestamp) {
         // An eviction either sees the new time, or is over.
-        let _leases = lock(&self.leases);
+        let _leases = self.leases.lock();
         let Ok(time) = SystemTime::try_from(time) else { return };
         if let Ok(file) = self.content.open_blob(&image.digest())
             && file.metadata().and_then(|data| data.modified()).is_ok_and(|before| before < time)
@@ -152,7 +153,7 @@ impl Store {
     pub fn inventory(&self) -> StoreInventory {
         // A copy, so that no change waits for the files that are read here.
         let state = self.catalog.read().clone();
-        let is_busy = |key: &Digest| lock(&self.leases).claim(key);
+        let is_busy = |key: &Digest| self.leases.lock().claim(key);
         let image = |key: &Digest| {
             let id = ImageId::new(*key);
             // It may have been removed meanwhile.
@@ -187,7 +188,7 @@ impl Store {
     /// Removes those of the victims that are still unused, with the layers and blobs that only they had. Returns their keys.
     /// Blocks.
     pub fn evict(&self, victims: &[Victim]) -> Result<Vec<Digest>> {
-        if victims.is_empty() && lock(&self.leases).orphans.is_empty() {
+        if victims.is_empty() && self.leases.lock().orphans.is_empty() {
             return Ok(Vec::new());
         }
         let Some(mut leases) = self.when_only_claims_count() else { return Ok(Vec::new()) };
@@ -223,7 +224,7 @@ impl Store {
     fn when_only_claims_count(&self) -> Option<MutexGuard<'_, Leases>> {
         let start = Instant::now();
         while start.elapsed() < LEASE_WAIT_TIMEOUT {
-            if let Some(leases) = Some(lock(&self.leases)).filter(|leases| !leases.protect_all()) {
+            if let Some(leases) = Some(self.leases.lock()).filter(|leases| !leases.protect_all()) {
                 return Some(leases);
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -262,7 +263,7 @@ impl Store {
     /// Removes what pulls and builds that failed have left before a time, unless work is in progress. Blocks.
     pub fn remove_leftovers(&self, before: SystemTime) -> Result<()> {
         {
-            let leases = lock(&self.leases);
+            let leases = self.leases.lock();
             if leases.are_held() {
                 return Ok(());
             }

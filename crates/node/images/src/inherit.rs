@@ -83,7 +83,7 @@ impl Store {
                 other => other.map_err(Error::io("read", &list))?,
             };
             let chain_lock = self.chain_lock(id);
-            let _guard = crate::store::lock(&chain_lock);
+            let _guard = chain_lock.lock();
             let implied = names.split(|byte| *byte == 0).map(|name| OsStr::from_bytes(name).into()).collect();
             if index > 0 {
                 inherit(&self.layer_diff(id), &implied, &self.lowers(&chain[..index]))?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use gantry_model::digest::Digest;
 
 use crate::catalog::{LayerRef, chain_of};
-use crate::store::{Store, lock};
+use crate::store::Store;
 
 /// What a lease protects from eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub fn new(store: &Arc<Store>, scope: LeaseScope) -> Lease {
-        let mut leases = lock(&store.leases);
+        let mut leases = store.leases.lock();
         let number = leases.next;
         leases.next += 1;
         leases.open.insert(number, LeaseState { scope, claims: HashSet::new(), pending_bytes: 0 });
@@ -89,7 +89,7 @@ impl Lease {
     }
 
     fn change(&self, change: impl FnOnce(&mut LeaseState)) {
-        lock(&self.store.leases).open.get_mut(&self.number).map(change);
+        self.store.leases.lock().open.get_mut(&self.number).map(change);
     }
 
     /// Protects these from now on. Whoever claims looks afterwards whether they exist.
@@ -105,14 +105,14 @@ impl Lease {
     /// Asks for a collection when the last lease is gone, because the work leaves something that nobody
     /// needs.
     pub fn collect_after(&self) {
-        lock(&self.store.leases).wanted = true;
+        self.store.leases.lock().wanted = true;
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         let collect = {
-            let mut leases = lock(&self.store.leases);
+            let mut leases = self.store.leases.lock();
             leases.open.remove(&self.number);
             !leases.are_held() && std::mem::take(&mut leases.wanted)
         };

@@ -6,11 +6,12 @@
 //! as a tar, its [`tar_split`] gives the same tar again. Packing the same folder always gives the same bytes; if it does
 //! not, somebody changed the folder, and that is an error.
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use flate2::{Compression as Level, GzBuilder};
@@ -167,7 +168,7 @@ impl Compressor {
         let waiting = Arc::new(Mutex::new(waiting));
         let work = |waiting: Arc<Mutex<Receiver<Job>>>| {
             move || loop {
-                let job = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                let job = waiting.lock().recv();
                 let Ok((piece, done)) = job else { return };
                 // If nobody waits, the compressor was dropped after an error.
                 let _ = done.send(compress(&piece));

@@ -21,7 +21,7 @@ use crate::error::{Error, Result};
 use crate::lease::{Lease, LeaseScope};
 use crate::oci::{Descriptor, ImageConfig, OCI_LAYER};
 use crate::plain_layers;
-use crate::store::{Store, lock, set_plain_mode};
+use crate::store::{Store, set_plain_mode};
 
 /// Keeps everything in the store from being collected, as long as a build needs layers that no record names. When it is
 /// dropped, the build's steps become durable in the background.
@@ -78,12 +78,12 @@ impl Store {
 
     /// The layers of an image, lowest first, all of them unpacked. Blocks.
     pub fn layers_of(self: &Arc<Self>, image: &ImageId) -> Result<Vec<LayerRef>> {
-        lock(&self.leases).claim_for_builds(image.digest(), &[]);
+        self.leases.lock().claim_for_builds(image.digest(), &[]);
         self.whole_chain(image)?;
         self.record_image_use(image, Timestamp::now());
         let layers = self.image(image)?.record.layers;
         // The user may remove the image, and then the layers are still needed.
-        lock(&self.leases).claim_for_builds(image.digest(), &layers);
+        self.leases.lock().claim_for_builds(image.digest(), &layers);
         Ok(layers)
     }
 
@@ -117,11 +117,11 @@ impl Store {
         let layer = LayerRef { blob: Descriptor::new(OCI_LAYER, diff_id, size), diff_id };
         let layers: Vec<LayerRef> = below.iter().chain([&layer]).cloned().collect();
         let chain = chain_of(&layers).pop().unwrap_or(diff_id);
-        lock(&self.leases).claim_for_builds(key, &layers);
+        self.leases.lock().claim_for_builds(key, &layers);
         let record = StepRecord::new(layers, description, bytes);
         let mut changes = vec![Change::PutStep(key, record.clone())];
         let chain_lock = self.chain_lock(&chain);
-        let _guard = lock(&chain_lock);
+        let _guard = chain_lock.lock();
         if !self.catalog.read().layers.contains_key(&chain) {
             self.place_layer(&draft.dir, &chain)?;
             changes.push(Change::PutLayer(chain, LayerRecord { diff_id, size: bytes }));
@@ -137,7 +137,7 @@ impl Store {
 
     /// The result of a step with this key, if all of its layers still exist.
     pub fn step(&self, key: &Digest) -> Option<StepRecord> {
-        let mut leases = lock(&self.leases);
+        let mut leases = self.leases.lock();
         let state = self.catalog.read();
         let record = state.steps.get(key)?;
         leases.claim_for_builds(*key, &record.layers);

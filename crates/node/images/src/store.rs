@@ -15,11 +15,12 @@
 //! the process at once, and a crash of the machine soon ([`Store::flush`]).
 //! Leftovers of a process that died are either resumed (partial), or have no record and are removed.
 
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use gantry_model::digest::{Digest, ImageId};
@@ -64,7 +65,7 @@ pub struct Locks<L>(Mutex<HashMap<Digest, Weak<L>>>);
 impl<L: Default> Locks<L> {
     /// The lock for a digest.
     pub fn get(&self, digest: &Digest) -> Arc<L> {
-        let mut locks = lock(&self.0);
+        let mut locks = self.0.lock();
         if let Some(found) = locks.get(digest).and_then(Weak::upgrade) {
             return found;
         }
@@ -73,11 +74,6 @@ impl<L: Default> Locks<L> {
         locks.insert(*digest, Arc::downgrade(&fresh));
         fresh
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // The guarded values are counters and maps, which are consistent between any two statements.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Store {
@@ -272,7 +268,7 @@ impl Store {
         // Files go only when the disk has what was decided before. Otherwise a crash of the machine could take an image together
         // with the one that was made of it.
         let leases = loop {
-            let mut leases = lock(&self.leases);
+            let mut leases = self.leases.lock();
             if leases.are_held() {
                 leases.wanted = true;
                 return Ok(0);
@@ -316,7 +312,7 @@ impl Store {
     /// Removes the parts that interrupted downloads left for resumption. Does nothing while work is in
     /// progress, because that may be resuming them. Returns how many bytes were removed.
     pub(crate) fn discard_partials(&self) -> Result<u64> {
-        let leases = lock(&self.leases);
+        let leases = self.leases.lock();
         if leases.are_held() {
             return Ok(0);
         }
@@ -409,7 +405,7 @@ impl Store {
         diff_id: &Digest,
     ) -> Result<LayerRecord> {
         let chain_lock = self.chain_lock(chain);
-        let _guard = lock(&chain_lock);
+        let _guard = chain_lock.lock();
         self.make_layer(chain, |diff| {
             let expected = Expected { diff_id: Some(*diff_id), ..Expected::default() };
             let file = self.content.open_blob(blob)?;

@@ -3,12 +3,12 @@
 //!
 //! If a process dies, the next one deletes what is left in its trash.
 
+use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use gantry_linux::scheduling::{SchedulerAttributes, set_scheduler};
@@ -65,7 +65,7 @@ impl Trash {
     }
 
     fn submit(&self, order: TrashRequest) {
-        let wake = self.wake.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let wake = self.wake.lock();
         // Without the thread, the trash stays for the next start.
         let _ = wake.send(order);
     }

@@ -13,13 +13,14 @@ use gantry_model::error::chain;
 use gantry_plugin::Plugins;
 use gantry_runtime::monitor::QueueConfig;
 use gantry_runtime::monitor::queue::WAKEUP_FIFO;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{CWD, Mode};
 use std::collections::HashMap;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -147,7 +148,7 @@ impl Forwarders {
     }
 
     fn states(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<ContainerState>>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+        self.states.lock()
     }
 
     fn spawn(&self, driver: Driver, connection: Option<Connection>, subject: ContainerState) {

@@ -2,8 +2,9 @@
 
 use crate::origin::Origin;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The most reasons that are told. Each container may have a receiver of its own.
 const MAX_REASONS: usize = 10;
@@ -47,6 +48,6 @@ impl Stalls {
     }
 
     fn by_id(&self) -> MutexGuard<'_, BTreeMap<String, Stall>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

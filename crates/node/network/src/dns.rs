@@ -18,13 +18,14 @@ use gantry_linux::netns::NetNs;
 use gantry_linux::nft::{ChainKind, Family, Hook, Rule, Transaction};
 use gantry_model::overlay::OverlayNetwork;
 use gantry_model::shared::Shared;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::net::{SocketType, sockopt};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// Name of the table inside a sandbox that redirects 127.0.0.11:53 to the resolver's sockets.
 const SANDBOX_TABLE: &str = "gantry-dns";
@@ -165,7 +166,7 @@ impl Dns {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Whether the resolver has the sockets of a sandbox.
@@ -240,12 +241,12 @@ impl Dns {
 
     /// Forgets what was sent, because this may be another process.
     fn forget_sent(&self) {
-        *self.sent.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.sent.lock() = None;
     }
 
     /// Sends the names of the cluster. If the resolver has earlier ones, sends only the difference.
     fn send_cluster(&self) -> Result<()> {
-        let mut told = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.sent.lock();
         let cluster = self.lock().cluster.clone();
         match told.take() {
             None => {

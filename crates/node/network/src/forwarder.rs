@@ -10,12 +10,13 @@ use crate::error::{NetworkError, Result};
 use crate::networks::Networks;
 use gantry_helper::{Identity, Supervisor};
 use gantry_model::overlay::Transport;
+use parking_lot::Mutex;
 pub use relay::main;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 const IDENTITY: Identity = Identity { name: "forwarder", version: "1" };
 
@@ -76,7 +77,7 @@ impl Networks {
 
     fn start_forwarder(&self) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
-        let mut is_ready = forwarder.is_ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_ready = forwarder.is_ready.lock();
         let started =
             forwarder.process.start(|command| self.host.run(|| command.spawn()).map_err(io::Error::other)?);
         started
@@ -89,7 +90,7 @@ impl Networks {
     /// Lets the forwarder serve exactly the published ports.
     pub(crate) fn forward_ports(&self) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
-        let is_ready = forwarder.is_ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_ready = forwarder.is_ready.lock();
         if !*is_ready {
             return Ok(());
         }

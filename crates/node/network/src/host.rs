@@ -12,9 +12,9 @@ use gantry_linux::netlink::{Message, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_linux::{nft, sysctl};
 use gantry_model::overlay::{IpFamily, Subnet};
+use parking_lot::Mutex;
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::AsFd;
-use std::sync::Mutex;
 
 /// The node's namespace. Calls may come from any thread, whatever namespace that thread is in.
 #[derive(Debug)]
@@ -77,11 +77,6 @@ impl Sublink {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // After a panic, a socket has unread answers at worst. Later requests skip them by their sequence number.
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
 impl Host {
     /// Uses the calling thread's namespace as the node's.
     pub fn open(table: &str) -> Result<Self> {
@@ -116,7 +111,7 @@ impl Host {
         object: &str,
         f: impl FnOnce(&mut Socket) -> Result<T, gantry_linux::netlink::Error>,
     ) -> Result<T> {
-        f(&mut lock(&self.route)).map_err(kernel(object))
+        f(&mut self.route.lock()).map_err(kernel(object))
     }
 
     /// Uses the netfilter socket.
@@ -124,7 +119,7 @@ impl Host {
         &self,
         f: impl FnOnce(&mut Socket) -> Result<T, gantry_linux::netlink::Error>,
     ) -> Result<T> {
-        f(&mut lock(&self.netfilter)).map_err(kernel("packet filter"))
+        f(&mut self.netfilter.lock()).map_err(kernel("packet filter"))
     }
 
     /// Opens another netfilter socket, for work that takes long.

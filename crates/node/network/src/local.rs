@@ -13,7 +13,6 @@ use gantry_linux::netns::NetNs;
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::unique_local;
-use std::sync::PoisonError;
 
 /// A container in a network, for the network's list of containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,13 +109,13 @@ impl Networks {
         definition::complete_families(spec)?;
         let plugin = if spec.config_only { None } else { self.driver_plugin(&spec.driver)? };
         self.lease_pools(&network.id, spec)?;
-        let mut alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut alone = self.definitions.lock();
         let local = self.define(network, used)?;
         let mut made = Ok(());
         if let Some(plugin) = plugin {
             drop(alone);
             made = self.create_at(&plugin, &local);
-            alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+            alone = self.definitions.lock();
         }
         let made = made.and_then(|()| self.ensure_links(&local));
         if let Err(error) = made.and_then(|()| self.keep_networks()).and_then(|()| self.refresh_table()) {
@@ -152,7 +151,7 @@ impl Networks {
 
     /// Gives the default network these subnets, in place of those of the same families. No container may run in it.
     pub fn renumber_default(&self, subnets: Vec<IpamConfig>) -> Result<()> {
-        let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.definitions.lock();
         let local = {
             let mut inner = self.lock();
             let old = find(&inner, "bridge")?.clone();
@@ -226,7 +225,7 @@ impl Networks {
     }
 
     fn undefine(&self, reference: &str) -> Result<Network> {
-        let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.definitions.lock();
         let local = {
             let mut inner = self.lock();
             let local = find(&inner, reference)?.clone();

@@ -3,8 +3,9 @@
 //! The thread derives them from the newest state *while it holds the lock*. So an older state never
 //! overwrites a newer one.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The locks of all sandboxes. A lock exists only while a thread uses it.
 #[derive(Debug, Default)]
@@ -16,15 +17,15 @@ impl SandboxLocks {
     /// Runs `work` while no other thread holds this sandbox's lock.
     pub fn hold<T>(&self, sandbox: &str, work: impl FnOnce() -> T) -> T {
         let lock = {
-            let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut open = self.open.lock();
             Arc::clone(open.entry(sandbox.to_owned()).or_default())
         };
         let result = {
-            let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _alone = lock.lock();
             work()
         };
         drop(lock);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         // Locks are cloned only under the map's lock. So if the map has the last reference, no thread uses
         // the lock.
         if open.get(sandbox).is_some_and(|lock| Arc::strong_count(lock) == 1) {
@@ -56,6 +57,6 @@ mod tests {
             }
             scope.spawn(|| locks.hold("b", || locks.hold("c", || ())));
         });
-        assert!(locks.open.lock().unwrap().is_empty());
+        assert!(locks.open.lock().is_empty());
     }
 }

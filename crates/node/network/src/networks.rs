@@ -18,9 +18,10 @@ use crate::shaping::Shaping;
 use crate::store::{SandboxRecord, Store};
 use gantry_linux::netns::{self, NetNs};
 use gantry_model::network::Network;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The networks of this node. All methods block for a short time (at most some tens of milliseconds) and may
 /// be called from any thread; async callers use `spawn_blocking`.
@@ -196,7 +197,7 @@ impl Networks {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
         // Every change of the records is a single insertion or removal, so a panic can't leave it half done.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn recover(&self) -> Result<()> {
@@ -352,12 +353,12 @@ impl Networks {
 
     /// Derives the node's nftables table again and writes it.
     pub(crate) fn refresh_table(&self) -> Result<()> {
-        self.write_table(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
+        self.write_table(&mut self.table.lock())
     }
 
     /// Updates the node's table to the cluster's last state. Writes only the difference if possible.
     pub(crate) fn follow_table(&self) -> Result<()> {
-        let mut written = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.table.lock();
         let rules = self.rules();
         if let Some(change) =
             written.as_ref().and_then(|old| firewall::follow(self.host.table(), old, &rules))
@@ -384,7 +385,7 @@ impl Networks {
     /// Changes individual ports in the table. If the table does not have the expected content, writes all of
     /// it.
     pub(crate) fn change_ports(&self, change: gantry_linux::nft::Transaction) -> Result<()> {
-        let order = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let order = self.table.lock();
         let done = self.host.netfilter(|socket| change.commit(socket));
         drop(order);
         match done {

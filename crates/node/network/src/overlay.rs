@@ -32,10 +32,11 @@ use gantry_model::overlay::{
     IngressPort, IngressTask, IpFamily, OverlayNetwork, OverlayState, Subnet, Transport,
 };
 use gantry_model::shared::Shared;
+use parking_lot::{Mutex, MutexGuard};
 use plan::{DesiredLinks, ObservedLinks, Peer, Step, TunnelLink};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tables::SandboxTable;
 use vip::Services;
@@ -108,11 +109,11 @@ impl Overlay {
     }
 
     fn lock(&self) -> MutexGuard<'_, OverlayCache> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     fn links(&self) -> MutexGuard<'_, Option<Links>> {
-        self.applying.lock().unwrap_or_else(PoisonError::into_inner)
+        self.applying.lock()
     }
 
     /// Stores a new state, or that there is none.
@@ -284,7 +285,7 @@ impl Networks {
 
     /// Makes this node match the last state that was stored.
     pub fn follow_overlay(&self) -> Result<()> {
-        let mut followed = self.overlay.following.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = self.overlay.following.lock();
         let Some(state) = self.overlay.state() else { return Ok(()) };
         // After a failure the present state is unknown, so everything is derived again.
         let old = followed.take();
@@ -298,7 +299,7 @@ impl Networks {
 
     /// Leaves the cluster: removes all its networks, names and ports from this node.
     pub fn leave_overlay(&self) -> Result<()> {
-        let mut followed = self.overlay.following.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = self.overlay.following.lock();
         self.store.overlay.forget()?;
         self.overlay.learn(None);
         self.apply_known(followed.take().as_deref(), None)
@@ -306,7 +307,7 @@ impl Networks {
 
     /// Takes the cluster's networks out of the kernel. The saved state stays for the next start.
     pub(crate) fn withdraw_overlay(&self) -> Result<()> {
-        let mut followed = self.overlay.following.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = self.overlay.following.lock();
         self.overlay.learn(None);
         self.apply_known(followed.take().as_deref(), None)
     }

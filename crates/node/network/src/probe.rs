@@ -19,13 +19,14 @@ use echo::EchoSocket;
 use gantry_model::id::NodeId;
 use gantry_model::node::PathProblem;
 use gantry_model::overlay::{IpFamily, MESH_POOL, MeshNode, OverlayState};
+use parking_lot::Mutex;
 use paths::{Paths, SMALL_PROBE_SIZE, probe_sizes};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{IpAddr, UdpSocket};
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,14 +85,14 @@ pub(crate) struct Probes {
 impl Networks {
     /// The paths to all other nodes, two for each, according to the probes of the last seconds.
     pub fn probe_reports(&self) -> Vec<PathReport> {
-        self.probes.reports.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.probes.reports.lock().clone()
     }
 
     /// The nodes from which this one has heard nothing for some seconds, not even an echo of their kernels,
     /// although it did before. They are dead or cut off from here. A node with only a dead daemon is not
     /// among them.
     pub fn silent_nodes(&self) -> Vec<NodeId> {
-        self.probes.silent.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.probes.silent.lock().clone()
     }
 }
 
@@ -287,8 +288,8 @@ fn members(state: &OverlayState) -> Option<(MeshNode, Vec<MeshNode>)> {
 }
 
 fn publish(networks: &Networks, reports: Vec<PathReport>, silent: Vec<NodeId>) {
-    *networks.probes.silent.lock().unwrap_or_else(PoisonError::into_inner) = silent;
-    let mut shared = networks.probes.reports.lock().unwrap_or_else(PoisonError::into_inner);
+    *networks.probes.silent.lock() = silent;
+    let mut shared = networks.probes.reports.lock();
     for report in &reports {
         let old = shared.iter().find(|old| old.peer == report.peer && old.direction == report.direction);
         let was = old.map_or(PathState::Pending, |old| old.state);

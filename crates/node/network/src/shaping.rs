@@ -21,9 +21,9 @@ use gantry_linux::netlink::link::{Change, Kind, Link, NewLink, change};
 use gantry_linux::netlink::qdisc::{self, Handle, HtbClass, Qdisc};
 use gantry_linux::netlink::{Batch, Message, Socket};
 use gantry_model::qos_class::{Bandwidth, NetworkQos, Priority};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The major number of our disciplines, and the priority of our classifiers.
 const QDISC_MAJOR: u16 = 0x3a7;
@@ -137,7 +137,7 @@ impl ShapingState {
 
 impl Shaping {
     fn lock(&self) -> MutexGuard<'_, Option<ShapingState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Makes the kernel match the settings, whatever an earlier daemon has left. After an error nothing is promised.

@@ -2,9 +2,9 @@
 
 use crate::error::{Error, Result};
 use crate::kind::Kind;
-use crate::plugins::lock;
 use gantry_model::digest::Digest;
 use gantry_model::error::chain;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +12,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 /// A call that is owed.
@@ -121,15 +121,15 @@ impl CleanupLog {
 
     /// Changes an open account. One holder is changed by one caller at a time. Even if the disk is full, this daemon knows of it.
     pub fn change(&self, holder: &str, change: impl FnOnce(&mut HolderRecord)) -> Result<()> {
-        let known = lock(&self.open).get(holder).cloned();
+        let known = self.open.lock().get(holder).cloned();
         let mut account =
             known.unwrap_or_else(|| HolderRecord { holder: holder.to_owned(), ..HolderRecord::default() });
         change(&mut account);
         let account = Some(account).filter(|account| !account.pending.is_empty());
         let written = self.write(&holder_file(holder), account.as_ref());
         match account {
-            Some(account) => lock(&self.open).insert(holder.to_owned(), account),
-            None => lock(&self.open).remove(holder),
+            Some(account) => self.open.lock().insert(holder.to_owned(), account),
+            None => self.open.lock().remove(holder),
         };
         written
     }
@@ -143,8 +143,8 @@ impl CleanupLog {
 
     /// Makes the debts of a holder due. Returns their lanes, in the order of payment.
     pub fn close(&self, holder: &str) -> Vec<String> {
-        let Some(account) = lock(&self.open).remove(holder) else { return Vec::new() };
-        let (mut all, mut lanes) = (lock(&self.due), Vec::new());
+        let Some(account) = self.open.lock().remove(holder) else { return Vec::new() };
+        let (mut all, mut lanes) = (self.due.lock(), Vec::new());
         for cleanup in account.pending.into_iter().rev() {
             // Each mount has an id of its own. So one that hangs need not hold up another.
             let lane = if cleanup.kind == Kind::Volume { holder } else { &cleanup.plugin }.to_owned();
@@ -161,18 +161,18 @@ impl CleanupLog {
 
     /// The lanes in which something is due.
     pub fn lanes(&self) -> BTreeSet<String> {
-        lock(&self.due).values().map(|due| due.lane.clone()).collect()
+        self.due.lock().values().map(|due| due.lane.clone()).collect()
     }
 
     /// The oldest debt of a lane.
     pub fn first(&self, lane: &str) -> Option<DueCleanup> {
-        lock(&self.due).values().find(|due| due.lane == lane).cloned()
+        self.due.lock().values().find(|due| due.lane == lane).cloned()
     }
 
     /// Waits until nobody else pays in a lane.
     pub async fn lock_lane(&self, lane: &str) -> tokio::sync::OwnedMutexGuard<()> {
         let turn = {
-            let mut turns = lock(&self.lane_locks);
+            let mut turns = self.lane_locks.lock();
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(lane.to_owned()).or_default())
         };
@@ -191,7 +191,7 @@ impl CleanupLog {
 
     pub fn forget(&self, due: &DueCleanup) {
         self.unfile(due);
-        lock(&self.due).remove(&due.number);
+        self.due.lock().remove(&due.number);
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
             fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
         }
         let log = CleanupLog::open(dir.path().to_owned()).unwrap();
-        let holder = lock(&log.open).keys().next().cloned().unwrap();
+        let holder = log.open.lock().keys().next().cloned().unwrap();
         assert!(dir.path().join(holder_file(&holder)).exists());
         let PendingCleanup { plugin, method, .. } = log.first(&log.close(&holder)[0]).unwrap().cleanup;
         assert_eq!((plugin.as_str(), method.as_str()), ("vols", "VolumeDriver.Unmount"));

@@ -13,7 +13,7 @@ use crate::cleanup_log::{CleanupLog, DueCleanup, PendingCleanup};
 use crate::client::{EmptyResponse, Plugin};
 use crate::error::{Error, Result};
 use crate::kind::Kind;
-use crate::plugins::{Plugins, lock};
+use crate::plugins::Plugins;
 use gantry_model::error::chain;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -76,7 +76,7 @@ impl PendingCleanups<'_> {
 
     /// What was remembered for a holder.
     pub fn recall<T: DeserializeOwned>(&self, holder: &str) -> Option<T> {
-        T::deserialize(&lock(&self.log.open).get(holder)?.memo).ok()
+        T::deserialize(&self.log.open.lock().get(holder)?.memo).ok()
     }
 
     /// Waits until the disk has a holder's account. Otherwise it survives only the daemon for certain.
@@ -95,7 +95,7 @@ impl PendingCleanups<'_> {
 
     /// Makes the debts of all holders due whose name begins with a prefix, unless they still exist.
     pub fn release_orphans(&self, prefix: &str, exists: impl Fn(&str) -> bool) {
-        let holders: Vec<String> = lock(&self.log.open).keys().cloned().collect();
+        let holders: Vec<String> = self.log.open.lock().keys().cloned().collect();
         for holder in holders.iter().filter(|it| it.strip_prefix(prefix).is_some_and(|rest| !exists(rest))) {
             self.log.close(holder);
         }

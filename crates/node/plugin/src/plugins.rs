@@ -8,11 +8,12 @@ use crate::kind::Kind;
 use crate::pending_cleanup::PendingCleanups;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
@@ -74,10 +75,6 @@ struct Manifest {
     implements: Vec<String>,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The name under which a managed plug-in is kept: in the short form, with a tag.
 pub fn full_name(name: &str) -> String {
     let parsed = gantry_model::reference::Reference::parse(name);
@@ -122,7 +119,7 @@ impl Plugins {
         if kind != Kind::Authorization {
             let room = || Arc::new(Semaphore::new(MAX_PENDING_CALLS));
             plugin.call_limit = Some(Arc::clone(
-                lock(&self.inner.call_limits).entry(plugin.name().to_owned()).or_insert_with(room),
+                self.inner.call_limits.lock().entry(plugin.name().to_owned()).or_insert_with(room),
             ));
         }
         match kinds.contains(&kind) {
@@ -133,17 +130,17 @@ impl Plugins {
 
     async fn activate(&self, name: &str, timeout: Duration) -> Result<Activated> {
         let sighting = discovery::find(&self.inner.config.dirs, name);
-        let known = lock(&self.inner.activated).get(name).cloned();
+        let known = self.inner.activated.lock().get(name).cloned();
         if let Some(known) = known.filter(|known| Some(&known.sighting) == sighting.as_ref()) {
             return Ok(known);
         }
-        lock(&self.inner.activated).remove(name);
+        self.inner.activated.lock().remove(name);
         let sighting = sighting.ok_or_else(|| Error::NotFound(name.to_owned()))?;
         let plugin = Plugin::found(name, sighting.address(name)?, self.inner.config.timeout);
         let manifest: Manifest = plugin.within(timeout).call(ACTIVATE, &()).await?;
         let kinds = manifest.implements.iter().filter_map(|word| Kind::from_capability(word)).collect();
         let activated = Activated { sighting, plugin, kinds };
-        lock(&self.inner.activated).insert(name.to_owned(), activated.clone());
+        self.inner.activated.lock().insert(name.to_owned(), activated.clone());
         Ok(activated)
     }
 
@@ -157,7 +154,7 @@ impl Plugins {
     /// The names of the enabled and the activated plug-ins of a kind. Nobody is asked.
     pub fn names(&self, kind: Kind) -> Vec<String> {
         let mut names: Vec<String> = self.enabled(kind).into_iter().map(|managed| managed.name).collect();
-        let activated = lock(&self.inner.activated);
+        let activated = self.inner.activated.lock();
         names.extend(
             activated.iter().filter(|(_, it)| it.kinds.contains(&kind)).map(|(name, _)| name.clone()),
         );
@@ -173,7 +170,7 @@ impl Plugins {
     /// Activates the plug-ins that have appeared in the folders, and forgets those that have left.
     pub async fn discover(&self) {
         let names = discovery::names(&self.inner.config.dirs);
-        lock(&self.inner.activated).retain(|name, _| names.contains(name));
+        self.inner.activated.lock().retain(|name, _| names.contains(name));
         join_all(
             names
                 .iter()
@@ -211,14 +208,14 @@ impl Plugins {
         method: &str,
         call: impl Future<Output = Result<A>>,
     ) -> Result<A> {
-        if lock(&self.inner.silent).get(name).is_some_and(|since| since.elapsed() < UNRESPONSIVE_COOLDOWN) {
+        if self.inner.silent.lock().get(name).is_some_and(|since| since.elapsed() < UNRESPONSIVE_COOLDOWN) {
             let source = Failure::Silent(BROADCAST_TIMEOUT.min(self.inner.config.timeout));
             return Err(Error::Call { plugin: name.to_owned(), method: method.to_owned(), source });
         }
         let (began, answer) = (Instant::now(), call.await);
         let has_answered = answer.as_ref().map_or_else(Error::is_refusal, |_| true);
         if !has_answered && began.elapsed() >= BROADCAST_TIMEOUT.min(self.inner.config.timeout) / 4 {
-            lock(&self.inner.silent).insert(name.to_owned(), Instant::now());
+            self.inner.silent.lock().insert(name.to_owned(), Instant::now());
         }
         answer
     }
@@ -226,7 +223,7 @@ impl Plugins {
     /// Makes a managed plug-in known, or tells what has changed.
     pub fn announce(&self, managed: Managed) {
         if managed.pid.is_none() {
-            lock(&self.inner.silent).remove(&managed.name);
+            self.inner.silent.lock().remove(&managed.name);
         }
         self.inner.managed.send_modify(|all| drop(all.insert(managed.name.clone(), managed)));
     }

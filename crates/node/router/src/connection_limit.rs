@@ -1,8 +1,9 @@
 //! Connections of clients. They are limited, because a process needs descriptors for everything else, too.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The open connections: all, and those of each client.
 #[derive(Debug)]
@@ -27,12 +28,12 @@ impl ConnectionLimiter {
 
     /// How many connections are open.
     pub fn count(&self) -> usize {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).0
+        self.open.lock().0
     }
 
     /// Counts a connection; `None` if there are too many. One client must leave room for others.
     pub fn try_acquire(self: &Arc<Self>, client: Option<IpAddr>) -> Option<ConnectionPermit> {
-        let mut inner = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.open.lock();
         let (all, clients) = &mut *inner;
         let own = client.map_or(0, |client| clients.get(&client).copied().unwrap_or_default());
         if *all >= self.most || own >= self.of_one {
@@ -48,7 +49,7 @@ impl ConnectionLimiter {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut inner = self.limiter.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.limiter.open.lock();
         let (all, clients) = &mut *inner;
         *all -= 1;
         if let Some(client) = self.client

@@ -12,6 +12,7 @@ use gantry_model::id::ServiceId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::overlay::WAKE_PORT;
 use gantry_model::shared::Shared;
+use parking_lot::Mutex;
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
@@ -21,7 +22,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -104,10 +105,6 @@ struct State {
     has_looked: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl DesiredRouterState {
     /// Whether a service has something for a router to do.
     fn needs_router(&self) -> bool {
@@ -130,13 +127,13 @@ impl HttpIngress {
 
     /// Changes what is wanted. [`HttpIngress::follow`] does the rest.
     pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
-        change(&mut lock(&self.wanted));
+        change(&mut self.wanted.lock());
     }
 
     /// Makes the router follow. When this returns, no new request goes to a task that is gone. Blocks.
     pub fn follow(&self) -> Result<(), HttpIngressError> {
-        let mut state = lock(&self.state);
-        let mut wanted = lock(&self.wanted).clone();
+        let mut state = self.state.lock();
+        let mut wanted = self.wanted.lock().clone();
         wanted.place.access_log.clone_from(&self.config.access_log);
         if !wanted.is_known {
             return Ok(());
@@ -261,17 +258,17 @@ impl HttpIngress {
 
     /// Why doors are closed that services need.
     pub fn problems(&self) -> Vec<String> {
-        lock(&self.state).closed.values().cloned().collect()
+        self.state.lock().closed.values().cloned().collect()
     }
 
     /// The name of a service that wants requests.
     pub fn name_of(&self, id: &ServiceId) -> Option<String> {
-        lock(&self.wanted).services.get(id).map(|service| service.name.clone())
+        self.wanted.lock().services.get(id).map(|service| service.name.clone())
     }
 
     /// The services whose number of tasks follows what is asked of them.
     pub fn scaled(&self) -> Vec<ServiceId> {
-        let wanted = lock(&self.wanted);
+        let wanted = self.wanted.lock();
         wanted
             .services
             .values()
@@ -312,8 +309,8 @@ impl HttpIngress {
             let mut connection: Option<Supervisor> = None;
             loop {
                 let Some(this) = this.upgrade() else { return };
-                let is_needed = lock(&this.wanted).services.values().any(|service| service.is_scaled);
-                let is_there = is_needed && lock(&this.state).told.is_some();
+                let is_needed = this.wanted.lock().services.values().any(|service| service.is_scaled);
+                let is_there = is_needed && this.state.lock().told.is_some();
                 if !is_there {
                     connection = None;
                     drop(this);
@@ -344,7 +341,7 @@ impl HttpIngress {
 
     /// What the router has counted.
     pub fn metrics(&self) -> Vec<Metrics> {
-        if !lock(&self.wanted).needs_router() {
+        if !self.wanted.lock().needs_router() {
             return Vec::new();
         }
         match self.supervisor.ask(&Request::Metrics, &[]) {
@@ -371,17 +368,17 @@ impl HttpIngress {
 
     fn poll(&self) -> Result<(), HttpIngressError> {
         let (is_told, is_closed) = {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             let is_due = state.tried.is_none_or(|tried| tried.elapsed() > BIND_RETRY_INTERVAL);
             (state.told.is_some(), !state.closed.is_empty() && is_due)
         };
         let is_dead = is_told && !self.supervisor.is_alive();
         if is_dead {
             tracing::warn!("the router does not answer; starting it again");
-            lock(&self.state).told = None;
+            self.state.lock().told = None;
         }
         // After a failure nobody knows what the router has heard.
-        let is_behind = !is_told && lock(&self.wanted).needs_router();
+        let is_behind = !is_told && self.wanted.lock().needs_router();
         if is_dead || is_closed || is_behind { self.follow() } else { Ok(()) }
     }
 }

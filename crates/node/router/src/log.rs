@@ -6,15 +6,16 @@ use crate::proxy::Client;
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::request::Parts;
 use jiff::ZonedDateTime;
+use parking_lot::Mutex;
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How many lines wait for the disk.
@@ -45,7 +46,7 @@ impl Default for Log {
 impl Log {
     /// Writes to another file, or to none.
     pub fn follow(&self, path: Option<&Path>) {
-        *self.path.lock().unwrap_or_else(PoisonError::into_inner) = path.map(Path::to_owned);
+        *self.path.lock() = path.map(Path::to_owned);
         self.is_on.store(path.is_some(), Ordering::Relaxed);
     }
 
@@ -136,7 +137,7 @@ fn write(lines: &Receiver<String>, path: &Mutex<Option<PathBuf>>) {
             }
             open = open.filter(|(path, file)| is_there(path, file.get_ref()));
         }
-        let wanted = path.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let wanted = path.lock().clone();
         if open.as_ref().map(|(path, _)| path) != wanted.as_ref() {
             open = None;
             if let Some(path) =

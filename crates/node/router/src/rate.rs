@@ -1,8 +1,9 @@
 //! How many requests a client may send.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How many clients are remembered. If there are more, those that have sent nothing for longest are forgotten.
@@ -44,7 +45,7 @@ struct TokenBucket {
 impl RateLimiter {
     /// Counts a request. `Err` says how long the client has to wait.
     pub fn take(&self, rate: &RateLimit, client: IpAddr, now: Instant) -> Result<(), Duration> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if clients.len() >= MAX_CLIENTS {
             let old = now.checked_sub(Duration::from_secs(60)).unwrap_or(now);
             clients.retain(|_, used| used.at > old);

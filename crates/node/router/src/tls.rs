@@ -1,6 +1,7 @@
 //! The certificates with which the router answers.
 
 use crate::protocol::Challenge;
+use parking_lot::RwLock;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
@@ -10,7 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// The protocol with which ACME servers look whether a host is answered for here (RFC 8737).
@@ -52,7 +53,7 @@ impl Certificates {
             }
         }
         let found = found.into_iter().map(|(name, (_, key))| (name, key)).collect();
-        *self.by_name.write().unwrap_or_else(PoisonError::into_inner) = found;
+        *self.by_name.write() = found;
     }
 
     /// Replaces the proofs.
@@ -64,7 +65,7 @@ impl Certificates {
             Some((challenge.host.clone(), key.map_err(|error| tracing::warn!(%error, "make a proof")).ok()?))
         };
         let proofs = challenges.iter().filter_map(proof).collect();
-        *self.challenges.write().unwrap_or_else(PoisonError::into_inner) = proofs;
+        *self.challenges.write() = proofs;
     }
 
     /// Whether there is a certificate for a host.
@@ -73,7 +74,7 @@ impl Certificates {
     }
 
     fn find(&self, host: &str) -> Option<Arc<CertifiedKey>> {
-        let known = self.by_name.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.by_name.read();
         let domain = host.split_once('.').filter(|_| !known.is_empty());
         let wildcard = || known.get(&["*.", domain?.1].concat());
         known.get(host).or_else(wildcard).cloned()
@@ -84,7 +85,7 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let host = hello.server_name().map(str::to_ascii_lowercase);
         if hello.alpn().is_some_and(|mut names| names.any(|name| name == ACME_ALPN)) {
-            return self.challenges.read().unwrap_or_else(PoisonError::into_inner).get(&host?).cloned();
+            return self.challenges.read().get(&host?).cloned();
         }
         host.and_then(|host| self.find(&host)).or_else(|| self.own.clone())
     }
@@ -161,7 +162,7 @@ mod tests {
 
     /// A client that takes every certificate, and remembers it.
     #[derive(Debug, Default)]
-    struct RecordingVerifier(std::sync::Mutex<Vec<u8>>);
+    struct RecordingVerifier(parking_lot::Mutex<Vec<u8>>);
 
     impl rustls::client::danger::ServerCertVerifier for RecordingVerifier {
         fn verify_server_cert(
@@ -172,7 +173,7 @@ mod tests {
             _: &[u8],
             _: rustls::pki_types::UnixTime,
         ) -> Result<rustls::client::danger::ServerCertVerified, rustls::Error> {
-            *self.0.lock().expect("no panic") = end.to_vec();
+            *self.0.lock() = end.to_vec();
             Ok(rustls::client::danger::ServerCertVerified::assertion())
         }
 
@@ -227,7 +228,7 @@ mod tests {
             client.read_tls(&mut wire.as_slice()).expect("it is read");
             let _answer = client.process_new_packets();
         }
-        seen.0.lock().expect("no panic").clone()
+        seen.0.lock().clone()
     }
 
     #[test]

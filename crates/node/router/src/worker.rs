@@ -12,13 +12,14 @@ use crate::table::{RouterState, Table};
 use crate::tls::{self, Certificates};
 use crate::worker_load::{LoadGuard, WorkerLoad};
 use gantry_model::id::ServiceId;
+use parking_lot::{Condvar, Mutex, RwLock};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, watch};
@@ -75,12 +76,12 @@ impl Default for Shared {
 impl Shared {
     /// The present table.
     pub fn table(&self) -> Arc<Table> {
-        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.table.read())
     }
 
     /// Follows the daemon. When this returns, no request goes to a task that is gone.
     pub fn follow(&self, update: Update) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let challenged = update.challenges.is_some();
         if let Some(certificates) = known.follow(update) {
             self.certificates.follow(&certificates);
@@ -90,25 +91,25 @@ impl Shared {
         }
         self.log.follow(known.place.access_log.as_deref());
         let next = Arc::new(Table::new(&known, &self.table()));
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.table.write() = next;
         self.changes.send_modify(|count| *count += 1);
     }
 
     /// Whether no service wants requests.
     pub fn is_idle(&self) -> bool {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.known.lock().is_empty()
     }
 
     /// A request begins to wait.
     pub fn notify_waiting(&self) {
-        let _locked = self.waits.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let _locked = self.waits.0.lock();
         self.waits.1.notify_all();
     }
 
     /// The services for which requests wait. Blocks until they are others than the known ones, for a second at most.
     pub fn waiting(&self, known: &BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
         let begun = Instant::now();
-        let mut lock = self.waits.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lock = self.waits.0.lock();
         loop {
             let table = self.table();
             let has_waiting = |service: &&Arc<Service>| service.counts.waiting.load(Ordering::Relaxed) > 0;
@@ -117,7 +118,7 @@ impl Shared {
             if now != *known || left.is_zero() {
                 return now;
             }
-            lock = self.waits.1.wait_timeout(lock, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.waits.1.wait_for(&mut lock, left);
         }
     }
 
@@ -223,7 +224,7 @@ impl Workers {
             // A worker ends only with the process.
             let _ = listener.send((entry_point, Some(socket.try_clone()?)));
         }
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).insert(entry_point, socket);
+        self.sockets.lock().insert(entry_point, socket);
         Ok(())
     }
 
@@ -232,18 +233,18 @@ impl Workers {
         for listener in &self.listeners {
             let _ = listener.send((entry_point, None));
         }
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry_point);
+        self.sockets.lock().remove(&entry_point);
     }
 
     /// Leaves the ports to others.
     pub fn close(&self) {
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.sockets.lock().clear();
     }
 
     /// The numbers of the sockets.
     pub fn sockets(&self) -> BTreeMap<EntryPoint, i32> {
         use std::os::fd::AsRawFd;
-        let sockets = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        let sockets = self.sockets.lock();
         sockets.iter().map(|(entry_point, socket)| (*entry_point, socket.as_raw_fd())).collect()
     }
 }

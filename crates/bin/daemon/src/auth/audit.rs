@@ -3,13 +3,13 @@
 
 use gantry_rbac::audit::AuditEntry;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 /// The size at which a new file begins.
 const MAX_FILE_SIZE: u64 = 8 << 20;
@@ -66,7 +66,7 @@ impl Log {
     pub(super) fn write(&self, line: &AuditEntry) -> io::Result<()> {
         let mut bytes = serde_json::to_vec(line)?;
         bytes.push(b'\n');
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         let written = self.append(writer.file.take(), &bytes).map(|file| writer.file = Some(file));
         if let Some(error) = written.as_ref().err().filter(|_| !writer.has_failed) {
             tracing::error!(%error, dir = %self.dir.display(), "write the audit log; only administrators may change things now");
@@ -108,7 +108,7 @@ impl Log {
         wanted: impl Fn(&AuditEntry) -> bool,
     ) -> io::Result<Vec<AuditEntry>> {
         let files: Vec<io::Result<File>> = {
-            let _no_rotation = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+            let _no_rotation = self.writer.lock();
             (0..MAX_FILES).map(|age| File::open(self.path(age))).collect()
         };
         let (mut found, mut ended) = (Vec::new(), HashSet::new());

@@ -7,10 +7,11 @@ use gantry_rbac::audit::{AuditEntry, Outcome};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use http::StatusCode;
 use http::request::Parts;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The most characters of a client's text in a line.
 const MAX_FIELD_LEN: usize = 256;
@@ -90,7 +91,7 @@ impl AuditEvent {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Notes who the client is, or says to be, and how it shows that.

@@ -14,10 +14,11 @@ use gantry_rbac::record::{Password, RecordType, Token, User};
 use gantry_rbac::throttle::Throttle;
 use gantry_rbac::{Identity, Policy};
 use http::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use ring::hmac;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
@@ -66,10 +67,7 @@ impl Default for LoginThrottle {
 
 impl LoginThrottle {
     fn counts(&self) -> (MutexGuard<'_, Counts>, i64) {
-        (
-            self.counts.lock().unwrap_or_else(PoisonError::into_inner),
-            self.begun.elapsed().as_secs().cast_signed(),
-        )
+        (self.counts.lock(), self.begun.elapsed().as_secs().cast_signed())
     }
 
     fn guess_password(&self, place: Source, user: &str) -> Result<(), ApiError> {

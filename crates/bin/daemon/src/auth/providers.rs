@@ -30,9 +30,10 @@ use gantry_rbac::edit::Step;
 use gantry_rbac::record::{Provider, RecordType};
 use http_client::{HttpClient, form};
 use id_token::{Claims, ExpectedClaims};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use ticket::Ticket;
 use user::OidcUser;
@@ -83,7 +84,7 @@ impl Providers {
     fn contact(&self, daemon: &Daemon, name: &str) -> Result<Arc<ProviderClient>, ApiError> {
         let policy = super::policy(daemon)?;
         let (entry, provider) = policy.entry::<Provider>(name).ok_or_else(|| missing(&policy, name))?;
-        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contacts = self.contacts.lock();
         contacts.retain(|name, known| {
             policy.entry::<Provider>(name).is_some_and(|(it, _)| it.version == known.version)
         });
@@ -96,7 +97,7 @@ impl Providers {
     }
 
     fn used(&self) -> MutexGuard<'_, HashMap<String, i64>> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+        self.used.lock()
     }
 
     /// Returns false if the ticket has given a session before.
@@ -109,7 +110,7 @@ impl Providers {
 
 impl ProviderClient {
     async fn metadata(&self) -> Result<Arc<Metadata>, ApiError> {
-        let known = || self.metadata.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.metadata.lock();
         if let Some((_, metadata)) = known().clone().filter(|(since, _)| since.elapsed() < METADATA_TTL) {
             return Ok(metadata);
         }

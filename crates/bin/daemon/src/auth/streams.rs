@@ -5,7 +5,7 @@ use super::audit_event::AllowedOperation;
 use crate::server::abortable::{AbortHandle, WeakAbortHandle};
 use gantry_rbac::{Identity, Permissions, Policy};
 use jiff::Timestamp;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The streams of all clients but root. Who is root only because there are no users loses them with the first one.
 #[derive(Default)]
@@ -19,7 +19,7 @@ struct Stream {
 
 impl Streams {
     fn all(&self) -> MutexGuard<'_, Vec<Stream>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Watches a connection until it ends, or has another request.

@@ -9,10 +9,11 @@ use gantry_buildkit::{Change, Failure, Query, Record};
 use gantry_model::build::Event;
 use gantry_model::digest::Digest;
 use gantry_model::url::{without_logins, without_secrets};
+use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 /// So many builds are remembered, besides those that run or that a user has pinned.
@@ -60,7 +61,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<HistoryEntry>> {
-        self.0.builds.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.builds.lock()
     }
 
     /// Takes the record of a build that begins or has ended.
@@ -148,7 +149,7 @@ impl History {
     /// Makes the files of a build say what is in memory now. So the order of calls does not count. Blocks.
     fn save(&self, id: &str) -> io::Result<()> {
         let Some(dir) = &self.0.dir else { return Ok(()) };
-        let _turn = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.0.writing.lock();
         let Some(HistoryEntry { record, events }) = self.ended(id) else {
             return [RECORD_EXTENSION, EVENTS_EXTENSION].iter().try_for_each(|end| {
                 match fs::remove_file(file(dir, id, end)) {

@@ -9,9 +9,10 @@ use crate::http::ApiError;
 use gantry_builder::Tenant;
 use gantry_buildkit::{Namespace, Server};
 use gantry_rbac::Identity;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Those that have connected.
 pub struct Tenants(Mutex<HashMap<Tenant, TenantState>>);
@@ -32,7 +33,7 @@ impl Tenants {
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<Tenant, TenantState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The server for one connection of a client.

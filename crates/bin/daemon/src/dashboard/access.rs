@@ -19,12 +19,12 @@ use gantry_rbac::record::{Password, RecordType, Token, User};
 use gantry_registry::Users;
 use http::{HeaderMap, StatusCode, header};
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use ring::hmac;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -119,7 +119,9 @@ impl Access {
         let link = link.filter(|link| self.stands(daemon, link) && self.spend(&link.id, link.until));
         let Some(link) = link else {
             credentials::count_unauthenticated(daemon, audit_event);
-            return Err(ApiError::forbidden("this link was used or is too old: run `gantry dashboard` again"));
+            return Err(ApiError::forbidden(
+                "this link was used or is too old: run `gantry dashboard` again",
+            ));
         };
         Principal::new(daemon, identity(&link.holder), "link", audit_event.clone())?;
         if let Holder::User(name) = &link.holder {
@@ -286,7 +288,7 @@ impl Access {
     }
 
     fn spent(&self) -> MutexGuard<'_, HashMap<String, i64>> {
-        self.spent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spent.lock()
     }
 }
 

@@ -20,10 +20,11 @@ use gantry_model::container::check_name;
 use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use jail::Jail;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::io;
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::process::{Child, Command};
@@ -144,7 +145,7 @@ fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>
     principal.require_some(Verb::Read, Kind::Service)?;
     principal.audit_event.begin()?;
     let name: Arc<str> = principal.name().into();
-    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut running = RUNNING.lock();
     running.retain(|one| one.strong_count() > 0);
     if running.iter().filter_map(Weak::upgrade).filter(|other| *other == name).count()
         >= MAX_COMMANDS_PER_USER

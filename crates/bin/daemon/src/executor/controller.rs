@@ -27,10 +27,11 @@ use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, PullPolicy, RestartCondition};
 use gantry_model::task::TaskContainerStatus;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Where a task's image comes from.
@@ -229,12 +230,12 @@ impl Controller {
     }
 
     fn remember(&self, id: &str) {
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(id.to_owned());
+        *self.known.lock() = Some(id.to_owned());
     }
 
     /// The present state of the container.
     fn view(&self) -> Option<ContainerView> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.known.lock().clone();
         if let Some(id) = known {
             return self.engine.containers.get(&id).ok();
         }
@@ -645,7 +646,8 @@ impl TaskController for Controller {
         let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
         self.return_name().await;
         // A berth is kept for a container that has never run, and the managers give its addresses to others now.
-        let is_awaited = |view: &ContainerView| view.spec.shared_sandbox.is_some() && view.state.started_at.is_none();
+        let is_awaited =
+            |view: &ContainerView| view.spec.shared_sandbox.is_some() && view.state.started_at.is_none();
         if let Some(view) = self.view().filter(is_awaited) {
             return self.erase(&view).await;
         }

@@ -22,11 +22,12 @@ use gantry_router::connection_limit::ConnectionLimiter;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -264,8 +265,8 @@ impl Shared {
         let _ = self.log.try_send(line.into());
     }
 
-    fn warm(&self) -> std::sync::MutexGuard<'_, Vec<Call>> {
-        self.warm.lock().unwrap_or_else(PoisonError::into_inner)
+    fn warm(&self) -> parking_lot::MutexGuard<'_, Vec<Call>> {
+        self.warm.lock()
     }
 
     /// Starts a container. If nobody waits for it any more, it is removed again.

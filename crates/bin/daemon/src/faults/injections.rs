@@ -15,9 +15,10 @@ use gantry_model::fault::{
 };
 use gantry_model::id::{ConfigId, TaskId};
 use jiff::{SignedDuration, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// All injections of this node.
 #[derive(Debug)]
@@ -54,7 +55,7 @@ impl Injections {
     }
 
     fn lock(&self) -> MutexGuard<'_, InjectionTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// The cluster's time, as far as this node knows it.

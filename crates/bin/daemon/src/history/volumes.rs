@@ -4,7 +4,7 @@ use super::SAMPLE_INTERVAL;
 use crate::daemon::Daemon;
 use gantry_model::container::ContainerStatus;
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +13,7 @@ const DUTY_CYCLE_DIVISOR: u32 = 200;
 
 /// Measures until the daemon stops. A volume that is new in use does not wait for the next round.
 pub async fn measure_volumes(daemon: Arc<Daemon>, stop: CancellationToken) {
-    let known = || daemon.history.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = || daemon.history.volumes.lock();
     let mut due = Instant::now();
     while stop.run_until_cancelled(tokio::time::sleep(SAMPLE_INTERVAL)).await.is_some() {
         let mut names = in_use(&daemon);

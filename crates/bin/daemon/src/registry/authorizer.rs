@@ -11,10 +11,11 @@ use gantry_rbac::{Identity, Kind, Operation, Verb};
 use gantry_registry::access::authorizer::{self, AccessAction, AccessRequest, Client};
 use gantry_registry::problem::Problem;
 use http::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -172,7 +173,7 @@ impl RegistryAuthorizer {
     }
 
     fn proven(&self) -> MutexGuard<'_, PasswordCache> {
-        self.proven.lock().unwrap_or_else(PoisonError::into_inner)
+        self.proven.lock()
     }
 }
 

@@ -19,9 +19,10 @@ use gantry_model::container::ReadOnlyDepth;
 use gantry_model::service::ServiceSpec;
 use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::Mutex as Lock;
 
 /// The endpoints.
@@ -89,7 +90,7 @@ pub struct Locks(Mutex<HashMap<String, Weak<Lock<()>>>>);
 
 impl Locks {
     fn get(&self, name: &str) -> Arc<Lock<()>> {
-        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(name).and_then(Weak::upgrade) {
             return lock;
@@ -140,6 +141,6 @@ mod tests {
         assert!(locks.get("wiki").try_lock_owned().is_ok());
         drop(first);
         assert!(locks.get("shop").try_lock_owned().is_ok());
-        assert_eq!(locks.0.lock().unwrap().len(), 1, "those that nobody has are forgotten");
+        assert_eq!(locks.0.lock().len(), 1, "those that nobody has are forgotten");
     }
 }

@@ -281,7 +281,7 @@ mod tests {
     use super::*;
     use crate::executor::async_trait;
     use gantry_model::task::NetworkAttachment;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     #[derive(Default)]
     struct Stoppable {
@@ -308,7 +308,7 @@ mod tests {
             }
         }
         async fn stop(&self) -> Result<(), TaskError> {
-            self.stops.lock().expect("lock").push(Instant::now());
+            self.stops.lock().push(Instant::now());
             Ok(())
         }
         async fn remove(&self) -> Result<(), TaskError> {
@@ -347,7 +347,7 @@ mod tests {
         while !state(TaskState::Shutdown) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let stopped = *controller.stops.lock().expect("lock").first().expect("stopped");
+        let stopped = *controller.stops.lock().first().expect("stopped");
         stopped - told
     }
 
@@ -361,9 +361,9 @@ mod tests {
         while reports.get(&id).is_none_or(|status| status.state != TaskState::Failed) {
             tokio::task::yield_now().await;
         }
-        assert_eq!(controller.stops.lock().expect("lock").len(), 0, "nobody wanted that yet");
+        assert_eq!(controller.stops.lock().len(), 0, "nobody wanted that yet");
         runner.want(Goal::Stop, 0);
-        while controller.stops.lock().expect("lock").is_empty() {
+        while controller.stops.lock().is_empty() {
             tokio::task::yield_now().await;
         }
     }

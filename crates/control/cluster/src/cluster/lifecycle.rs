@@ -20,9 +20,10 @@ use gantry_model::id::{ClusterId, NetworkId, NodeId};
 use gantry_model::node::NodeRole;
 use gantry_model::swarm::{Cluster as ClusterObject, SwarmSpec};
 use gantry_planner::{ClusterRecord, ClusterSecrets, State, init, validate};
+use parking_lot::RwLock;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 

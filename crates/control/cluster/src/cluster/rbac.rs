@@ -5,7 +5,8 @@ use gantry_planner::assignment::RbacRecords;
 use gantry_planner::table::Table;
 use gantry_rbac::Policy;
 use gantry_rbac::record::Entry;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How soon it is noticed that this node has joined a cluster, or has another role.
@@ -52,7 +53,7 @@ impl Cluster {
             Some(state) => Source::Store(state.rbac().clone()),
             None => Source::Assignment(assigned?),
         };
-        let mut compiled = self.shared.policy.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut compiled = self.shared.policy.0.lock();
         let policy = match compiled.take() {
             Some((old, policy)) if source.is(&old) => policy,
             _ => Arc::new(source.policy()),

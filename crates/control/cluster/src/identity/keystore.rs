@@ -15,12 +15,13 @@ use super::{IdentityError, files, random};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use gantry_model::format::{self, FormatError, NewerFormatError};
+use parking_lot::RwLock;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 const FILE: &str = "data-key.json";
 /// Version of the file's format.
@@ -192,13 +193,13 @@ impl Keystore {
 
     /// Whether the vault is locked by this unlock key, or by none.
     pub fn is_locked_by(&self, key: Option<&UnlockKey>) -> bool {
-        self.shared.keys.read().unwrap_or_else(PoisonError::into_inner).unlock.as_ref() == key
+        self.shared.keys.read().unlock.as_ref() == key
     }
 
     /// Locks the vault with this unlock key from now on, or unlocks it with `None`. Blocks. After a crash,
     /// either the old or the new key is valid.
     pub fn lock_by(&self, unlock: Option<UnlockKey>) -> Result<(), KeystoreError> {
-        let mut keys = self.shared.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.shared.keys.write();
         let mut data = keys.data.clone();
         if keys.unlock.is_none() && unlock.is_some() {
             let number = data.last_key_value().map_or(1, |(number, _)| number + 1);
@@ -212,7 +213,7 @@ impl Keystore {
 
     /// Seals `plain`. `what` is bound to the result, and is needed again to unseal it.
     pub fn seal(&self, what: &'static str, plain: &[u8]) -> Result<Vec<u8>, KeystoreError> {
-        let keys = self.shared.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.shared.keys.read();
         // There is always a key: `open` and `create` ensure it.
         let (number, key) = keys.data.last_key_value().ok_or(KeystoreError::Missing { number: 0, what })?;
         let mut sealed = Vec::with_capacity(HEADER_LEN + NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
@@ -228,7 +229,7 @@ impl Keystore {
         let Some((&SEALED_TAG, rest)) = bytes.split_first() else { return Ok(bytes) };
         let (number, sealed) = rest.split_first_chunk().ok_or(KeystoreError::Damaged { what })?;
         let number = u32::from_le_bytes(*number);
-        let keys = self.shared.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.shared.keys.read();
         let key = keys.data.get(&number).ok_or(KeystoreError::Missing { number, what })?;
         decrypt(key, what.as_bytes(), sealed).ok_or(KeystoreError::Damaged { what })
     }

@@ -3,12 +3,13 @@
 
 use super::files::NodeIdentity;
 use super::{IdentityError, ca};
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// The identity for new connections. Server, clients and renewal share it.
 #[derive(Clone)]
@@ -34,13 +35,13 @@ impl Credentials {
 
     /// The configurations for new connections.
     pub fn current(&self) -> Arc<Tls> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Replaces the certificate for new connections.
     pub fn replace(&self, identity: NodeIdentity) -> Result<(), IdentityError> {
         let fresh = Arc::new(Tls::new(identity)?);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = fresh;
+        *self.current.write() = fresh;
         Ok(())
     }
 }

@@ -7,8 +7,9 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::load::ServiceLoad;
 use gantry_planner::AffectedNodes;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -114,7 +115,7 @@ impl Inner {
 
 impl Sessions {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Adds a session. An older session of the same node ends. Returns what says that there may be news for the node.

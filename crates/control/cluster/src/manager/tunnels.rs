@@ -14,8 +14,8 @@ use crate::rpc::status::{self, error_of, status};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use gantry_model::id::{NodeId, TaskId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
@@ -38,7 +38,7 @@ struct PendingTunnel {
 
 impl Invitations {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, PendingTunnel>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Only the invited node gets the place.

@@ -226,7 +226,7 @@ async fn renew(node: &Node) -> Result<()> {
 async fn remember(node: &Node) -> Result<()> {
     let managers = node.shared.calls.managers();
     let changed = {
-        let mut settings = node.shared.settings.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut settings = node.shared.settings.lock();
         let changed = settings.managers != managers;
         settings.managers = managers;
         changed

@@ -9,6 +9,7 @@ use gantry_planner::State;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,8 +18,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
@@ -167,7 +168,7 @@ impl Log {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     fn shrunk(&self, gone: &BTreeMap<u64, CachedEntry>) {
@@ -192,12 +193,12 @@ pub struct Entries(Arc<Mutex<Shared>>);
 impl Entries {
     /// The id of the last one.
     pub fn last(&self) -> Option<LogId> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).last()
+        self.0.lock().last()
     }
 
     /// Applies those that follow a state.
     pub fn apply_to(&self, state: &mut State) {
-        let shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = self.0.lock();
         for (index, kept) in shared.entries.range(state.index() + 1..) {
             if let EntryPayload::Normal(command) = &kept.entry.payload {
                 // A refused batch had no effect on the other managers either.

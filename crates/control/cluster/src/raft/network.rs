@@ -18,11 +18,12 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tonic::transport::Channel;
@@ -64,7 +65,7 @@ impl Network {
     }
 
     fn peer(&self, target: NodeId, node: &Member, purpose: Purpose) -> Peer {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         links.retain(|_, link| link.strong_count() > 0);
         let key = (target.clone(), node.addr.clone(), purpose);
         if let Some(link) = links.get(&key).and_then(Weak::upgrade) {

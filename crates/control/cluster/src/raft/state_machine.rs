@@ -12,10 +12,11 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Metadata of a snapshot.
@@ -124,7 +125,7 @@ impl StateMachine {
 
     /// The present state.
     pub fn state(&self) -> Arc<State> {
-        self.shared.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.state.read().clone()
     }
 
     /// Follows the index of the last applied entry.
@@ -133,11 +134,11 @@ impl StateMachine {
     }
 
     fn position(&self) -> MutexGuard<'_, Position> {
-        self.shared.position.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.position.lock()
     }
 
     fn publish(&self, state: State) {
-        *self.shared.state.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
+        *self.shared.state.write() = Arc::new(state);
     }
 
     fn announce(&self) {

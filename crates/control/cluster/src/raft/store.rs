@@ -16,9 +16,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -95,7 +96,7 @@ impl Embedded {
 
     /// Records that another manager spoke as the leader, and that Raft accepted it.
     pub fn heard_leader(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.heard.lock() = Instant::now();
     }
 
     /// Makes a snapshot of the present state, and removes the entries that it covers from the log.
@@ -113,7 +114,7 @@ impl Embedded {
         if metrics.state == ServerState::Leader {
             return metrics.last_quorum_acked.map_or(Duration::ZERO, |at| at.elapsed());
         }
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.heard.lock().elapsed()
     }
 
     /// Whether this node leads, and a majority has answered within the election timeout.

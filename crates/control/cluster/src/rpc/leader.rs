@@ -5,9 +5,10 @@ use crate::config::RemoteManager;
 use crate::error::{Error, Result};
 use crate::rpc::dial::{Callee, Dialer};
 use crate::rpc::status::{error_of, is_transport};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -32,7 +33,7 @@ impl LeaderClient {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     /// The managers that are known.

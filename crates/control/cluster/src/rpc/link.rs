@@ -8,7 +8,8 @@
 use crate::rpc::dial::{Callee, Dialer};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -42,7 +43,7 @@ impl Link {
     }
 
     fn alive(&self) -> MutexGuard<'_, Instant> {
-        self.alive.lock().unwrap_or_else(PoisonError::into_inner)
+        self.alive.lock()
     }
 
     /// The connection, as soon as it exists; an error with the reason if it does not come in time.

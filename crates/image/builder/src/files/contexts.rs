@@ -31,13 +31,14 @@ use crate::usage::{CacheRecord, CacheRecordKind, last_change, record_use};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_images::trash::Trash;
 use gantry_model::digest::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::fs;
 use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Changes with each start of the machine (random(4)).
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
@@ -181,7 +182,7 @@ impl Contexts {
     }
 
     fn kept(&self) -> MutexGuard<'_, HashMap<String, Arc<ContextDir>>> {
-        self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.kept.lock()
     }
 
     /// A new folder for files, which is removed unless it is kept.

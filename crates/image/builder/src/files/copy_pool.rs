@@ -2,6 +2,7 @@
 
 use super::attributes::{Attributes, NEW_FILE, Owner};
 use super::tree::xattrs;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -9,8 +10,8 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 /// So many files are brought in one go.
@@ -120,7 +121,7 @@ impl Drop for CopyPool {
 fn work(waiting: &Mutex<Receiver<Job>>) -> Result<(), Failure> {
     let mut buffer = Vec::new();
     loop {
-        let job = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let job = waiting.lock().recv();
         let Ok(Job { how, from, to, path, names }) = job else { return Ok(()) };
         for name in names {
             let brought = match how {

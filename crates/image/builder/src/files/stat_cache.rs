@@ -4,10 +4,11 @@
 //! changed just now is not remembered: it may change again without another time, because the kernel's clock for files ticks slowly.
 
 use gantry_model::digest::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::Stat;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// So many files are remembered. They take some 20 megabytes.
@@ -58,14 +59,14 @@ pub(super) struct StatFingerprint(Mutex<DefaultHasher>);
 
 impl StatFingerprint {
     pub fn add(&self, stat: &Stat) {
-        StatKey::from_stat(stat).hash(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        StatKey::from_stat(stat).hash(&mut *self.0.lock());
     }
 
     pub fn sum(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).finish()
+        self.0.lock().finish()
     }
 }
 
 fn known() -> MutexGuard<'static, HashMap<StatKey, Digest>> {
-    DIGESTS.lock().unwrap_or_else(PoisonError::into_inner)
+    DIGESTS.lock()
 }

@@ -13,8 +13,9 @@ use crate::run;
 use gantry_dockerfile::{Item, MountKind, Operation};
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Changes whenever the same step gives another result than before.
 const VERSION: u32 = 4;
@@ -39,7 +40,7 @@ impl DigestCache {
         // Somebody may change a folder of the host at any time.
         let Some(identities) = identities else { return compute() };
         let key = Digest::from_content(format!("{text}\n{}", identities.join("\n")).as_bytes());
-        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.0.lock();
         if let Some(found) = known().get(&key) {
             return Ok(found.clone());
         }

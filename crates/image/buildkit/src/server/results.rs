@@ -7,9 +7,10 @@ use crate::failure::Failure;
 use crate::proto::pb::{Definition, FileActionCopy, Input, Op, OpMetadata, SourceOp, op};
 use crate::source::Source;
 use gantry_model::digest::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 const SCHEME: &str = "gantry-ref://";
 
@@ -32,7 +33,7 @@ pub(super) enum Graph<O> {
 
 impl<O> Results<O> {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<Image<O>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Gives an image an id that nobody can guess.

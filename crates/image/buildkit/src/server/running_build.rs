@@ -14,9 +14,10 @@ use crate::registry::WAIT_TIMEOUT;
 use crate::source::Source;
 use gantry_model::build::Event;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -47,7 +48,7 @@ pub(super) struct RunningBuild<O> {
 impl<O> RunningBuild<O> {
     /// Takes the client's result. Only the first counts.
     pub(super) fn set_result(&self, returned: ClientResult<O>) {
-        let sender = self.returned.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let sender = self.returned.lock().take();
         if let Some(sender) = sender {
             let _ = sender.send(returned);
         }
@@ -173,7 +174,7 @@ impl<B: Backend> Shared<B> {
         running.tasks.close();
         running.tasks.wait().await;
         running.build.progress().close(Timestamp::now());
-        let results = running.results.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let results = running.results.lock().take();
         self.space.results.remove(&results.unwrap_or_default());
     }
 
@@ -263,7 +264,7 @@ impl<B: Backend> Shared<B> {
         running: &RunningBuild<B::Output>,
         images: Vec<Arc<Image<B::Output>>>,
     ) -> Result<SolveResult<B::Output>, Failure> {
-        let mut results = running.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = running.results.lock();
         let results = results.as_mut().ok_or_else(Failure::canceled)?;
         if results.len() + images.len() > MAX_RESULTS {
             return Err(Failure::new("the client asks for too many results"));

@@ -3,12 +3,13 @@
 //! The bytes go to the storage and to a file without a name, which the clients read while it grows. They get the last
 //! byte only when the blob is verified and stored, so a wrong blob never looks complete. A fill goes on if they leave.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -46,7 +47,7 @@ enum FillOutcome {
 
 impl Fills {
     fn all(&self) -> MutexGuard<'_, HashMap<(Name, Digest), watch::Receiver<Progress>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

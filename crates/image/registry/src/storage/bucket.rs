@@ -11,13 +11,14 @@
 //! An object must be readable as soon as it is written. Lists may be late: they are completed by what this process has
 //! written lately, and a collection waits until they have caught up with earlier processes.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -134,7 +135,7 @@ impl BucketStorage {
     }
 
     fn recent_changes(&self) -> MutexGuard<'_, RecentChanges> {
-        let mut lately = self.0.recent_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lately = self.0.recent_changes.lock();
         if lately.cleaned.elapsed() > RECENT_CHANGE_TTL {
             lately.changes.retain(|_, (_, changed)| changed.elapsed() < RECENT_CHANGE_TTL);
             lately.cleaned = Instant::now();

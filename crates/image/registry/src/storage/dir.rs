@@ -1,11 +1,12 @@
 //! The storage in a folder. Blobs are the content store of the images crate. Every record is one file that is written
 //! under another name and then renamed.
 
+use parking_lot::RwLock;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt;
@@ -72,7 +73,7 @@ impl Storage for DirStorage {
             out.sync_data()
         });
         written.map_err(failed("write", &tmp))?;
-        let _stays = self.dirs.read().unwrap_or_else(PoisonError::into_inner);
+        let _stays = self.dirs.read();
         fs::create_dir_all(directory).map_err(failed("create folder", directory))?;
         fs::rename(&tmp, &target).map_err(failed("rename to", &target))?;
         File::open(directory).and_then(|dir| dir.sync_all()).map_err(failed("sync folder", directory))
@@ -96,7 +97,7 @@ impl Storage for DirStorage {
 
     fn remove_dir(&self, dir: &str) -> Result<()> {
         let path = self.root.join(dir);
-        let _alone = self.dirs.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.dirs.write();
         match unless_missing(fs::remove_dir(&path)) {
             Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => {
                 Err(failed("remove", &path)(error))

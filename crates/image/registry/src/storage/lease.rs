@@ -4,8 +4,8 @@
 //! server's clock. The holder begins no write long after its last renewal, by its own clock. So no two clocks are compared.
 //! A registry that has lost the lease stays without it until it is started again: what it knows is out of date.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use gantry_s3::{Bucket, Condition, Document};
@@ -68,7 +68,7 @@ impl Lease {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The name of this process.

@@ -6,9 +6,9 @@ use crate::dirs::{is_mount_point, remove_small};
 use crate::error::{Result, io, parameter};
 use crate::request::InjectedFile;
 use gantry_model::id::ContainerId;
+use parking_lot::Mutex;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// Held while files are written or removed, so that nobody mounts or unmounts the memory beneath them.
 static FILES_LOCK: Mutex<()> = Mutex::new(());
@@ -44,7 +44,7 @@ impl Containers {
         if !dir.exists() {
             return Ok(());
         }
-        let _alone = FILES_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = FILES_LOCK.lock();
         remove_small(&dir)?;
         let empty = std::fs::read_dir(&parent).is_ok_and(|mut entries| entries.next().is_none());
         if empty && is_mount_point(&parent) {
@@ -64,7 +64,7 @@ impl Containers {
             return Ok(Vec::new());
         }
         let dir = self.files_dir(id.as_str());
-        let _alone = FILES_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = FILES_LOCK.lock();
         self.keep_files_in_memory()?;
         std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create folder", &dir))?;
         let mut written = Vec::new();

@@ -23,7 +23,7 @@ use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Ov
 use gantry_runtime::oci;
 use jiff::Timestamp;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// The namespaces that are made before the process.
 struct Namespaces {
@@ -209,7 +209,7 @@ impl Containers {
         pid: i32,
     ) -> Result<LaunchedRun> {
         let launched = run::watch(dir.clone(), pid).await?;
-        let pending = std::mem::take(&mut *container.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let pending = std::mem::take(&mut *container.pending.lock());
         for client in pending {
             let joining = self.processes.joining(container, true);
             client.join(&dir, joining).await.map_err(io("attach to monitor in", &dir))?;

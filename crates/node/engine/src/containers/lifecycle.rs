@@ -17,7 +17,7 @@ use crate::view::HealthStatus;
 use gantry_model::container::ContainerStatus;
 use gantry_runtime::monitor::ExitStatus;
 use jiff::Timestamp;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
@@ -71,7 +71,7 @@ impl Containers {
             record.stopped_by_user = false;
             record.restart_count = 0;
         }
-        container.restart.lock().unwrap_or_else(PoisonError::into_inner).last_backoff = None;
+        container.restart.lock().last_backoff = None;
         match self.launch(container).await {
             Ok(launched) => {
                 self.began(container, launched);
@@ -308,7 +308,7 @@ impl Containers {
         status: &ExitStatus,
         finished: Timestamp,
     ) -> (Option<Duration>, Duration, bool) {
-        let mut restart = container.restart.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut restart = container.restart.lock();
         let (pause, ran, auto_remove) = {
             let mut record = container.record();
             let started = record.state.started_at.unwrap_or(finished);
@@ -356,7 +356,7 @@ impl Containers {
             return;
         }
         let token = CancellationToken::new();
-        container.restart.lock().unwrap_or_else(PoisonError::into_inner).pending = Some(token.clone());
+        container.restart.lock().pending = Some(token.clone());
         let (this, container) = (self.clone(), Arc::clone(container));
         gantry_task::spawn(async move {
             tokio::select! {
@@ -381,7 +381,7 @@ impl Containers {
         // A failed start counts as a run that failed at once, and the restart policy decides again.
         let code = error.exit_code().unwrap_or(128);
         let pause = {
-            let mut restart = container.restart.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut restart = container.restart.lock();
             let mut record = container.record();
             record.state.exit_code = code;
             record.state.error = error.full_message();

@@ -176,7 +176,7 @@ impl Containers {
     /// Starts a container that has never run from the archive of [`Containers::depart`]. It is held until
     /// [`Containers::resume`].
     pub async fn arrive(&self, reference: &str, archive: impl Read + Send + 'static) -> Result<()> {
-        let archive = std::sync::Mutex::new(archive);
+        let archive = parking_lot::Mutex::new(archive);
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             this.check_migratable(&container)?;
             let _operation = container.operation.lock().await;
@@ -187,7 +187,7 @@ impl Containers {
             let (unpacker, images) = (this.clone(), this.images_of(&record));
             let unpacked = blocking("reading a container's memory", move || {
                 let images = unpacker.fresh_images(&record)?;
-                let archive = archive.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+                let archive = archive.into_inner();
                 read_archive(archive, &images, Whiteouts::Literal)?;
                 let layer = Root::open(&images)?
                     .open_regular(Path::new(LAYER_ARCHIVE), gantry_linux::root::Links::Keep)?;

@@ -20,7 +20,7 @@ use gantry_model::container::MountSource as Source;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Containers {
@@ -88,7 +88,7 @@ impl Containers {
         let Ok(container) = self.index.find(seen.id.as_str()) else { return Ok(false) };
         let _operation = container.operation.lock().await;
         let now = self.view(&container);
-        let is_awaited = !container.pending.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let is_awaited = !container.pending.lock().is_empty();
         let is_same =
             (&now.name, &now.state, now.spec.restart) == (&seen.name, &seen.state, seen.spec.restart);
         if !is_same || is_awaited || container.run().is_some() {

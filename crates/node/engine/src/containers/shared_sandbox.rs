@@ -16,13 +16,14 @@ use gantry_model::container::{Port, SharedSandbox};
 use gantry_model::overlay::Transport;
 use gantry_network::{Sandbox, SandboxSpec};
 use gantry_runtime::monitor::{ATTACH_SOCKET, RuntimeChoice};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::net::SocketType;
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The berths of one engine.
 #[derive(Debug, Default)]
@@ -49,7 +50,7 @@ impl SandboxState {
 
 impl SharedSandboxes {
     fn open(&self) -> MutexGuard<'_, BTreeMap<String, SandboxState>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     fn enter(&self, container: &Container, shared_sandbox: &SharedSandbox) {

@@ -15,7 +15,7 @@ use crate::run::{LaunchedRun, lost, read_exit};
 use crate::signal;
 use gantry_model::container::Spec;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// The request for such a process.
 #[derive(Debug, Clone, Default)]
@@ -156,7 +156,7 @@ impl Containers {
             close_stdin: true,
             detach_keys: None,
         });
-        container.pending.lock().unwrap_or_else(PoisonError::into_inner).push(client);
+        container.pending.lock().push(client);
         Ok((self.launch(container).await?, ends))
     }
 

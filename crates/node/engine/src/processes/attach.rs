@@ -11,7 +11,7 @@ use crate::request::{AttachOptions, Attachment, Frame, LogLine, LogOptions, Resu
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_model::container::ContainerStatus;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use tokio_stream::wrappers::ReceiverStream;
 
 impl Processes {
@@ -59,7 +59,7 @@ impl Processes {
         // This must come before the run is read, so that its end is counted after it.
         let joining = self.joining(container, false);
         let Some(run) = container.run() else {
-            container.pending.lock().unwrap_or_else(PoisonError::into_inner).push(client);
+            container.pending.lock().push(client);
             return Ok(());
         };
         match client.join(&run.dir, joining).await {

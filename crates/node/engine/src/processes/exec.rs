@@ -15,12 +15,13 @@ use gantry_model::id::ContainerId;
 use gantry_runtime::monitor::frame::Subscription;
 use gantry_runtime::monitor::{Failure, MonitorConfig, MonitorKind, Report};
 use gantry_runtime::oci::{self, defaults};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -79,7 +80,7 @@ impl Exec {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn finish(&self, exit_code: i32) {
@@ -93,7 +94,7 @@ impl Exec {
 
 impl Processes {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<Exec>>> {
-        self.execs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.execs.lock()
     }
 
     /// Prepares a process for a running container. Returns its id.
@@ -124,7 +125,7 @@ impl Processes {
         let words = spec.cmd.join(" ");
         let exec = Arc::new(Exec::new(id.clone(), container.id.clone(), spec));
         self.lock().insert(id.clone(), exec);
-        container.execs.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
+        container.execs.lock().insert(id.clone());
         self.index.event(&container, &format!("exec_create: {words}"), &[("execID", id.clone())]);
         Ok(id)
     }
@@ -388,13 +389,13 @@ impl Processes {
     fn forget(&self, id: &str) {
         let Some(exec) = self.lock().remove(id) else { return };
         if let Ok(container) = self.index.find(exec.container.as_str()) {
-            container.execs.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+            container.execs.lock().remove(id);
         }
     }
 
     /// The execs of a container that have not ended. Ended ones are kept only for their exit codes.
     pub(crate) fn open(&self, container: &Container) -> Vec<String> {
-        let ids = container.execs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let ids = container.execs.lock().clone();
         let known = self.lock();
         let open = |id: &String| known.get(id).is_some_and(|exec| exec.state().exit_code.is_none());
         ids.into_iter().filter(open).collect()
@@ -403,7 +404,7 @@ impl Processes {
     /// Forgets the execs of a removed container. Those that were started keep their exit codes for a while,
     /// because an exec may have ended the container.
     pub(crate) fn forget_all(&self, container: &Container) {
-        let ids = std::mem::take(&mut *container.execs.lock().unwrap_or_else(PoisonError::into_inner));
+        let ids = std::mem::take(&mut *container.execs.lock());
         let mut known = self.lock();
         for id in ids {
             if known.get(&id).is_some_and(|exec| !exec.state().started) {
@@ -474,7 +475,7 @@ impl Processes {
         let exec = Arc::new(Exec::new(kept.id.clone(), kept.container, kept.spec));
         exec.state().started = true;
         self.lock().insert(kept.id.clone(), Arc::clone(&exec));
-        container.execs.lock().unwrap_or_else(PoisonError::into_inner).insert(kept.id);
+        container.execs.lock().insert(kept.id);
         if let Some(launched) = run::find(dir).await {
             let LaunchedRun { run, exit } = launched;
             let run = ExecRun { pid: run.pid, pidfd: Some(run.pidfd), dir: run.dir };

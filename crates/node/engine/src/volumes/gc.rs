@@ -1,6 +1,6 @@
 //! What a collector has to know about volumes, and the removal that it uses.
 
-use super::{LOCAL, Volumes, lock};
+use super::{LOCAL, Volumes};
 use crate::context::blocking;
 use crate::dirs::{is_mount_point, tree_size};
 use crate::error::Result;
@@ -58,7 +58,7 @@ impl Volumes {
     pub async fn collect(&self, seen: &VolumeView, contents: Contents) -> Result<bool> {
         let _alone = self.inner.locks.acquire(&seen.name).await;
         // A container notes its release before it lets go, so the users are looked at first.
-        let is_used = lock(&self.inner.users).contains_key(&seen.name);
+        let is_used = self.inner.users.lock().contains_key(&seen.name);
         let is_same = |now: &VolumeRecord| (now.created, now.released) == (seen.created, seen.released);
         let Some(record) = self.known(&seen.name).filter(|now| now.anonymous && !is_used && is_same(now))
         else {
@@ -74,7 +74,7 @@ impl Volumes {
     /// Notes that a container which is being removed has used volumes that other containers left. It is still their user,
     /// so nobody removes them meanwhile.
     pub(crate) fn record_release(&self, container: &str, used: Timestamp) {
-        let users = lock(&self.inner.users);
+        let users = self.inner.users.lock();
         let own: Vec<String> = users
             .iter()
             .filter(|(_, users)| users.contains(container))

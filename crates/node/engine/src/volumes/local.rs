@@ -19,9 +19,10 @@ use crate::error::{Result, invalid, io, parameter};
 use gantry_model::container::check_volume_name;
 use gantry_plugin::HostPath;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Name of the file which marks that a volume is being filled.
 const FILLING_MARKER: &str = "filling";
@@ -82,7 +83,7 @@ impl VolumeDriver for Local {
             return if path.is_dir() { Ok(()) } else { self.create(name, options) }
                 .map(|()| HostPath::from_root(path));
         }
-        let mut mounted = super::lock(&self.mounted);
+        let mut mounted = self.mounted.lock();
         if !is_mount_point(&path) {
             mount_options(options, &path)?;
         }
@@ -94,7 +95,7 @@ impl VolumeDriver for Local {
         if is_dir(options) {
             return Ok(());
         }
-        let (path, mut mounted) = (self.path(name), super::lock(&self.mounted));
+        let (path, mut mounted) = (self.path(name), self.mounted.lock());
         mounted.remove(&(name.to_owned(), user.to_owned()));
         let is_used = mounted.iter().any(|(volume, _)| volume == name);
         if is_used { Ok(()) } else { unmount(&path).map_err(io("unmount volume", &path)) }

@@ -1,8 +1,8 @@
 //! The driver for volume plug-ins, and what their volumes need beyond the others: a plug-in may have volumes that were
 //! made elsewhere, and may lose some.
 
+use super::Volumes;
 use super::driver::{Options, VolumeDriver};
-use super::{Volumes, lock};
 use crate::context::{Context, random_id};
 use crate::error::{Error, Result};
 use crate::filter;
@@ -196,7 +196,7 @@ impl Volumes {
     pub(super) async fn locate(&self, name: &str) -> Result<Option<VolumeRecord>> {
         let (plugins, request) = (&self.inner.context.config.plugins, json!({ "Name": name }));
         let listed_by =
-            lock(&self.inner.listed).iter().find(|(_, names)| names.contains(name)).map(|(it, _)| it.clone());
+            self.inner.listed.lock().iter().find(|(_, names)| names.contains(name)).map(|(it, _)| it.clone());
         let found = match listed_by.filter(|driver| plugins.known_as(driver).is_some()) {
             Some(driver) => self.plugin(&driver).get(name).await?.map(|described| (driver, described)),
             None => {
@@ -238,12 +238,12 @@ impl Volumes {
             let Ok(answer) = answer.inspect_err(|error| warnings.push(chain(error))) else { continue };
             let mut listed: BTreeMap<String, PluginVolume> =
                 answer.volumes.into_iter().map(|described| (described.name.clone(), described)).collect();
-            lock(&self.inner.listed).insert(driver.clone(), listed.keys().cloned().collect());
+            self.inner.listed.lock().insert(driver.clone(), listed.keys().cloned().collect());
             let users = self.users();
             all.retain(|name, it| {
                 it.driver != driver || listed.contains_key(name) || users.contains_key(name)
             });
-            listed.retain(|name, _| !name.is_empty() && !lock(&self.inner.known).contains_key(name));
+            listed.retain(|name, _| !name.is_empty() && !self.inner.known.lock().contains_key(name));
             let Some(external) = self.external(&driver).filter(|_| !listed.is_empty()) else { continue };
             let is_global = external.is_global().await;
             for (name, described) in listed {

@@ -1,7 +1,7 @@
 //! The use of volumes by containers. A container refers to its volumes from its creation to its removal, and has them mounted
 //! while it runs.
 
-use super::{Users, Volumes, check_agrees, fill, lock, named};
+use super::{Users, Volumes, check_agrees, fill, named};
 use crate::context::random_id;
 use crate::error::{ErrorKind, Result, rejected};
 use crate::events::Event;
@@ -15,12 +15,12 @@ use std::path::PathBuf;
 
 impl Volumes {
     pub(super) fn users(&self) -> Users {
-        lock(&self.inner.users).clone()
+        self.inner.users.lock().clone()
     }
 
     /// Registers a container as a user of the volumes among its mounts.
     pub(crate) fn hold(&self, container: &str, mounts: &[ContainerMount]) {
-        let mut users = lock(&self.inner.users);
+        let mut users = self.inner.users.lock();
         for name in mounts.iter().filter_map(volume_of) {
             users.entry(name.to_owned()).or_default().insert(container.to_owned());
         }
@@ -28,7 +28,7 @@ impl Volumes {
 
     /// Unregisters a container that was removed or never finished.
     pub(crate) fn release(&self, container: &str) {
-        lock(&self.inner.users).retain(|_, containers| {
+        self.inner.users.lock().retain(|_, containers| {
             containers.remove(container);
             !containers.is_empty()
         });
@@ -80,7 +80,7 @@ impl Volumes {
                 _ => error,
             })?;
             driver.clone_from(&record.driver);
-            lock(&self.inner.users).entry(name.clone()).or_default().insert(container.to_owned());
+            self.inner.users.lock().entry(name.clone()).or_default().insert(container.to_owned());
             if !*no_copy {
                 let content = fill::Content { lower, path: &mount.destination, subpath };
                 self.fill(&record, content).await?;
@@ -91,7 +91,7 @@ impl Volumes {
 
     /// Removes the anonymous volumes of a container whose creation failed.
     pub(crate) async fn drop_of(&self, container: &str) {
-        let known = lock(&self.inner.known).clone();
+        let known = self.inner.known.lock().clone();
         for record in known.into_values().filter(|record| record.owner.as_deref() == Some(container)) {
             if let Err(error) = self.remove(&record.name, true).await {
                 let error = error.full_message();

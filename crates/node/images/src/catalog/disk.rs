@@ -1,7 +1,7 @@
 //! The disk's side of the catalog: the database, and the loose records that it does not have yet.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gantry_database::Database;
 
@@ -42,7 +42,7 @@ impl Disk {
 
     /// Whoever changes records holds this from the decision until its result is visible.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     /// Writes records durably, in one transaction.
@@ -79,7 +79,7 @@ impl Disk {
 
     /// Makes everything durable: the files first, then their records.
     pub fn flush(&self) -> Result<()> {
-        let _settling = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _settling = self.flushing.lock();
         if self.unsynced.is_empty() {
             return Ok(());
         }

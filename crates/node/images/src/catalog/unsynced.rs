@@ -4,10 +4,10 @@
 //! They stay in the order in which they came, and in the groups that belong together. So the disk always has a state that
 //! everybody has seen.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gantry_database::Journal;
 use serde_json::value::RawValue;
@@ -56,7 +56,7 @@ impl UnsyncedRecords {
     }
 
     fn lock(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock()
     }
 
     /// Whether the newest record with this key is loose.

@@ -1,10 +1,11 @@
 //! Connections: TCP, through a proxy if one is configured, with TLS on top.
 
+use parking_lot::Mutex;
 use std::error::Error as StdError;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -191,7 +192,7 @@ impl Connector {
 
     /// The message with which a server rejected a connection after its handshake. It is returned once.
     pub fn late_tls_error(&self) -> Option<ConnectError> {
-        self.late.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.late.lock().take()
     }
 
     /// The proxy for plain requests to this address, and the credentials that it wants.
@@ -386,7 +387,7 @@ impl Stream {
         {
             let source = io::Error::new(error.kind(), cause.clone());
             let refusal = ConnectError::handshake(host, source);
-            *late.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal);
+            *late.lock() = Some(refusal);
         }
         done
     }

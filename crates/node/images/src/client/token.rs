@@ -1,8 +1,8 @@
 //! The value of `Authorization`: user and password, or the token that they are exchanged for (Docker's token
 //! authentication, RFC 6750). A token is renewed when it expires or is no longer accepted.
 
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,7 +16,6 @@ use super::challenge::Challenge;
 use super::registries::Security;
 use super::transport::{Transport, Upload};
 use super::{Access, ClientError, RegistryAuth, Result, error_message, read_limited, retry_after, shown};
-use crate::store::lock;
 
 /// How long a token is valid if its server does not say (the distribution project's token specification).
 const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60);
@@ -115,7 +114,7 @@ impl Authorizer {
     }
 
     pub fn add_scope(&self, scope: String) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.scopes.insert(scope) && self.auth.registry_token.is_empty() {
             // The token at hand does not cover it.
             state.header = None;
@@ -124,20 +123,20 @@ impl Authorizer {
 
     /// The token to keep instead of the password, if the token server gave one.
     pub fn refresh_token(&self) -> Option<String> {
-        lock(&self.state).refresh_token.clone().map(|token| token.0)
+        self.state.lock().refresh_token.clone().map(|token| token.0)
     }
 
     /// The value to send. A token that is about to end is renewed first, so that no upload is wasted.
     pub async fn header(&self, transport: &Transport) -> Result<Option<HeaderValue>> {
         let (header, source) = {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             (state.header.clone(), state.source.clone())
         };
         match source.filter(|source| header.is_some() && source.end <= Instant::now()) {
             None => Ok(header),
             Some(source) => {
                 self.renew(transport, &source.realm, source.service.as_deref(), header.as_ref()).await?;
-                Ok(lock(&self.state).header.clone())
+                Ok(self.state.lock().header.clone())
             }
         }
     }
@@ -170,7 +169,7 @@ impl Authorizer {
         if sent == Some(&header) {
             return ChallengeOutcome::Nothing(None);
         }
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         (state.header, state.source) = (Some(header), None);
         ChallengeOutcome::Anew
     }
@@ -178,7 +177,7 @@ impl Authorizer {
     /// A registry may ask for more rights on the present repository than were requested. Its wishes for other
     /// repositories are ignored.
     fn widen(&self, scope: Option<&str>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let known: Vec<String> = state.scopes.iter().filter_map(|scope| repository_of(scope)).collect();
         let wanted = scope.unwrap_or_default().split(' ').filter(|scope| scope.len() < 1000);
         let wanted = wanted.filter(|scope| repository_of(scope).is_some_and(|found| known.contains(&found)));
@@ -206,7 +205,7 @@ impl Authorizer {
     ) -> Result<()> {
         let _turn = self.asking.lock().await;
         {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             // Meanwhile another request has obtained a new token.
             if state.header.is_some() && state.header.as_ref() != refused && state.source.is_some() {
                 return Ok(());
@@ -222,7 +221,7 @@ impl Authorizer {
         let header = secret(&format!("Bearer {token}"));
         let header = header.ok_or_else(|| protocol("the token server's token can't be sent"))?;
         let end = begun + life.saturating_sub(RENEWAL_MARGIN).max(life / 2);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(token) = answer.refresh_token.filter(|token| !token.is_empty()) {
             state.refresh_token = Some(RefreshToken(token));
         }
@@ -275,7 +274,7 @@ impl Authorizer {
     }
 
     fn scopes(&self) -> Vec<String> {
-        lock(&self.state).scopes.iter().cloned().collect()
+        self.state.lock().scopes.iter().cloned().collect()
     }
 
     /// The repository that was asked for, for the message.

@@ -125,7 +125,7 @@ impl Store {
         let Some((step, layer)) = cache.steps.get(key) else { return Ok(None) };
         let lease = self.narrow_lease();
         let layers: Vec<LayerRef> = below.iter().chain([layer]).cloned().collect();
-        crate::store::lock(&self.leases).claim_for_builds(*key, &layers);
+        self.leases.lock().claim_for_builds(*key, &layers);
         self.reserve_space(&lease, &layers).await;
         let chain = chain_of(&layers);
         let Some(last) = chain.last().copied() else { return Ok(None) };

@@ -275,7 +275,7 @@ impl Sink {
         };
         let failed = |source| Error::Layer { layer: self.descriptor.digest.to_string(), source };
         let chain_lock = self.store.chain_lock(&self.chain);
-        let _guard = crate::store::lock(&chain_lock);
+        let _guard = chain_lock.lock();
         if self.store.catalog.read().layers.contains_key(&self.chain) {
             // Only the blob is missing.
             return store_layer(source, ingest, &expected, &self.store.limits).map_err(failed);

@@ -13,7 +13,7 @@ use crate::catalog::{Change, FLUSH_DELAY, LayerRef, StepRecord, chain_of};
 use crate::client::FetchedManifest;
 use crate::error::{Error, Result};
 use crate::oci::{ImageConfig, MAX_CONFIG, MAX_MANIFEST};
-use crate::store::{Store, lock};
+use crate::store::Store;
 
 /// An image of which only the layers are here. It has no name, and is not among the node's images.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Store {
         description: String,
     ) -> Result<()> {
         let lease = self.narrow_lease();
-        lock(&self.leases).claim_for_builds(key, &layers);
+        self.leases.lock().claim_for_builds(key, &layers);
         self.reserve_space(&lease, &layers).await;
         let chain = chain_of(&layers);
         for (layer, id) in layers.iter().zip(&chain) {

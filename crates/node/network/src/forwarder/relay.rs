@@ -4,13 +4,14 @@ use super::{Forward, IDENTITY, Reply, Request};
 use gantry_helper::Service;
 use gantry_linux::datagram;
 use gantry_model::overlay::Transport;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -41,8 +42,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn run(args: impl Iterator<Item = OsString>) -> io::Result<()> {
-    let dir =
-        gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir DIR"))?;
+    let dir = gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir DIR"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let relay = Arc::new(Relay { runtime: runtime.handle().clone(), ports: Mutex::default() });
     let serving = gantry_helper::serve(IDENTITY, &dir, relay).map_err(io::Error::other)?;
@@ -54,7 +54,7 @@ impl Service for Relay {
     type Reply = Reply;
 
     fn answer(&self, request: Request, mut fds: Vec<OwnedFd>) -> Reply {
-        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self.ports.lock();
         match request {
             Request::Keep(wanted) => {
                 let wanted: BTreeSet<Forward> = wanted.into_iter().collect();
@@ -77,7 +77,7 @@ impl Service for Relay {
     }
 
     fn is_idle(&self) -> bool {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.ports.lock().is_empty()
     }
 }
 

@@ -5,11 +5,12 @@ use super::protocol::{SandboxNames, Zone, ZoneChange};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use parking_lot::Mutex;
 use rustix::fd::OwnedFd;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -35,41 +36,37 @@ pub(super) struct Server {
     handle: Handle,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Server {
     pub fn new(handle: Handle) -> Self {
         Self { names: Arc::default(), serving: Mutex::default(), handle }
     }
 
     pub fn sandboxes(&self) -> Vec<String> {
-        lock(&self.serving).keys().cloned().collect()
+        self.serving.lock().keys().cloned().collect()
     }
 
     pub fn serves_nobody(&self) -> bool {
-        lock(&self.serving).is_empty()
+        self.serving.lock().is_empty()
     }
 
     pub fn set_cluster(&self, zones: BTreeMap<String, Zone>) {
-        lock(&self.names).set_cluster(zones);
+        self.names.lock().set_cluster(zones);
     }
 
     pub fn change_cluster(&self, changes: BTreeMap<String, Option<ZoneChange>>) {
-        lock(&self.names).change_cluster(changes);
+        self.names.lock().change_cluster(changes);
     }
 
     pub fn remove(&self, id: &str) {
-        if let Some(token) = lock(&self.serving).remove(id) {
+        if let Some(token) = self.serving.lock().remove(id) {
             token.cancel();
         }
-        lock(&self.names).remove(id);
+        self.names.lock().remove(id);
     }
 
     pub fn add(&self, sandbox: SandboxNames, fds: Vec<OwnedFd>) -> io::Result<()> {
         let id = sandbox.id.clone();
-        lock(&self.names).add(sandbox);
+        self.names.lock().add(sandbox);
         let mut fds = fds.into_iter();
         let (Some(udp), Some(tcp)) = (fds.next(), fds.next()) else { return Ok(()) };
         let _runtime = self.handle.enter();
@@ -80,7 +77,7 @@ impl Server {
         tcp.set_nonblocking(true)?;
         let tcp = TcpListener::from_std(tcp)?;
         let token = CancellationToken::new();
-        if let Some(old) = lock(&self.serving).insert(id.clone(), token.clone()) {
+        if let Some(old) = self.serving.lock().insert(id.clone(), token.clone()) {
             old.cancel();
         }
         let asked = QueryContext {
@@ -199,7 +196,7 @@ impl QueryContext {
             return encode(&reply(&question, ResponseCode::NoError, records), carrier);
         }
         let servers =
-            lock(&self.names).sandbox(&self.id).map(|sandbox| sandbox.servers.clone()).unwrap_or_default();
+            self.names.lock().sandbox(&self.id).map(|sandbox| sandbox.servers.clone()).unwrap_or_default();
         match forward(bytes, &servers, carrier).await {
             Some(answer) => Some(answer),
             None => encode(&reply(&question, ResponseCode::ServFail, vec![]), carrier),
@@ -214,11 +211,11 @@ impl QueryContext {
         let name = query.name();
         if query.query_type() == RecordType::PTR {
             let address = arpa_address(name)?;
-            let target = lock(&self.names).reverse(&self.id, address)?;
+            let target = self.names.lock().reverse(&self.id, address)?;
             let target = Name::from_ascii(format!("{target}.")).ok()?;
             return Some(vec![Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(target)))]);
         }
-        match lock(&self.names).lookup(&self.id, &name.to_ascii()) {
+        match self.names.lock().lookup(&self.id, &name.to_ascii()) {
             Lookup::Unknown => None,
             // A known name without such records gets an empty answer, so that a query for `web` in the other
             // family does not go to the internet.

@@ -12,11 +12,11 @@ use crate::networks::random_id;
 use gantry_model::list::ListChange;
 use gantry_model::overlay::OverlayState;
 use gantry_model::overlay::change::OverlayChange;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A log that is shorter than this never causes a new whole file.
 const MIN_COMPACTION_BYTES: u64 = 64 << 10;
@@ -58,7 +58,7 @@ impl SavedOverlay {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<PersistedState>> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 
     /// The last state that was kept.

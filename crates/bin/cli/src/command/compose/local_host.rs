@@ -1,14 +1,14 @@
 //! The files and variables of this process.
 
 use gantry_compose::{Host, ReadError, Variables};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
-use std::sync::{Mutex, PoisonError};
 
 /// The standard input. It comes only once, and a project may be read several times.
 fn input() -> std::io::Result<Vec<u8>> {
     static STDIN_CACHE: Mutex<Option<Vec<u8>>> = Mutex::new(None);
-    let mut known = STDIN_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = STDIN_CACHE.lock();
     if let Some(text) = &*known {
         return Ok(text.clone());
     }

@@ -9,10 +9,11 @@ use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
 use gantry_model::qos_class::QosClassUsage;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Arguments.
@@ -84,7 +85,7 @@ pub async fn show(
     let mut tick = tokio::time::interval(Duration::from_millis(500));
     loop {
         tick.tick().await;
-        let samples = latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let samples = latest.lock().clone();
         let text = list(samples.values(), view.no_trunc)
             .render(&ListOptions { format: format.as_deref(), quiet: false })?;
         // Moves to the top, erases the rest of each old line, and then the rest of the screen.
@@ -101,9 +102,9 @@ async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Res
     let response = client.send(Call::get(path(&name, "/stats")).query(Query::new().set("stream", 1))).await?;
     let mut documents = Documents::new(response.into_body());
     while let Some(sample) = documents.next().await? {
-        latest.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), sample);
+        latest.lock().insert(name.clone(), sample);
     }
-    latest.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+    latest.lock().remove(&name);
     Ok(())
 }
 

@@ -8,11 +8,12 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::units;
 use clap::Args;
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{self, Poll};
 use tokio::io::AsyncWrite;
 
@@ -123,7 +124,7 @@ impl Labels {
     }
 
     fn get(&self, task_id: &str, node_id: &str) -> String {
-        let mut known = self.by_task.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.by_task.lock();
         let label = known.entry(task_id.to_owned()).or_insert_with(|| {
             let name = self.tasks.get(task_id).map(|task| self.names.task(task)).unwrap_or_default();
             let id = if self.no_trunc { task_id.to_owned() } else { units::short_id(task_id) };

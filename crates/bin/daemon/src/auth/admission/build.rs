@@ -16,9 +16,10 @@ use gantry_model::team::OWNER_LABEL;
 use gantry_rbac::record::{Socket, User};
 use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
 use http::StatusCode;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// With whom an actor's builds share what is kept: with those who always have the same rights.
 pub fn tenant(principal: &Principal) -> Tenant {
@@ -99,7 +100,7 @@ impl AdmittedBuild {
     /// Writes into the audit log that the build begins to do something with an image.
     fn audit_begin(&self, verb: Verb, name: String) -> Result<(), ApiError> {
         let Some(visits) = &self.visits else { return Ok(()) };
-        let mut visits = visits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut visits = visits.lock();
         let audit_event =
             visits.entry((verb.as_str(), name.clone())).or_insert_with(|| self.client.audit_event.part());
         audit_event.is_about(verb.as_str(), Kind::Image.as_str(), &name);
@@ -114,11 +115,7 @@ impl AdmittedBuild {
             false => StatusCode::INTERNAL_SERVER_ERROR,
         };
         if let Some(visits) = &self.visits {
-            visits
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .values()
-                .for_each(|audit_event| audit_event.end(status));
+            visits.lock().values().for_each(|audit_event| audit_event.end(status));
         }
     }
 

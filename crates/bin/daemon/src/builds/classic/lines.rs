@@ -8,8 +8,9 @@ use gantry_builder::ProgressWriter;
 use gantry_model::build::{Event, Step};
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Writes the lines of one build.
 #[derive(Clone)]
@@ -43,7 +44,7 @@ impl LineWriter {
         if self.is_quiet {
             return;
         }
-        let mut headings = self.headings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut headings = self.headings.lock();
         match event {
             Event::Step(step) => self.step(&step, &mut headings),
             Event::Output(output) => {

@@ -26,7 +26,8 @@ use gantry_model::reference::Reference;
 use gantry_model::url::without_logins;
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use http::StatusCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::io::AsyncRead;
 
 /// `POST /images/create`: a pull, or with `fromSrc` an import.
@@ -65,7 +66,7 @@ impl Lines {
 
 impl ProgressSink for Lines {
     fn report(&self, progress: Progress) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         let message = line(progress);
         // If the client is gone, the work is cancelled anyway, so failed sends do not matter.
         match std::mem::replace(&mut *held, HoldState::Through) {

@@ -6,9 +6,10 @@ use crate::daemon::Daemon;
 use crate::http::{ApiError, Reply, stream};
 use futures_util::{StreamExt, stream as streams};
 use gantry_planner::offer::{Session, SubscribeRequest};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as Lock;
 
@@ -23,7 +24,7 @@ pub struct Subscriptions(Mutex<HashMap<String, Weak<Lock<Session>>>>);
 
 impl Subscriptions {
     fn all(&self) -> MutexGuard<'_, HashMap<String, Weak<Lock<Session>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The session of a scheduler.
