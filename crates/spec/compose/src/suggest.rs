@@ -21,32 +21,19 @@ impl fmt::Display for Hint {
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
     // In a word of three letters, two changes leave nothing of it.
     let far = MAX_DISTANCE.min(word.chars().count().div_ceil(2));
-    let wanted: Vec<char> = word.chars().take(100).collect();
+    let wanted: String = word.chars().take(100).collect();
     let distances = known.into_iter().take(MAX_CANDIDATES).map(|known| (distance(&wanted, known), known));
     let best = distances.filter(|(distance, _)| *distance < far).min();
     Hint(best.map(|(_, known)| known.to_owned()))
 }
 
 /// How many characters must be added, removed, replaced or exchanged with their neighbours.
-fn distance(word: &[char], other: &str) -> usize {
-    let other: Vec<char> = other.chars().take(100).collect();
-    if word.len().abs_diff(other.len()) >= MAX_DISTANCE {
+fn distance(word: &str, other: &str) -> usize {
+    let other: String = other.chars().take(100).collect();
+    if word.chars().count().abs_diff(other.chars().count()) >= MAX_DISTANCE {
         return MAX_DISTANCE;
     }
-    let mut before: Vec<usize> = Vec::new();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in word.iter().enumerate() {
-        let mut next = vec![i + 1];
-        for (j, b) in other.iter().enumerate() {
-            let mut best = (row[j] + usize::from(a != b)).min(row[j + 1] + 1).min(next[j] + 1);
-            if i > 0 && j > 0 && word[i - 1] == *b && *a == other[j - 1] {
-                best = best.min(before[j - 1] + 1);
-            }
-            next.push(best);
-        }
-        before = std::mem::replace(&mut row, next);
-    }
-    row[other.len()]
+    strsim::osa_distance(word, &other)
 }
 
 #[cfg(test)]

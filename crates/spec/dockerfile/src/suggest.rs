@@ -19,7 +19,7 @@ impl fmt::Display for Hint {
 
 /// Finds the nearest of the known words; none if the word is known itself, or like no other.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
-    let wanted: Vec<char> = word.chars().take(100).collect();
+    let wanted: String = word.chars().take(100).collect();
     let mut best = (DISTANCE_LIMIT, None);
     for candidate in known.into_iter().take(MAX_CANDIDATES) {
         if candidate == word {
@@ -42,22 +42,12 @@ pub fn nearest_in_any_case<'a>(word: &str, known: impl IntoIterator<Item = &'a s
 }
 
 /// Levenshtein's distance: how many characters must be added, removed or replaced.
-fn distance(word: &[char], other: &str) -> usize {
-    let other: Vec<char> = other.chars().take(100).collect();
-    if word.len().abs_diff(other.len()) >= DISTANCE_LIMIT {
+fn distance(word: &str, other: &str) -> usize {
+    let other: String = other.chars().take(100).collect();
+    if word.chars().count().abs_diff(other.chars().count()) >= DISTANCE_LIMIT {
         return DISTANCE_LIMIT;
     }
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in word.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in other.iter().enumerate() {
-            let replaced = diagonal + usize::from(a != b);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[other.len()]
+    strsim::levenshtein(word, &other)
 }
 
 #[cfg(test)]
@@ -71,6 +61,6 @@ mod tests {
         assert_eq!(nearest("COPY", known), Hint(None));
         assert_eq!(nearest("ENTRYPOINT", known), Hint(None));
         assert_eq!(nearest_in_any_case("form", known).to_string(), " (did you mean from?)");
-        assert_eq!(distance(&['k', 'i', 't'], "sit"), 1);
+        assert_eq!(distance("kit", "sit"), 1);
     }
 }
