@@ -2,6 +2,7 @@
 //!
 //! The caller adds what only it knows: the image below, and the digests of the files that are copied or mounted.
 
+use crate::git::Git;
 use crate::path;
 use crate::step::{Copy, Item, Mount, MountKind, Operation, Run, Selection};
 use serde_json::{Value, json};
@@ -57,7 +58,17 @@ fn of_copy(copy: &Copy) -> Value {
         Item::Url { url, name, checksum, unpack } => {
             json!(["url", url, name, checksum.map(|digest| digest.to_string()), unpack])
         }
-        Item::Git(git) => json!(["git", format!("{git:?}")]),
+        Item::Git(Git {
+            remote,
+            reference,
+            dir,
+            checksum,
+            keeps_git_dir,
+            skips_submodules,
+            has_commit_time,
+        }) => {
+            json!(["git", remote, reference, dir, checksum, keeps_git_dir, skips_submodules, has_commit_time])
+        }
         Item::Text { name, content } => json!(["text", name, content]),
     });
     json!({
