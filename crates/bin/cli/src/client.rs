@@ -358,11 +358,6 @@ async fn exchange_on(
     upgrade: bool,
 ) -> Result<Response<Incoming>> {
     let operation = format!("{} {}", call.method, call.path);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|source| Error::Http { operation: operation.clone(), source })?;
-    // The connection ends by itself when the response is read or the upgraded stream is dropped.
-    gantry_task::spawn(connection.with_upgrades());
     let mut request = Request::builder()
         .method(call.method)
         .uri(target)
@@ -380,7 +375,7 @@ async fn exchange_on(
     let request = request
         .body(call.body)
         .map_err(|e| Error::invalid(format!("{operation}: this is no HTTP request: {e}")))?;
-    sender.send_request(request).await.map_err(|source| Error::Http { operation, source })
+    gantry_http_client::send_over(stream, request).await.map_err(|source| Error::Http { operation, source })
 }
 
 /// The raw connection that an answer leaves.

@@ -87,14 +87,8 @@ pub enum Error {
     #[error(transparent)]
     Template(#[from] crate::template::Error),
     /// TLS material is missing or wrong.
-    #[error("{operation}")]
-    Tls {
-        /// What was tried.
-        operation: String,
-        /// Cause.
-        #[source]
-        source: rustls::Error,
-    },
+    #[error("configure TLS for the connection to the daemon")]
+    Tls(#[from] gantry_http_client::tls::TrustError),
     /// S3 has failed.
     #[error(transparent)]
     S3(#[from] gantry_s3::Error),

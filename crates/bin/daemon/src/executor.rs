@@ -281,7 +281,7 @@ impl Executor for NodeExecutor {
     }
 
     async fn send_webhook(&self, address: &str, document: String) -> Result<(), TaskError> {
-        let told = gantry_images::client::post_json(address, document.into(), self.puller.registries());
+        let told = gantry_http_client::post_json(address, document.into(), &self.puller.registries().http);
         told.await.map_err(TaskError::from)
     }
 
@@ -297,7 +297,7 @@ impl Executor for NodeExecutor {
     }
 
     async fn fetch_metric(&self, address: &str) -> Result<f64, TaskError> {
-        custom_metric::fetch(address, self.puller.registries()).await.map_err(TaskError::from)
+        custom_metric::fetch(address, &self.puller.registries().http).await.map_err(TaskError::from)
     }
 
     fn waiting(&self) -> Option<watch::Receiver<u64>> {

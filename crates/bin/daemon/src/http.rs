@@ -2,7 +2,6 @@
 //! answers, hijacking.
 
 pub mod body;
-pub mod client;
 pub mod error;
 pub mod hijack;
 pub mod progress;

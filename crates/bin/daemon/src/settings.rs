@@ -109,7 +109,7 @@ pub enum SettingsError {
     Signatures(gantry_images::signature::PolicyError),
     /// A proxy that can't be used.
     #[error("use the proxy that flags or environment name")]
-    Proxy(#[source] gantry_images::client::ProxyError),
+    Proxy(#[source] gantry_http_client::ProxyError),
     /// The panel would be served to other machines without TLS, or only one of the two files is given.
     #[error(
         "the dashboard needs --dashboard-tls-cert and --dashboard-tls-key, unless it listens on a loopback address only"

@@ -11,7 +11,6 @@ mod updates;
 
 use crate::daemon::Daemon;
 use bytes::Bytes;
-use gantry_images::client;
 use gantry_model::error::chain;
 use jiff::Timestamp;
 use message::{Log, Source};
@@ -172,7 +171,7 @@ async fn deliver(
     let mut pause = Duration::from_millis(500);
     let mut tries = 1;
     loop {
-        match client::post_json(address, text.clone(), daemon.puller.registries()).await {
+        match gantry_http_client::post_json(address, text.clone(), &daemon.puller.registries().http).await {
             Ok(()) => return Ok(()),
             Err(error) if tries == MAX_ATTEMPTS || stop.is_cancelled() => return Err(chain(&error)),
             Err(_) => drop(stop.run_until_cancelled(tokio::time::sleep(pause)).await),

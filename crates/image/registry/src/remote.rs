@@ -137,7 +137,7 @@ impl RemoteClient {
             ClientError::Denied { .. } | ClientError::Login { .. } => {
                 Problem::Denied(format!("{who} {remote} has refused: {cause}"))
             }
-            ClientError::Status { status, .. } if status.is_client_error() && status != 429 => {
+            _ if error.status().is_some_and(|status| status.is_client_error() && status != 429) => {
                 Problem::Denied(format!("{who} {remote} has refused: {cause}"))
             }
             _ => Problem::Waiting(format!("the registry waits for {who} {remote}: {cause}")),

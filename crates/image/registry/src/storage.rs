@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::time::SystemTime;
 
-pub(crate) use gantry_images::client::ChunkStream;
+pub(crate) use gantry_http_client::ChunkStream;
 use gantry_model::digest::Digest;
 
 use crate::problem::Problem;

@@ -31,11 +31,11 @@ pub enum SettingsError {
     #[error("the endpoint of S3 must be http://HOST[:PORT] or https://HOST[:PORT]")]
     Endpoint,
     /// The authorities can't be used.
-    #[error("read the authorities for S3 in {}", .0.display())]
-    Authorities(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>),
-    /// TLS can't be set up.
-    #[error("set up TLS for S3")]
-    Tls(#[from] rustls::Error),
+    #[error("read the CA certificates for S3")]
+    Authorities(#[from] gantry_http_client::tls::TrustError),
+    /// `HTTP_PROXY` or `HTTPS_PROXY` is invalid.
+    #[error("use the proxy for S3")]
+    Proxy(#[from] gantry_http_client::ProxyError),
 }
 
 /// What signs requests.

@@ -2,9 +2,7 @@
 
 use parking_lot::Mutex;
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,19 +10,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use http::header::{CONTENT_LENGTH, USER_AGENT};
+use gantry_http_client::{Body, Config, Endpoint, Error as HttpError, Proxies, Security, Timeouts, tls};
+use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Response, StatusCode};
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use md5::{Digest as _, Md5};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rusty_s3::Method;
 use tokio::sync::{Semaphore, watch};
 
@@ -48,8 +40,6 @@ const MAX_RESPONSE_SIZE: usize = 16 << 20;
 /// What a signature of version 4 wants encoded in a path.
 const RESERVED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
-
-type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// A request's body, which can be sent again.
 #[derive(Clone, Debug)]
@@ -129,24 +119,13 @@ pub(crate) struct Transport {
     parts: Semaphore,
     settings: Settings,
     credentials: Mutex<(Credentials, Instant)>,
-    client: Client<HttpsConnector<HttpConnector>, Body>,
+    client: gantry_http_client::Transport,
 }
 
 impl Transport {
     pub fn new(address: &Address) -> std::result::Result<Transport, SettingsError> {
         let settings = Settings::find(address, variable)?;
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        // The time is shared among the addresses of the host, so that a dead one does not take it all.
-        tcp.set_connect_timeout(Some(address.timeout));
-        let tls = HttpsConnectorBuilder::new().with_tls_config(tls(&settings)?);
-        let client = Client::builder(TokioExecutor::new())
-            // Amazon closes a connection after 20 idle seconds.
-            .pool_idle_timeout(Duration::from_secs(15))
-            .pool_timer(TokioTimer::new())
-            .http1_max_buf_size(MAX_BUFFER_SIZE)
-            .build(tls.https_or_http().enable_http1().wrap_connector(tcp));
+        let client = client(address, &settings)?;
         let credentials = Mutex::new((settings.credentials.clone(), Instant::now()));
         let transport = Transport {
             address: address.clone(),
@@ -241,7 +220,6 @@ impl Transport {
         let (progress, mut moved) = watch::channel(());
         let (length, body) = body(request.payload.clone(), progress.clone());
         let mut head = http::Request::builder().method(request.method.to_str()).uri(self.signed(request)?);
-        head = head.header(USER_AGENT, "gantry");
         if matches!(request.method, Method::Put | Method::Post) {
             head = head.header(CONTENT_LENGTH, length);
         }
@@ -253,7 +231,7 @@ impl Transport {
         let answer = loop {
             tokio::select! {
                 biased;
-                answer = &mut answer => break answer.map_err(connection)?,
+                answer = &mut answer => break answer.map_err(request_failed)?,
                 moved = tokio::time::timeout(timeout, moved.changed()) => if moved.is_err() {
                     return Err(Cause::Silent(timeout));
                 },
@@ -297,27 +275,22 @@ pub(crate) fn encoded(key: &str) -> String {
     utf8_percent_encode(key, RESERVED).to_string()
 }
 
-fn tls(settings: &Settings) -> std::result::Result<rustls::ClientConfig, SettingsError> {
-    let mut roots = rustls::RootCertStore::empty();
-    if let Some(path) = &settings.ca {
-        add_authorities(&mut roots, path).map_err(|error| SettingsError::Authorities(path.clone(), error))?;
-    } else if settings.base.starts_with("https:") {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    }
-    let builder =
-        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
-}
-
-fn add_authorities(
-    roots: &mut rustls::RootCertStore,
-    path: &Path,
-) -> std::result::Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let all = CertificateDer::pem_file_iter(path)?.collect::<std::result::Result<Vec<_>, _>>()?;
-    match roots.add_parsable_certificates(all) {
-        (0, _) => Err("the file has no certificate".into()),
-        _ => Ok(()),
-    }
+fn client(
+    address: &Address,
+    settings: &Settings,
+) -> std::result::Result<gantry_http_client::Transport, SettingsError> {
+    let extra_roots = settings.ca.as_deref().map(tls::read_authorities).transpose()?;
+    let config = Config {
+        cert_dirs: Vec::new(),
+        use_system_roots: extra_roots.is_none(),
+        extra_roots: extra_roots.unwrap_or_default(),
+        proxies: Proxies::from_env(variable)?,
+        timeouts: Timeouts { connect: address.timeout, ..Timeouts::default() },
+        max_buffer_size: Some(MAX_BUFFER_SIZE),
+        ..Config::default()
+    };
+    let host = settings.base.split('/').nth(2).ok_or(SettingsError::Endpoint)?.to_owned();
+    Ok(gantry_http_client::Transport::new(Endpoint { host, security: Security::Verified }, &config))
 }
 
 /// A body with its length. It reports each piece that the connection takes.
@@ -358,18 +331,14 @@ async fn whole(mut body: Incoming, timeout: Duration) -> std::result::Result<Vec
     Ok(content)
 }
 
-fn connection(error: impl std::error::Error + Send + Sync + 'static) -> Cause {
-    let mut next: Option<&(dyn std::error::Error + 'static)> = Some(&error);
-    while let Some(cause) = next {
-        if let Some(tls) = cause.downcast_ref::<rustls::Error>() {
-            return Cause::Tls(tls.clone());
-        }
-        // An I/O error does not name its content as its source.
-        next = match cause.downcast_ref::<io::Error>() {
-            Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
-            None => cause.source(),
-        };
+fn request_failed(error: HttpError) -> Cause {
+    match &error {
+        HttpError::Connect { source, .. } if let Some(tls) = source.tls_error() => Cause::Tls(tls.clone()),
+        _ => connection(error),
     }
+}
+
+fn connection(error: impl std::error::Error + Send + Sync + 'static) -> Cause {
     Cause::Connection(Box::new(error))
 }
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_http_client::Upload;
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 
-use crate::client::{Access, Client, Registries, RegistryAuth, Upload};
+use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, Manifest, OCI_MANIFEST};
 

@@ -10,6 +10,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gantry_http_client::{
+    Config, Endpoint, Error as HttpError, MAX_REDIRECTS, Response as HttpResponse, Security, Transport,
+    Upload, fetch_from, is_loopback, range_starts_at, resolve_url,
+};
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use gantry_model::url::without_secrets as shown;
@@ -19,56 +23,34 @@ use http::header::{
 };
 use http::{Method, StatusCode, Uri};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 
 use crate::oci::{DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, MAX_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 
 mod auth;
 mod challenge;
-mod connect;
 mod error;
-mod fetch;
-mod insecure;
 mod login;
 mod peer;
-mod proxy;
-mod public;
 mod registries;
 mod search;
 mod token;
-mod transport;
-mod trust;
 
 pub use auth::RegistryAuth;
-pub use connect::ConnectError;
 pub use error::ClientError;
-pub use fetch::{Download, Version, exchange, fetch, fetch_newer, post_json, split_login};
-pub use insecure::InsecureRegistries;
 pub use login::login;
-pub use peer::{ChunkStream, Peer, REPLICATED_HEADER};
-pub use proxy::{Proxies, ProxyError};
-pub(crate) use registries::Endpoint;
-pub use registries::{Mirror, MirrorError, Registries, Timeouts};
+pub use peer::{Peer, REPLICATED_HEADER};
+pub use registries::{Mirror, MirrorError, Registries};
 pub use search::{SearchResult, search};
-pub use trust::{Trust, TrustError};
 
 use challenge::Challenge;
-use registries::Security;
 use token::{Authorizer, ChallengeOutcome};
-use transport::Transport;
-pub(crate) use transport::Upload;
 
 /// The most tags of one repository that are listed.
 const MAX_TAGS: usize = 100_000;
 /// How often a request is repeated after the first time.
 pub(crate) const MAX_RETRIES: u32 = 5;
-/// Reads may be redirected to storage. More redirects than this are a loop.
-const MAX_REDIRECTS: usize = 10;
 
 type Result<T> = std::result::Result<T, ClientError>;
-
-/// An answer with its body still to be read.
-pub(crate) type HttpResponse = http::Response<Incoming>;
 
 /// A manifest as the registry has it.
 #[derive(Clone, Debug)]
@@ -151,7 +133,7 @@ impl Client {
         };
         let security = endpoint.security;
         let host = endpoint.host.clone();
-        let transport = Transport::new(endpoint, registries);
+        let transport = Transport::new(endpoint, &registries.http);
         let base = format!("{}://{host}", transport.scheme().await?);
         let plain_only_at = registries.has_tenants.load(Ordering::Relaxed).then(|| format!("{base}/"));
         let authorizer = Authorizer::new(auth, scope, access, security).with_plain_only_at(plain_only_at);
@@ -207,7 +189,7 @@ impl Client {
         if let Some(value) = authorization {
             headers.insert(AUTHORIZATION, value);
         }
-        self.transport.send(&request.method, &request.url, headers, request.body).await
+        Ok(self.transport.send(&request.method, &request.url, headers, request.body).await?)
     }
 
     fn denied(&self, message: String) -> ClientError {
@@ -253,13 +235,13 @@ impl Client {
             StatusCode::NOT_FOUND if request.url.contains("/manifests/") => {
                 ClientError::NotFound { reference: self.reference.familiar(), message }
             }
-            _ => ClientError::Status {
+            _ => ClientError::Http(HttpError::Status {
                 method: request.method.clone(),
                 url: shown(&request.url),
                 status,
                 message,
                 retry_after,
-            },
+            }),
         }
     }
 
@@ -289,7 +271,7 @@ impl Client {
         let mut url = self.url("tags/list?n=1000");
         loop {
             let answer = self.follow(&url, HeaderMap::new()).await.map_err(|error| match error {
-                ClientError::Status { status: StatusCode::NOT_FOUND, message, .. } => {
+                ClientError::Http(HttpError::Status { status: StatusCode::NOT_FOUND, message, .. }) => {
                     ClientError::NotFound { reference: self.repository(), message }
                 }
                 other => other,
@@ -391,12 +373,12 @@ impl Client {
             Err(error) if !layer.urls.is_empty() && !error.is_transient() => error,
             other => return other,
         };
-        let is_public_only = self.registries.is_public_only || self.has_tenants();
-        let registries = Arc::new(Registries { is_public_only, ..Registries::clone(&self.registries) });
+        let is_public_only = self.registries.http.is_public_only || self.has_tenants();
+        let config = Config { is_public_only, ..self.registries.http.clone() };
         for url in &layer.urls {
-            match fetch::fetch_from(url, offset, &registries).await {
-                Err(error) => refused = error,
-                found => return found,
+            match fetch_from(url, offset, &config).await {
+                Err(error) => refused = error.into(),
+                Ok(found) => return Ok(found),
             }
         }
         Err(refused)
@@ -443,7 +425,7 @@ impl Client {
         let request = Request { method: Method::HEAD, url, headers: HeaderMap::new(), body: &Upload::Empty };
         match self.call(request).await {
             Ok(_) => Ok(true),
-            Err(ClientError::Status { status: StatusCode::NOT_FOUND, .. }) => Ok(false),
+            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -510,13 +492,13 @@ impl Client {
 
     /// An address that an answer to a request at `base` named.
     fn absolute(&self, text: &str, base: &str) -> Result<String> {
-        let url = absolute(text, base)?;
+        let url = resolve_url(text, base)?;
         if self.security == Security::Verified && url.starts_with("http://") {
             let what = "redirect from https to http".to_owned();
             return Err(ClientError::Protocol { url: shown(base), what });
         }
         // Any tenant can publish a port there, and would lead the daemon to what only the host reaches.
-        let is_local = origin(&self.base).is_some_and(|(_, host, _)| insecure::is_loopback(&host));
+        let is_local = origin(&self.base).is_some_and(|(_, host, _)| is_loopback(&host));
         if self.has_tenants() && is_local && url.starts_with("http://") && !self.is_own(&url) {
             let what = "a registry on loopback leads to another server without TLS, which a node with users or scoped sockets refuses";
             return Err(ClientError::Protocol { url: shown(base), what: what.to_owned() });
@@ -527,18 +509,6 @@ impl Client {
     fn has_tenants(&self) -> bool {
         self.registries.has_tenants.load(Ordering::Relaxed)
     }
-}
-
-/// The absolute address of a text that may be relative to `base`.
-fn absolute(text: &str, base: &str) -> Result<String> {
-    if text.starts_with("https://") || text.starts_with("http://") {
-        return Ok(text.to_owned());
-    }
-    let wrong = || ClientError::Protocol { url: shown(base), what: "bad base address".to_owned() };
-    let base: Uri = base.parse().map_err(|_| wrong())?;
-    let (Some(scheme), Some(authority)) = (base.scheme_str(), base.authority()) else { return Err(wrong()) };
-    let path = if text.starts_with('/') { text.to_owned() } else { format!("/{text}") };
-    Ok(format!("{scheme}://{authority}{path}"))
 }
 
 /// A page of the tags of a repository.
@@ -574,11 +544,6 @@ fn header(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-fn range_starts_at(answer: &HttpResponse, offset: u64) -> bool {
-    let range = answer.headers().get(http::header::CONTENT_RANGE).and_then(|value| value.to_str().ok());
-    range.is_some_and(|range| range.starts_with(&format!("bytes {offset}-")))
-}
-
 /// How long to wait before repetition number `attempt`: 0.1 s, 0.2 s, … at most 5 s, with jitter. The
 /// registry may ask for more.
 pub(crate) async fn backoff(error: &ClientError, attempt: u32) {
@@ -597,17 +562,14 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 }
 
 async fn read_limited(answer: HttpResponse, limit: u64, url: &str, transport: &Transport) -> Result<Vec<u8>> {
-    let broken = |source: Box<dyn std::error::Error + Send + Sync>| ClientError::Broken {
+    let broken = |source: Box<dyn std::error::Error + Send + Sync>| HttpError::Broken {
         method: Method::GET,
         url: shown(url),
         source,
     };
     let timeout = transport.response_timeout();
-    let silent = |_| ClientError::Silent {
-        method: Method::GET,
-        url: shown(url),
-        seconds: connect::whole_seconds(timeout),
-    };
+    let silent =
+        |_| HttpError::Timeout { method: Method::GET, url: shown(url), seconds: timeout.as_secs().max(1) };
     let mut body = answer.into_body();
     let mut content = Vec::new();
     while let Some(frame) = tokio::time::timeout(timeout, body.frame()).await.map_err(silent)? {

@@ -218,3 +218,9 @@ impl Error {
         Error::Archive { operation, what: what.into(), source: Some(source.into()) }
     }
 }
+
+impl From<gantry_http_client::Error> for Error {
+    fn from(error: gantry_http_client::Error) -> Self {
+        ClientError::from(error).into()
+    }
+}

@@ -44,7 +44,7 @@ pub mod unpack;
 pub use attestation::{Statement, Statements, package_url};
 pub use cache::{BlobDir, PackedCache};
 pub use changes::{ChangeKind, PathChange};
-pub use client::{InsecureRegistries, Mirror, Proxies, Registries, RegistryAuth, login};
+pub use client::{Mirror, Registries, RegistryAuth, login};
 pub use create::{LayerSource, NewImage, NewLayer};
 pub use error::{Error, ErrorKind};
 pub use images::{ContainerUse, HistoryEntry, Image, PruneOptions, Pruned, Removed, Summary};

@@ -7,6 +7,7 @@
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
+use gantry_http_client::Upload;
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -14,7 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord};
-use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, Upload, backoff};
+use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, backoff};
 use crate::content::ContentStore;
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};

@@ -2,7 +2,7 @@
 
 use crate::line::Batch;
 use crate::udp::Udp;
-use gantry_images::client::{Trust, TrustError};
+use gantry_http_client::tls::{Trust, TrustError};
 use rustix::io::Errno;
 use std::fmt;
 use std::io;
@@ -97,7 +97,7 @@ impl Tls {
     }
 
     fn read(&self) -> Result<Arc<ClientConfig>, TrustError> {
-        let trust = Trust::of_files(self.authority.as_deref(), self.own.clone())?;
+        let trust = Trust::from_files(self.authority.as_deref(), self.own.clone())?;
         if self.takes_any { trust.unverified(true) } else { trust.verified(true) }
     }
 }

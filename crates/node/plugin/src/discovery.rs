@@ -3,8 +3,7 @@
 
 use crate::address::{Address, check_owner};
 use crate::error::{Error, Result};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use gantry_http_client::tls::Trust;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
@@ -121,30 +120,13 @@ impl Tls {
                 "InsecureSkipVerify is refused: name the plugin's authority in CAFile",
             ));
         }
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(match self.ca_file.as_str() {
-            "" => rustls_native_certs::load_native_certs().certs,
-            path => certificates(path)?,
-        });
-        let builder =
-            rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-        let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let builder = builder.with_root_certificates(roots);
-        if self.cert_file.is_empty() {
-            return Ok(Arc::new(builder.with_no_client_auth()));
-        }
-        let key = PrivateKeyDer::from_pem_file(&self.key_file).map_err(unreadable(&self.key_file))?;
-        let config = builder.with_client_auth_cert(certificates(&self.cert_file)?, key);
-        config.map(Arc::new).map_err(io::Error::other)
+        let authorities = (!self.ca_file.is_empty()).then(|| Path::new(&self.ca_file));
+        let identity =
+            (!self.cert_file.is_empty()).then(|| ((&self.cert_file).into(), (&self.key_file).into()));
+        Trust::from_files(authorities, identity)
+            .and_then(|trust| trust.verified(true))
+            .map_err(io::Error::other)
     }
-}
-
-fn certificates(path: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(unreadable(path))
-}
-
-fn unreadable(path: &str) -> impl FnOnce(rustls::pki_types::pem::Error) -> io::Error {
-    move |error| io::Error::other(format!("read {path}: {error}"))
 }
 
 #[cfg(test)]

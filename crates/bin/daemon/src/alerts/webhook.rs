@@ -4,7 +4,6 @@
 use super::Alert;
 use crate::daemon::Daemon;
 use bytes::Bytes;
-use gantry_images::client;
 use gantry_model::error::chain;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -47,7 +46,7 @@ fn reports_cluster_alerts(daemon: &Daemon) -> bool {
 async fn send(hook: String, message: Bytes, registries: Arc<gantry_images::Registries>) {
     let mut pause = INITIAL_BACKOFF;
     for left in (0..MAX_ATTEMPTS).rev() {
-        match client::post_json(&hook, message.clone(), &registries).await {
+        match gantry_http_client::post_json(&hook, message.clone(), &registries.http).await {
             Ok(()) => return,
             Err(error) if left == 0 => {
                 tracing::warn!(error = chain(&error), "tell a web hook about alerts");

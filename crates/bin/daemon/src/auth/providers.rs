@@ -89,7 +89,7 @@ impl Providers {
             policy.entry::<Provider>(name).is_some_and(|(it, _)| it.version == known.version)
         });
         let new = || ProviderClient {
-            web: HttpClient::new(daemon, provider.clone()),
+            web: HttpClient::new(&daemon.puller.registries().http, provider.clone()),
             version: entry.version,
             metadata: Mutex::default(),
         };

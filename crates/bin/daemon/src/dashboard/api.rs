@@ -6,7 +6,7 @@ use super::{Dashboard, Session};
 use crate::auth::{Principal, forwarded_identity};
 use crate::daemon::Daemon;
 use crate::http::websocket::{self, Handshake, Payload};
-use crate::http::{ApiError, Hijack, Reply, client};
+use crate::http::{ApiError, Hijack, Reply};
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use bytes::Bytes;
@@ -120,7 +120,7 @@ async fn send(
         headers.remove(own);
     }
     headers.insert(header::HOST, HeaderValue::from_static("gantry"));
-    client::send(stream, request).await.map_err(failed)
+    gantry_http_client::send_over(stream, request).await.map_err(failed)
 }
 
 /// Ends a session at another manager, if that answers.

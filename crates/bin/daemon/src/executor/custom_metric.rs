@@ -1,9 +1,7 @@
 //! A number that a user measures, for the scaler. An address gives it as plain text, as JSON, or as Prometheus answers a
 //! query (`/api/v1/query`).
 
-use gantry_images::{Registries, client};
 use serde_json::Value;
-use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
 /// The longest answer.
@@ -14,7 +12,7 @@ const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 pub enum MetricError {
     /// The address does not answer.
     #[error(transparent)]
-    Fetch(#[from] client::ClientError),
+    Fetch(#[from] gantry_http_client::Error),
     /// The answer breaks off.
     #[error("read the answer of {0}")]
     Read(String, #[source] std::io::Error),
@@ -29,9 +27,9 @@ pub enum MetricError {
 }
 
 /// The number that an address gives now.
-pub async fn fetch(address: &str, registries: &Arc<Registries>) -> Result<f64, MetricError> {
+pub async fn fetch(address: &str, config: &gantry_http_client::Config) -> Result<f64, MetricError> {
     let mut answer = Vec::new();
-    let content = client::fetch(address, registries).await?;
+    let content = gantry_http_client::fetch(address, config).await?;
     let read = content.take(MAX_RESPONSE_SIZE).read_to_end(&mut answer).await;
     read.map_err(|error| MetricError::Read(address.to_owned(), error))?;
     let answer = String::from_utf8_lossy(&answer);

@@ -20,7 +20,6 @@ use gantry_model::task::{Task, TaskContainerStatus};
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
-use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::io;
@@ -218,20 +217,14 @@ impl Output {
 
 /// Sends a request inside the network of a process, and waits for the end of the answer.
 pub(super) async fn post(pid: i32, port: u16, path: &str, message: String) -> io::Result<StatusCode> {
-    let stream = TokioIo::new(connect(pid, port).await?);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
+    let stream = connect(pid, port).await?;
     let request = Request::post(path)
         .header(HOST, format!("localhost:{port}"))
         .header(CONTENT_TYPE, "application/json");
     let request = request.body(Full::new(Bytes::from(message))).map_err(io::Error::other)?;
-    let exchange = async move {
-        let mut answer = sender.send_request(request).await?;
-        while answer.frame().await.transpose()?.is_some() {}
-        Ok::<_, hyper::Error>(answer.status())
-    };
-    // The connection's errors reach the request.
-    tokio::join!(exchange, connection).0.map_err(io::Error::other)
+    let mut answer = gantry_http_client::send_over(stream, request).await.map_err(io::Error::other)?;
+    while answer.frame().await.transpose().map_err(io::Error::other)?.is_some() {}
+    Ok(answer.status())
 }
 
 async fn connect(pid: i32, port: u16) -> io::Result<TcpStream> {

@@ -1,7 +1,6 @@
 //! Requests of a manager to the API of all nodes.
 
 use crate::daemon::Daemon;
-use crate::http::client;
 use crate::http::error::chain;
 use axum::body::Body;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -72,7 +71,7 @@ impl NodeRequest<'_> {
             daemon.cluster.connect(node.as_str()).boxed().await.map_err(|error| error.to_string())?;
         let request = Request::builder().method(&self.method).uri(self.target).header(header::HOST, "gantry");
         let request = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
-        let answer = client::send(stream, request.map_err(|error| error.to_string())?)
+        let answer = gantry_http_client::send_over(stream, request.map_err(|error| error.to_string())?)
             .await
             .map_err(|error| chain(&error))?;
         let status = answer.status();

@@ -2,7 +2,6 @@
 
 use super::injections::append_record;
 use crate::daemon::Daemon;
-use crate::http::client;
 use crate::http::error::chain;
 use axum::body::Body;
 use gantry_model::duration;
@@ -146,7 +145,7 @@ async fn ask(probe: &Probe) -> Result<(), String> {
     let request = request.body(Body::empty()).map_err(|error| chain(&error))?;
     let connected = TcpStream::connect(&probe.server).await;
     let stream = connected.map_err(|error| format!("connect to {}: {error}", probe.server))?;
-    let mut answer = client::send(stream, request).await.map_err(|error| chain(&error))?;
+    let mut answer = gantry_http_client::send_over(stream, request).await.map_err(|error| chain(&error))?;
     while let Some(frame) = answer.frame().await {
         frame.map_err(|error| chain(&error))?;
     }

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gantry_cluster::Cluster;
-use gantry_images::{Registries, client};
+use gantry_images::Registries;
 use gantry_model::error::chain;
 use gantry_model::http_ingress::{
     self, ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL,
@@ -391,7 +391,8 @@ impl HttpClient for AcmeTransport {
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await.map_or_else(|never| match never {}, |body| body.to_bytes());
-            let answer = client::exchange(http::Request::from_parts(head, body), &registries).await;
+            let answer =
+                gantry_http_client::send(http::Request::from_parts(head, body), &registries.http).await;
             answer.map(BytesResponse::from).map_err(|error| instant_acme::Error::Other(Box::new(error)))
         })
     }

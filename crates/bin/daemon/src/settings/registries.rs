@@ -1,8 +1,9 @@
 //! The settings for access to registries: insecure registries, private certificates, mirrors, proxies, signatures.
 
 use super::{SettingsError, bad};
+use gantry_http_client::{Config, InsecureHosts, Proxies};
 use gantry_images::signature::Policy;
-use gantry_images::{InsecureRegistries, Mirror, Proxies, Registries};
+use gantry_images::{Mirror, Registries};
 use std::path::PathBuf;
 
 /// The settings for access to registries.
@@ -87,15 +88,18 @@ impl RegistryAccess {
         let proxy = |variable| self.proxy(variable);
         let proxies = Proxies::new(&proxy("HTTP_PROXY"), &proxy("HTTPS_PROXY"), &proxy("NO_PROXY"));
         let mut registries = Registries {
-            insecure: InsecureRegistries::new(&self.insecure),
+            http: Config {
+                insecure: InsecureHosts::new(&self.insecure),
+                proxies: proxies.map_err(SettingsError::Proxy)?,
+                ..Config::default()
+            },
             mirrors: self.mirrors.clone(),
-            proxies: proxies.map_err(SettingsError::Proxy)?,
             signature_policy: self.signature_policy.clone(),
             ..Registries::default()
         };
         self.signature_policy.as_deref().map(Policy::read).transpose().map_err(SettingsError::Signatures)?;
         if !self.certificates.is_empty() {
-            registries.certificates.clone_from(&self.certificates);
+            registries.http.cert_dirs.clone_from(&self.certificates);
         }
         Ok(registries)
     }
@@ -122,7 +126,7 @@ mod tests {
         assert_eq!(reach.shown_proxy("HTTPS_PROXY"), "http://xxxxx@proxy:3128");
         assert!(!format!("{reach:?}").contains("geheim"));
         let registries = reach.registries().unwrap();
-        assert_eq!(registries.certificates, [PathBuf::from("/certs")]);
+        assert_eq!(registries.http.cert_dirs, [PathBuf::from("/certs")]);
         assert_eq!(registries.mirrors.len(), 1);
         reach.apply("http-proxy", "socks5://proxy").unwrap();
         assert!(matches!(reach.registries(), Err(SettingsError::Proxy(_))));

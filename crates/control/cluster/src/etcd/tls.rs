@@ -2,9 +2,10 @@
 
 use crate::error::{Error, Result};
 use crate::store::spec::StoreSpec;
+use gantry_http_client::tls::{Trust, TrustError};
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -19,24 +20,18 @@ fn certificates(pem: &str, what: &str) -> Result<Vec<CertificateDer<'static>>> {
 
 /// The configuration for connections.
 pub fn config(spec: &StoreSpec) -> Result<Arc<ClientConfig>> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match spec.ca_cert.as_str() {
-        "" => rustls_native_certs::load_native_certs().certs,
-        pem => certificates(pem, "--store-cacert")?,
-    });
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|e| Error::from_cause("configure TLS for etcd", &e))?
-        .with_root_certificates(roots);
-    let mut config = if spec.cert.is_empty() {
-        builder.with_no_client_auth()
-    } else {
+    let authorities = (!spec.ca_cert.is_empty()).then(|| certificates(&spec.ca_cert, "--store-cacert"));
+    let mut trust = Trust::new(authorities.transpose()?);
+    if !spec.cert.is_empty() {
         let key = PrivateKeyDer::from_pem_slice(spec.key.as_bytes()).map_err(|_| {
             unusable("--store-key", "it holds no private key in PEM, or one with a passphrase")
         })?;
-        let chain = certificates(&spec.cert, "--store-cert")?;
-        builder.with_client_auth_cert(chain, key).map_err(|e| unusable("--store-cert with --store-key", e))?
-    };
+        trust = trust.with_identity(certificates(&spec.cert, "--store-cert")?, key);
+    }
+    let mut config = Arc::unwrap_or_clone(trust.verified(true).map_err(|error| match error {
+        TrustError::Identity(cause) => unusable("--store-cert with --store-key", cause),
+        error => Error::from_cause("configure TLS for etcd", &error),
+    })?);
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }

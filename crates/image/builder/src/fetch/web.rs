@@ -8,7 +8,7 @@ use crate::error::{Cause, Error, Result};
 use crate::files::contexts::{Context, Incoming};
 use crate::inputs::Inputs;
 use crate::progress::{Meter, Reporter};
-use gantry_images::client::{ClientError, ConnectError, Download, Registries, Version, fetch_newer};
+use gantry_http_client::{Config, ConnectError, Download, Error as HttpError, Version, fetch_newer};
 use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind};
@@ -108,14 +108,14 @@ async fn ask(builder: &Builder, url: &str, known: &Version, inputs: &dyn Inputs)
         Some(header) => Some(header),
         None => secret("HTTP_AUTH_TOKEN").await?.map(|token| format!("Bearer {token}")),
     };
-    let registries = &builder.inner.config.registries;
-    let ask = |registries| fetch_newer(url, known, authorization.as_deref(), registries);
+    let config = &builder.inner.config.registries.http;
+    let ask = |config| fetch_newer(url, known, authorization.as_deref(), config);
     let is_public_only = !inputs.policy().tenant().is_owner();
-    let first = Arc::new(Registries { is_public_only, ..Registries::clone(registries) });
+    let first = Config { is_public_only, ..config.clone() };
     let asked = match ask(&first).await {
-        Err(ClientError::Connect { source: ConnectError::NotPublic(host), .. }) => {
+        Err(HttpError::Connect { source: ConnectError::NotPublic(host), .. }) => {
             inputs.policy().reach(&format!("{host}, which is no public address"))?;
-            ask(registries).await
+            ask(config).await
         }
         asked => asked,
     };

@@ -7,7 +7,7 @@ use crate::support::{Server, busybox_tar, image, push, store};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::response::Response;
-use gantry_images::client::fetch;
+use gantry_http_client::fetch;
 use gantry_images::{Statement, Statements, Store};
 use gantry_model::reference::Reference;
 use serde_json::{Value, json};

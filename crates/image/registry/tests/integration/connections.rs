@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use crate::support::certificates::{Authority, CertsDir};
 use crate::support::{Server, busybox_tar, image, store};
-use gantry_images::client::Timeouts;
+use gantry_http_client::{InsecureHosts, Proxies, Timeouts};
 use gantry_images::error::Result;
-use gantry_images::{
-    InsecureRegistries, Mirror, Proxies, PullOptions, PullOutcome, Registries, RegistryAuth, Store,
-};
+use gantry_images::{Mirror, PullOptions, PullOutcome, Registries, RegistryAuth, Store};
 use gantry_model::reference::Reference;
 use gantry_registry::{Options, ServeOptions, Tls};
 use rustls::pki_types::pem::PemObject;
@@ -117,8 +115,12 @@ async fn insecure_registries_may_have_any_certificate_or_none() {
     trusted.put(&plain.address.to_string(), "ca.crt", &Authority::new().pem);
     let error = refusal(&plain.address.to_string(), trusted.registries()).await;
     assert!(error.contains("not TLS") && error.contains("--insecure-registry"), "{error}");
-    let insecure = InsecureRegistries::new([plain.address.to_string()]);
-    round_trip(&plain.reference("app:2"), &Arc::new(Registries { insecure, ..trusted.registries() })).await;
+    let insecure = InsecureHosts::new([plain.address.to_string()]);
+    round_trip(
+        &plain.reference("app:2"),
+        &Arc::new(trusted.registries_with(|http| http.insecure = insecure)),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -250,7 +252,7 @@ async fn proxies_see_names_and_their_own_password_but_no_credentials_of_registri
     let trusted = CertsDir::new();
     trusted.put("registry.test:5000", "ca.crt", &authority.pem);
     let proxies = Proxies::new("", &proxy.url("us%40er:pass@"), "other.test").expect("proxies");
-    let registries = Arc::new(Registries { proxies, ..trusted.registries() });
+    let registries = Arc::new(trusted.registries_with(|http| http.proxies = proxies));
     // This name does not resolve, so it works only through the proxy.
     let name = Reference::parse("registry.test:5000/app:1").expect("reference");
     round_trip(&name, &registries).await;
@@ -265,7 +267,7 @@ async fn proxies_see_names_and_their_own_password_but_no_credentials_of_registri
     assert!(error.contains("refused a tunnel to forbidden.test:5000: HTTP/1.1 403 Not to there"), "{error}");
     assert!(!error.contains("pass"), "{error}");
     let gone = Proxies::new("", "http://127.0.0.1:1", "").expect("proxies");
-    let error = refusal("registry.test:5000", Registries { proxies: gone, ..trusted.registries() }).await;
+    let error = refusal("registry.test:5000", trusted.registries_with(|http| http.proxies = gone)).await;
     assert!(error.contains("reach proxy http://127.0.0.1:1") && error.contains("refused"), "{error}");
 }
 
@@ -273,9 +275,10 @@ async fn proxies_see_names_and_their_own_password_but_no_credentials_of_registri
 async fn plain_requests_name_their_host_to_the_proxy() {
     let server = Server::start().await;
     let proxy = Proxy::start(server.address).await;
-    let insecure = InsecureRegistries::new(["plain.test:5000"]);
+    let insecure = InsecureHosts::new(["plain.test:5000"]);
     let proxies = Proxies::new(&proxy.url("user:pass@"), "", "").expect("proxies");
-    let registries = Registries { proxies, insecure, ..CertsDir::new().registries() };
+    let registries =
+        CertsDir::new().registries_with(|http| (http.proxies, http.insecure) = (proxies, insecure));
     let name = Reference::parse("plain.test:5000/app:1").expect("reference");
     round_trip(&name, &Arc::new(registries)).await;
     let seen = proxy.seen();
@@ -292,12 +295,12 @@ async fn mirrors_are_asked_before_docker_hub_and_get_no_credentials() {
     trusted.put("registry-1.docker.io", "ca.crt", &authority.pem);
     let mirror = Server::start().await;
     let watched = Proxy::start(mirror.address).await;
+    let proxies = Proxies::new("", &proxy.url(""), "").expect("proxies");
     let registries = Registries {
-        proxies: Proxies::new("", &proxy.url(""), "").expect("proxies"),
         mirrors: ["http://127.0.0.1:1".to_owned(), format!("http://{}", watched.address)]
             .map(|url| Mirror::parse(&url).expect("mirror"))
             .to_vec(),
-        ..trusted.registries()
+        ..trusted.registries_with(|http| http.proxies = proxies)
     };
     let registries = Arc::new(registries);
     let options = PullOptions {
@@ -346,13 +349,13 @@ async fn mute() -> SocketAddr {
 async fn a_server_that_never_answers_is_given_up() {
     let host = mute().await.to_string();
     let short = Duration::from_millis(200);
-    let timeouts = Timeouts { connect: short, answer: short, upload: short };
+    let timeouts = Timeouts { connect: short, response: short, upload: short };
     let trusted = CertsDir::new();
-    let error = refusal(&host, Registries { timeouts, ..trusted.registries() }).await;
+    let error = refusal(&host, trusted.registries_with(|http| http.timeouts = timeouts)).await;
     assert!(error.contains("/v2/app/manifests/latest: no answer within 1 s"), "{error}");
     trusted.put(&host, "ca.crt", &Authority::new().pem);
-    let timeouts = Timeouts { answer: 20 * short, ..timeouts };
-    let error = refusal(&host, Registries { timeouts, ..trusted.registries() }).await;
+    let timeouts = Timeouts { response: 20 * short, ..timeouts };
+    let error = refusal(&host, trusted.registries_with(|http| http.timeouts = timeouts)).await;
     assert!(error.contains(&format!("TLS handshake with {host}: no answer within 1 s")), "{error}");
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use gantry_http_client::Error as HttpError;
 use gantry_model::digest::Digest;
-use http::{Method, StatusCode};
+use http::StatusCode;
 
-use super::{ConnectError, MAX_RETRIES};
+use super::MAX_RETRIES;
 use crate::error::ErrorKind;
 
 /// The longest pause that a registry may ask for.
@@ -14,36 +15,9 @@ const MAX_WAIT: Duration = Duration::from_secs(60);
 /// A registry that refused, failed or could not be reached.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No connection.
-    #[error("connect to {host}")]
-    Connect {
-        /// The registry.
-        host: String,
-        /// The cause.
-        #[source]
-        source: ConnectError,
-    },
-    /// No answer came in time.
-    #[error("{method} {url}: no answer within {seconds} s")]
-    Silent {
-        /// The request.
-        method: Method,
-        /// Its address.
-        url: String,
-        /// How long it was waited for.
-        seconds: u64,
-    },
-    /// The connection broke.
-    #[error("{method} {url}: the connection failed")]
-    Broken {
-        /// The request.
-        method: Method,
-        /// Its address.
-        url: String,
-        /// The cause.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
+    /// The request failed, or got an unexpected status.
+    #[error(transparent)]
+    Http(#[from] HttpError),
     /// The registry wants (other) credentials.
     #[error(
         "{access} access denied for {repository}, repository does not exist or may require 'docker login': {message}"
@@ -85,20 +59,6 @@ pub enum ClientError {
         /// The repository.
         repository: String,
     },
-    /// Any other answer that is no success.
-    #[error("{method} {url}: the server answered {status}: {message}")]
-    Status {
-        /// The request.
-        method: Method,
-        /// Its address.
-        url: String,
-        /// The answer.
-        status: StatusCode,
-        /// What the registry said.
-        message: String,
-        /// When it wants to be asked again.
-        retry_after: Option<Duration>,
-    },
     /// The answer breaks the specification.
     #[error("{url}: registry answered against the specification: {what}")]
     Protocol {
@@ -118,36 +78,35 @@ impl ClientError {
             }
             ClientError::Login { .. } => ErrorKind::Unauthorized,
             ClientError::Address(_) => ErrorKind::Invalid,
-            ClientError::Connect { .. } | ClientError::Broken { .. } | ClientError::Silent { .. } => {
-                ErrorKind::Unavailable
-            }
+            ClientError::Http(
+                HttpError::Connect { .. } | HttpError::Broken { .. } | HttpError::Timeout { .. },
+            ) => ErrorKind::Unavailable,
             _ => ErrorKind::Internal,
+        }
+    }
+
+    /// Returns the HTTP status, if the error is an unexpected one.
+    pub fn status(&self) -> Option<StatusCode> {
+        match self {
+            ClientError::Http(HttpError::Status { status, .. }) => Some(*status),
+            _ => None,
         }
     }
 
     /// Whether the same request may well succeed a moment later.
     pub(crate) fn is_transient(&self) -> bool {
-        match self {
-            ClientError::Broken { .. } | ClientError::Silent { .. } => true,
-            ClientError::Connect { source, .. } => source.worth_a_retry(),
-            ClientError::Status { status, .. } => {
-                status.is_server_error() && *status != StatusCode::NOT_IMPLEMENTED
-                    || *status == StatusCode::TOO_MANY_REQUESTS
-                    || *status == StatusCode::REQUEST_TIMEOUT
-            }
-            _ => false,
-        }
+        matches!(self, ClientError::Http(error) if error.is_transient())
     }
 
     /// Whether there was no connection.
     pub(crate) fn is_unreachable(&self) -> bool {
-        matches!(self, ClientError::Connect { .. })
+        matches!(self, ClientError::Http(HttpError::Connect { .. }))
     }
 
     /// How often another attempt makes sense. After a full minute without an answer, there is only one more.
     pub(crate) fn retries(&self) -> u32 {
         match self {
-            ClientError::Silent { .. } => 1,
+            ClientError::Http(HttpError::Timeout { .. }) => 1,
             // A user at a prompt does not wait that long.
             _ if self.retry_after().is_some_and(|wait| wait > MAX_WAIT) => 0,
             _ if self.is_transient() => MAX_RETRIES,
@@ -158,7 +117,7 @@ impl ClientError {
     /// How long the registry asks clients to wait (`Retry-After`).
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
-            ClientError::Status { retry_after, .. } => *retry_after,
+            ClientError::Http(HttpError::Status { retry_after, .. }) => *retry_after,
             _ => None,
         }
     }

@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, StreamExt};
+use gantry_http_client::{ChunkStream, Error as HttpError, Source};
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
@@ -12,7 +13,6 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-use super::transport::Source;
 use super::{
     Access, Client, ClientError, Registries, RegistryAuth, Request, Result, Upload, backoff, header,
 };
@@ -20,9 +20,6 @@ use crate::oci::{self, DOCKER_INDEX, DOCKER_MANIFEST, Index, OCI_INDEX, OCI_MANI
 
 /// Marks a change that comes from another registry. It is not passed on, so two registries can copy to each other.
 pub const REPLICATED_HEADER: HeaderName = HeaderName::from_static("gantry-replicated");
-
-/// The bytes of a blob.
-pub type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// A repository at another registry. Cloning is cheap.
 #[derive(Clone, Debug)]
@@ -125,10 +122,10 @@ impl Peer {
     pub async fn delete(&self, selector: &str) -> Result<bool> {
         self.0.authorizer.add_scope(format!("repository:{}:delete", self.0.reference.path()));
         match unless_missing(self.change(Method::DELETE, selector, HeaderMap::new(), &Upload::Empty).await) {
-            Err(ClientError::Status {
+            Err(ClientError::Http(HttpError::Status {
                 status: StatusCode::METHOD_NOT_ALLOWED | StatusCode::BAD_REQUEST,
                 ..
-            }) => Ok(false),
+            })) => Ok(false),
             other => other.map(|_| true),
         }
     }
@@ -185,9 +182,11 @@ impl Download {
         };
         let (method, timeout) = (Method::GET, self.client.transport.response_timeout());
         let piece = match tokio::time::timeout(timeout, body.frame()).await {
-            Err(_) => return Err(ClientError::Silent { method, url: url(), seconds: timeout.as_secs() }),
+            Err(_) => {
+                return Err(HttpError::Timeout { method, url: url(), seconds: timeout.as_secs() }.into());
+            }
             Ok(Some(Err(error))) => {
-                return Err(ClientError::Broken { method, url: url(), source: error.into() });
+                return Err(HttpError::Broken { method, url: url(), source: error.into() }.into());
             }
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
             Ok(None) => return Ok(None),

@@ -4,75 +4,27 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
+use gantry_http_client::{Config, Endpoint, Security};
 use gantry_model::reference::DEFAULT_DOMAIN;
 
-use super::insecure::is_loopback;
-use super::{InsecureRegistries, Proxies, trust};
-
-/// Where an administrator puts the CA of a private registry, and Docker's place for the same.
-const CERT_DIRS: [&str; 2] = ["/etc/gantry/certs.d", "/etc/docker/certs.d"];
 /// References call Docker Hub by another name than its API's host.
 const HUB: &str = "registry-1.docker.io";
 
 /// How registries are reached from here.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Registries {
-    /// Registries that may have an invalid certificate or none.
-    pub insecure: InsecureRegistries,
-    /// These folders have a folder `HOST[:PORT]` for each registry, with its CA (`*.crt`) and with this
-    /// node's certificate (`NAME.cert` and `NAME.key`).
-    pub certificates: Vec<PathBuf>,
+    /// Proxies, certificates and timeouts.
+    pub http: Config,
     /// Asked before Docker Hub, in this order.
     pub mirrors: Vec<Mirror>,
-    /// Between this node and registries.
-    pub proxies: Proxies,
     /// The file that says whose signatures images need.
     pub signature_policy: Option<PathBuf>,
     /// Who hears of the pulls that it stops.
     pub refusals: Option<tokio::sync::mpsc::Sender<crate::signature::Refusal>>,
-    /// How long an answer may take.
-    pub timeouts: Timeouts,
-    /// Whether this machine and private networks are out of reach.
-    pub is_public_only: bool,
     /// Whether people name registries who may not call what the host can call. A registry gets the answer of the token server
     /// that it names, so one without TLS must then be the registry itself.
     pub has_tenants: Arc<AtomicBool>,
-}
-
-impl Default for Registries {
-    fn default() -> Registries {
-        Registries {
-            insecure: InsecureRegistries::default(),
-            certificates: CERT_DIRS.map(PathBuf::from).to_vec(),
-            mirrors: Vec::new(),
-            proxies: Proxies::default(),
-            signature_policy: None,
-            refusals: None,
-            timeouts: Timeouts::default(),
-            is_public_only: false,
-            has_tenants: Arc::default(),
-        }
-    }
-}
-
-/// How slow a registry may be before it counts as broken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timeouts {
-    /// For a connection, and again for its TLS handshake.
-    pub connect: Duration,
-    /// For the head of an answer.
-    pub answer: Duration,
-    /// For progress of an upload, and for the answer after its end, while the registry hashes the blob.
-    pub upload: Duration,
-}
-
-impl Default for Timeouts {
-    fn default() -> Timeouts {
-        let seconds = Duration::from_secs;
-        Timeouts { connect: seconds(15), answer: seconds(60), upload: seconds(300) }
-    }
 }
 
 /// A registry that has copies of Docker Hub's images.
@@ -121,37 +73,12 @@ impl std::fmt::Display for Mirror {
     }
 }
 
-/// How the connection to a registry is protected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Security {
-    /// TLS with a valid certificate.
-    Verified,
-    /// TLS with any certificate, or plain http if the registry has no TLS.
-    Unverified,
-    /// Plain http.
-    Plain,
-}
-
-/// One place where a repository is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Endpoint {
-    /// `host[:port]`.
-    pub host: String,
-    pub security: Security,
-}
-
 impl Registries {
     /// The registry itself.
     pub(crate) fn origin(&self, domain: &str) -> Endpoint {
         let host = if domain == DEFAULT_DOMAIN { HUB } else { domain };
-        let security = if self.insecure.names(domain) || self.insecure.names(host) {
-            Security::Unverified
-        } else if is_loopback(host) && !trust::has_authority(&self.certificates, host) {
-            // An administrator who adds a CA for loopback wants it to be verified.
-            Security::Unverified
-        } else {
-            Security::Verified
-        };
+        let security =
+            if self.http.insecure.names(domain) { Security::Unverified } else { self.http.security(host) };
         Endpoint { host: host.to_owned(), security }
     }
 
@@ -189,8 +116,8 @@ mod tests {
     fn only_docker_hub_has_mirrors() {
         let mirrors = ["http://one:5000", "https://two", "https://three"]
             .map(|text| Mirror::parse(text).expect("mirror"));
-        let insecure = InsecureRegistries::new(["two"]);
-        let registries = Registries { mirrors: mirrors.to_vec(), insecure, ..Registries::default() };
+        let http = Config { insecure: gantry_http_client::InsecureHosts::new(["two"]), ..Config::default() };
+        let registries = Registries { mirrors: mirrors.to_vec(), http, ..Registries::default() };
         let before = registries.before("docker.io");
         let found: Vec<_> = before.iter().map(|found| (found.host.as_str(), found.security)).collect();
         let expected =
@@ -203,7 +130,8 @@ mod tests {
     #[test]
     fn a_ca_for_loopback_asks_for_verification() {
         let dir = tempfile::tempdir().expect("folder");
-        let registries = Registries { certificates: vec![dir.path().to_owned()], ..Registries::default() };
+        let http = Config { cert_dirs: vec![dir.path().to_owned()], ..Config::default() };
+        let registries = Registries { http, ..Registries::default() };
         assert_eq!(registries.origin("localhost:5000").security, Security::Unverified);
         std::fs::create_dir(dir.path().join("localhost:5000")).expect("folder");
         assert_eq!(registries.origin("localhost:5000").security, Security::Unverified);

@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
+use gantry_http_client::{Endpoint, Error as HttpError, Transport, Upload};
 use gantry_model::reference::{DEFAULT_DOMAIN, Reference};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap};
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::registries::Endpoint;
-use super::transport::{Transport, Upload};
 use super::{ClientError, Registries, RegistryAuth, Result, error_message, read_limited, shown};
 
 /// Where to search Docker Hub; its images are at another host.
@@ -49,7 +48,7 @@ pub async fn search(
     let (domain, words) = split(term).ok_or_else(|| ClientError::Address(term.to_owned()))?;
     let host = if domain == DEFAULT_DOMAIN { HUB.to_owned() } else { domain.clone() };
     let security = registries.origin(&domain).security;
-    let transport = Transport::new(Endpoint { host: host.clone(), security }, registries);
+    let transport = Transport::new(Endpoint { host: host.clone(), security }, &registries.http);
     let words = utf8_percent_encode(&words, NON_ALPHANUMERIC);
     let url = format!("{}://{host}/v1/search?q={words}&n={limit}", transport.scheme().await?);
     let mut headers = HeaderMap::new();
@@ -62,13 +61,14 @@ pub async fn search(
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => none,
             _ => error_message(answer, &transport).await.unwrap_or(none),
         };
-        return Err(ClientError::Status {
+        return Err(HttpError::Status {
             method: Method::GET,
             url: shown(&url),
             status,
             message,
             retry_after: None,
-        });
+        }
+        .into());
     }
     let empty = answer.headers().get(CONTENT_LENGTH).is_some_and(|length| length == "0");
     let text = read_limited(answer, MAX_RESPONSE_SIZE, &url, &transport).await?;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use gantry_http_client::{Error as HttpError, Security, Transport, Upload};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -13,8 +14,6 @@ use serde::Deserialize;
 
 use super::auth::secret;
 use super::challenge::Challenge;
-use super::registries::Security;
-use super::transport::{Transport, Upload};
 use super::{Access, ClientError, RegistryAuth, Result, error_message, read_limited, retry_after, shown};
 
 /// How long a token is valid if its server does not say (the distribution project's token specification).
@@ -266,7 +265,7 @@ impl Authorizer {
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST => {
                     ClientError::Denied { access: self.access(), repository: self.shown_scope(), message }
                 }
-                _ => ClientError::Status { method, url: shown(realm), status, message, retry_after },
+                _ => HttpError::Status { method, url: shown(realm), status, message, retry_after }.into(),
             });
         }
         let body = read_limited(answer, 1024 * 1024, realm, transport).await?;
@@ -304,7 +303,7 @@ impl Authorizer {
         if let Some(value) = self.auth.basic_header() {
             headers.insert(AUTHORIZATION, value);
         }
-        transport.send(&Method::GET, &url, headers, &Upload::Empty).await
+        Ok(transport.send(&Method::GET, &url, headers, &Upload::Empty).await?)
     }
 
     async fn token_by_refresh(
@@ -323,7 +322,7 @@ impl Authorizer {
         ];
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
-        transport.send(&Method::POST, realm, headers, &Upload::Bytes(Bytes::from(form(&pairs)))).await
+        Ok(transport.send(&Method::POST, realm, headers, &Upload::Bytes(Bytes::from(form(&pairs)))).await?)
     }
 }
 

@@ -182,10 +182,12 @@ impl Source<'_> {
             );
             return Err(ClientError::Protocol { url: "registry".to_owned(), what });
         }
-        let broken = |source: Box<dyn std::error::Error + Send + Sync>| ClientError::Broken {
-            method: http::Method::GET,
-            url: format!("blob {digest}"),
-            source,
+        let broken = |source: Box<dyn std::error::Error + Send + Sync>| {
+            ClientError::Http(gantry_http_client::Error::Broken {
+                method: http::Method::GET,
+                url: format!("blob {digest}"),
+                source,
+            })
         };
         let mut body = answer.into_body();
         // A registry without Range support sends everything again.

@@ -10,7 +10,6 @@ use gantry_model::nullable;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -148,13 +147,10 @@ impl Api {
 
     /// The answer if it is a success; `None` for "not found".
     async fn send(&self, method: Method, path: &str) -> io::Result<Option<Response<Incoming>>> {
-        let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
-        gantry_task::spawn(connection);
+        let stream = UnixStream::connect(&self.socket).await?;
         let request = http::Request::builder().method(method).uri(path).header(http::header::HOST, "docker");
         let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
-        let answer = sender.send_request(request).await.map_err(io::Error::other)?;
+        let answer = gantry_http_client::send_over(stream, request).await.map_err(io::Error::other)?;
         match answer.status() {
             StatusCode::NOT_FOUND => Ok(None),
             status if status.is_success() || status == StatusCode::NOT_MODIFIED => Ok(Some(answer)),

@@ -72,7 +72,7 @@ pub async fn settle(daemon: &Daemon, provider: &mut Provider) -> Result<(), ApiE
     if provider.client_id.is_empty() {
         return Err(invalid("it needs the id that Gantry has there: use --client-id"));
     }
-    let web = HttpClient::new(daemon, provider.clone());
+    let web = HttpClient::new(&daemon.puller.registries().http, provider.clone());
     let metadata = Metadata::fetch(&web).await?;
     let keys: Keys = web.ask("fetch the keys", &metadata.jwks_uri, None, String::new()).await?;
     if keys.keys.is_empty() {

@@ -1,19 +1,18 @@
 //! Requests to a provider: over https, with limits on time, size and number. Redirects are not followed.
 
 use crate::auth::principal::unknown;
-use crate::daemon::Daemon;
 use crate::http::ApiError;
 use crate::http::error::chain;
 use bytes::Bytes;
-use gantry_images::client::{InsecureRegistries, Registries, exchange};
+use gantry_http_client::{Config, InsecureHosts};
 use gantry_rbac::record::Provider;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -30,23 +29,17 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 pub struct HttpClient {
     pub provider: Provider,
     /// The node's proxies and authorities.
-    registries: Registries,
-    run_root: PathBuf,
+    config: Config,
     turns: Semaphore,
 }
 
 impl HttpClient {
-    pub fn new(daemon: &Daemon, provider: Provider) -> Self {
-        let registries = Registries {
-            insecure: InsecureRegistries::default(),
-            ..Registries::clone(daemon.puller.registries())
-        };
-        Self {
-            provider,
-            registries,
-            run_root: daemon.settings.run_root.clone(),
-            turns: Semaphore::new(CONCURRENCY),
-        }
+    /// `config` is the node's. Its insecure registries do not apply to providers.
+    pub fn new(config: &Config, provider: Provider) -> Self {
+        let extra_roots =
+            CertificateDer::pem_slice_iter(provider.ca_certificate.as_bytes()).flatten().collect();
+        let config = Config { insecure: InsecureHosts::default(), extra_roots, ..config.clone() };
+        Self { provider, config, turns: Semaphore::new(CONCURRENCY) }
     }
 
     /// Gets a JSON document, or posts a form for one. `act` is for errors.
@@ -98,26 +91,10 @@ impl HttpClient {
             request = request.header(header::AUTHORIZATION, authorization);
         }
         let request = request.body(Bytes::from(form)).map_err(|error| error.to_string())?;
-        let authority =
-            self.authority(request.uri()).map_err(|error| format!("keep its certificate: {error}"))?;
-        let mut reach = self.registries.clone();
-        reach.certificates.extend(authority.as_ref().map(|dir| dir.path().to_owned()));
-        let (head, body) =
-            exchange(request, &Arc::new(reach)).await.map_err(|error| chain(&error))?.into_parts();
+        let response = gantry_http_client::send(request, &self.config).await;
+        let (head, body) = response.map_err(|error| chain(&error))?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_SIZE).collect().await;
         Ok((head.status, body.map_err(|error| format!("read its answer: {error}"))?.to_bytes()))
-    }
-
-    /// The provider's own authority, in a folder as the client of registries reads it.
-    fn authority(&self, uri: &Uri) -> std::io::Result<Option<tempfile::TempDir>> {
-        let Some(host) = uri.authority().filter(|_| !self.provider.ca_certificate.is_empty()) else {
-            return Ok(None);
-        };
-        let dir = tempfile::Builder::new().prefix("provider").tempdir_in(&self.run_root)?;
-        let of_host = dir.path().join(host.as_str());
-        std::fs::create_dir(&of_host)?;
-        std::fs::write(of_host.join("ca.crt"), &self.provider.ca_certificate)?;
-        Ok(Some(dir))
     }
 }
 
@@ -129,7 +106,7 @@ pub fn is_safe(address: &str) -> bool {
         address.len() <= 2048 && address.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
     match (uri.scheme_str(), host) {
         (Some("https"), Some(_)) => is_plain,
-        (Some("http"), Some(host)) => is_plain && crate::dashboard::is_loopback(host),
+        (Some("http"), Some(host)) => is_plain && gantry_http_client::is_loopback(host),
         _ => false,
     }
 }

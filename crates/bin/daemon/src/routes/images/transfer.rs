@@ -16,7 +16,7 @@ use gantry_api::image::{Descriptor, DistributionInspect, DistributionPlatform};
 use gantry_api::progress::JsonMessage;
 use gantry_dockerfile::apply_changes;
 use gantry_engine::{CommitRequest, run_config};
-use gantry_images::client::fetch;
+use gantry_http_client::fetch;
 use gantry_images::oci::{IndexPlatform, RunConfig};
 use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
 use gantry_model::container::ProcessConfig;
@@ -246,7 +246,7 @@ async fn import_from(
     principal.require(&Operation::named(Verb::Use, Kind::HostNetwork, "download"))?;
     let (daemon, address) = (Arc::clone(daemon), address.to_owned());
     progress::run(move |reports| async move {
-        let opened = fetch(&address, daemon.puller.registries()).await;
+        let opened = fetch(&address, &daemon.puller.registries().http).await;
         let archive = opened.map_err(gantry_images::Error::from)?;
         let _ = reports.send(JsonMessage::status(format!("Downloading from {}", without_logins(&address))));
         import.run(&daemon, archive, &reports).await

@@ -5,7 +5,7 @@ use crate::error::{Cause, Error, Result};
 use crate::inputs::Inputs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use gantry_images::client::split_login;
+use gantry_http_client::split_login;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::Stdio;

@@ -85,7 +85,15 @@ impl CertsDir {
     }
 
     pub fn registries(&self) -> Registries {
-        Registries { certificates: vec![self.dir.path().to_owned()], ..Registries::default() }
+        self.registries_with(|_| {})
+    }
+
+    /// The same, with a change to the HTTP configuration.
+    pub fn registries_with(&self, change: impl FnOnce(&mut gantry_http_client::Config)) -> Registries {
+        let mut registries = Registries::default();
+        registries.http.cert_dirs = vec![self.dir.path().to_owned()];
+        change(&mut registries.http);
+        registries
     }
 
     pub fn shared(&self) -> Arc<Registries> {

@@ -15,13 +15,13 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
-use super::proxy::Proxy;
-use super::public::is_public;
-use super::registries::{Endpoint, Registries, Security};
-use super::trust::{Trust, TrustError};
+use crate::config::{Config, Endpoint, Security};
+use crate::proxy::Proxy;
+use crate::public::is_public;
+use crate::tls::{Trust, TrustError};
 
 /// The longest head of a proxy's answer.
 const MAX_PROXY_HEAD: usize = 16 * 1024;
@@ -59,7 +59,7 @@ pub enum ConnectError {
     },
     /// Nothing came in time.
     #[error("{step} with {host}: no answer within {seconds} s")]
-    Silent {
+    Timeout {
         /// What was tried.
         step: &'static str,
         /// With whom.
@@ -112,13 +112,23 @@ pub enum ConnectError {
 impl ConnectError {
     /// A connection that broke or timed out may succeed the next time. A refused connection, a bad
     /// certificate or an unknown name will not, so the user should learn of it at once.
-    pub(super) fn worth_a_retry(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, TimedOut};
         match self {
             ConnectError::Reach(source) | ConnectError::Handshake { source, .. } => {
                 matches!(source.kind(), ConnectionAborted | ConnectionReset | TimedOut)
             }
             _ => false,
+        }
+    }
+
+    /// Returns the TLS error, if the handshake failed for a reason other than the network.
+    pub fn tls_error(&self) -> Option<&rustls::Error> {
+        match self {
+            Self::NotTls { source, .. } | Self::Authority { source, .. } | Self::Handshake { source, .. } => {
+                tls_cause(source)
+            }
+            _ => None,
         }
     }
 
@@ -144,11 +154,11 @@ fn tls_cause(error: &io::Error) -> Option<&rustls::Error> {
 
 type Result<T> = std::result::Result<T, ConnectError>;
 
-/// Opens connections for the client of one registry.
-pub(super) struct Connector {
-    registries: Arc<Registries>,
+/// Opens connections for the transport to one server.
+pub(crate) struct Connector {
+    config: Config,
     endpoint: Endpoint,
-    /// For the registry itself.
+    /// For the server itself.
     own: OnceLock<Arc<ClientConfig>>,
     /// For token servers and storage that the registry names. It does not show this node's certificate.
     others: OnceLock<Arc<ClientConfig>>,
@@ -185,9 +195,9 @@ impl<'a> Target<'a> {
 }
 
 impl Connector {
-    pub fn new(endpoint: Endpoint, registries: Arc<Registries>) -> Connector {
+    pub fn new(endpoint: Endpoint, config: Config) -> Connector {
         let (own, others, insecure, late) = Default::default();
-        Connector { registries, endpoint, own, others, insecure, late }
+        Connector { config, endpoint, own, others, insecure, late }
     }
 
     /// The message with which a server rejected a connection after its handshake. It is returned once.
@@ -198,20 +208,20 @@ impl Connector {
     /// The proxy for plain requests to this address, and the credentials that it wants.
     pub fn plain_proxy(&self, uri: &Uri) -> Option<HeaderValue> {
         let target = Target::from_uri(uri).ok().filter(|target| !target.tls)?;
-        self.registries.proxies.choose(false, target.host, target.port)?.authorization.clone()
+        self.config.proxies.choose(false, target.host, target.port)?.authorization.clone()
     }
 
     /// Opens a connection for requests to this address.
     pub async fn open(&self, uri: &Uri) -> Result<TokioIo<Stream>> {
         let target = Target::from_uri(uri)?;
-        let proxy = self.registries.proxies.choose(target.tls, target.host, target.port);
+        let proxy = self.config.proxies.choose(target.tls, target.host, target.port);
         let io = match proxy {
             // The name is not asked for again: it could have another address by then.
-            None if self.registries.is_public_only => {
-                Box::new(self.tcp(target.host, self.public(&target).await?.as_slice()).await?)
+            None if self.config.is_public_only => {
+                Box::new(self.tcp(target.host, &self.public(&target).await?).await?)
             }
-            None => Box::new(self.tcp(target.host, (target.host, target.port)).await?),
-            Some(proxy) if self.registries.is_public_only => match self.public(&target).await {
+            None => Box::new(self.dial(target.host, target.port).await?),
+            Some(proxy) if self.config.is_public_only => match self.public(&target).await {
                 // Behind a proxy, often only the proxy knows the names of the world.
                 Ok(_) | Err(ConnectError::Reach(_)) => self.through(proxy, &target).await?,
                 Err(error) => return Err(error),
@@ -234,7 +244,7 @@ impl Connector {
             Ok(_) => Ok(true),
             Err(ConnectError::Handshake { source, .. }) => Ok(tls_cause(&source).is_some()),
             // A server without TLS answers in plain text, or waits for the rest of an apparent request.
-            Err(ConnectError::NotTls { .. } | ConnectError::Silent { step: HANDSHAKE, .. }) => Ok(false),
+            Err(ConnectError::NotTls { .. } | ConnectError::Timeout { step: HANDSHAKE, .. }) => Ok(false),
             // Plain http may use another port or another proxy. If not, it gives the same error.
             Err(ConnectError::Reach(_) | ConnectError::Proxy { .. } | ConnectError::Tunnel { .. }) => {
                 Ok(false)
@@ -245,25 +255,47 @@ impl Connector {
 
     /// The addresses of a target, if all of them are public.
     async fn public(&self, target: &Target<'_>) -> Result<Vec<SocketAddr>> {
-        let found = self.within("connection", target.host, lookup_host((target.host, target.port))).await?;
-        let found: Vec<SocketAddr> = found.map_err(|error| ConnectError::Reach(Arc::new(error)))?.collect();
+        let found = self.resolve(target.host, target.port).await?;
         match found.iter().all(|address| is_public(address.ip())) {
             true => Ok(found),
             false => Err(ConnectError::NotPublic(target.host.to_owned())),
         }
     }
 
-    async fn tcp(&self, host: &str, addresses: impl ToSocketAddrs) -> Result<TcpStream> {
-        let stream = TcpStream::connect(addresses);
-        let stream = self.within("connection", host, stream).await?;
-        let stream = stream.map_err(|error| ConnectError::Reach(Arc::new(error)))?;
-        stream.set_nodelay(true).map_err(|error| ConnectError::Reach(Arc::new(error)))?;
-        Ok(stream)
+    async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>> {
+        let found = self.within(CONNECTION, host, lookup_host((host, port))).await?;
+        Ok(found.map_err(|error| ConnectError::Reach(Arc::new(error)))?.collect())
+    }
+
+    async fn dial(&self, host: &str, port: u16) -> Result<TcpStream> {
+        self.tcp(host, &self.resolve(host, port).await?).await
+    }
+
+    /// Tries the addresses in order. They share the timeout, so that a dead one does not use all of it.
+    async fn tcp(&self, host: &str, addresses: &[SocketAddr]) -> Result<TcpStream> {
+        let limit = self.config.timeouts.connect;
+        let share = limit / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
+        let mut last = ConnectError::Address(host.to_owned());
+        for address in addresses {
+            last = match tokio::time::timeout(share, TcpStream::connect(address)).await {
+                Ok(connected) => match connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream))
+                {
+                    Ok(stream) => return Ok(stream),
+                    Err(error) => ConnectError::Reach(Arc::new(error)),
+                },
+                Err(_) => ConnectError::Timeout {
+                    step: CONNECTION,
+                    host: host.to_owned(),
+                    seconds: whole_seconds(limit),
+                },
+            };
+        }
+        Err(last)
     }
 
     async fn within<F: Future>(&self, step: &'static str, host: &str, work: F) -> Result<F::Output> {
-        let limit = self.registries.timeouts.connect;
-        let silent = |_| ConnectError::Silent { step, host: host.to_owned(), seconds: whole_seconds(limit) };
+        let limit = self.config.timeouts.connect;
+        let silent = |_| ConnectError::Timeout { step, host: host.to_owned(), seconds: whole_seconds(limit) };
         tokio::time::timeout(limit, work).await.map_err(silent)
     }
 
@@ -284,14 +316,13 @@ impl Connector {
     /// A connection to the proxy, with a tunnel through it for TLS.
     async fn through(&self, proxy: &Proxy, target: &Target<'_>) -> Result<Box<dyn Io>> {
         let failed = |source| ConnectError::Proxy { proxy: proxy.to_string(), source };
-        let tcp =
-            self.tcp(&proxy.host, (proxy.host.as_str(), proxy.port)).await.map_err(|error| match error {
-                ConnectError::Reach(source) => failed(source),
-                other => other,
-            })?;
+        let tcp = self.dial(&proxy.host, proxy.port).await.map_err(|error| match error {
+            ConnectError::Reach(source) => failed(source),
+            other => other,
+        })?;
         let mut io: Box<dyn Io> = Box::new(tcp);
         if proxy.tls {
-            let config = self.config(&self.others, Trust::verified)?;
+            let config = self.cached(&self.others, Trust::verified)?;
             io = self.tls(io, &proxy.host, &proxy.host, config).await?;
         }
         if target.tls {
@@ -307,18 +338,18 @@ impl Connector {
     }
 
     fn config_for(&self, target: &Target<'_>) -> Result<Arc<ClientConfig>> {
-        let is_registry = target.authority.eq_ignore_ascii_case(&self.endpoint.host);
-        match (is_registry, self.endpoint.security) {
-            (true, Security::Unverified) => self.config(&self.own, |trust, _| trust.unverified(true)),
-            (true, _) => self.config(&self.own, |trust, _| trust.verified(true)),
-            (false, _) if self.registries.insecure.allows(target.authority) => {
-                self.config(&self.insecure, Trust::unverified)
+        let is_endpoint = target.authority.eq_ignore_ascii_case(&self.endpoint.host);
+        match (is_endpoint, self.endpoint.security) {
+            (true, Security::Unverified) => self.cached(&self.own, |trust, _| trust.unverified(true)),
+            (true, _) => self.cached(&self.own, |trust, _| trust.verified(true)),
+            (false, _) if self.config.insecure.allows(target.authority) => {
+                self.cached(&self.insecure, Trust::unverified)
             }
-            (false, _) => self.config(&self.others, Trust::verified),
+            (false, _) => self.cached(&self.others, Trust::verified),
         }
     }
 
-    fn config(
+    fn cached(
         &self,
         place: &OnceLock<Arc<ClientConfig>>,
         make: impl FnOnce(&Trust, bool) -> std::result::Result<Arc<ClientConfig>, TrustError>,
@@ -327,16 +358,23 @@ impl Connector {
             return Ok(Arc::clone(config));
         }
         let host = &self.endpoint.host;
-        let made = Trust::read(&self.registries.certificates, host).and_then(|trust| make(&trust, false));
+        let made = Trust::for_host(
+            &self.config.cert_dirs,
+            host,
+            &self.config.extra_roots,
+            self.config.use_system_roots,
+        )
+        .and_then(|trust| make(&trust, false));
         let made =
             made.map_err(|source| ConnectError::Trust { host: host.to_owned(), source: Arc::new(source) })?;
         Ok(Arc::clone(place.get_or_init(|| made)))
     }
 }
 
+const CONNECTION: &str = "connection";
 const HANDSHAKE: &str = "TLS handshake";
 
-pub(super) fn whole_seconds(duration: Duration) -> u64 {
+pub(crate) fn whole_seconds(duration: Duration) -> u64 {
     duration.as_secs().max(1)
 }
 
@@ -367,12 +405,12 @@ async fn tunnel(io: &mut Box<dyn Io>, proxy: &Proxy, target: &Target<'_>) -> io:
 }
 
 /// What bytes go over.
-pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// A connection for requests.
-pub(super) struct Stream {
+pub(crate) struct Stream {
     io: Box<dyn Io>,
     /// Whether requests go to a proxy, and so must name their host.
     proxied: bool,
@@ -426,7 +464,7 @@ impl AsyncWrite for Stream {
 }
 
 /// The connector's own error behind the HTTP client's "client error (Connect)".
-pub(super) fn cause_of(error: &(dyn StdError + 'static)) -> Option<ConnectError> {
+pub(crate) fn cause_of(error: &(dyn StdError + 'static)) -> Option<ConnectError> {
     let mut next = error.source();
     while let Some(cause) = next {
         if let Some(found) = cause.downcast_ref::<ConnectError>() {

@@ -1,4 +1,4 @@
-//! Proxies between this node and registries, by the rules that Go programs apply to HTTP_PROXY, HTTPS_PROXY
+//! Proxies for outgoing requests, by the rules that Go programs apply to HTTP_PROXY, HTTPS_PROXY
 //! and NO_PROXY.
 
 use std::net::IpAddr;
@@ -7,9 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use http::uri::Authority;
+use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 
-use super::insecure::{address_of, is_loopback, parse_network, split_port, within};
+use crate::insecure::{address_of, is_loopback, split_port};
 
 /// Which requests go through which proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub struct Proxies {
 
 /// One proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     pub host: String,
     pub port: u16,
     /// Whether the connection to the proxy itself uses TLS.
@@ -50,7 +51,7 @@ pub enum ProxyError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum NoProxyRule {
     Everything,
-    Network(IpAddr, u8),
+    Network(IpNet),
     Address(IpAddr, Option<u16>),
     /// Without the leading dot. With `sub`, only hosts below the domain match.
     Domain {
@@ -70,8 +71,14 @@ impl Proxies {
         })
     }
 
+    /// Like [`Proxies::new`], with the values that `variable` returns for these names in upper or else lower case.
+    pub fn from_env(variable: impl Fn(&str) -> Option<String>) -> Result<Proxies, ProxyError> {
+        let read = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase())).unwrap_or_default();
+        Proxies::new(&read("HTTP_PROXY"), &read("HTTPS_PROXY"), &read("NO_PROXY"))
+    }
+
     /// The proxy for a request to this host.
-    pub(super) fn choose(&self, tls: bool, host: &str, port: u16) -> Option<&Proxy> {
+    pub(crate) fn choose(&self, tls: bool, host: &str, port: u16) -> Option<&Proxy> {
         let proxy = if tls { self.https.as_ref() } else { self.http.as_ref() };
         proxy.filter(|_| !is_loopback(host) && !self.except.iter().any(|except| except.holds(host, port)))
     }
@@ -82,9 +89,7 @@ impl NoProxyRule {
         let address = address_of(host);
         match self {
             NoProxyRule::Everything => true,
-            NoProxyRule::Network(network, prefix) => {
-                address.is_some_and(|address| within(address, (*network, *prefix)))
-            }
+            NoProxyRule::Network(network) => address.is_some_and(|address| network.contains(&address)),
             NoProxyRule::Address(except, wanted) => {
                 address == Some(*except) && wanted.is_none_or(|wanted| wanted == port)
             }
@@ -105,8 +110,8 @@ fn parse_exception(text: &str) -> Option<NoProxyRule> {
     if text == "*" {
         return Some(NoProxyRule::Everything);
     }
-    if let Some((network, prefix)) = parse_network(&text) {
-        return Some(NoProxyRule::Network(network, prefix));
+    if let Ok(network) = text.parse() {
+        return Some(NoProxyRule::Network(network));
     }
     if let Ok(address) = text.trim_matches(['[', ']']).parse() {
         return Some(NoProxyRule::Address(address, None));

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 /// Whether an address is neither one of this machine nor in a private network.
-pub(super) fn is_public(address: IpAddr) -> bool {
+pub(crate) fn is_public(address: IpAddr) -> bool {
     // Only this machine's own addresses can be bound. Its firewall lets it talk to itself.
     is_global(address) && UdpSocket::bind((address.to_canonical(), 0)).is_err()
 }

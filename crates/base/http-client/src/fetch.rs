@@ -1,12 +1,12 @@
-//! A file that a user names by its address (`docker import http://…`, `ADD https://…`).
+//! Single requests to a URL: downloads, and small messages.
 
 use std::pin::Pin;
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use gantry_model::url::without_secrets as shown;
 use http::header::{
     CONTENT_TYPE, ETAG, HeaderMap, HeaderName, IF_MODIFIED_SINCE, IF_NONE_MATCH, LAST_MODIFIED, LOCATION,
     RANGE,
@@ -17,9 +17,12 @@ use percent_encoding::percent_decode_str;
 use tokio::io::AsyncRead;
 use tokio_util::io::StreamReader;
 
-use super::registries::{Endpoint, Security};
-use super::transport::{Transport, Upload};
-use super::{ClientError, HttpResponse, MAX_REDIRECTS, Registries, Result, header, range_starts_at, shown};
+use crate::config::{Config, Endpoint, Security};
+use crate::error::{Error, Result};
+use crate::transport::{Response, Transport, Upload};
+
+/// More redirects than this are treated as a loop.
+pub const MAX_REDIRECTS: usize = 10;
 
 /// What a server says about the version of a file, in its own words. Empty means that it says nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,11 +43,8 @@ pub struct Download {
 
 /// Opens the file at an address over http or https, through the node's proxies and with its authorities.
 /// Follows redirects, but not from https to http.
-pub async fn fetch(
-    address: &str,
-    registries: &Arc<Registries>,
-) -> Result<impl AsyncRead + Send + Unpin + use<>> {
-    let (answer, _) = fetch_from(address, 0, registries).await?;
+pub async fn fetch(address: &str, config: &Config) -> Result<impl AsyncRead + Send + Unpin + use<>> {
+    let (answer, _) = fetch_from(address, 0, config).await?;
     Ok(content(answer))
 }
 
@@ -54,7 +54,7 @@ pub async fn fetch_newer(
     address: &str,
     known: &Version,
     authorization: Option<&str>,
-    registries: &Arc<Registries>,
+    config: &Config,
 ) -> Result<Option<Download>> {
     let mut headers = HeaderMap::new();
     for (name, value) in [(IF_NONE_MATCH, &known.tag), (IF_MODIFIED_SINCE, &known.modified)] {
@@ -67,13 +67,10 @@ pub async fn fetch_newer(
             value.set_sensitive(true);
             value
         });
-        let wrong = |_| ClientError::Protocol {
-            url: shown(address),
-            what: "the authorization is no header".to_owned(),
-        };
+        let wrong = |_| Error::invalid(address, "the authorization is not a valid header value");
         headers.insert(http::header::AUTHORIZATION, value.map_err(wrong)?);
     }
-    let answer = follow(address, headers, registries).await?;
+    let answer = follow(address, headers, config).await?;
     match answer.status() {
         StatusCode::NOT_MODIFIED if *known != Version::default() => Ok(None),
         StatusCode::OK => {
@@ -88,21 +85,17 @@ pub async fn fetch_newer(
     }
 }
 
-fn content(answer: HttpResponse) -> impl AsyncRead + Send + Unpin + use<> {
+fn content(answer: Response) -> impl AsyncRead + Send + Unpin + use<> {
     StreamReader::new(Box::pin(answer.into_body().into_data_stream().map_err(std::io::Error::other)))
 }
 
 /// As [`fetch`], from `offset` on. The answer's body starts there, or at 0 if the second value says so.
-pub(super) async fn fetch_from(
-    address: &str,
-    offset: u64,
-    registries: &Arc<Registries>,
-) -> Result<(HttpResponse, u64)> {
+pub async fn fetch_from(address: &str, offset: u64, config: &Config) -> Result<(Response, u64)> {
     let mut headers = HeaderMap::new();
     if offset > 0 {
         headers.insert(RANGE, header(&format!("bytes={offset}-")));
     }
-    let answer = follow(address, headers, registries).await?;
+    let answer = follow(address, headers, config).await?;
     match answer.status() {
         StatusCode::PARTIAL_CONTENT if range_starts_at(&answer, offset) => Ok((answer, offset)),
         StatusCode::OK => Ok((answer, 0)),
@@ -110,14 +103,14 @@ pub(super) async fn fetch_from(
     }
 }
 
-fn refused(address: &str, status: StatusCode) -> ClientError {
+fn refused(address: &str, status: StatusCode) -> Error {
     let (method, message) = (Method::GET, "the file can't be fetched".to_owned());
-    ClientError::Status { method, url: shown(address), status, message, retry_after: None }
+    Error::Status { method, url: shown(address), status, message, retry_after: None }
 }
 
 /// Sends a JSON document to an address over http or https, through the node's proxies and with its authorities.
-pub async fn post_json(address: &str, document: Bytes, registries: &Arc<Registries>) -> Result<()> {
-    let transport = transport(address, registries)?.1;
+pub async fn post_json(address: &str, document: Bytes, config: &Config) -> Result<()> {
+    let transport = transport(address, config)?.1;
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
     let answer = transport.send(&Method::POST, address, headers, &Upload::Bytes(document)).await?;
     if answer.status().is_success() {
@@ -125,49 +118,46 @@ pub async fn post_json(address: &str, document: Bytes, registries: &Arc<Registri
     }
     let (method, message) = (Method::POST, "the message was not taken".to_owned());
     let url = shown(address);
-    Err(ClientError::Status { method, url, status: answer.status(), message, retry_after: None })
+    Err(Error::Status { method, url, status: answer.status(), message, retry_after: None })
 }
 
 /// Sends one request as it is, through the node's proxies and with its authorities.
-pub async fn exchange(
-    request: http::Request<Bytes>,
-    registries: &Arc<Registries>,
-) -> Result<http::Response<hyper::body::Incoming>> {
+pub async fn send(request: http::Request<Bytes>, config: &Config) -> Result<Response> {
     let (head, body) = request.into_parts();
     let url = head.uri.to_string();
     let body = if body.is_empty() { Upload::Empty } else { Upload::Bytes(body) };
-    transport(&url, registries)?.1.send(&head.method, &url, head.headers, &body).await
+    transport(&url, config)?.1.send(&head.method, &url, head.headers, &body).await
 }
 
 /// The host of an address, and the way to it.
-fn transport(url: &str, registries: &Arc<Registries>) -> Result<(String, Transport)> {
-    let wrong = |what: &str| ClientError::Protocol { url: shown(url), what: what.to_owned() };
+fn transport(url: &str, config: &Config) -> Result<(String, Transport)> {
+    let wrong = |reason| Error::invalid(url, reason);
     let uri: Uri = url.parse().map_err(|_| wrong("the address is not valid"))?;
     let host = uri.authority().ok_or_else(|| wrong("the address has no host"))?.as_str().to_owned();
     let security = match uri.scheme_str() {
         Some("http") => Security::Plain,
-        Some("https") => registries.origin(&host).security,
+        Some("https") => config.security(&host),
         _ => return Err(wrong("only http and https are known")),
     };
-    let transport = Transport::new(Endpoint { host: host.clone(), security }, registries);
+    let transport = Transport::new(Endpoint { host: host.clone(), security }, config);
     Ok((host, transport))
 }
 
 /// Asks for a file, and follows redirects to the first other answer.
-async fn follow(address: &str, mut headers: HeaderMap, registries: &Arc<Registries>) -> Result<HttpResponse> {
+async fn follow(address: &str, mut headers: HeaderMap, config: &Config) -> Result<Response> {
     let (mut url, login) = split_login(address);
     if let Some(login) = login {
         headers.entry(http::header::AUTHORIZATION).or_insert(header(&login)).set_sensitive(true);
     }
     for _ in 0..MAX_REDIRECTS {
-        let wrong = |what: &str| ClientError::Protocol { url: shown(&url), what: what.to_owned() };
-        let (host, transport) = transport(&url, registries)?;
+        let wrong = |reason| Error::invalid(&url, reason);
+        let (host, transport) = transport(&url, config)?;
         let answer = transport.send(&Method::GET, &url, headers.clone(), &Upload::Empty).await?;
         if !answer.status().is_redirection() || answer.status() == StatusCode::NOT_MODIFIED {
             return Ok(answer);
         }
         let next = answer.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-        let next = super::absolute(next.ok_or_else(|| wrong("no Location header"))?, &url)?;
+        let next = resolve_url(next.ok_or_else(|| wrong("no Location header"))?, &url)?;
         if url.starts_with("https://") && next.starts_with("http://") {
             return Err(wrong("redirect from https to http"));
         }
@@ -176,7 +166,7 @@ async fn follow(address: &str, mut headers: HeaderMap, registries: &Arc<Registri
         }
         url = next;
     }
-    Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
+    Err(Error::invalid(&url, "too many redirects"))
 }
 
 /// Takes `user:password` out of an address of the web, and makes it the value of `Authorization` (RFC 7617). Elsewhere a user
@@ -196,6 +186,29 @@ pub fn split_login(address: &str) -> (String, Option<String>) {
         ))
     };
     split().unwrap_or_else(|| (address.to_owned(), None))
+}
+
+/// Resolves the value of a `Location` header against the request's URL. Fails if `base` is not absolute.
+pub fn resolve_url(text: &str, base: &str) -> Result<String> {
+    if text.starts_with("https://") || text.starts_with("http://") {
+        return Ok(text.to_owned());
+    }
+    let wrong = || Error::invalid(base, "the address is not valid");
+    let base: Uri = base.parse().map_err(|_| wrong())?;
+    let (Some(scheme), Some(authority)) = (base.scheme_str(), base.authority()) else { return Err(wrong()) };
+    let path = if text.starts_with('/') { text.to_owned() } else { format!("/{text}") };
+    Ok(format!("{scheme}://{authority}{path}"))
+}
+
+/// Whether a `206 Partial Content` response starts at this byte offset.
+pub fn range_starts_at(answer: &Response, offset: u64) -> bool {
+    let range = answer.headers().get(http::header::CONTENT_RANGE).and_then(|value| value.to_str().ok());
+    range.is_some_and(|range| range.starts_with(&format!("bytes {offset}-")))
+}
+
+/// An invalid value becomes an empty one, which servers ignore or reject.
+fn header(text: &str) -> HeaderValue {
+    HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 #[cfg(test)]

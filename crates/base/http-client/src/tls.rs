@@ -1,7 +1,4 @@
-//! Trust: the certificates that a registry may present, and the one that this node presents.
-//!
-//! Besides the host's trust roots, the files of the registry's own folder count, as with Docker: `*.crt` are
-//! authorities, and `NAME.cert` with `NAME.key` is this node's certificate.
+//! TLS client configuration: which servers to trust, and which certificate to present.
 
 use std::ffi::OsStr;
 use std::io;
@@ -16,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-/// Certificates for a registry that can't be used.
+/// Certificates that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// The folder can't be listed.
@@ -63,6 +60,9 @@ pub enum TrustError {
         #[source]
         source: rustls::Error,
     },
+    /// The client certificate and its key do not match, or have an unsupported type.
+    #[error("use the client certificate")]
+    Identity(#[source] rustls::Error),
     /// TLS can't be set up at all.
     #[error("configure TLS")]
     Setup(#[source] Arc<dyn std::error::Error + Send + Sync>),
@@ -71,11 +71,11 @@ pub enum TrustError {
 type Result<T> = std::result::Result<T, TrustError>;
 
 /// Whether an administrator has added an authority for this registry.
-pub(super) fn has_authority(dirs: &[PathBuf], host: &str) -> bool {
+pub(crate) fn has_authority(dirs: &[PathBuf], host: &str) -> bool {
     dirs.iter().any(|dir| files(&dir.join(host), "crt").is_ok_and(|found| !found.is_empty()))
 }
 
-/// Whom to trust, and as who to appear.
+/// The trusted certificate authorities, and the client certificate.
 pub struct Trust {
     private: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
@@ -83,18 +83,40 @@ pub struct Trust {
 }
 
 struct ClientIdentity {
-    path: PathBuf,
+    /// The certificate's file, for error messages.
+    path: Option<PathBuf>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 }
 
 impl Trust {
-    /// Reads what there is for a registry.
-    pub fn read(dirs: &[PathBuf], host: &str) -> Result<Trust> {
-        let mut trust = Trust { private: Vec::new(), roots: native_roots().clone(), own: None };
+    /// Trusts `authorities`, or the operating system's CA certificates if that is `None`. Certificates that cannot
+    /// be a trust anchor are skipped, because bundles often contain some.
+    pub fn new(authorities: Option<Vec<CertificateDer<'static>>>) -> Trust {
+        let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
+        let mut trust = Trust { private: Vec::new(), roots, own: None };
+        trust.add(authorities.unwrap_or_default());
+        trust
+    }
+
+    /// Presents this certificate chain to servers that ask for one.
+    pub fn with_identity(self, chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Trust {
+        Trust { own: Some(ClientIdentity { chain, key, path: None }), ..self }
+    }
+
+    /// Reads Docker's `certs.d` layout: in `DIR/HOST`, `*.crt` are CA certificates, and `NAME.cert` with `NAME.key`
+    /// is the client certificate.
+    pub(crate) fn for_host(
+        dirs: &[PathBuf],
+        host: &str,
+        extra_roots: &[CertificateDer<'static>],
+        use_system_roots: bool,
+    ) -> Result<Trust> {
+        let mut trust = Trust::new((!use_system_roots).then(Vec::new));
+        trust.add(extra_roots.to_vec());
         for dir in dirs.iter().map(|dir| dir.join(host)) {
             for path in files(&dir, "crt")? {
-                trust.add_authorities(&path)?;
+                trust.add(read_authorities(&path)?);
             }
             // TLS can present only one certificate: the first by name.
             let own = files(&dir, "cert")?.into_iter().next();
@@ -105,51 +127,56 @@ impl Trust {
         Ok(trust)
     }
 
-    /// For another kind of server: the authorities of one file in place of the host's, and a certificate with its key.
-    pub fn of_files(authorities: Option<&Path>, own: Option<(PathBuf, PathBuf)>) -> Result<Trust> {
-        let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
-        let own = own.map(|(certificate, key)| ClientIdentity::read(key, certificate)).transpose()?;
-        let mut trust = Trust { private: Vec::new(), roots, own };
-        authorities.map_or(Ok(()), |path| trust.add_authorities(path))?;
-        Ok(trust)
+    /// Like [`Trust::new`] and [`Trust::with_identity`], from PEM files. `identity` is a certificate and its key.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read or does not contain what it should.
+    pub fn from_files(authorities: Option<&Path>, identity: Option<(PathBuf, PathBuf)>) -> Result<Trust> {
+        let own = identity.map(|(certificate, key)| ClientIdentity::read(key, certificate)).transpose()?;
+        Ok(Trust { own, ..Trust::new(authorities.map(read_authorities).transpose()?) })
     }
 
-    fn add_authorities(&mut self, path: &Path) -> Result<()> {
-        for certificate in certificates("the certificate of an authority", path)? {
-            let added = self.roots.add(certificate.clone());
-            added.map_err(|source| TrustError::Refused { path: path.to_owned(), source })?;
-            self.private.push(certificate);
-        }
-        Ok(())
+    fn add(&mut self, authorities: Vec<CertificateDer<'static>>) {
+        self.roots.add_parsable_certificates(authorities.iter().cloned());
+        self.private.extend(authorities);
     }
 
-    /// TLS that verifies the server. With `appear`, it presents this node's certificate if there is one.
-    pub fn verified(&self, appear: bool) -> Result<Arc<ClientConfig>> {
+    /// TLS that verifies the server. With `present_identity`, it presents this node's certificate if there is one.
+    pub fn verified(&self, present_identity: bool) -> Result<Arc<ClientConfig>> {
         let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(self.roots.clone()), provider());
         let inner = match inner.build() {
             Ok(inner) => inner,
             Err(error) => return Err(TrustError::Setup(Arc::new(error))),
         };
-        self.config(Arc::new(TrustVerifier { inner, private: self.private.clone() }), appear)
+        self.config(Arc::new(TrustVerifier { inner, private: self.private.clone() }), present_identity)
     }
 
     /// TLS that takes any certificate.
-    pub fn unverified(&self, appear: bool) -> Result<Arc<ClientConfig>> {
-        self.config(Arc::new(InsecureVerifier { provider: provider() }), appear)
+    pub fn unverified(&self, present_identity: bool) -> Result<Arc<ClientConfig>> {
+        self.config(Arc::new(InsecureVerifier { provider: provider() }), present_identity)
     }
 
-    fn config(&self, verifier: Arc<dyn ServerCertVerifier>, appear: bool) -> Result<Arc<ClientConfig>> {
+    fn config(
+        &self,
+        verifier: Arc<dyn ServerCertVerifier>,
+        present_identity: bool,
+    ) -> Result<Arc<ClientConfig>> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TrustError::Setup(Arc::new(error)))?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let config = match self.own.as_ref().filter(|_| appear) {
-            Some(own) => builder
-                .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
-                .map_err(|source| TrustError::Refused { path: own.path.clone(), source })?,
-            None => builder.with_no_client_auth(),
-        };
+        let config =
+            match self.own.as_ref().filter(|_| present_identity) {
+                Some(own) => builder.with_client_auth_cert(own.chain.clone(), own.key.clone_key()).map_err(
+                    |source| match &own.path {
+                        Some(path) => TrustError::Refused { path: path.clone(), source },
+                        None => TrustError::Identity(source),
+                    },
+                )?,
+                None => builder.with_no_client_auth(),
+            };
         Ok(Arc::new(config))
     }
 }
@@ -162,7 +189,21 @@ impl ClientIdentity {
         let chain = certificates("a client certificate", &path)?;
         let key = PrivateKeyDer::from_pem_file(&key_path);
         let key = key.map_err(|source| TrustError::Pem { what: "a private key", path: key_path, source })?;
-        Ok(ClientIdentity { path, chain, key })
+        Ok(ClientIdentity { path: Some(path), chain, key })
+    }
+}
+
+/// Reads a PEM file with CA certificates.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, or if none of its certificates can be a trust anchor.
+pub fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let all = certificates("the certificate of an authority", path)?;
+    let checked = all.iter().map(|certificate| RootCertStore::empty().add(certificate.clone()));
+    match checked.reduce(std::result::Result::or) {
+        Some(Err(source)) => Err(TrustError::Refused { path: path.to_owned(), source }),
+        _ => Ok(all),
     }
 }
 
