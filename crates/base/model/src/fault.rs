@@ -52,7 +52,7 @@ pub struct FaultSpec {
 impl FaultSpec {
     /// Checks the name, and reads the settings.
     pub fn policy(&self) -> Result<Policy, InvalidFault> {
-        crate::secret::check_short_name(&self.name, MAX_NAME_LEN)
+        crate::names::check_short_name(&self.name, MAX_NAME_LEN)
             .map_err(|reason| InvalidFault::new("name", reason))?;
         Policy::from_settings(&self.settings)
     }

@@ -6,13 +6,10 @@
 use crate::container::{ListeningSocket, Port};
 use crate::duration;
 use crate::http_ingress::labels_below;
-use crate::job::http_call;
 use crate::overlay::Transport;
 use crate::service::ServiceSpec;
-use serde::{Deserialize, Serialize};
+pub use crate::service::{Handover, HandoverTrigger, Transfer};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 /// The label with the listening sockets: `8080`, or `web=8080,game=7777/udp`.
 pub const SOCKETS_LABEL: &str = "gantry.sockets";
@@ -23,85 +20,7 @@ pub const LABEL: &str = "gantry.handover";
 const MAX_SOCKETS: usize = 32;
 /// The longest name of a socket (sd_listen_fds(3)).
 const MAX_SOCKET_NAME_LEN: usize = 255;
-/// Signals that programs use for matters of their own.
-const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
 const SECOND: i64 = 1_000_000_000;
-
-/// What the tasks of a service hand over.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Handover {
-    /// The sockets that the program gets, in the order of their descriptors.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub sockets: Vec<ListeningSocket>,
-    /// How its state is handed over.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<Transfer>,
-}
-
-/// How a program's state goes to its successor.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Transfer {
-    /// How the program is asked.
-    pub ask: HandoverTrigger,
-    /// Nanoseconds from the start of the new program until it is ready. The old one serves meanwhile.
-    pub start: i64,
-    /// Nanoseconds from then until the new one has the state.
-    pub timeout: i64,
-}
-
-/// How a program is asked to hand over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub enum HandoverTrigger {
-    /// By the signal of this name.
-    Signal(String),
-    /// By a POST request.
-    Http {
-        /// The port in the container.
-        port: u16,
-        /// The path.
-        path: String,
-    },
-}
-
-impl FromStr for HandoverTrigger {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let name = text.to_ascii_uppercase();
-        let signal = SIGNALS.into_iter().find(|known| *known == name || known[3..] == name);
-        let http = || http_call(text).map(|(port, path)| Self::Http { port, path });
-        signal.map(|name| Self::Signal(name.to_owned())).or_else(http).ok_or_else(|| {
-            let signals = SIGNALS.join(", ");
-            format!("{text:?} is neither one of {signals} nor a port with a path, such as http:8080/handover")
-        })
-    }
-}
-
-impl fmt::Display for HandoverTrigger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Signal(name) => f.write_str(name),
-            Self::Http { port, path } => write!(f, "http:{port}{path}"),
-        }
-    }
-}
-
-impl TryFrom<String> for HandoverTrigger {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<HandoverTrigger> for String {
-    fn from(ask: HandoverTrigger) -> Self {
-        ask.to_string()
-    }
-}
 
 /// Whether a label is about hand-overs.
 pub fn is_label(key: &str) -> bool {
@@ -116,11 +35,6 @@ impl Handover {
         let sockets = labels.get(SOCKETS_LABEL).map(|text| sockets(text)).transpose();
         let sockets = sockets.map_err(|reason| format!("label {SOCKETS_LABEL}: {reason}"))?;
         Ok(Self { sockets: sockets.unwrap_or_default(), state: transfer(&labels)? })
-    }
-
-    /// Whether nothing is handed over.
-    pub fn is_empty(&self) -> bool {
-        self.sockets.is_empty() && self.state.is_none()
     }
 }
 

@@ -2,6 +2,7 @@
 //! tasks, as the labels of the service say.
 
 use crate::id::{NodeId, ServiceId, TaskId};
+use crate::list::Keyed;
 use crate::service::ServiceSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,6 +115,14 @@ pub fn uses_http_ingress(spec: &ServiceSpec) -> bool {
 /// Whether the number of a service's tasks follows its requests.
 pub fn is_scaled(spec: &ServiceSpec) -> bool {
     all_labels(spec).any(|(key, _)| key.starts_with(SCALE_PREFIX))
+}
+
+impl Keyed for HttpIngressService {
+    type Key = ServiceId;
+
+    fn key(&self) -> ServiceId {
+        self.id.clone()
+    }
 }
 
 #[cfg(test)]

@@ -7,12 +7,11 @@ mod run;
 mod spec;
 
 pub use run::{Attempt, AttemptState, Cause, Run, RunId, RunState, Shard, UpstreamRun};
-pub(crate) use spec::http_call;
 pub use spec::{Condition, Dependency, JobSpec, MAX_SHARDS, Missed, Overlap, ResidentTrigger};
 
 use crate::http_ingress::all_labels;
 use crate::id::{ServiceId, TaskId};
-use crate::service::{ServiceSpec, Version};
+use crate::service::{Service, ServiceMode, ServiceSpec, Version};
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -30,6 +29,20 @@ pub fn is_job(spec: &ServiceSpec) -> bool {
 /// Whether a service is a job that has containers only while it runs.
 pub fn is_transient(spec: &ServiceSpec) -> bool {
     is_job(spec) && !all_labels(spec).any(|(key, _)| key.strip_prefix(PREFIX) == Some("resident"))
+}
+
+impl Service {
+    /// How many tasks a replicated service has now: as many as the scaler wants, or else the user. A transient job
+    /// keeps none.
+    pub fn replicas(&self) -> Option<u64> {
+        match self.spec.mode {
+            ServiceMode::Replicated { .. } if is_transient(&self.spec) => Some(0),
+            ServiceMode::Replicated { replicas } => {
+                Some(self.scale.as_ref().map_or(replicas, |scale| scale.replicas))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Whether a service is a singleton. `Err` says what is wrong with the label.

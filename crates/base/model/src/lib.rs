@@ -15,6 +15,7 @@ pub mod error;
 pub mod fault;
 pub mod format;
 pub mod function;
+mod generic_resource;
 pub mod handover;
 pub mod http_ingress;
 pub mod id;

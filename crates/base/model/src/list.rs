@@ -1,11 +1,6 @@
 //! Sorted lists and the differences between them, in which nodes are told and keep what concerns them.
 
-use crate::http_ingress::HttpIngressService;
-use crate::id::{ConfigId, SecretId, ServiceId, TaskId};
-use crate::network::Network;
-use crate::secret::{Config, Secret};
 use crate::shared::Shared;
-use crate::task::Task;
 use serde::{Deserialize, Serialize};
 
 /// An item of a list that is sorted by unique keys.
@@ -96,99 +91,5 @@ impl<T: Keyed> ListChange<T> {
                 Err(place) => list.insert(place, item),
             }
         }
-    }
-}
-
-impl Keyed for Task {
-    type Key = TaskId;
-
-    fn key(&self) -> TaskId {
-        self.id.clone()
-    }
-
-    /// A node's report must not come back to it as a change.
-    fn is_as(&self, other: &Self) -> bool {
-        let Self {
-            id,
-            version: _,
-            created_at,
-            updated_at: _,
-            name,
-            labels,
-            spec,
-            spec_version,
-            service_id,
-            service_name,
-            service_labels,
-            slot,
-            node_id,
-            status: _,
-            desired_state,
-            networks_attachments,
-            host_ports,
-            start_after,
-            job_iteration,
-            running_at: _,
-            ended_at: _,
-            // These are there from the beginning, and stay.
-            assigned_generic_resources: _,
-            inherited_sandbox: _,
-            moved_from: _,
-            trace: _,
-            work: _,
-        } = self;
-        (id, created_at, name, spec_version, slot, desired_state, start_after, job_iteration)
-            == (
-                &other.id,
-                &other.created_at,
-                &other.name,
-                &other.spec_version,
-                &other.slot,
-                &other.desired_state,
-                &other.start_after,
-                &other.job_iteration,
-            )
-            && (labels, service_id, service_name, service_labels, node_id)
-                == (
-                    &other.labels,
-                    &other.service_id,
-                    &other.service_name,
-                    &other.service_labels,
-                    &other.node_id,
-                )
-            && (networks_attachments, host_ports) == (&other.networks_attachments, &other.host_ports)
-            && spec == &other.spec
-    }
-}
-
-impl Keyed for Secret {
-    type Key = SecretId;
-
-    fn key(&self) -> SecretId {
-        self.id.clone()
-    }
-}
-
-impl Keyed for Config {
-    type Key = ConfigId;
-
-    fn key(&self) -> ConfigId {
-        self.id.clone()
-    }
-}
-
-impl Keyed for Network {
-    type Key = String;
-
-    fn key(&self) -> String {
-        self.id.clone()
-    }
-}
-
-impl Keyed for HttpIngressService {
-    type Key = ServiceId;
-
-    fn key(&self) -> ServiceId {
-        self.id.clone()
     }
 }

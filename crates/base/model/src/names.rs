@@ -1,4 +1,5 @@
-//! Names for containers and services without one: an adjective and a noun from our own lists.
+//! Names: generated ones for unnamed containers and services (an adjective and a noun), and the validation of short
+//! names.
 
 const ADJECTIVES: [&str; 64] = [
     "able", "agile", "amber", "ample", "apt", "autumn", "azure", "bold", "brave", "bright", "brisk", "calm",
@@ -26,6 +27,19 @@ pub fn pick(random: [u8; 2], attempt: u32) -> String {
         0..4 => format!("{adjective}_{noun}"),
         more => format!("{adjective}_{noun}{more}"),
     }
+}
+
+/// Checks the name of something that a config holds. With a prefix, it has to be the name of that config.
+pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), String> {
+    let bytes = name.as_bytes();
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
+    let has_ends = [bytes.first(), bytes.last()].iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric));
+    if bytes.len() <= longest && has_ends && bytes.iter().all(is_plain) {
+        return Ok(());
+    }
+    Err(format!(
+        "{name:?} is none: expected up to {longest} letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
+    ))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Networks in the form of the Docker Engine API.
 
+use crate::list::Keyed;
 use crate::nullable;
 use crate::subnet::{IpFamily, Subnet};
 use serde::{Deserialize, Serialize};
@@ -128,5 +129,13 @@ impl NetworkSpec {
         let template = self.config_from.as_ref().map(|from| from.network.as_str())?;
         let own = !self.options.is_empty() || !self.ipam.config.is_empty();
         (own && !template.is_empty()).then_some(template)
+    }
+}
+
+impl Keyed for Network {
+    type Key = String;
+
+    fn key(&self) -> String {
+        self.id.clone()
     }
 }

@@ -1,6 +1,7 @@
 //! Nodes of the cluster.
 
 use crate::id::NodeId;
+pub use crate::platform::NodePlatform;
 use crate::service::Version;
 use crate::string_enum::string_enum;
 use crate::team::OWNER_LABEL;
@@ -180,18 +181,6 @@ pub struct NodeDescription {
     /// Root certificate and issuer.
     #[serde(rename = "TLSInfo", deserialize_with = "nullable")]
     pub tls_info: TlsInfo,
-}
-
-/// A platform in the form of the cluster API.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct NodePlatform {
-    /// `x86_64`.
-    #[serde(rename = "Architecture", deserialize_with = "nullable")]
-    pub architecture: String,
-    /// `linux`.
-    #[serde(rename = "OS", deserialize_with = "nullable")]
-    pub os: String,
 }
 
 /// The resources of a node.

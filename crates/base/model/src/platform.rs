@@ -1,5 +1,6 @@
 //! Platforms: the operating system, processor architecture and variant that an image needs.
 
+use crate::nullable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -152,6 +153,18 @@ impl FromStr for Platform {
     fn from_str(text: &str) -> Result<Platform, InvalidPlatform> {
         Platform::parse(text)
     }
+}
+
+/// A platform in the form of the cluster API.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodePlatform {
+    /// `x86_64`.
+    #[serde(rename = "Architecture", deserialize_with = "nullable")]
+    pub architecture: String,
+    /// `linux`.
+    #[serde(rename = "OS", deserialize_with = "nullable")]
+    pub os: String,
 }
 
 #[cfg(test)]

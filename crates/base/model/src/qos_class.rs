@@ -2,7 +2,7 @@
 //!
 //! A service names its class by a label. The managers copy the class's numbers into its template, so tasks and nodes need nothing else.
 
-use crate::service::GenericResource;
+use crate::generic_resource::GenericResource;
 use crate::string_enum::string_enum;
 use crate::{duration, is_zero, rate, size};
 use serde::{Deserialize, Serialize};
@@ -131,7 +131,7 @@ impl QosClassSpec {
             key: key.to_owned(),
             reason,
         };
-        crate::secret::check_short_name(&self.name, MAX_NAME_LEN).map_err(|reason| refuse("name", reason))?;
+        crate::names::check_short_name(&self.name, MAX_NAME_LEN).map_err(|reason| refuse("name", reason))?;
         let mut class = QosClass { name: self.name.clone(), ..QosClass::default() };
         for (key, text) in &self.settings {
             class.set(key, text).map_err(|reason| refuse(key, reason))?;

@@ -1,6 +1,7 @@
 //! Secrets and configs of the cluster.
 
 use crate::id::{ConfigId, SecretId};
+use crate::list::Keyed;
 use crate::service::{LogDriver as DriverRef, Version};
 use crate::time::Time;
 use crate::{empty_as_none, nullable};
@@ -81,19 +82,6 @@ impl DataSpec {
     }
 }
 
-/// Checks the name of something that a config holds. With a prefix, it has to be the name of that config.
-pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), String> {
-    let bytes = name.as_bytes();
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
-    let has_ends = [bytes.first(), bytes.last()].iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric));
-    if bytes.len() <= longest && has_ends && bytes.iter().all(is_plain) {
-        return Ok(());
-    }
-    Err(format!(
-        "{name:?} is none: expected up to {longest} letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
-    ))
-}
-
 /// Prints everything except the data, so that no log ever contains a secret.
 impl fmt::Debug for DataSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -101,5 +89,21 @@ impl fmt::Debug for DataSpec {
             .field("name", &self.name)
             .field("labels", &self.labels)
             .finish_non_exhaustive()
+    }
+}
+
+impl Keyed for Secret {
+    type Key = SecretId;
+
+    fn key(&self) -> SecretId {
+        self.id.clone()
+    }
+}
+
+impl Keyed for Config {
+    type Key = ConfigId;
+
+    fn key(&self) -> ConfigId {
+        self.id.clone()
     }
 }

@@ -1,24 +1,26 @@
 //! Services: the user's specification of what to run in the cluster, and its updates.
 
 mod container;
+mod handover;
 mod host;
 mod mode;
 mod port;
 mod resources;
 mod update;
 
+pub use crate::generic_resource::{DiscreteResource, GenericResource, NamedResource};
 pub use container::{
     AppArmor, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, Privileges,
     SeccompFilter, SecretReference, SelinuxContext,
 };
+pub use handover::{Handover, HandoverTrigger, Transfer};
 pub use host::{Hook, Hooks, HostOptions, PullPolicy};
 pub use mode::ServiceMode;
 pub use port::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
-pub use resources::{DiscreteResource, GenericResource, NamedResource, ResourceRequirements, TaskResources};
+pub use resources::{ResourceRequirements, TaskResources};
 pub use update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 
 use crate::duration::nanos;
-use crate::handover::Handover;
 use crate::id::ServiceId;
 use crate::string_enum::string_enum;
 use crate::time::Time;
@@ -98,18 +100,6 @@ pub struct Scale {
 }
 
 impl Service {
-    /// How many tasks a replicated service has now: as many as the scaler wants, or else the user. A transient job
-    /// keeps none.
-    pub fn replicas(&self) -> Option<u64> {
-        match self.spec.mode {
-            ServiceMode::Replicated { .. } if crate::job::is_transient(&self.spec) => Some(0),
-            ServiceMode::Replicated { replicas } => {
-                Some(self.scale.as_ref().map_or(replicas, |scale| scale.replicas))
-            }
-            _ => None,
-        }
-    }
-
     /// Whether the specification has not changed since a client read this version.
     pub fn was_read_at(&self, read: Version) -> bool {
         (self.spec_since.index..=self.version.index).contains(&read.index)
@@ -342,7 +332,7 @@ pub struct Placement {
     pub max_replicas: u64,
     /// The platforms of the image.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
-    pub platforms: Vec<crate::node::NodePlatform>,
+    pub platforms: Vec<crate::platform::NodePlatform>,
 }
 
 /// One placement preference.

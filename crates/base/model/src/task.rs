@@ -10,6 +10,7 @@
 
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::job::{ResidentCall, RunId, WorkItem};
+use crate::list::Keyed;
 use crate::service::{GenericResource, PortConfig, TaskSpec, Version};
 use crate::shared::Shared;
 use crate::string_enum::string_enum;
@@ -295,4 +296,66 @@ pub struct NetworkAttachment {
     /// Additional DNS names of the task in the network.
     #[serde(rename = "GantryAliases", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+}
+
+impl Keyed for Task {
+    type Key = TaskId;
+
+    fn key(&self) -> TaskId {
+        self.id.clone()
+    }
+
+    /// A node's report must not come back to it as a change.
+    fn is_as(&self, other: &Self) -> bool {
+        let Self {
+            id,
+            version: _,
+            created_at,
+            updated_at: _,
+            name,
+            labels,
+            spec,
+            spec_version,
+            service_id,
+            service_name,
+            service_labels,
+            slot,
+            node_id,
+            status: _,
+            desired_state,
+            networks_attachments,
+            host_ports,
+            start_after,
+            job_iteration,
+            running_at: _,
+            ended_at: _,
+            // These are there from the beginning, and stay.
+            assigned_generic_resources: _,
+            inherited_sandbox: _,
+            moved_from: _,
+            trace: _,
+            work: _,
+        } = self;
+        (id, created_at, name, spec_version, slot, desired_state, start_after, job_iteration)
+            == (
+                &other.id,
+                &other.created_at,
+                &other.name,
+                &other.spec_version,
+                &other.slot,
+                &other.desired_state,
+                &other.start_after,
+                &other.job_iteration,
+            )
+            && (labels, service_id, service_name, service_labels, node_id)
+                == (
+                    &other.labels,
+                    &other.service_id,
+                    &other.service_name,
+                    &other.service_labels,
+                    &other.node_id,
+                )
+            && (networks_attachments, host_ports) == (&other.networks_attachments, &other.host_ports)
+            && spec == &other.spec
+    }
 }

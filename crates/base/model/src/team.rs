@@ -12,7 +12,7 @@ const MAX_NAME_LEN: usize = 40;
 
 /// Checks the name of an owner or of a maintenance window.
 pub fn check_name(name: &str) -> Result<(), String> {
-    crate::secret::check_short_name(name, MAX_NAME_LEN)
+    crate::names::check_short_name(name, MAX_NAME_LEN)
 }
 
 /// The owner that the labels of a service name, or else those of its containers. Empty if there is none.

@@ -1,4 +1,4 @@
-//! Web addresses in what people read.
+//! URLs: removing credentials before display, and parsing the `http:PORT/PATH` form of labels.
 
 /// A text whose web addresses have no `user:password@`. A user alone goes too, because it may be a token.
 pub fn without_logins(text: &str) -> String {
@@ -18,6 +18,15 @@ pub fn without_logins(text: &str) -> String {
 /// An address without its login, and without its query, which may carry a signature that is as secret as a password.
 pub fn without_secrets(address: &str) -> String {
     without_logins(address.split('?').next().unwrap_or_default())
+}
+
+/// Port and path of `http:8080/run`.
+pub(crate) fn http_call(text: &str) -> Option<(u16, String)> {
+    let place = text.strip_prefix("http:")?;
+    let (port, path) = place.split_once('/').unwrap_or((place, ""));
+    let is_plain = path.bytes().all(|b| b.is_ascii_graphic() && !b"<>\"`#".contains(&b));
+    let port = port.parse().ok().filter(|port| *port != 0 && is_plain)?;
+    Some((port, format!("/{path}")))
 }
 
 #[cfg(test)]

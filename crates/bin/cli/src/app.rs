@@ -200,8 +200,8 @@ fn run(app: App) -> Result<()> {
     match app.command {
         // The playground makes namespaces, which needs a process without other threads.
         Command::Playground(arguments) => playground::run(arguments),
-        Command::Completion(arguments) => crate::command::completion::run(&arguments),
-        Command::Manual(arguments) => crate::command::manual::run(&arguments),
+        Command::Completion(arguments) => crate::command::completion::run(&arguments, App::command()),
+        Command::Manual(arguments) => crate::command::manual::run(&arguments, App::command()),
         Command::Context(command) => command.run(&app.global.choice()),
         command => {
             let context = app.global.context()?;

@@ -1,7 +1,7 @@
 //! A backup place is where a backup is written to or read from: a file, `-` for the standard streams, or an object in S3.
 
-use crate::command::image::save::{write_out, write_with_mode};
 use crate::error::{Error, Result};
+use crate::output_file::{write_out, write_with_mode};
 use futures_util::{StreamExt, TryStreamExt};
 use gantry_s3::{Address, Bucket, Writer};
 use std::io::{self, IsTerminal};

@@ -258,8 +258,9 @@ impl Command {
             Command::Migrate(arguments) => migrate::run(arguments, context).await,
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
-            Command::Completion(arguments) => completion::run(&arguments),
-            Command::Manual(arguments) => manual::run(&arguments),
+            Command::Completion(_) | Command::Manual(_) => {
+                unreachable!("`app::run` runs them, because they need the definition of the command line")
+            }
             Command::Context(_) => {
                 unreachable!("`app::run` runs it, because it must work when no daemon can be chosen")
             }

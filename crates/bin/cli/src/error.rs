@@ -97,7 +97,7 @@ pub enum Error {
     S3Settings(#[from] gantry_s3::SettingsError),
     /// A playground step failed.
     #[error(transparent)]
-    Playground(#[from] crate::playground::Error),
+    Playground(Box<dyn std::error::Error + Send + Sync>),
     /// Several operands failed. Each failure was already reported.
     #[error("{0} of the operands failed")]
     Several(usize),

@@ -5,7 +5,7 @@
 //! `run` and its test. Shared parts are named after what they are: [`client`] talks HTTP, [`session`] joins
 //! the terminal to a container, [`table`] and [`template`] print, [`syntax`] reads the small languages of
 //! flags, [`progress`] shows pulls, [`auth`] keeps credentials, [`mod@pipe`] sends what blocking code packs,
-//! [`backup_location`] keeps backups. Only gantry has [`doctor`], which checks the
+//! [`output_file`] writes archives, [`backup_location`] keeps backups. Only gantry has [`doctor`], which checks the
 //! host, and [`playground`], a cluster on one machine. The playground is also a library, which tests and the
 //! demo use.
 //!
@@ -27,6 +27,7 @@ pub mod error;
 pub mod host;
 pub mod json;
 pub mod name;
+pub mod output_file;
 pub mod pipe;
 pub mod playground;
 pub mod plugin;

@@ -128,6 +128,12 @@ pub enum Error {
     },
 }
 
+impl From<Error> for crate::error::Error {
+    fn from(error: Error) -> Self {
+        Self::Playground(Box::new(error))
+    }
+}
+
 /// What a playground is asked to be.
 #[derive(Debug, Clone)]
 pub struct Options {

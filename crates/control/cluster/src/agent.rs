@@ -21,13 +21,13 @@ pub mod session;
 pub mod tunnel;
 pub mod worker;
 
-use crate::control::request::{AttachRequest, Attachment, Reply};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::identity::keystore::Keystore;
 use crate::manager::dispatcher::AttachCall;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{Empty, Payload};
+use crate::request::{AttachRequest, Attachment, Reply};
 use crate::rpc::leader::LeaderClient;
 use gantry_model::id::{NetworkId, NodeId, TaskId};
 use gantry_model::node::NodeRole;

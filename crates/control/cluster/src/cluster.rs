@@ -8,13 +8,13 @@ mod single_node;
 pub mod stores;
 pub mod write;
 
-use crate::config::{ClusterConfig, LocalInfo, LocalNodeState};
+use crate::backend::LogState;
+use crate::config::{LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
 use crate::gc_roots::{self, GcRoots};
 use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
-use crate::node::{Layout, Node, Settings};
-use crate::store::LogState;
+use crate::node::{ClusterConfig, Layout, Node, Settings};
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
 use parking_lot::RwLock;
@@ -125,6 +125,16 @@ impl Cluster {
         self.manager().ok().map(|manager| manager.store.log_state())
     }
 
+    /// Whether this node is the leader of the managers.
+    pub fn is_leader(&self) -> bool {
+        self.log_state().is_some_and(|log| log.leads)
+    }
+
+    /// Whether this node is in no cluster, not even one of its own.
+    pub fn is_inactive(&self) -> bool {
+        matches!(self.membership(), Membership::Outside)
+    }
+
     /// Follows changes to services, nodes, networks, secrets and configs while this node is a manager.
     pub fn subscribe(&self) -> tokio::sync::broadcast::Receiver<ClusterEvent> {
         self.shared.events.subscribe()
@@ -182,7 +192,7 @@ impl Cluster {
 mod tests {
     use super::*;
     use crate::config::{InitRequest, JoinRequest};
-    use crate::control::request::AttachRequest;
+    use crate::request::AttachRequest;
     use gantry_model::network::NetworkSpec;
 
     /// This compiles only if the daemon can hold these futures in its tasks.

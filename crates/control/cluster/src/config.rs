@@ -1,25 +1,13 @@
 //! The daemon's settings for the cluster, and the cluster's information about this node for the daemon.
 
-use crate::executor::Executor;
-use crate::store::spec::StoreSpec;
+pub(crate) mod store_spec;
+
 use gantry_model::id::NodeId;
 use gantry_model::node::Availability;
 use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
-
-/// The settings with which the daemon opens the cluster.
-#[derive(Clone)]
-pub struct ClusterConfig {
-    /// Folder for identity, Raft log and the last assignment. It is created with mode 0700 if it is missing.
-    pub state_dir: PathBuf,
-    /// Runs the tasks.
-    pub executor: Arc<dyn Executor>,
-    /// Timeouts and intervals.
-    pub timing: Timing,
-}
+use store_spec::StoreSpec;
 
 /// For how long singletons run on after a node's last heartbeat. An election or the restart of a daemon takes less. It is no
 /// setting, because a new leader must know what the old one has promised.
@@ -215,6 +203,18 @@ pub struct LocalInfo {
     pub managers: u64,
     /// The cluster. Only managers know it.
     pub cluster: Option<ClusterObject>,
+}
+
+impl LocalInfo {
+    /// Returns the value of the `Swarm` header of `/_ping`.
+    pub fn swarm_header(&self) -> &'static str {
+        match (self.local_node_state, self.control_available) {
+            _ if self.alone => LocalNodeState::Inactive.as_str(),
+            (LocalNodeState::Active, true) => "active/manager",
+            (LocalNodeState::Active, false) => "active/worker",
+            (state, _) => state.as_str(),
+        }
+    }
 }
 
 /// The cluster with its join tokens: `GET /swarm`.

@@ -17,11 +17,11 @@ mod tree;
 
 pub use tree::Tree;
 
+use crate::backend::key::StoreKey;
+use crate::backend::{Backend, Command, LogProgress, LogState, Members, ProposeError, blocking};
+use crate::config::store_spec::StoreSpec;
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result};
-use crate::store::key::StoreKey;
-use crate::store::spec::StoreSpec;
-use crate::store::{Backend, Command, LogProgress, LogState, Members, ProposeError, blocking};
 use gantry_model::id::NodeId;
 use gantry_planner::State;
 use log::Proposal;

@@ -5,6 +5,9 @@
 //! - [`Executor`] and [`TaskController`]: what the node implements. The agent here drives each task's life cycle.
 //! - [`Cluster`]: `open`, `init`, `join`, `leave`, `info`, reads, writes, logs, attachments, `shutdown`.
 //!
+//! The main modules, each of which may only import those before it: `config`, `request`, `backend`, `raft` and `etcd`,
+//! `store`, `manager`, `leader` and `agent`, `node`, `cluster`.
+//!
 //! | task | runs on | what wakes it |
 //! |---|---|---|
 //! | `node::supervisor` | every node | time, and a new role: it starts and ends the manager, and renews certificates |
@@ -23,10 +26,10 @@
 
 pub(crate) mod agent;
 pub(crate) mod assignment;
+pub(crate) mod backend;
 pub(crate) mod clocks;
 pub mod cluster;
 pub mod config;
-pub mod control;
 pub mod error;
 pub(crate) mod etcd;
 pub mod executor;
@@ -37,26 +40,28 @@ mod leader;
 pub(crate) mod manager;
 pub(crate) mod node;
 pub(crate) mod raft;
+pub mod request;
 pub(crate) mod rpc;
 pub(crate) mod store;
 
+pub use backend::LogState;
 pub use cluster::Cluster;
 pub use cluster::read::public_task;
 pub use cluster::recovery::{Recovery, RepairRequest, RestoreRequest};
 pub use cluster::stores::{ManagerInfo, StoreInfo};
+pub use config::store_spec::StoreSpec;
 pub use config::{
-    ClusterConfig, ClusterMode, InitRequest, JoinRequest, LocalInfo, LocalNodeState, RemoteManager, Rotate,
-    SwarmInfo, Timing,
+    ClusterMode, InitRequest, JoinRequest, LocalInfo, LocalNodeState, RemoteManager, Rotate, SwarmInfo,
+    Timing,
 };
-pub use control::request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};
 pub use error::{Error, ErrorKind, Result};
 pub use executor::{
     Adopted, Executor, HttpIngressUpdate, ImageSource, LogChunk, LogMessage, LogMessages, LogOptions,
     LogSource, LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
 };
 pub use manager::events::ClusterEvent;
-pub use store::LogState;
-pub use store::spec::StoreSpec;
+pub use node::ClusterConfig;
+pub use request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};
 
 /// Messages between nodes, generated from `proto/cluster.proto`.
 #[allow(missing_docs, clippy::all)]

@@ -1,11 +1,11 @@
-//! A manager: its store, the server that other nodes call, and the leader's loops while this node leads.
+//! A manager: its store, the server that other nodes call, and the handlers of write requests ([`writes`]).
 //!
 //! | task | woken by | publishes |
 //! |---|---|---|
 //! | server | connections | answers of [`identity`], [`raft`], [`control`], [`dispatcher`], [`images`], [`tunnels`] |
 //! | events ([`events`]) | changes of the store | events for created, updated and removed objects |
 //! | reports | the agents' reports | proposals |
-//! | leadership ([`crate::leader`]) | changes of the store and of leadership, timers | proposals |
+//! | leadership ([`crate::leader`], spawned by [`crate::node`]) | changes of the store and of leadership, timers | proposals |
 //!
 //! To stop a manager, its token is cancelled first, which ends connections and loops. Then the store stops.
 
@@ -21,16 +21,16 @@ pub mod sessions;
 pub mod store_migration;
 pub mod store_status;
 pub mod tunnels;
+pub mod writes;
 
 use crate::assignment::Assignments;
 use crate::config::{RemoteManager, Timing};
-use crate::control::request::{Outcome, Reply, Request};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::identity::tls::Credentials;
-use crate::leader;
 use crate::proto;
 use crate::proto::control_client::ControlClient;
+use crate::request::{Outcome, Reply, Request};
 use crate::rpc::dial::{Callee, Dialer, MAX_MESSAGE_BYTES};
 use crate::rpc::listen;
 use crate::rpc::socket::Listener;
@@ -135,10 +135,14 @@ impl Manager {
                 config.executor,
             )));
             manager.tasks.spawn(gantry_task::boxed(manager.stopped().run_until_cancelled_owned(writer)));
-            manager.tasks.spawn(gantry_task::boxed(leader::run(manager.clone())));
             manager.tasks.spawn(gantry_task::boxed(events::run(manager.clone(), manager.events.clone())));
             Ok(manager)
         })
+    }
+
+    /// Spawns a task that [`Manager::shutdown`] waits for. The task must end when [`Manager::stopped`] is cancelled.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(gantry_task::boxed(task));
     }
 
     /// Cancelled when the manager stops.
@@ -271,7 +275,7 @@ impl Manager {
         if !self.store.leads() {
             return Err(Error::no_leader());
         }
-        let reply = crate::control::execute(self, request).await;
+        let reply = writes::execute(self, request).await;
         // Errors of the store itself do not belong in the reply, because another leader may succeed.
         if let Err(error) = &reply
             && error.kind == ErrorKind::Unavailable
@@ -311,7 +315,7 @@ impl Manager {
         let state = self.store.read();
         state
             .cluster()
-            .is_some_and(|record| record.secrets.other.contains_key(&crate::control::nodes::revocation(node)))
+            .is_some_and(|record| record.secrets.other.contains_key(&writes::nodes::revocation(node)))
     }
 
     /// The refusal of a manager that is not the leader.

@@ -16,11 +16,14 @@ pub mod join;
 mod supervisor;
 
 use crate::agent::{Agent, AgentConfig};
-use crate::config::{ClusterConfig, RemoteManager};
+use crate::backend::Members;
+use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result};
+use crate::executor::Executor;
 use crate::identity::files::{self, NodeIdentity};
 use crate::identity::keystore::Keystore;
 use crate::identity::tls::Credentials;
+use crate::leader;
 use crate::manager::events::ClusterEvent;
 use crate::manager::{Manager, ManagerConfig};
 use crate::proto::control_client::ControlClient;
@@ -28,7 +31,6 @@ use crate::proto::{Empty, JoinRaftRequest};
 use crate::rpc::dial::Dialer;
 use crate::rpc::leader::LeaderClient;
 use crate::rpc::socket::{Listener, ManagerAddr};
-use crate::store::Members;
 use crate::store::store_dir::{self, StoreDir};
 use futures_util::future::BoxFuture;
 use gantry_model::format;
@@ -37,12 +39,23 @@ use gantry_model::node::NodeRole;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// The settings with which the daemon opens the cluster.
+#[derive(Clone)]
+pub struct ClusterConfig {
+    /// Folder for identity, Raft log and the last assignment. It is created with mode 0700 if it is missing.
+    pub state_dir: PathBuf,
+    /// Runs the tasks.
+    pub executor: Arc<dyn Executor>,
+    /// Timeouts and intervals.
+    pub timing: Timing,
+}
 
 /// The node's addresses, and the managers that it knows: `node.json`. While this file exists, the node is
 /// part of a cluster.
@@ -135,22 +148,12 @@ impl Layout {
 
     /// Forgets the cluster: first the file which says that the node is part of one, then the rest. Blocks.
     pub fn wipe(&self) -> Result<()> {
-        remove(&self.settings(), |path| std::fs::remove_file(path))?;
+        files::remove(&self.settings(), |path| std::fs::remove_file(path))?;
         store_dir::wipe(&self.0)?;
         for dir in [self.agent(), self.certificates()] {
-            remove(&dir, |path| std::fs::remove_dir_all(path))?;
+            files::remove(&dir, |path| std::fs::remove_dir_all(path))?;
         }
         Ok(())
-    }
-}
-
-/// Removes a file or a folder that may be missing.
-pub fn remove(path: &Path, operation: impl Fn(&Path) -> std::io::Result<()>) -> Result<()> {
-    match operation(path) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-            Err(Error::from_cause(format!("remove {}", path.display()), &e))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -377,5 +380,7 @@ async fn start_manager(
         executor: Arc::clone(&config.executor),
         events: events.clone(),
     };
-    Manager::start(manager, listener).await
+    let manager = Manager::start(manager, listener).await?;
+    manager.spawn(leader::run(manager.clone()));
+    Ok(manager)
 }

@@ -9,7 +9,7 @@
 //! | [`state_machine`] | the planner's state in memory, its snapshots on disk |
 //! | [`network`] | calls to the other managers |
 //! | [`rejoin_guard`] | a manager that starts without a log, and may not vote yet |
-//! | [`store`] | all of that as a [`crate::store::Backend`] |
+//! | [`store`] | all of that as a [`crate::backend::Backend`] |
 
 pub mod append_response;
 pub mod log;
@@ -20,7 +20,7 @@ mod snapshot_lines;
 pub mod state_machine;
 pub mod store;
 
-use crate::store::Command;
+use crate::backend::Command;
 use gantry_model::id::NodeId;
 use gantry_planner::change::RejectedBatch;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@ mod mesh;
 mod network;
 mod rbac;
 
+pub use crate::status::serves;
 pub use mesh::MESH_VNI;
-pub use network::serves;
 pub use rbac::RbacRecords;
 
 use crate::allocator::is_of_node;

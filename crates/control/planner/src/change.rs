@@ -104,7 +104,7 @@ pub enum ChangeError {
     #[error("update out of sequence")]
     OutOfSequence(ObjectRef),
     /// Another object already has the name.
-    #[error("{}", crate::validate::name_conflict(kind, name))]
+    #[error("{}", name_conflict(kind, name))]
     NameConflict {
         /// `service`, `network`, `secret`, `config`.
         kind: String,
@@ -119,4 +119,13 @@ pub enum ChangeError {
         /// Name of the other service.
         service: String,
     },
+}
+
+/// Docker has three wordings for this.
+pub(crate) fn name_conflict(kind: &str, name: &str) -> String {
+    match kind {
+        "network" => format!("network with name {name} already exists"),
+        "secret" | "config" => format!("{kind} {name} already exists"),
+        _ => format!("name conflicts with an existing object: {kind} {name} already exists"),
+    }
 }

@@ -157,6 +157,11 @@ pub fn architecture(name: &str) -> &str {
     }
 }
 
+/// Whether this names a label over whose values tasks can be spread.
+pub(crate) fn is_spread(descriptor: &str) -> bool {
+    descriptor.starts_with("node.labels.") || descriptor.starts_with("engine.labels.")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,13 +7,12 @@
 use crate::change::Change;
 use crate::ids::Ids;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
-use crate::plan::Plan;
 use crate::state::{LogStamp, Placement, State};
 use crate::table::{Changed, Handle, Keyed, Table};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
-use gantry_model::service::{Service, TaskSpec};
+use gantry_model::service::{PortConfig, PublishMode, Service, TaskSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
@@ -26,6 +25,15 @@ use std::time::Duration;
 /// With so many edits, or so many bytes of tasks for runs, a plan leaves the rest of the jobs' work to the next one. Midnight must
 /// not be a single entry of the log.
 const PLAN_SIZE_LIMITS: (usize, usize) = (1000, 2 << 20);
+
+/// What the leader has to do next.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Plan {
+    /// The changes to propose in one batch. If there are none, nothing is left to do.
+    pub changes: Vec<Change>,
+    /// When to plan again even if nothing changes.
+    pub wake_at: Option<Timestamp>,
+}
 
 /// The state as it will be after the plan.
 pub struct Draft<'p> {
@@ -227,6 +235,37 @@ impl<'p> Draft<'p> {
         }
         Plan { changes, wake_at: self.wake_at }
     }
+}
+
+/// A task of a service that has neither a slot nor a goal yet.
+pub fn new_task(draft: &mut Draft<'_>, service: &Service) -> Task {
+    Task {
+        id: draft.ids.task(),
+        created_at: Some(draft.now),
+        updated_at: Some(draft.now),
+        spec: draft.template(service),
+        spec_version: service.spec_version,
+        job_iteration: service.job_status.as_ref().map(|status| status.job_iteration),
+        service_id: service.id.clone(),
+        service_name: service.spec.name.clone(),
+        service_labels: service.spec.labels.clone(),
+        status: TaskStatus {
+            timestamp: Some(draft.now),
+            message: "created".to_owned(),
+            ..TaskStatus::default()
+        },
+        host_ports: host_ports(service),
+        ..Task::default()
+    }
+}
+
+/// The ports that each task of a service publishes on its own node.
+pub fn host_ports(service: &Service) -> Vec<PortConfig> {
+    let published = service.spec.ports().iter();
+    let mut ports: Vec<PortConfig> =
+        published.filter(|port| port.publish_mode == PublishMode::Host).cloned().collect();
+    ports.sort_by_key(|port| (port.target_port, port.published_port, port.protocol));
+    ports
 }
 
 /// The template for the tasks of a service, with the networks that the specification names outside of it.

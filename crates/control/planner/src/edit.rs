@@ -2,7 +2,7 @@
 //! ([`crate::validate`]).
 
 use crate::allocator::is_reached_by_nodes;
-use crate::validate::ValidationError;
+use crate::error::ValidationError;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::service::{

@@ -1,9 +1,9 @@
 //! Finding objects in the way that clients name them: by id, by name, or by a unique prefix of an id.
 
+use crate::error::ValidationError;
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::table::{Keyed, Table};
-use crate::validate::ValidationError;
 use gantry_model::job::{JobSpec, Run, RunId, RunState};
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};

@@ -1,14 +1,16 @@
 //! Indexes of the state. They are derived from the objects, and every change updates them.
 
+mod accounts;
 mod names;
 
+pub use accounts::Accounts;
+pub(crate) use accounts::yields;
 pub use names::Names;
 
 use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
-use crate::team::{Accounts, yields};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::job::{self, JobSpec, Run};
 use gantry_model::node::{Node, NodeState};
@@ -108,6 +110,11 @@ pub fn holds_resources(task: &Task) -> bool {
 /// Whether a task is being prepared, but must not start yet.
 pub fn is_gated(task: &Task) -> bool {
     task.desired_state <= TaskState::Ready && !task.status.state.is_terminal()
+}
+
+/// Whether the managers want the task to run (or to be ready).
+pub(crate) fn wanted(task: &Task) -> bool {
+    task.desired_state <= TaskState::Complete
 }
 
 /// Whether a task is meant to run (or to run to its end) and has not ended.

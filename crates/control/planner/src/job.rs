@@ -27,13 +27,13 @@ pub use view::{is_absent, logged, problems, related, run_view, summary};
 
 use crate::draft::Draft;
 use crate::object::ObjectRef;
-use crate::offer::scheduler_of;
 use crate::state::State;
 use gantry_model::duration;
 use gantry_model::id::ServiceId;
 use gantry_model::job::{Cause, JobRecord, JobSpec, Overlap, Run, RunId, RunState, is_job};
-use gantry_model::service::Service;
+use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::TaskState;
+use gantry_model::team::SCHEDULER_LABEL;
 use gantry_model::time::Time;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -53,6 +53,11 @@ struct Job<'s> {
 /// Whether there is such a job.
 pub(crate) fn exists(state: &State, id: &ServiceId) -> bool {
     state.service(id).is_some_and(|service| is_job(&service.spec))
+}
+
+/// The scheduler for whose task a service stands.
+pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
+    spec.labels.get(SCHEDULER_LABEL).map(String::as_str)
 }
 
 /// Moves the runs of a service on, if it is a job.

@@ -4,31 +4,37 @@
 //! |---|---|
 //! | [`object`], [`change`], [`state`] | the store's objects, the changes to them, and the state that results |
 //! | [`radix`], [`number_set`], [`table`] | values by number, sets of numbers, objects by id; all are cheap to copy |
-//! | [`index`], [`subnet`] | facts derived from the objects: tasks by service and node, loads, addresses in use |
+//! | [`index`], [`subnet`] | facts derived from the objects: tasks by service and node, loads, accounts, addresses in use |
+//! | `amounts`, `quota` | amounts of CPU, memory and storage; the limits of an owner |
+//! | `eligibility` | whether a node can accept or keep a task |
 //! | [`plan`] | snapshot + time → changes to propose |
 //! | [`assignment`] | what one node needs to know |
-//! | [`status`] | the task counts of a service in lists |
+//! | [`status`] | the task counts of a service in lists; whether a task serves requests |
 //! | [`autoscaler`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
 //! | [`qos_class`] | quality classes, and the services that have them |
 //! | [`team`], [`offer`] | owners with their quotas and shares; room for the schedulers of others |
 //! | [`maintenance`] | times in which nodes have no tasks |
-//! | [`settings`] | how the store keeps classes, quotas and windows |
+//! | [`settings`], `config_labels` | how the store keeps classes, quotas and windows |
 //! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`live_migration`] | a running task goes to another node |
 //! | [`failure_detector`] | whether a silent node is dead |
-//! | [`validate`] | checks of what clients send |
+//! | [`validate`], [`error`] | checks of what clients send; why a request is refused |
 
 mod allocator;
+mod amounts;
 pub mod assignment;
 pub mod autoscaler;
 pub mod change;
 pub mod clock;
+mod config_labels;
 pub mod constraint;
 mod draft;
 pub mod edit;
+mod eligibility;
+pub mod error;
 pub mod failure_detector;
 pub mod fault;
 pub mod find;
@@ -45,6 +51,7 @@ pub mod offer;
 mod orchestrator;
 pub mod plan;
 pub mod qos_class;
+mod quota;
 pub mod radix;
 pub mod schedule;
 mod scheduler;
@@ -58,8 +65,9 @@ pub mod validate;
 
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};
 pub use change::{Change, ChangeError, Precondition, RejectedBatch};
+pub use draft::Plan;
 pub use ids::Ids;
 pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRef};
-pub use plan::{Plan, Planner, plan};
+pub use plan::{Planner, plan};
 pub use state::State;
 pub use table::{Changed, Keyed};

@@ -15,9 +15,9 @@ pub use window::KIND;
 pub(crate) use window::Window;
 
 use crate::draft::Draft;
+use crate::error::{self, ValidationError};
 use crate::settings::{self, Settings};
 use crate::state::State;
-use crate::validate::{self, ValidationError};
 use gantry_model::node::{Availability, Maintenance, Node};
 use gantry_model::secret::DataSpec;
 use jiff::Timestamp;
@@ -117,7 +117,7 @@ pub fn views(state: &State, now: Timestamp) -> Vec<WindowView> {
 pub(crate) fn check(config: &DataSpec) -> Result<(), ValidationError> {
     let read = settings::of_config(KIND, config);
     let window = read.map(|(name, settings)| Window::parse(name, settings, Timestamp::UNIX_EPOCH));
-    window.transpose().map(drop).or_else(validate::spec)
+    window.transpose().map(drop).or_else(error::spec)
 }
 
 /// Refuses a window that can't be meant: its time is past, or it names a node that does not exist. What it said before is not
@@ -128,16 +128,14 @@ pub fn check_request(
     wanted: &Settings,
     now: Timestamp,
 ) -> Result<(), ValidationError> {
-    let window = Window::parse(name.to_owned(), wanted.clone(), now).or_else(validate::spec)?;
+    let window = Window::parse(name.to_owned(), wanted.clone(), now).or_else(error::spec)?;
     let old = Window::all(state).find(|old| old.name == name);
     let is_new = |key: &str| old.as_ref().is_none_or(|old| old.settings.get(key) != wanted.get(key));
     if is_new("schedule") && window.phase(now).is_none() {
-        return validate::spec(format!(
-            "invalid maintenance window {name}: schedule: all its times are past"
-        ));
+        return error::spec(format!("invalid maintenance window {name}: schedule: all its times are past"));
     }
     if window.never_ends(now) {
-        return validate::spec(format!(
+        return error::spec(format!(
             "invalid maintenance window {name}: schedule: its times follow each other within pause, drain and duration, so the \
              nodes would not be active in between"
         ));

@@ -20,13 +20,7 @@ pub use launch::{Launch, launch};
 pub use report::{Progress, Report, find_task, reports};
 pub use session::{Event, Offer, Session, SubscribeRequest};
 
-use gantry_model::service::ServiceSpec;
-use gantry_model::team::{self, SCHEDULER_LABEL};
-
-/// The scheduler for whose task a service stands.
-pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
-    spec.labels.get(SCHEDULER_LABEL).map(String::as_str)
-}
+use gantry_model::team;
 
 /// The name of the job that stands for a task.
 fn job_name(scheduler: &str, task: &str) -> String {

@@ -11,9 +11,7 @@ mod slot;
 mod update;
 
 pub use gate::open_gates;
-pub use global::{Eligibility, eligibility};
 pub use reap::{mark_orphans, reap_attachments, reap_removed_service};
-pub use slot::{Fitness, fitness, is_lost, new_task, wanted};
 
 use crate::constraint::Constraints;
 use crate::draft::Draft;

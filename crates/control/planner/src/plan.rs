@@ -1,8 +1,7 @@
 //! A plan is the leader's next proposal: the changes that follow from a snapshot and a time.
 
 use crate::allocator::{allocate_endpoint, allocate_networks, number_nodes};
-use crate::change::Change;
-use crate::draft::Draft;
+use crate::draft::{Draft, Plan};
 use crate::ids::Ids;
 use crate::index::TaskGroup;
 use crate::job;
@@ -18,15 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// When all services have to be looked at, one plan takes only so many of the jobs that are not due.
 const MAX_JOBS_PER_PLAN: usize = 5000;
-
-/// What the leader has to do next.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Plan {
-    /// The changes to propose in one batch. If there are none, nothing is left to do.
-    pub changes: Vec<Change>,
-    /// When to plan again even if nothing changes.
-    pub wake_at: Option<Timestamp>,
-}
 
 /// Makes plans, and remembers which services it can skip until something about them changes. The memory only
 /// saves time: a new planner makes the same decisions, though among very many jobs it needs several plans for them.

@@ -1,6 +1,6 @@
 //! Quality classes in the store. A class is a config whose labels are its settings, so it can be changed.
 
-use crate::validate::ValidationError;
+use crate::error::{self, ValidationError};
 use crate::{State, settings};
 use gantry_model::qos_class::{LABEL, QosClass, QosClassSpec};
 use gantry_model::secret::{Config, DataSpec};
@@ -58,22 +58,21 @@ pub(crate) fn resolve(state: &State, wanted: &mut ServiceSpec) -> Result<(), Val
         };
         all.get(name).ok_or_else(unknown)?.to_qos_class().map(Box::new).map_err(|error| error.to_string())
     };
-    wanted.task_template.class =
-        wanted.labels.get(LABEL).map(find).transpose().or_else(crate::validate::spec)?;
+    wanted.task_template.class = wanted.labels.get(LABEL).map(find).transpose().or_else(error::spec)?;
     Ok(())
 }
 
 /// Refuses a config that would define a class with wrong settings.
 pub(crate) fn check(config: &DataSpec) -> Result<(), ValidationError> {
     let class = of_config(config).map(|spec| spec.to_qos_class()).transpose();
-    class.map(drop).or_else(|error| crate::validate::spec(error.to_string()))
+    class.map(drop).or_else(|cause| error::spec(cause.to_string()))
 }
 
 /// Refuses to remove a class that a service has.
 pub(crate) fn check_unused(state: &State, config: &Config) -> Result<(), ValidationError> {
     let Some(QosClassSpec { name, .. }) = of_config(&config.spec) else { return Ok(()) };
     match all(state).into_iter().find(|spec| spec.name == name && !spec.services.is_empty()) {
-        Some(used) => crate::validate::spec(format!(
+        Some(used) => error::spec(format!(
             "class {name} is in use by the following services: {}",
             used.services.join(", ")
         )),

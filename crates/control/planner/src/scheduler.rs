@@ -23,10 +23,7 @@ mod spread;
 mod successor;
 mod tree;
 
-pub use filter::runs_platform;
 pub use quota::waits_for_quota;
-
-pub(crate) use filter::is_named;
 
 use crate::allocator::TaskNetworks;
 use crate::draft::Draft;
@@ -36,7 +33,7 @@ use crate::table::Handle;
 use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
-use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::node::Node;
 use gantry_model::task::{NetworkAttachment, Task, TaskState};
 use node_cache::NodeCache;
 use preempt::{Claims, priority};
@@ -48,11 +45,6 @@ use std::sync::Arc;
 
 /// The message in a task's status once it has a node.
 const ASSIGNED: &str = "scheduler assigned task to node";
-
-/// Whether a node accepts new tasks.
-pub fn is_open(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.availability() == Availability::Active
-}
 
 /// The waiting tasks of one template.
 #[derive(Default)]

@@ -1,10 +1,23 @@
-//! The task counts that lists show for a service, and whether a task matches its service.
+//! The task counts that lists show for a service, and whether a task serves requests and matches its service.
 
-use crate::assignment::serves;
 use crate::draft::template_of;
 use crate::state::State;
+use gantry_model::id::NodeId;
+use gantry_model::node::NodeState;
 use gantry_model::service::{Service, ServiceMode, ServiceStatus};
 use gantry_model::task::{Task, TaskState};
+
+/// Whether a node answers, as far as the managers know. Tasks on nodes that do not answer get no requests.
+pub(crate) fn answers(state: &State, node: &NodeId) -> bool {
+    state.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
+}
+
+/// Whether a task runs and accepts requests, as far as the managers know.
+pub fn serves(state: &State, task: &Task) -> bool {
+    task.status.state == TaskState::Running
+        && task.desired_state <= TaskState::Complete
+        && answers(state, &task.node_id)
+}
 
 /// Counts the tasks of a service.
 pub fn service_status(state: &State, service: &Service) -> ServiceStatus {

@@ -4,7 +4,6 @@
 //! [`crate::edit`].
 
 mod data;
-mod error;
 mod handover;
 mod job;
 mod network;
@@ -12,20 +11,16 @@ mod node;
 mod service;
 mod swarm;
 
+pub use crate::error::{Kind, ValidationError};
 pub use data::{config_remove, config_spec, secret_remove, secret_spec};
-pub(crate) use error::name_conflict;
-pub use error::{Kind, ValidationError};
 pub(crate) use handover::check_nodes as check_nodes_hand_over;
 pub use job::job_times;
 pub use network::{network_remove, network_spec};
 pub use node::{node_remove, node_update};
-pub(crate) use service::is_spread;
 pub use service::{returned_spec, service_spec, service_warnings};
 pub use swarm::swarm_spec;
 
-pub(crate) fn spec<T>(sentence: impl Into<String>) -> Result<T, ValidationError> {
-    Err(ValidationError::Spec(sentence.into()))
-}
+use crate::error::spec;
 
 /// The rule for names of services, networks and the cluster: each must be valid in a DNS name (SwarmKit's
 /// `validateAnnotations`).
@@ -42,4 +37,9 @@ fn check_dns_name(name: &str) -> Result<(), ValidationError> {
         return spec("name must be 63 characters or fewer");
     }
     Ok(())
+}
+
+/// Whether a name is in use. Names that differ only in case would be one name in DNS.
+fn is_taken<'n>(name: &str, mut known: impl Iterator<Item = &'n String>) -> bool {
+    known.any(|known| known.eq_ignore_ascii_case(name))
 }

@@ -7,9 +7,8 @@
 
 mod packages;
 
-use crate::base_images::blocking;
 use crate::config::BuiltImage;
-use crate::error::{Cause, Result};
+use crate::error::{Cause, Result, blocking};
 use crate::{Builder, Request};
 use gantry_images::{Statement, Statements};
 use gantry_linux::root::Root;
@@ -46,17 +45,6 @@ pub enum ProvenanceMode {
     Min,
     /// Build arguments and the Dockerfile, too.
     Max,
-}
-
-/// Something from elsewhere that a build used.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Material {
-    /// Where it came from, without a password.
-    pub uri: String,
-    /// The algorithm of its digest: `sha256`, or `sha1` for commits.
-    pub algorithm: &'static str,
-    /// The digest in hexadecimal digits.
-    pub digest: String,
 }
 
 impl Builder {
@@ -174,28 +162,4 @@ fn spdx(built: &BuiltImage, found: &[Package]) -> Value {
         "packages": std::iter::once(whole).chain(found.iter().enumerate().map(of_package)).collect::<Vec<_>>(),
         "relationships": std::iter::once(described).chain(contained).collect::<Vec<_>>(),
     })
-}
-
-/// An address without user, password and query, which may have secrets.
-pub(crate) fn bare(address: &str) -> String {
-    let address = address.split(['?', '#']).next().unwrap_or_default();
-    match address.split_once("://") {
-        Some((scheme, rest)) => {
-            let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-            let host = host.rsplit('@').next().unwrap_or_default();
-            format!("{scheme}://{host}/{path}")
-        }
-        None => address.to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_tell_no_secrets() {
-        assert_eq!(bare("https://me:secret@x.io/a/b.git?token=1#main"), "https://x.io/a/b.git");
-        assert_eq!(bare("git@x.io:a/b.git"), "git@x.io:a/b.git");
-    }
 }

@@ -1,10 +1,10 @@
 //! Images that a build begins with or copies from.
 
+use crate::Builder;
 use crate::config::BuiltImage;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, blocking};
 use crate::inputs::Inputs;
 use crate::progress::{ProgressWriter, Reporter};
-use crate::{Builder, error::Cause};
 use gantry_dockerfile::Base;
 use gantry_images::catalog::LayerRef;
 use gantry_images::oci::ImageConfig;
@@ -162,14 +162,6 @@ fn image_id(name: &str) -> Option<&str> {
 /// Whether programs for one platform run on the other. Variants are left to the image's maker.
 fn is_alike(one: &Platform, other: &Platform) -> bool {
     (&one.os, &one.architecture) == (&other.os, &other.architecture)
-}
-
-/// Runs work that blocks.
-pub(crate) async fn blocking<T: Send + 'static>(
-    operation: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    gantry_task::spawn_blocking(work).await.map_err(|_| Error::from(Cause::Cancelled(operation)))?
 }
 
 /// Tells of layers on their way as transfers of a build's step.

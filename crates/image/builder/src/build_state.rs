@@ -1,9 +1,8 @@
 //! What all stages of a build for one platform share.
 
 use crate::Builder;
-use crate::base_images::blocking;
 use crate::definition::Definition;
-use crate::error::{Cause, Error, Result};
+use crate::error::{Cause, Error, Result, blocking};
 use crate::fetch::Fetched;
 use crate::files::contexts::Context;
 use crate::files::times::Rewrite;
@@ -66,6 +65,9 @@ pub(crate) struct StageResult {
     /// What they have read from other stages.
     pub reads: StageReads,
 }
+
+/// The trees that a step reads.
+pub(crate) type Trees = BTreeMap<Source, Arc<Tree>>;
 
 /// Stages that come earlier in the file, as far as they are needed.
 pub(crate) type EarlierStages = BTreeMap<StageId, Shared<BoxFuture<'static, Result<Arc<StageResult>>>>>;

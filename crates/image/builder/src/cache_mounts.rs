@@ -3,8 +3,7 @@
 //! Each is named by the digest of its id, with a number if `sharing=private` made more than one. Another owner or mode
 //! makes another cache, as with BuildKit. The file `name` beside the content tells what it is.
 
-use crate::base_images::blocking;
-use crate::error::{Result, io};
+use crate::error::{Result, blocking, io};
 use crate::files::digest::of_path;
 use crate::files::{copy, tree::Tree};
 use crate::usage::{CacheRecord, CacheRecordKind, last_change, record_use};

@@ -1,6 +1,6 @@
 //! The configuration of a built image.
 
-use crate::attest::Material;
+use crate::material::Material;
 use crate::request::Request;
 use gantry_dockerfile::{EvaluatedStage, HISTORY_COMMENT};
 use gantry_images::BuildLease;

@@ -1,7 +1,9 @@
 //! Why a build failed, in the words that users of BuildKit know.
 
-use crate::files::copy::CopyError;
-use crate::files::tree::TreeError;
+mod files;
+
+pub use files::{CopyError, TreeError};
+
 use gantry_dockerfile::Lines;
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
@@ -135,9 +137,14 @@ pub enum Cause {
         #[source]
         source: std::io::Error,
     },
-    /// The target needs this many stages.
-    #[error("the target needs {0} stages, and at most {most} are possible", most = crate::stages::MAX_STAGES)]
-    TooManyStages(usize),
+    /// The target needs too many stages.
+    #[error("the target needs {needed} stages, and at most {most} are possible")]
+    TooManyStages {
+        /// The number of stages that it needs.
+        needed: usize,
+        /// The limit.
+        most: usize,
+    },
     /// A cache has listed a result and has not given it. The build begins again, with the stages that the cache was to save.
     #[error("the cache lacks the result of a step that it lists")]
     NotInCache,
@@ -205,4 +212,12 @@ impl From<gantry_images::Error> for Error {
 pub(crate) fn io(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
     let path = path.into();
     move |source| Cause::Io { operation, path, source }.into()
+}
+
+/// Runs work that blocks.
+pub(crate) async fn blocking<T: Send + 'static>(
+    operation: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    gantry_task::spawn_blocking(work).await.map_err(|_| Error::from(Cause::Cancelled(operation)))?
 }

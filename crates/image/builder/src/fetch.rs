@@ -6,11 +6,12 @@ mod git;
 mod remote;
 mod web;
 
-use crate::attest::{Material, bare};
-use crate::build_state::BuildState;
+use crate::Builder;
 use crate::error::{Cause, Result};
 use crate::files::contexts::Context;
+use crate::material::{Material, bare};
 use crate::progress::StepProgress;
+use crate::sources::{Images, OnceMap};
 use gantry_dockerfile::{Item, Operation};
 use gantry_linux::root::FileTime;
 use gantry_model::digest::Digest;
@@ -40,9 +41,9 @@ impl Fetched {
     }
 
     /// Gets what was not needed before.
-    pub async fn whole(self, work: &BuildState) -> Result<Fetched> {
+    pub async fn whole(self, builder: &Builder) -> Result<Fetched> {
         match self {
-            Fetched::Commit(commit) => Ok(Fetched::Files(commit.files(&work.builder).await?)),
+            Fetched::Commit(commit) => Ok(Fetched::Files(commit.files(builder).await?)),
             other => Ok(other),
         }
     }
@@ -50,12 +51,13 @@ impl Fetched {
 
 /// Finds out what the items of an operation bring from elsewhere. There is one result for each.
 pub(crate) async fn find(
-    work: &BuildState,
+    images: &Images,
+    known: &OnceMap<String, Fetched>,
     operation: &Operation,
     entry: &StepProgress,
 ) -> Result<Vec<Fetched>> {
     let Operation::Copy(copy) = operation else { return Ok(Vec::new()) };
-    let (builder, inputs) = (&work.builder, &*work.inputs);
+    let (builder, inputs) = (&images.builder, &*images.inputs);
     let mut found = Vec::with_capacity(copy.items.len());
     for item in &copy.items {
         found.push(match item {
@@ -64,19 +66,19 @@ pub(crate) async fn find(
                 let ask = async {
                     let file = web::get(builder, url, checksum.as_ref(), inputs, &entry.reporter()).await?;
                     let (uri, digest) = (bare(url), file.digest.hex());
-                    work.images.record_material(Material { uri, algorithm: "sha256", digest });
+                    images.record_material(Material { uri, algorithm: "sha256", digest });
                     Ok(Fetched::File(file))
                 };
-                once(work, item, ask).await?
+                once(known, item, ask).await?
             }
             Item::Git(git) => {
                 let ask = async {
                     let commit = git::find(builder, git, inputs).await?;
                     let (uri, digest) = (bare(&git.remote), commit.id.clone());
-                    work.images.record_material(Material { uri, algorithm: "sha1", digest });
+                    images.record_material(Material { uri, algorithm: "sha1", digest });
                     Ok(Fetched::Commit(commit))
                 };
-                once(work, item, ask).await?
+                once(known, item, ask).await?
             }
         });
     }
@@ -84,8 +86,12 @@ pub(crate) async fn find(
 }
 
 /// A build asks for an item once. An address may serve only once, or give something else each time.
-async fn once(work: &BuildState, item: &Item, ask: impl Future<Output = Result<Fetched>>) -> Result<Fetched> {
-    let fetched = work.fetched.get_or_init(format!("{item:?}"), async { ask.await.map(Arc::new) }).await?;
+async fn once(
+    known: &OnceMap<String, Fetched>,
+    item: &Item,
+    ask: impl Future<Output = Result<Fetched>>,
+) -> Result<Fetched> {
+    let fetched = known.get_or_init(format!("{item:?}"), async { ask.await.map(Arc::new) }).await?;
     Ok(Fetched::clone(&fetched))
 }
 

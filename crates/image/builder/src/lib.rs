@@ -16,10 +16,10 @@
 //! | `step` | one step: its key, its result from an earlier build, or its work |
 //! | `run`, `cache_mounts`, `bind_sources` | `RUN`: a process of the engine, folders that outlive a build, files of other stages |
 //! | [`files`] | contexts, `COPY` and `ADD` |
-//! | [`attest`] | statements about a built image |
+//! | [`attest`], `material` | statements about a built image, and the external inputs that they list |
 //! | `fetch` | URLs and git repositories |
 //! | [`remote_cache`] | caches outside this node |
-//! | `definition`, `stage_skip` | how such a cache saves a stage whose layers it lacks |
+//! | `definition`, `stages::skip` | how such a cache saves a stage whose layers it lacks |
 //! | [`progress`] | what clients are told meanwhile |
 //! | `usage` | what is kept for later builds, and how it is removed |
 //!
@@ -37,6 +37,7 @@ pub mod error;
 mod fetch;
 pub mod files;
 pub mod inputs;
+mod material;
 mod platforms;
 mod policy;
 mod prepare;
@@ -46,23 +47,23 @@ pub mod remote_cache;
 pub mod request;
 mod run;
 mod sources;
-mod stage_skip;
 mod stages;
 mod step;
 mod usage;
 
-pub use attest::{Attestations, Material, ProvenanceMode};
+pub use attest::{Attestations, ProvenanceMode};
 pub use bind_sources::BindSource;
 pub use config::BuiltImage;
 pub use error::{Error, Result};
 pub use inputs::Inputs;
+pub use material::Material;
 pub use platforms::platforms;
 pub use policy::{BuildPolicy, Tenant};
 pub use prepare::Analysis;
 pub use progress::ProgressWriter;
 pub use relay::Relay;
-pub use remote_cache::{CacheLocation, CacheSource, CacheTarget};
-pub use request::{NamedImage, NoCache, Request, RunOptions};
+pub use remote_cache::{CacheLocation, CacheTarget};
+pub use request::{CacheSource, NamedImage, NoCache, Request, RunOptions};
 pub use stages::PreparedBuild;
 pub use usage::{CacheRecord, CacheRecordKind, PruneRequest, StorageLimits};
 

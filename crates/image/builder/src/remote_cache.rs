@@ -2,12 +2,13 @@
 //!
 //! A cache only saves time. So if one can't be read, the client sees why, and the steps run.
 
-use crate::base_images::{TransferSink, blocking};
+use crate::base_images::TransferSink;
 use crate::build_state::BuildState;
 use crate::config::BuiltImage;
-use crate::error::Result;
+use crate::error::{Result, blocking};
 use crate::inputs::Inputs;
 use crate::progress::{ProgressWriter, StepProgress};
+use crate::request::CacheSource;
 use crate::{Builder, Error};
 use futures_util::future::join_all;
 use gantry_images::catalog::{LayerRef, StepRecord};
@@ -17,20 +18,6 @@ use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::sync::Arc;
-
-/// A cache that a build looks into.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CacheSource {
-    /// In a registry: a cache, or an image that has its cache in it. This node may have that image.
-    Registry(Reference),
-    /// In a folder of the client.
-    Dir {
-        /// Its path there.
-        path: String,
-        /// The digest of the cache's manifest.
-        manifest: Digest,
-    },
-}
 
 /// Where a build leaves its cache.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! A request for a build.
 
-use crate::remote_cache::CacheSource;
 use gantry_dockerfile::{Dockerfile, Options};
 use gantry_model::container::{HostAddress, NetworkMode, Resources};
 use gantry_model::digest::Digest;
@@ -51,6 +50,20 @@ pub enum NamedImage {
         dir: String,
         /// The digest of the image's manifest or index.
         digest: Digest,
+    },
+}
+
+/// A cache that a build looks into.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CacheSource {
+    /// In a registry: a cache, or an image that has its cache in it. This node may have that image.
+    Registry(Reference),
+    /// In a folder of the client.
+    Dir {
+        /// Its path there.
+        path: String,
+        /// The digest of the cache's manifest.
+        manifest: Digest,
     },
 }
 

@@ -6,8 +6,8 @@ mod run_mounts;
 pub(crate) use run_mounts::{RunMounts, digest_of_mounts};
 
 use crate::build_state::BuildState;
-use crate::error::{Cause, Error, Result};
-use crate::files::tree::{PathEnd, Tree, TreeError};
+use crate::error::{Cause, Error, Result, TreeError};
+use crate::files::tree::{PathEnd, Tree};
 use crate::progress::StepProgress;
 use crate::request::RunOptions;
 use futures_util::StreamExt;

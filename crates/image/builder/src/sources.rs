@@ -1,10 +1,10 @@
 //! The images that the stages of a build begin with or copy from. Each is looked up once, by whoever needs it first.
 
 use crate::Builder;
-use crate::attest::Material;
 use crate::base_images::BaseImage;
 use crate::error::Result;
 use crate::inputs::Inputs;
+use crate::material::Material;
 use crate::progress::ProgressWriter;
 use crate::request::{NamedImage, Request};
 use gantry_dockerfile::Source;

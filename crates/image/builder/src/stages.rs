@@ -1,10 +1,12 @@
 //! Stages run side by side, each as soon as what it needs exists.
 
+mod reads;
+mod skip;
+
 use crate::build_state::{BuildState, EarlierStages, StageResult};
 use crate::config::{BuiltImage, config, entry};
-use crate::definition::{Definition, read_key};
+use crate::definition::Definition;
 use crate::error::{Cause, Result};
-use crate::stage_skip::{SkipPlan, StageRead};
 use crate::step::{self, StepBase};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
@@ -13,12 +15,14 @@ use gantry_dockerfile::{Copy, EvaluatedStage, Item, Lines, Operation, Selection,
 use gantry_images::oci::ImageConfig;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
+use reads::read_key;
+use skip::{SkipPlan, StageRead};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Each stage knows all earlier ones, so their memory grows with the square.
-pub(crate) const MAX_STAGES: usize = 2048;
+const MAX_STAGES: usize = 2048;
 
 /// A build whose image is decided, but not built.
 pub struct PreparedBuild {
@@ -50,7 +54,7 @@ impl PreparedBuild {
     pub fn run(self) -> BoxFuture<'static, Result<BuiltImage>> {
         Box::pin(async move {
             if self.stages.len() > MAX_STAGES {
-                return Err(Cause::TooManyStages(self.stages.len()).into());
+                return Err(Cause::TooManyStages { needed: self.stages.len(), most: MAX_STAGES }.into());
             }
             self.announce();
             let finished = match self.run_stages(SkipPlan::for_build(&self).await).await {
@@ -125,7 +129,7 @@ impl PreparedBuild {
 }
 
 /// The steps of a stage that make a layer.
-pub(crate) fn working(stage: &EvaluatedStage) -> impl Iterator<Item = &Step> {
+fn working(stage: &EvaluatedStage) -> impl Iterator<Item = &Step> {
     stage.steps.iter().filter(|step| step.operation != Operation::Configure)
 }
 
@@ -208,7 +212,7 @@ async fn begin(work: &BuildState, stage: &EvaluatedStage, earlier: &EarlierStage
 }
 
 /// A stage that begins with a context of files has all of them in its first layer.
-pub(crate) fn all_files(stage: &EvaluatedStage) -> Step {
+fn all_files(stage: &EvaluatedStage) -> Step {
     let selection = Selection::Path("/".to_owned());
     let operation = Operation::Copy(Copy {
         items: vec![Item::Files { from: stage.from.clone(), selection, unpack: false }],

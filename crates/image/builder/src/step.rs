@@ -5,13 +5,12 @@ mod key;
 use key::FileChange;
 pub(crate) use key::{DigestCache, Key, selected};
 
-use crate::base_images::blocking;
-use crate::build_state::{BuildState, EarlierStages};
-use crate::error::{Cause, Error, Result};
+use crate::build_state::{BuildState, EarlierStages, Trees};
+use crate::error::{Cause, CopyError, Error, Result, TreeError, blocking};
 use crate::fetch::{self, Fetched};
-use crate::files::copy::{self, CopyError, Input, Layer};
+use crate::files::copy::{self, Input, Layer};
 use crate::files::times::Rewrite;
-use crate::files::tree::{Tree, TreeError};
+use crate::files::tree::Tree;
 use crate::progress::StepProgress;
 use crate::run;
 use futures_util::future::try_join_all;
@@ -22,7 +21,6 @@ use gantry_images::catalog::{LayerRef, StepRecord};
 use gantry_linux::root::FileTime;
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,9 +33,6 @@ pub(crate) struct StepBase<'a> {
     pub layers: &'a [LayerRef],
     pub earlier: &'a EarlierStages,
 }
-
-/// The trees that a step reads.
-pub(crate) type Trees = BTreeMap<Source, Arc<Tree>>;
 
 /// The sources from which an operation reads files.
 pub(crate) fn sources(operation: &Operation) -> impl Iterator<Item = &Source> {
@@ -159,7 +154,7 @@ async fn look_up(
     trees: Trees,
     entry: &StepProgress,
 ) -> Result<StepInputs> {
-    let fetched = fetch::find(work, &step.operation, entry).await?;
+    let fetched = fetch::find(&work.images, &work.fetched, &step.operation, entry).await?;
     let key = Key::compute(work, below, &step.operation, &trees, &fetched).await;
     let key = key.map_err(|error| explain(error, &step.operation, &work.request.options.ignored))?;
     Ok(StepInputs { trees, fetched, key })
@@ -210,7 +205,7 @@ async fn make(
             (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key.after(since))
         }
         other => {
-            let whole = fetched.into_iter().map(|fetched| fetched.whole(work));
+            let whole = fetched.into_iter().map(|fetched| fetched.whole(&work.builder));
             let (fetched, sources) = (try_join_all(whole).await?, trees.clone());
             let has_own_files = matches!(rewrite, Rewrite::Later(_));
             let write = move || write(&other, (&sources, &fetched), &dirs, draft, has_own_files);

@@ -4,8 +4,7 @@
 //! What images need is never lost: a result whose layers belong to an image, too, is only forgotten.
 
 use crate::Builder;
-use crate::base_images::blocking;
-use crate::error::{Result, io};
+use crate::error::{Result, blocking, io};
 use gantry_images::catalog::StepRecord;
 use gantry_model::digest::Digest;
 use jiff::Timestamp;

@@ -6,6 +6,8 @@ use crate::history::{Change, Query, Record};
 use crate::options::Options;
 use crate::source::Source;
 use crate::usage::{Prune, Usage};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use gantry_model::build::{Event, Report};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
@@ -165,4 +167,19 @@ pub struct Exported {
     pub descriptor: Option<serde_json::Value>,
     /// The OCI descriptor of an exported cache, as JSON.
     pub cache_manifest: Option<serde_json::Value>,
+}
+
+impl Exported {
+    /// The answer as clients read it.
+    pub(crate) fn into_response(self) -> BTreeMap<String, String> {
+        let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
+        let answers = [
+            ("containerimage.digest", self.digest.map(|digest| digest.to_string())),
+            ("containerimage.config.digest", self.config_digest.map(|digest| digest.to_string())),
+            ("containerimage.descriptor", self.descriptor.map(|json| STANDARD.encode(json.to_string()))),
+            ("cache.manifest", self.cache_manifest.map(|json| json.to_string())),
+            ("image.name", Some(names.join(",")).filter(|names| !names.is_empty())),
+        ];
+        answers.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
+    }
 }

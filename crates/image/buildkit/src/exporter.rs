@@ -1,9 +1,6 @@
 //! An exporter is where the result of a build goes.
 
-use crate::backend::Exported;
 use crate::proto::moby::buildkit::v1::{Exporter as Wire, SolveRequest};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use gantry_model::reference::{InvalidReference, Reference};
 use std::collections::BTreeMap;
 
@@ -118,21 +115,6 @@ fn names(kind: &str, attributes: &BTreeMap<String, String>) -> Result<Vec<Refere
         Err(source) => Err(InvalidExporter::Name { kind: kind.to_owned(), source }),
     };
     names.split(',').filter(|name| !name.trim().is_empty()).map(parse).collect()
-}
-
-impl Exported {
-    /// The answer as clients read it.
-    pub(crate) fn into_response(self) -> BTreeMap<String, String> {
-        let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
-        let answers = [
-            ("containerimage.digest", self.digest.map(|digest| digest.to_string())),
-            ("containerimage.config.digest", self.config_digest.map(|digest| digest.to_string())),
-            ("containerimage.descriptor", self.descriptor.map(|json| STANDARD.encode(json.to_string()))),
-            ("cache.manifest", self.cache_manifest.map(|json| json.to_string())),
-            ("image.name", Some(names.join(",")).filter(|names| !names.is_empty())),
-        ];
-        answers.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
-    }
 }
 
 #[cfg(test)]

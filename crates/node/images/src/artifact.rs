@@ -4,17 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_http_client::Upload;
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, Manifest, OCI_MANIFEST};
+use crate::upload::{EMPTY, EMPTY_TYPE, put_blob, written};
 
-/// The configuration of an artifact that has none.
-const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
-const EMPTY: &[u8] = b"{}";
 /// All documents of an artifact may have so many bytes together.
 const MAX_TOTAL_SIZE: u64 = 16 << 20;
 
@@ -100,26 +97,4 @@ impl Artifact {
         let kind = manifest.artifact_type.unwrap_or_default();
         Ok((fetched.digest, Artifact { kind, config, documents }))
     }
-}
-
-/// Stores the empty configuration.
-pub(crate) async fn put_empty(client: &Client) -> Result<Descriptor> {
-    put_blob(client, EMPTY_TYPE, EMPTY).await
-}
-
-/// Stores a blob, unless the repository has it.
-pub(crate) async fn put_blob(client: &Client, media_type: &str, content: &[u8]) -> Result<Descriptor> {
-    let digest = Digest::from_content(content);
-    if !client.has_blob(&digest).await?
-        && let Some(location) = client.start_upload(&digest, None).await?
-    {
-        client.upload(&location, &digest, &Upload::Bytes(content.to_vec().into())).await?;
-    }
-    Ok(Descriptor::new(media_type, digest, content.len() as u64))
-}
-
-/// A document as it goes to a registry.
-pub(crate) fn written<T: serde::Serialize>(document: &T) -> Result<Vec<u8>> {
-    serde_json::to_vec(document)
-        .map_err(|error| Error::archive_because("write a document", "it is no JSON", error))
 }

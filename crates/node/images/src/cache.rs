@@ -18,12 +18,12 @@ use tokio::io::AsyncRead;
 use crate::catalog::{Change, ImageRecord, LayerRef, StepRecord};
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
-use crate::lease::Lease;
 use crate::oci::{
     CachedStep, Descriptor, ImageConfig, MAX_MANIFEST, OCI_CONFIG, RootFs, RunConfig, StageReads, chain_ids,
 };
 use crate::progress::ProgressSink;
 use crate::store::Store;
+use crate::store::lease::Lease;
 
 /// A folder of blobs outside this node.
 pub trait BlobDir: Send + Sync {

@@ -9,9 +9,11 @@
 
 mod disk;
 mod flusher;
+mod names;
 mod record;
 mod unsynced;
 
+pub(crate) use names::lead;
 pub(crate) use record::chain_of;
 pub use record::{ContainerRecord, ImageRecord, LayerRecord, LayerRef, MountedImage, PinRecord, StepRecord};
 
@@ -389,6 +391,21 @@ fn load_record(state: &mut State, key: &str, value: &[u8]) -> Result<()> {
         _ => tracing::warn!(key, "the image catalog has a record of unknown kind"),
     }
     Ok(())
+}
+
+/// Records that a repository has these blobs.
+pub(crate) fn source_changes(state: &State, blobs: &[Digest], repository: &str) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for blob in blobs {
+        let mut known = state.sources.get(blob).cloned().unwrap_or_default();
+        if !known.iter().any(|name| name == repository) {
+            // Newest first. A few are enough to find one to mount from.
+            known.insert(0, repository.to_owned());
+            known.truncate(8);
+            changes.push(Change::PutSource(*blob, known));
+        }
+    }
+    changes
 }
 
 #[cfg(test)]

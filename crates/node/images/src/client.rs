@@ -39,7 +39,7 @@ pub use auth::RegistryAuth;
 pub use error::ClientError;
 pub use login::login;
 pub use peer::{Peer, REPLICATED_HEADER};
-pub use registries::{Mirror, MirrorError, Registries};
+pub use registries::{Mirror, MirrorError, Refusal, Registries};
 pub use search::{SearchResult, search};
 
 use challenge::Challenge;

@@ -271,7 +271,7 @@ impl Store {
             let source = LayerError::Bomb(self.limits.ratio);
             return Err(Error::Layer { layer: "of the archive".to_owned(), source });
         }
-        tar_split::discard(diff)?;
+        tar_split::discard(diff).map_err(Error::io("remove", tar_split::path_of(diff)))?;
         let plain_layers::PlainLayerInfo { diff_id, size: tar_size, .. } = plain_layers::describe(diff)?;
         // Every folder has an entry now.
         let content = Unpacked { implied: Default::default(), ..layer.content };

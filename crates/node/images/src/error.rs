@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 use std::path::PathBuf;
 
+use gantry_http_client::Error as HttpError;
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::InvalidReference;
 
@@ -10,6 +11,10 @@ use crate::catalog::CatalogError;
 use crate::client::ClientError;
 use crate::content::ContentError;
 use crate::layer::LayerError;
+
+mod signature;
+
+pub use signature::{PolicyError, SignatureError};
 
 /// Result of an operation on images.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -28,7 +33,7 @@ pub enum Error {
     Reference(#[from] InvalidReference),
     /// The image lacks a signature, or the rules for that can't be read.
     #[error(transparent)]
-    Signature(#[from] crate::signature::SignatureError),
+    Signature(#[from] SignatureError),
     /// A digest where a name is needed.
     #[error("refusing to create a tag with a digest reference: {0}")]
     TagWithDigest(String),
@@ -219,8 +224,25 @@ impl Error {
     }
 }
 
-impl From<gantry_http_client::Error> for Error {
-    fn from(error: gantry_http_client::Error) -> Self {
+impl ClientError {
+    /// What kind of refusal it is.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            ClientError::NotFound { .. } | ClientError::Denied { .. } | ClientError::NoBlob { .. } => {
+                ErrorKind::NotFound
+            }
+            ClientError::Login { .. } => ErrorKind::Unauthorized,
+            ClientError::Address(_) => ErrorKind::Invalid,
+            ClientError::Http(
+                HttpError::Connect { .. } | HttpError::Broken { .. } | HttpError::Timeout { .. },
+            ) => ErrorKind::Unavailable,
+            _ => ErrorKind::Internal,
+        }
+    }
+}
+
+impl From<HttpError> for Error {
+    fn from(error: HttpError) -> Self {
         ClientError::from(error).into()
     }
 }

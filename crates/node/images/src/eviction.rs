@@ -1,7 +1,7 @@
 //! Eviction removes images and steps that nobody has used for long, while other work goes on.
 //!
 //! The store only tells what it has ([`Store::inventory`]), and the caller chooses. Whatever was used or claimed since then
-//! stays ([`crate::lease`]). Records go first and files after them, so a process that dies leaves only garbage.
+//! stays ([`crate::store::lease`]). Records go first and files after them, so a process that dies leaves only garbage.
 //!
 //! The last use of an image is the time of its configuration's file. A record would cost a write for each container.
 
@@ -10,16 +10,17 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures_util::future::BoxFuture;
 use gantry_model::digest::{Digest, ImageId};
 use jiff::Timestamp;
 
 use crate::catalog::{Change, ImageRecord, LayerRef, State, chain_of};
 use crate::error::{Error, Result};
 use crate::images::Image;
-use crate::lease::{Lease, Leases, parts_of};
 use crate::oci::OCI_LAYER;
+use crate::store::lease::{Lease, Leases, parts_of};
 use crate::store::{LiveSet, Store, forget_image};
+
+pub use crate::store::SpaceReclaimer;
 
 /// How long an eviction waits for work that protects everything.
 const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,12 +28,6 @@ const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A compressed layer is guessed to grow so many times. Manifests do not tell, and usual images have 2.3 to 3.
 const EXPANSION_FACTOR: u64 = 3;
-
-/// Whoever makes room on the disk.
-pub trait SpaceReclaimer: std::fmt::Debug + Send + Sync {
-    /// A pull waits for this before it writes. [`Store::pending_bytes`] includes its bytes.
-    fn reclaim(&self) -> BoxFuture<'static, ()>;
-}
 
 /// Files that several images and steps may have in common: a digest, and a size in bytes.
 pub type Part = (Digest, u64);

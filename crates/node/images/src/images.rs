@@ -9,10 +9,9 @@ use gantry_model::id::ContainerId;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 
-use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, State};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, State, lead};
 use crate::error::{Error, Result};
 use crate::oci::{ImageConfig, MAX_CONFIG};
-use crate::platforms::lead;
 use crate::store::{Store, forget_image};
 
 /// An image with everything that `docker inspect` shows.

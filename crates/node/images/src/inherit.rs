@@ -18,20 +18,7 @@ use rustix::fs::FileType;
 use crate::changes::{is_opaque, look_up};
 use crate::content::sync_dir;
 use crate::error::{Error, Result};
-use crate::store::Store;
-
-/// The list beside the layer's files; NULs separate the names.
-const IMPLIED_DIRS_FILE: &str = "implied";
-
-/// Stores the list of implied folders in the folder of a new layer.
-pub(crate) fn keep_list(layer: &Path, implied: &BTreeSet<PathBuf>) -> Result<()> {
-    if implied.is_empty() {
-        return Ok(());
-    }
-    let names: Vec<&[u8]> = implied.iter().map(|path| path.as_os_str().as_bytes()).collect();
-    let path = layer.join(IMPLIED_DIRS_FILE);
-    std::fs::write(&path, names.join(&0)).map_err(Error::io("write", path))
-}
+use crate::store::{IMPLIED_DIRS_FILE, Store};
 
 /// Gives the folders their attributes. `diff` is the layer that implies them, and `lowers` are those below,
 /// topmost first.

@@ -21,7 +21,6 @@ pub mod hasher;
 pub mod images;
 mod inherit;
 pub mod layer;
-mod lease;
 pub mod load;
 pub mod oci;
 pub mod pack;
@@ -40,6 +39,7 @@ mod tar_split;
 pub mod tarball;
 pub mod trash;
 pub mod unpack;
+mod upload;
 
 pub use attestation::{Statement, Statements, package_url};
 pub use cache::{BlobDir, PackedCache};

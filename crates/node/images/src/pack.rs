@@ -4,6 +4,9 @@
 //! root. If a file shrinks or grows meanwhile, it is padded or cut to the size that its header announced.
 
 mod parallel;
+mod reassemble;
+
+pub(crate) use reassemble::write_tar;
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};

@@ -3,7 +3,7 @@
 //! Compression takes most of the time that `docker commit`, `docker import` or a build step would need, and most
 //! images never leave their node. So the layer's manifest entry describes the plain tar, whose digest is the diff id,
 //! and there is no blob. The folder is packed when the image is saved, and compressed when it is pushed. If the layer came
-//! as a tar, its [`tar_split`] gives the same tar again. Packing the same folder always gives the same bytes; if it does
+//! as a tar, its [`crate::tar_split`] gives the same tar again. Packing the same folder always gives the same bytes; if it does
 //! not, somebody changed the folder, and that is an error.
 
 use parking_lot::Mutex;
@@ -23,9 +23,8 @@ use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::hasher::Hasher;
 use crate::oci::{Descriptor, OCI_LAYER_GZIP};
-use crate::pack::{PackError, pack_layer, pack_new_layer};
+use crate::pack::{PackError, pack_layer, pack_new_layer, write_tar};
 use crate::store::Store;
-use crate::tar_split;
 
 /// How much one thread compresses at once. Each piece becomes a member of the gzip file, so the result does not depend
 /// on the number of threads.
@@ -72,7 +71,7 @@ impl Store {
     /// Writes the tar of a plain layer.
     pub(crate) fn write_plain(&self, chain: &Digest, layer: &LayerRef, out: &mut dyn Write) -> Result<()> {
         let diff = self.layer_diff(chain);
-        let (found, ..) = write(&diff, out, |root, out| match tar_split::write_tar(&diff, root, out)? {
+        let (found, ..) = write(&diff, out, |root, out| match write_tar(&diff, root, out)? {
             true => Ok(()),
             false => pack_layer(root, out).map(drop),
         })?;

@@ -14,14 +14,13 @@ use jiff::Timestamp;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, LayerRef, chain_of};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, LayerRef, chain_of, lead, source_changes};
 use crate::client::{Access, Client, FetchedManifest, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::oci::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageConfig, Index, MAX_CONFIG, MAX_LAYERS, Manifest,
     OCI_INDEX, OCI_MANIFEST, chain_ids, is_index,
 };
-use crate::platforms::lead;
 use crate::progress::{LayerStatus, Progress, ProgressSink};
 use crate::store::Store;
 
@@ -403,25 +402,6 @@ async fn choose_at(
 ) -> Result<(FetchedManifest, Manifest)> {
     let read = |digest: Digest| async move { Ok(client.manifest(&digest.to_string()).await?) };
     choose(read, reference, top, platform).await
-}
-
-/// Records that a repository has these blobs.
-pub(crate) fn source_changes(
-    state: &crate::catalog::State,
-    blobs: &[Digest],
-    repository: &str,
-) -> Vec<Change> {
-    let mut changes = Vec::new();
-    for blob in blobs {
-        let mut known = state.sources.get(blob).cloned().unwrap_or_default();
-        if !known.iter().any(|name| name == repository) {
-            // Newest first. A few are enough to find one to mount from.
-            known.insert(0, repository.to_owned());
-            known.truncate(8);
-            changes.push(Change::PutSource(*blob, known));
-        }
-    }
-    changes
 }
 
 /// All that a pull brought, to be recorded.

@@ -14,14 +14,12 @@ use gantry_model::reference::Reference;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord};
+use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, lead, source_changes};
 use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, backoff};
 use crate::content::ContentStore;
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};
-use crate::platforms::lead;
 use crate::progress::{LayerStatus, Progress, ProgressSink};
-use crate::pull::source_changes;
 use crate::store::Store;
 
 /// Layers in flight.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use gantry_model::digest::Digest;
 
-use crate::artifact::{put_blob, put_empty, written};
 use crate::client::{Client, ClientError};
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, Index, Manifest, OCI_INDEX, OCI_MANIFEST};
+use crate::upload::{put_blob, put_empty, written};
 
 /// A document about an image.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 
 use crate::catalog::ImageRecord;
 use crate::error::{Error, Result};
-use crate::lease::Lease;
 use crate::load::ArchivedImage;
 use crate::oci::{Descriptor, Index, OCI_INDEX};
 use crate::pack::{PackError, write_dir, write_file, write_head, write_padding};
 use crate::store::Store;
+use crate::store::lease::Lease;
 
 const LAYOUT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
 

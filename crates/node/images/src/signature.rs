@@ -17,52 +17,15 @@ use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 
 use crate::client::Client;
+pub use crate::client::Refusal;
+pub use crate::error::{PolicyError, SignatureError};
+pub use policy::Policy;
 pub(crate) use policy::Rule;
-pub use policy::{Policy, PolicyError};
 use tally::Tally;
 
 /// The most reasons in an error, and the most characters of each.
 const MAX_REASONS: usize = 5;
 const MAX_REASON_LEN: usize = 300;
-
-/// Why an image is not accepted.
-#[derive(Debug, thiserror::Error)]
-pub enum SignatureError {
-    /// The rules can't be read. Then no image is pulled.
-    #[error(transparent)]
-    Policy(#[from] PolicyError),
-    /// It lacks a signature that its rule needs.
-    #[error("image {image} is refused: the rule for {rule} {wanted}; {found}")]
-    Refused {
-        /// Its name.
-        image: String,
-        /// The rule's pattern.
-        rule: String,
-        /// What is missing.
-        wanted: String,
-        /// What is there instead.
-        found: String,
-    },
-    /// There is nothing to verify.
-    #[error(
-        "verify {0}: no rule needs a signature for this name (see signature-policy in the daemon's settings)"
-    )]
-    NoRule(String),
-    /// There are no rules at all.
-    #[error(
-        "verify {0}: this daemon has no signature policy, and pulls every image (set signature-policy in daemon.json)"
-    )]
-    NoPolicy(String),
-}
-
-/// A pull that the policy has stopped.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// The image's name.
-    pub image: String,
-    /// The error that the one who pulled has got.
-    pub reason: String,
-}
 
 /// A signature that a rule accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,9 +18,9 @@ use jiff::Timestamp;
 use crate::attestation::Statements;
 use crate::catalog::{Change, FLUSH_DELAY, ImageRecord, LayerRecord, LayerRef, StepRecord, chain_of};
 use crate::error::{Error, Result};
-use crate::lease::{Lease, LeaseScope};
 use crate::oci::{Descriptor, ImageConfig, OCI_LAYER};
 use crate::plain_layers;
+use crate::store::lease::{Lease, LeaseScope};
 use crate::store::{Store, set_plain_mode};
 
 /// Keeps everything in the store from being collected, as long as a build needs layers that no record names. When it is

@@ -15,29 +15,33 @@
 //! the process at once, and a crash of the machine soon ([`Store::flush`]).
 //! Leftovers of a process that died are either resumed (partial), or have no record and are removed.
 
+pub(crate) mod lease;
+
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::BoxFuture;
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
 
+use self::lease::{Lease, LeaseScope, Leases};
 use crate::catalog::{Catalog, Change, FLUSH_DELAY, ImageRecord, LayerRecord, LayerRef, State};
 use crate::content::{ContentStore, random_name};
 use crate::error::{Error, Result};
-use crate::eviction::SpaceReclaimer;
-use crate::inherit::keep_list;
 use crate::layer::{Expected, UnpackedLayer, take_layer};
-use crate::lease::{Lease, LeaseScope, Leases};
 use crate::trash::Trash;
 use crate::unpack::Limits;
 
 /// How long an interrupted download is kept for resumption.
 const PARTIAL_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The list beside the layer's files; NULs separate the names.
+pub(crate) const IMPLIED_DIRS_FILE: &str = "implied";
 
 /// The images of a node; see the module text.
 #[derive(Debug)]
@@ -56,6 +60,12 @@ pub struct Store {
     chains: Locks<Mutex<()>>,
     /// Held as long as the store lives.
     _lock: File,
+}
+
+/// Whoever makes room on the disk.
+pub trait SpaceReclaimer: std::fmt::Debug + Send + Sync {
+    /// A pull waits for this before it writes. [`Store::pending_bytes`] includes its bytes.
+    fn reclaim(&self) -> BoxFuture<'static, ()>;
 }
 
 /// Locks by digest, which exist as long as somebody holds them.
@@ -371,7 +381,7 @@ impl Store {
     ) -> Result<LayerRecord> {
         // The lowest layer (its chain id is its diff id) inherits nothing.
         if *chain != layer.diff_id {
-            keep_list(dir, &layer.content.implied)?;
+            write_implied_dirs(dir, &layer.content.implied)?;
         }
         self.place_layer(dir, chain)?;
         let record = LayerRecord { diff_id: layer.diff_id, size: layer.content.bytes };
@@ -413,6 +423,16 @@ impl Store {
             taken.map(|(layer, _)| layer).map_err(|source| Error::Layer { layer: blob.to_string(), source })
         })
     }
+}
+
+/// Stores the list of implied folders in the folder of a new layer.
+fn write_implied_dirs(layer: &Path, implied: &BTreeSet<PathBuf>) -> Result<()> {
+    if implied.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<&[u8]> = implied.iter().map(|path| path.as_os_str().as_bytes()).collect();
+    let path = layer.join(IMPLIED_DIRS_FILE);
+    std::fs::write(&path, names.join(&0)).map_err(Error::io("write", path))
 }
 
 fn take_lock(dir: &Path) -> Result<File> {

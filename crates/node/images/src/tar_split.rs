@@ -4,19 +4,13 @@
 //!
 //! The file consists of records, compressed with zstd: a number of bytes, these bytes, the size of the file that follows
 //! in the tar, the length of its path, the path. Numbers are little-endian. A record without a path has bytes only.
+//! [`crate::pack::write_tar`] reads them back.
 
-use std::ffi::OsStr;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-
-use gantry_linux::root::Root;
-use rustix::fs::{Mode, OFlags};
-
-use crate::error::Error;
-use crate::pack::PackError;
 
 /// The file beside the layer's folder `diff`.
 const FILE_NAME: &str = "skeleton";
@@ -29,11 +23,10 @@ pub(crate) fn path_of(diff: &Path) -> PathBuf {
 }
 
 /// Forgets the skeleton of a layer that will be packed otherwise.
-pub(crate) fn discard(diff: &Path) -> Result<(), Error> {
-    let path = path_of(diff);
-    match std::fs::remove_file(&path) {
+pub(crate) fn discard(diff: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path_of(diff)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other.map_err(Error::io("remove", &path)),
+        other => other,
     }
 }
 
@@ -92,55 +85,4 @@ impl Recorder {
         self.result?;
         self.out.finish().map(drop)
     }
-}
-
-/// Writes the tar that was unpacked into `diff`. `false`: it left no skeleton.
-pub(crate) fn write_tar(diff: &Path, root: &Root, out: &mut dyn Write) -> Result<bool, PackError> {
-    let path = path_of(diff);
-    let broken = |source| PackError::Read { path: path.clone(), source };
-    let file = match File::open(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        other => other.map_err(broken)?,
-    };
-    let mut records = zstd::stream::read::Decoder::new(file).map_err(broken)?;
-    while let Some(length) = number(&mut records).map_err(broken)? {
-        copy(&mut records, length, out, &path)?;
-        let mut next =
-            || number(&mut records).and_then(|found| found.ok_or(io::ErrorKind::UnexpectedEof.into()));
-        let (size, length) = (next().map_err(broken)?, next().map_err(broken)?);
-        let mut name = Vec::new();
-        records.by_ref().take(length).read_to_end(&mut name).map_err(broken)?;
-        if !name.is_empty() {
-            let name = Path::new(OsStr::from_bytes(&name));
-            copy(&mut open(root, name)?, size, out, name)?;
-        }
-    }
-    Ok(true)
-}
-
-/// Opens a file of the layer. Its whole path may be longer than the kernel takes.
-fn open(root: &Root, path: &Path) -> Result<File, PackError> {
-    let (dir, name) = root.parent_of(path)?;
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let opened = rustix::fs::openat(&dir, &name, flags, Mode::empty());
-    opened.map(File::from).map_err(|errno| PackError::Read { path: path.to_path_buf(), source: errno.into() })
-}
-
-/// The next number; `None` at the end of the skeleton.
-fn number(records: &mut impl Read) -> io::Result<Option<u64>> {
-    let mut bytes = Vec::with_capacity(8);
-    records.take(8).read_to_end(&mut bytes)?;
-    match <[u8; 8]>::try_from(bytes) {
-        Ok(bytes) => Ok(Some(u64::from_le_bytes(bytes))),
-        Err(bytes) if bytes.is_empty() => Ok(None),
-        Err(_) => Err(io::ErrorKind::UnexpectedEof.into()),
-    }
-}
-
-fn copy(from: &mut impl Read, size: u64, out: &mut dyn Write, path: &Path) -> Result<(), PackError> {
-    let copied = io::copy(&mut from.take(size), out).map_err(PackError::Write)?;
-    if copied == size {
-        return Ok(());
-    }
-    Err(PackError::Read { path: path.to_path_buf(), source: io::ErrorKind::UnexpectedEof.into() })
 }

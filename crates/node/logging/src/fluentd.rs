@@ -2,15 +2,14 @@
 
 use crate::driver::{Driver, Metadata};
 use crate::error::Result;
-use crate::line::{Batch, Format, Line, unique_id};
-use crate::link::{Address, Host, Stream, Tls};
+use crate::line::{Batch, Format, Line};
+use crate::link::{Address, Host, Tls};
+use crate::msgpack::{field, length, string};
 use crate::options::Options;
 use crate::route::Route;
-use rmp::encode::{ByteBuf, write_array_len, write_ext_meta, write_map_len, write_sint, write_str_len};
+use rmp::encode::{ByteBuf, write_array_len, write_ext_meta, write_map_len, write_sint};
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PORT: u16 = 24224;
 /// The fields that differ from line to line.
@@ -57,21 +56,6 @@ fn address(text: &str) -> Option<Address> {
     }
 }
 
-fn length(length: usize) -> u32 {
-    u32::try_from(length).unwrap_or(u32::MAX)
-}
-
-/// A string, with its bytes as they are. Receivers would take the type "binary" for something else than a text.
-fn string(out: &mut ByteBuf, text: &[u8]) {
-    let _ = write_str_len(out, length(text.len()));
-    out.as_mut_vec().extend_from_slice(text);
-}
-
-fn field(out: &mut ByteBuf, key: &str, value: &[u8]) {
-    string(out, key.as_bytes());
-    string(out, value);
-}
-
 struct Forward {
     tag: String,
     is_precise: bool,
@@ -109,30 +93,4 @@ impl Format for Forward {
         batch.bytes = out.into_vec();
         batch.end();
     }
-}
-
-/// Sends a batch whose last message asks for an answer. A receiver works in order, so that confirms all of them.
-pub(crate) async fn send(stream: &mut Stream, batch: &Batch) -> io::Result<()> {
-    // The last byte is the empty options of the last message.
-    let Some((_, messages)) = batch.bytes.split_last() else { return Ok(()) };
-    // Base64 of 18 bytes, as far as a receiver can tell.
-    let chunk = &unique_id()[..24];
-    let map = |key: &str| {
-        let mut out = ByteBuf::new();
-        let _ = write_map_len(&mut out, 1);
-        field(&mut out, key, chunk.as_bytes());
-        out.into_vec()
-    };
-    stream.0.write_all(messages).await?;
-    stream.0.write_all(&map("chunk")).await?;
-    stream.0.flush().await?;
-    // Receivers choose among several ways to write the map, so the answer is read up to the id.
-    let mut answer = Vec::new();
-    while !answer.ends_with(chunk.as_bytes()) {
-        if answer.len() > 2 * map("ack").len() {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it has confirmed something else"));
-        }
-        answer.push(stream.0.read_u8().await?);
-    }
-    Ok(())
 }

@@ -6,12 +6,13 @@
 //!   └──(none)──► wait for the bell, or end if the container does not run
 //! ```
 
-use crate::driver::{Driver, LogSettings};
+use crate::driver::Driver;
 use crate::error::{Error, Result, in_queue};
 use crate::line::{Batch, Format, Line, Partial, Stream, unique_id};
 use crate::origin::Origin;
 use crate::queue::{self, Reader};
 use crate::route::Connection;
+use crate::settings::LogSettings;
 use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;

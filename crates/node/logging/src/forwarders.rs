@@ -3,11 +3,12 @@
 //! A queue begins with a start of its container. It ends when the container does not run and everything is delivered, which
 //! may be after the container's removal, or under a later daemon.
 
-use crate::driver::{Driver, LogSettings};
+use crate::driver::Driver;
 use crate::error::{Result, in_queue};
 use crate::forwarder::{ContainerState, EndedQueue, Forwarder, Listener, Shared, StopReason};
 use crate::origin::Origin;
 use crate::route::Connection;
+use crate::settings::LogSettings;
 use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;

@@ -14,10 +14,12 @@
 //! | `forwarder` | that task: woken by the queue's bell or by the end of a run; reads, sends, moves the cursor |
 //! | `stalls` | the containers whose lines wait, and why |
 //! | `queue` | the reading end of a queue, and its cursor |
-//! | `driver` | the drivers by name, and the options that all of them have |
+//! | `settings` | selects the driver by name, and parses the options that all drivers share |
+//! | `driver` | the input and output types of a driver |
 //! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
 //! | `plugin::reader` | the lines that a plug-in gives back, for a container without a cache |
-//! | `route`, `link`, `udp` | how a batch gets to a receiver, and when it counts as delivered |
+//! | `route`, `link` | how a batch gets to a receiver, and when it counts as delivered |
+//! | `msgpack` | encoding helpers for fluentd's protocol |
 //! | `line`, `origin`, `options`, `error` | the nouns |
 
 mod driver;
@@ -29,19 +31,21 @@ mod gelf;
 mod journald;
 mod line;
 mod link;
+mod msgpack;
 mod options;
 mod origin;
 mod plugin;
 mod queue;
 mod route;
+mod settings;
 mod splunk;
 mod stalls;
 mod syslog;
-mod udp;
 
-pub use driver::{NAMES, check};
+pub use driver::NAMES;
 pub use error::Error;
 pub use forwarder::{Listener, Report};
 pub use forwarders::Forwarders;
 pub use origin::Origin;
 pub use plugin::{Entries, Selection, Store, StoredLine};
+pub use settings::check;

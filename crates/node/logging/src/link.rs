@@ -1,7 +1,8 @@
 //! Sockets to receivers: their addresses, and how to know that they have taken some bytes.
 
+mod udp;
+
 use crate::line::Batch;
-use crate::udp::Udp;
 use gantry_http_client::tls::{Trust, TrustError};
 use rustix::io::Errno;
 use std::fmt;
@@ -17,6 +18,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
+use udp::Udp;
 
 /// The places of the machine's own syslog.
 const LOCAL_SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
@@ -203,7 +205,7 @@ impl Link {
 }
 
 /// 1 if a datagram was too large, and 0 if it was sent.
-pub(crate) fn lost(sent: io::Result<usize>) -> io::Result<u64> {
+fn lost(sent: io::Result<usize>) -> io::Result<u64> {
     match sent {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => Ok(1),
         other => other.map(|_| 0),

@@ -1,34 +1,17 @@
 //! Log plug-ins: `LogDriver.StartLogging` names a FIFO, into which each line goes as a protobuf message after its length.
-//!
-//! `LogDriver.StopLogging` is a debt (`gantry_plugin::PendingCleanups`), so it is called even if the daemon dies in between.
 
 mod reader;
 
 pub use reader::{Entries, Selection, Store, StoredLine};
 
 use crate::driver::{Driver, Metadata};
-use crate::error::{Error, Result};
-use crate::line::{Batch, Format, Line, unique_id};
+use crate::error::Result;
+use crate::line::{Batch, Format, Line};
 use crate::options::Options;
 use crate::origin::Origin;
-use crate::route::Route;
-use gantry_linux::root::{Links, Owner, Root};
-use gantry_plugin::{EmptyResponse, HostPath, Kind, Plugin, Plugins};
+use crate::route::{Route, Target};
 use prost::Message;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, OFlags};
 use serde_json::{Value, json};
-use std::io;
-use std::os::fd::OwnedFd;
-use std::path::Path;
-use std::time::{Duration, Instant};
-use tokio::io::AsyncWriteExt;
-use tokio::net::unix::pipe;
-
-/// The folder of the FIFOs, as plug-ins see it.
-const DIR: &str = "/run/docker/logging";
-/// How long a plug-in may take to begin reading, and how long the answer to `StopLogging` is awaited.
-const PLUGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Message)]
 struct Entry {
@@ -89,118 +72,5 @@ impl Format for Protobuf {
         let bytes = entry.encode_to_vec();
         batch.put(&[&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(), &bytes]);
         batch.end();
-    }
-}
-
-/// A plug-in, and what it is told about one container.
-pub(crate) struct Target {
-    pub name: String,
-    /// The name of the container's debts.
-    holder: String,
-    info: Value,
-}
-
-impl Target {
-    /// Ends the session before, and begins one with a new FIFO.
-    pub async fn start(&self, plugins: &Plugins) -> Result<Fifo> {
-        self.stop(plugins).await;
-        let plugin = plugins.find(Kind::Log, &self.name).await?;
-        let path = Path::new(DIR).join(unique_id());
-        let fifo = Fifo::make(&plugin, &path).map_err(|source| Error::Receiver {
-            operation: "make a FIFO for",
-            receiver: self.name.clone(),
-            source,
-        })?;
-        let start = ("LogDriver.StartLogging", json!({"File": path, "Info": self.info}));
-        let stop = ("LogDriver.StopLogging", json!({"File": path}));
-        plugins
-            .pending_cleanups()
-            .call_with_cleanup::<EmptyResponse>(&self.holder, (&plugin, Kind::Log), start, stop)
-            .await?;
-        // Without the note, a daemon that is killed leaves a FIFO in /run.
-        let _ = plugins.pending_cleanups().remember(&self.holder, &fifo.path);
-        Ok(fifo)
-    }
-
-    /// Ends the session of this daemon or of an earlier one, if there is any.
-    pub async fn stop(&self, plugins: &Plugins) {
-        let (plugins, holder) = (plugins.clone(), self.holder.clone());
-        let (done, is_done) = tokio::sync::oneshot::channel::<()>();
-        // Not a thread of tokio's, for which the daemon's end would wait. Without a thread, the debt stays for the next try.
-        let _ = std::thread::Builder::new().spawn(move || {
-            let (_done, place) = (done, plugins.pending_cleanups().recall::<HostPath>(&holder));
-            plugins.pending_cleanups().release(&holder);
-            place.iter().for_each(remove);
-        });
-        let _ = tokio::time::timeout(PLUGIN_TIMEOUT / 2, is_done).await;
-    }
-}
-
-fn remove(place: &HostPath) {
-    // The plug-in may have removed it.
-    let _ = Root::open(&place.root).and_then(|root| root.unlink(&place.inside));
-}
-
-/// The writing end of a FIFO, which is removed with it.
-pub(crate) struct Fifo {
-    path: HostPath,
-    writer: pipe::Sender,
-    /// A plug-in may open the FIFO after it has answered. This end stands in until it reads. After that, a FIFO without
-    /// readers shows that the plug-in has ended.
-    reader: Option<OwnedFd>,
-}
-
-impl Fifo {
-    /// A managed plug-in can change its folder meanwhile, so no path leaves that.
-    fn make(plugin: &Plugin, path: &Path) -> io::Result<Fifo> {
-        let place = plugin.host_path(path);
-        let open = || {
-            let root = Root::open(&place.root)?;
-            root.mkdir_all(place.inside.parent().unwrap_or(Path::new("")), 0o711)?;
-            root.mknod(&place.inside, FileType::Fifo, 0o600, 0)?;
-            if let Some(managed) = plugin.as_managed().filter(|managed| managed.user != 0) {
-                root.chown(&place.inside, Links::Keep, Owner { uid: Some(managed.user), gid: None })?;
-            }
-            let flags = OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::NOCTTY;
-            let reader = root.open_with(&place.inside, flags | OFlags::RDONLY, 0)?;
-            root.open_with(&place.inside, flags | OFlags::WRONLY, 0).map(|writer| (reader, writer))
-        };
-        let (reader, writer) = open().map_err(io::Error::other)?;
-        Ok(Fifo { writer: pipe::Sender::from_owned_fd(writer)?, reader: Some(reader), path: place })
-    }
-
-    /// Writes a batch, and waits until the plug-in has read it.
-    pub async fn send(&mut self, batch: &Batch) -> io::Result<()> {
-        let mut rest = batch.bytes.as_slice();
-        if self.reader.is_some() {
-            // A page fits into any FIFO, so this does not wait for ever.
-            let first = &rest[..rest.len().min(4096)];
-            self.writer.write_all(first).await?;
-            self.await_empty(Some(Instant::now() + PLUGIN_TIMEOUT)).await?;
-            (self.reader, rest) = (None, &rest[first.len()..]);
-        }
-        self.writer.write_all(rest).await?;
-        self.await_empty(None).await
-    }
-
-    async fn await_empty(&self, deadline: Option<Instant>) -> io::Result<()> {
-        let mut pause = Duration::from_millis(1);
-        while rustix::io::ioctl_fionread(&self.writer)? > 0 {
-            // Without readers, the writing end has an error (pipe(7)).
-            let is_left =
-                poll(&mut [PollFd::new(&self.writer, PollFlags::ERR)], Some(&Timespec::default()))? > 0;
-            if is_left || deadline.is_some_and(|deadline| Instant::now() > deadline) {
-                return Err(io::Error::new(io::ErrorKind::BrokenPipe, "it does not read its FIFO"));
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(200));
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Fifo {
-    fn drop(&mut self) {
-        remove(&self.path);
     }
 }

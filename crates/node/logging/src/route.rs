@@ -1,9 +1,15 @@
 //! Routes: how batches get to a receiver, and what it does to confirm them.
 
+mod acknowledged;
+mod collector;
+mod fifo;
+
+pub(crate) use collector::Collector;
+pub(crate) use fifo::Target;
+
 use crate::error::{Error, Result};
 use crate::line::Batch;
 use crate::link::{Address, Link, Stream};
-use crate::{fluentd, plugin, splunk};
 use gantry_plugin::Plugins;
 use std::io;
 use std::time::Duration;
@@ -12,7 +18,7 @@ use tokio::io::AsyncWriteExt;
 /// How long a receiver may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take for a batch, if its protocol has answers.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// See the module's text.
 pub(crate) enum Route {
@@ -21,17 +27,17 @@ pub(crate) enum Route {
     /// It answers as fluentd does.
     Acknowledged(Address),
     /// It is Splunk's event collector.
-    Collector(splunk::Collector),
+    Collector(Collector),
     /// It reads a FIFO.
-    Plugin(plugin::Target),
+    Plugin(Target),
 }
 
 /// A route that is open.
 pub(crate) enum Connection {
     Plain(Link),
     Acknowledged(Stream),
-    Collector(splunk::Client),
-    Plugin(plugin::Fifo),
+    Collector(collector::Client),
+    Plugin(fifo::Fifo),
 }
 
 impl Route {
@@ -88,7 +94,7 @@ impl Route {
         let sent = match connection {
             Connection::Plain(link) => link.send(batch).await,
             Connection::Acknowledged(stream) => {
-                within(RESPONSE_TIMEOUT, fluentd::send(stream, batch)).await.map(|()| 0)
+                within(RESPONSE_TIMEOUT, acknowledged::send(stream, batch)).await.map(|()| 0)
             }
             Connection::Collector(client) => client.send(batch).await,
             Connection::Plugin(fifo) => fifo.send(batch).await.map(|()| 0),
@@ -115,7 +121,7 @@ impl Route {
     }
 }
 
-pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let silent =
         |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {} s", limit.as_secs()));
     tokio::time::timeout(limit, work).await.map_err(silent)?

@@ -2,28 +2,13 @@
 
 use crate::driver::{Driver, Metadata};
 use crate::error::{Result, invalid};
-use crate::line::{Batch, Format, Line, unique_id};
+use crate::line::{Batch, Format, Line};
 use crate::link::{Address, Host, Tls};
 use crate::options::Options;
 use crate::origin::host_name;
-use crate::route::{RESPONSE_TIMEOUT, Route, within};
-use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use http::header::{AUTHORIZATION, CONTENT_ENCODING, HOST};
-use http::{HeaderValue, Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use crate::route::{Collector, Route};
+use http::HeaderValue;
 use serde_json::json;
-use std::io::{self, Write};
-use tokio_util::task::AbortOnDropHandle;
-
-const PATH: &str = "/services/collector/event/1.0";
-const SCHEME: &str = "Splunk ";
-/// The most bytes of an answer that are read, and the most characters of it in an error.
-const MAX_RESPONSE_BYTES: usize = 64 << 10;
-const MAX_ERROR_CHARS: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Style {
@@ -126,118 +111,5 @@ impl Format for Events {
         }
         batch.put(&[b"}"]);
         batch.end();
-    }
-}
-
-/// A collector, and how to talk to it.
-#[derive(Clone)]
-pub(crate) struct Collector {
-    pub address: Address,
-    host: String,
-    token: String,
-    gzip: Option<Compression>,
-    /// A collector that confirms indexing wants the name of a channel.
-    has_channel: bool,
-}
-
-impl Collector {
-    pub async fn connect(&self) -> io::Result<Client> {
-        let stream = TokioIo::new(self.address.stream().await?.0);
-        let (requests, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        Ok(Client { collector: self.clone(), requests, _connection })
-    }
-
-    /// Asks whether it is a collector, on a connection of its own.
-    pub async fn verify(&self) -> io::Result<()> {
-        let mut client = self.connect().await?;
-        let answer = client.ask(Request::builder().method(Method::OPTIONS), Vec::new()).await?;
-        client.accepted(&answer)
-    }
-}
-
-/// What a collector has said to a request.
-struct CollectorResponse {
-    status: StatusCode,
-    text: Bytes,
-}
-
-impl CollectorResponse {
-    /// The place of an event among so many that is refused for its own content. A wrong token or index may be mended.
-    fn bad_event(&self, count: usize) -> Option<usize> {
-        if self.status == StatusCode::PAYLOAD_TOO_LARGE {
-            return (count == 1).then_some(0);
-        }
-        let said: serde_json::Value = serde_json::from_slice(&self.text).ok()?;
-        // Invalid data, no event, a blank event, wrong fields ("Troubleshoot HTTP Event Collector" in Splunk's manual).
-        let is_bad =
-            self.status == StatusCode::BAD_REQUEST && matches!(said["code"].as_u64()?, 6 | 12 | 13 | 15);
-        usize::try_from(said["invalid-event-number"].as_u64()?).ok().filter(|place| is_bad && *place < count)
-    }
-}
-
-/// A connection to a collector.
-pub(crate) struct Client {
-    collector: Collector,
-    requests: SendRequest<Full<Bytes>>,
-    _connection: AbortOnDropHandle<hyper::Result<()>>,
-}
-
-impl Client {
-    /// Sends events. Returns how many of them the collector will never take, which must not hold up the others.
-    pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
-        let events: Vec<&[u8]> = batch.messages().collect();
-        let (mut rest, mut most, mut refused) = (events.as_slice(), events.len(), 0);
-        while !rest.is_empty() {
-            let part = &rest[..rest.len().min(most)];
-            let answer = within(RESPONSE_TIMEOUT, self.post(part.concat())).await?;
-            match answer.bad_event(part.len()) {
-                // It has kept the events before that one.
-                Some(bad) => (rest, refused) = (&rest[bad + 1..], refused + 1),
-                None if answer.status == StatusCode::PAYLOAD_TOO_LARGE => most = part.len() / 2,
-                None => rest = self.accepted(&answer).map(|()| &rest[part.len()..])?,
-            }
-            // A server may close the connection after a refusal.
-            if answer.status != StatusCode::OK {
-                *self = within(RESPONSE_TIMEOUT, self.collector.connect()).await?;
-            }
-        }
-        Ok(refused)
-    }
-
-    async fn post(&mut self, events: Vec<u8>) -> io::Result<CollectorResponse> {
-        let mut request = Request::builder().method(Method::POST);
-        request = request.header(AUTHORIZATION, format!("{SCHEME}{}", self.collector.token));
-        if self.collector.has_channel {
-            let id = unique_id();
-            let uuid =
-                format!("{}-{}-4{}-8{}-{}", &id[..8], &id[8..12], &id[12..15], &id[15..18], &id[18..30]);
-            request = request.header("X-Splunk-Request-Channel", uuid);
-        }
-        let Some(level) = self.collector.gzip else { return self.ask(request, events).await };
-        let mut packer = GzEncoder::new(Vec::new(), level);
-        packer.write_all(&events)?;
-        self.ask(request.header(CONTENT_ENCODING, "gzip"), packer.finish()?).await
-    }
-
-    async fn ask(&mut self, request: http::request::Builder, body: Vec<u8>) -> io::Result<CollectorResponse> {
-        let request = request.uri(PATH).header(HOST, &self.collector.host).body(Full::from(body));
-        self.requests.ready().await.map_err(io::Error::other)?;
-        let answer =
-            self.requests.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
-        let status = answer.status();
-        let text =
-            Limited::new(answer.into_body(), MAX_RESPONSE_BYTES).collect().await.map(|text| text.to_bytes());
-        Ok(CollectorResponse { status, text: text.unwrap_or_default() })
-    }
-
-    fn accepted(&self, CollectorResponse { status, text }: &CollectorResponse) -> io::Result<()> {
-        if *status == StatusCode::OK {
-            return Ok(());
-        }
-        // An answer may repeat the request.
-        let text = String::from_utf8_lossy(text).replace(&self.collector.token, "(token)");
-        let shown: String = text.chars().filter(|one| !one.is_control()).take(MAX_ERROR_CHARS).collect();
-        Err(io::Error::other(format!("it answered {status}: {shown}")))
     }
 }

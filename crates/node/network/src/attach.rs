@@ -217,7 +217,7 @@ impl Networks {
     fn ensure_overlay(&self, plan: &PlannedEndpoint) -> Result<()> {
         let Wiring::Veth { bridge, .. } = &plan.wiring else { return Ok(()) };
         if self.overlay.network(&plan.record.endpoint.network_id).is_none()
-            || self.has_overlay_link(bridge)?
+            || self.overlay.has_link(&self.host, bridge)?
         {
             return Ok(());
         }

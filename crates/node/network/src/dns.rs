@@ -6,7 +6,6 @@
 use crate::config::NetworkConfig;
 use crate::error::{NetworkError, Result, kernel};
 use crate::etc_files::{RESOLVER, ResolvConf};
-use crate::networks::Networks;
 use crate::overlay::names;
 use crate::overlay::vip::ExistingTable;
 use crate::resolver::protocol::{EndpointNames, IDENTITY, Reply, Request, SandboxNames, Zone, ZoneChange};
@@ -25,7 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Arc, Weak};
+use std::process::{Child, Command};
+use std::sync::Arc;
 
 /// Name of the table inside a sandbox that redirects 127.0.0.11:53 to the resolver's sockets.
 const SANDBOX_TABLE: &str = "gantry-dns";
@@ -189,47 +189,29 @@ impl Dns {
         conf
     }
 
-    /// Ensures that a resolver of this version runs and has all names.
-    pub(crate) fn start(&self, networks: &Networks) {
-        if !self.enabled() {
-            return;
-        }
+    /// The supervisor of the resolver, if the node has one.
+    pub(crate) fn supervisor(&self) -> Option<Arc<Supervisor>> {
+        self.resolver.clone()
+    }
+
+    /// Records that the resolver is being started. From now on, changes of cluster names are sent to it.
+    pub(crate) fn begin(&self) {
         self.lock().begun = true;
-        if let Err(error) = self.repair(networks) {
-            tracing::error!(cause = crate::chain(&error), "containers have no DNS for the moment");
-        }
     }
 
-    /// Watches the resolver until the last user of the network layer is gone.
-    pub(crate) fn watch(&self, networks: Weak<Networks>) {
-        if let Some(resolver) = self.resolver.clone() {
-            gantry_helper::watch(networks, resolver, |networks| networks.dns.start(networks));
-        }
-    }
-
-    fn repair(&self, networks: &Networks) -> Result<()> {
-        let mut inherited = self.inherit();
-        let served = self.connect(networks)?;
-        let records: Vec<SandboxRecord> = networks.lock().sandboxes.values().cloned().collect();
+    /// Resends the names of the cluster, and unregisters the `served` sandboxes that are not in `records`.
+    pub(crate) fn resync(&self, served: &[String], records: &[SandboxRecord]) -> Result<()> {
         self.lock().served = served.iter().cloned().collect();
         self.forget_sent();
         self.send_cluster()?;
         for id in served.iter().filter(|id| !records.iter().any(|record| record.spec.id == **id)) {
             self.send(&Request::Remove(id.clone()), &[])?;
         }
-        for id in records.iter().map(|record| &record.spec.id) {
-            // If the sandbox was removed meanwhile, it needs no names.
-            if let Err(error) = networks.send_names_with(id, &mut inherited)
-                && networks.lock().sandboxes.contains_key(id)
-            {
-                tracing::warn!(container = id, cause = crate::chain(&error), "the container gets no DNS");
-            }
-        }
         Ok(())
     }
 
     /// The sockets of a resolver that is about to be replaced.
-    fn inherit(&self) -> InheritedSockets {
+    pub(crate) fn inherit(&self) -> InheritedSockets {
         let Some(pid) = self.resolver.as_ref().and_then(|it| it.find_outdated()) else {
             return InheritedSockets::new();
         };
@@ -265,10 +247,12 @@ impl Dns {
     }
 
     /// Starts the resolver or finds it again. Returns the sandboxes that it serves.
-    fn connect(&self, networks: &Networks) -> Result<Vec<String>> {
+    pub(crate) fn connect(
+        &self,
+        spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
+    ) -> Result<Vec<String>> {
         let Some(resolver) = &self.resolver else { return Ok(Vec::new()) };
-        let inside = |error: NetworkError| io::Error::other(crate::chain(&error));
-        let started = resolver.start(|command| networks.outside(|| command.spawn()).map_err(inside)?);
+        let started = resolver.start(spawn);
         started
             .map_err(|error| NetworkError::Resolver { operation: error.operation, source: error.source })?;
         match self.ask(&Request::Sandboxes, &[])? {

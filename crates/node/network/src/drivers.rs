@@ -5,11 +5,11 @@ mod external;
 mod plain;
 pub(crate) mod sublinks;
 
-use crate::definition::Layout;
 use crate::error::{NetworkError, Result};
 use crate::firewall::BridgeRules;
 use crate::host::{Host, Sublink};
 use crate::options;
+use crate::settings::Layout;
 use gantry_linux::netlink::link::Port;
 use gantry_model::network::NetworkSpec;
 use plain::{SpecialNetwork, Template};
@@ -171,7 +171,7 @@ pub fn ignored(spec: &NetworkSpec) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::definition::layout;
+    use crate::settings::layout;
     use gantry_model::network::IpamConfig;
     use gantry_model::overlay::{IpFamily, Subnet};
 

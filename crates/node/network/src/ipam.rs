@@ -5,6 +5,11 @@ use gantry_model::overlay::{IpFamily, Subnet};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+/// The built-in driver of addresses.
+pub(crate) const DEFAULT_IPAM: &str = "default";
+/// The driver of addresses that gives none. The network's plug-in does.
+pub(crate) const NULL_IPAM: &str = "null";
+
 /// The addresses of one subnet.
 #[derive(Debug, Clone)]
 pub struct Addresses {

@@ -6,11 +6,11 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | [`networks`] | opening, recovery after the daemon died at any point, the shared records |
+//! | [`networks`] | opening, recovery after the daemon died at any point, the shared records; drives the overlay, resolver, forwarder and probes |
 //! | [`local`] | networks of this node: create, list, inspect, remove |
 //! | [`attach`], `endpoint` | sandboxes: create, connect, disconnect, remove; the plan of an endpoint |
 //! | [`drivers`] | the kinds of local networks |
-//! | [`definition`], [`options`], [`ipam`], [`firewall`], [`etc_files`], [`overlay::plan`], [`overlay::vip`] | decisions, pure |
+//! | [`definition`], [`settings`], [`options`], [`ipam`], [`firewall`], [`etc_files`], [`overlay::plan`], [`overlay::vip`] | decisions, pure |
 //! | [`host`], [`ports`], [`store`] | effects: netlink, host ports, files |
 //! | [`overlay`], [`overlay::mesh`] | cluster networks and the routing mesh |
 //! | `shaping` | promised and limited bandwidth |
@@ -34,6 +34,7 @@ pub mod etc_files;
 pub mod firewall;
 pub mod forwarder;
 pub mod host;
+mod id;
 pub mod ipam;
 mod load_balance;
 pub mod local;
@@ -46,6 +47,7 @@ mod ports;
 pub mod probe;
 pub mod resolver;
 pub mod sandbox;
+pub mod settings;
 mod shaping;
 pub mod store;
 

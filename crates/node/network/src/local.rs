@@ -4,10 +4,11 @@ use crate::config::AddressPool;
 use crate::definition;
 use crate::drivers;
 use crate::error::{NetworkError, Result};
-use crate::ipam;
-use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, bridge_link, random_id};
+use crate::id::random_id;
+use crate::ipam::{self, DEFAULT_IPAM, NULL_IPAM};
+use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, bridge_link};
 use crate::options;
-use crate::plugin::{DEFAULT_IPAM, NULL_IPAM};
+use crate::settings;
 use crate::store::SandboxRecord;
 use gantry_linux::netns::NetNs;
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
@@ -160,7 +161,7 @@ impl Networks {
             let mut taken = self.taken(&inner);
             taken.retain(|subnet| old.driven.layouts().iter().all(|own| own.subnet != *subnet));
             for config in subnets {
-                let subnet = definition::layout(&config)?.subnet;
+                let subnet = settings::layout(&config)?.subnet;
                 self.check_free(&network.spec, subnet, &taken, &[])?;
                 let configs = &mut network.spec.ipam.config;
                 configs.retain(|other| {
@@ -384,7 +385,7 @@ impl Networks {
     fn add_subnets(&self, id: &str, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         for family in spec.families() {
-            if definition::config_of(spec, family)?.is_some() {
+            if settings::config_of(spec, family)?.is_some() {
                 continue;
             }
             let used = self.used_by_others()?;
@@ -425,9 +426,9 @@ impl Networks {
         let taken = self.taken(inner);
         let mut configs = Vec::new();
         for family in spec.families() {
-            let config = match definition::config_of(spec, family)? {
+            let config = match settings::config_of(spec, family)? {
                 Some(config) => {
-                    self.check_free(spec, definition::layout(config)?.subnet, &taken, used)?;
+                    self.check_free(spec, settings::layout(config)?.subnet, &taken, used)?;
                     config.clone()
                 }
                 None => {
@@ -438,7 +439,7 @@ impl Networks {
                     IpamConfig { subnet, ..IpamConfig::default() }
                 }
             };
-            let layout = definition::layout(&config)?;
+            let layout = settings::layout(&config)?;
             let needed = !config.gateway.is_empty() || driver.needs_gateway(spec);
             let gateway = layout.gateway.filter(|_| needed).map(|ip| ip.to_string()).unwrap_or_default();
             configs.push(IpamConfig { subnet: layout.subnet.to_string(), gateway, ..config });

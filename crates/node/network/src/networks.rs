@@ -4,10 +4,15 @@
 //! longer, and runs without the lock. Every sandbox is recorded before the kernel is changed. So if the
 //! daemon is killed, everything that it leaves belongs to a known sandbox.
 
+mod cluster;
+mod dns_supervision;
+mod forwarding;
+mod probing;
+
 use crate::config::NetworkConfig;
 use crate::dns::Dns;
 use crate::drivers::{self, LinkDefaults, LocalNetwork};
-use crate::error::{NetworkError, Result};
+use crate::error::Result;
 use crate::firewall::{self, BridgeRules, NodeRules, PortRule};
 use crate::host::Host;
 use crate::ipam::Addresses;
@@ -119,9 +124,9 @@ impl Networks {
         networks.recover()?;
         networks.begin_forwarding()?;
         networks.warn_of_dropping_chains();
-        networks.dns.watch(Arc::downgrade(&networks));
-        crate::overlay::watch(Arc::downgrade(&networks));
-        crate::probe::start(Arc::downgrade(&networks));
+        networks.watch_dns();
+        cluster::watch(Arc::downgrade(&networks));
+        probing::start(Arc::downgrade(&networks));
         Ok(networks)
     }
 
@@ -243,7 +248,7 @@ impl Networks {
             );
         }
         self.refresh_table()?;
-        self.dns.start(self);
+        self.start_dns();
         Ok(())
     }
 
@@ -437,12 +442,4 @@ pub(crate) fn addresses_of(record: &SandboxRecord) -> impl Iterator<Item = Endpo
     record.endpoints.iter().flat_map(|e| {
         e.endpoint.ips().map(|address| EndpointRef { network: &e.endpoint.network_id, address })
     })
-}
-
-/// Generates a random id of 64 hex digits.
-pub(crate) fn random_id() -> Result<String> {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| NetworkError::Random(std::io::Error::other(error.to_string())))?;
-    Ok(gantry_model::id::ContainerId::from_random(bytes).into())
 }

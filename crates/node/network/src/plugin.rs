@@ -9,14 +9,10 @@ mod ipam;
 pub(crate) use driver::{move_in, return_links};
 
 use crate::error::{NetworkError, Result};
+use crate::ipam::{DEFAULT_IPAM, NULL_IPAM};
 use crate::networks::Networks;
 use gantry_model::network::NetworkSpec;
 use gantry_plugin::{Kind, PendingCleanups, Plugin};
-
-/// The built-in driver of addresses.
-pub(crate) const DEFAULT_IPAM: &str = "default";
-/// The driver of addresses that gives none. The network's plug-in does.
-pub(crate) const NULL_IPAM: &str = "null";
 
 const NETWORK: &str = "network ";
 const ENDPOINT: &str = "endpoint ";

@@ -14,10 +14,11 @@ mod paths;
 
 pub use paths::{Direction, PathReport, PathState};
 
-use crate::networks::Networks;
+use crate::config::NetworkConfig;
+use crate::host::Host;
+use crate::overlay::Overlay;
 use echo::EchoSocket;
 use gantry_model::id::NodeId;
-use gantry_model::node::PathProblem;
 use gantry_model::overlay::{IpFamily, MESH_POOL, MeshNode, OverlayState};
 use parking_lot::Mutex;
 use paths::{Paths, SMALL_PROBE_SIZE, probe_sizes};
@@ -26,10 +27,10 @@ use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{IpAddr, UdpSocket};
-use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two rounds of probes.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// If the thread itself did not run for this long, it cannot have heard anyone.
 const STALL_THRESHOLD: Duration = Duration::from_millis(1500);
 const MAGIC: &[u8; 4] = b"GtyP";
@@ -82,42 +83,37 @@ pub(crate) struct Probes {
     silent: Mutex<Vec<NodeId>>,
 }
 
-impl Networks {
-    /// The paths to all other nodes, two for each, according to the probes of the last seconds.
-    pub fn probe_reports(&self) -> Vec<PathReport> {
-        self.probes.reports.lock().clone()
+impl Probes {
+    /// The latest report for each path.
+    pub fn reports(&self) -> Vec<PathReport> {
+        self.reports.lock().clone()
     }
 
-    /// The nodes from which this one has heard nothing for some seconds, not even an echo of their kernels,
-    /// although it did before. They are dead or cut off from here. A node with only a dead daemon is not
-    /// among them.
+    /// The nodes that have stopped responding.
     pub fn silent_nodes(&self) -> Vec<NodeId> {
-        self.probes.silent.lock().clone()
+        self.silent.lock().clone()
     }
-}
 
-impl Networks {
-    /// The paths that do not carry all packets, in the form of node descriptions. Nodes that do not answer at
-    /// all are not included, because the managers already know that they are down.
-    pub fn path_problems(&self) -> Vec<PathProblem> {
-        let broken =
-            |report: &PathReport| matches!(report.state, PathState::Blocked | PathState::MtuTooSmall { .. });
-        let trouble =
-            |report: PathReport| PathProblem { peer: report.peer.as_str().to_owned(), detail: report.detail };
-        self.probe_reports().into_iter().filter(broken).map(trouble).collect()
-    }
-}
-
-/// Starts the thread. It ends with the last user of the network layer.
-pub(crate) fn start(networks: Weak<Networks>) {
-    std::thread::spawn(move || {
-        let mut prober = Prober::default();
-        while let Some(networks) = networks.upgrade() {
-            prober.tick(&networks);
-            drop(networks);
-            prober.listen(Instant::now() + PROBE_INTERVAL);
+    fn publish(&self, reports: Vec<PathReport>, silent: Vec<NodeId>) {
+        *self.silent.lock() = silent;
+        let mut shared = self.reports.lock();
+        for report in &reports {
+            let old = shared.iter().find(|old| old.peer == report.peer && old.direction == report.direction);
+            let was = old.map_or(PathState::Pending, |old| old.state);
+            if was == report.state {
+                continue;
+            }
+            match report.state {
+                PathState::Ok if was == PathState::Pending => tracing::debug!("{}", report.detail),
+                PathState::Ok => tracing::info!("{}", report.detail),
+                PathState::Pending => {}
+                PathState::Blocked | PathState::MtuTooSmall { .. } | PathState::Unreachable => {
+                    tracing::warn!("{}", report.detail)
+                }
+            }
         }
-    });
+        *shared = reports;
+    }
 }
 
 #[derive(Debug)]
@@ -129,8 +125,9 @@ struct Sockets {
     addresses: (IpAddr, IpAddr),
 }
 
+/// The state of the probing thread.
 #[derive(Debug, Default)]
-struct Prober {
+pub(crate) struct Prober {
     sockets: Option<Sockets>,
     paths: Paths,
     port: u16,
@@ -139,44 +136,44 @@ struct Prober {
 }
 
 impl Prober {
-    fn tick(&mut self, networks: &Networks) {
+    /// Sends one round of probes, and publishes the current results to `probes`.
+    pub fn tick(&mut self, config: &NetworkConfig, host: &Host, overlay: &Overlay, probes: &Probes) {
         let now = Instant::now();
         if self.last.replace(now).is_some_and(|last| now.saturating_duration_since(last) > STALL_THRESHOLD) {
             self.paths.begin_listening(now);
         }
-        self.port = networks.config.probe_port;
-        let members = networks.overlay.state().and_then(|state| members(&state));
+        self.port = config.probe_port;
+        let members = overlay.state().and_then(|state| members(&state));
         // A node with a loopback address is a cluster of its own, and has no tunnels.
         let members = members.filter(|(own, _)| !own.address.is_loopback());
         let Some((own, others)) = members else {
             *self = Self { port: self.port, ..Self::default() };
-            publish(networks, Vec::new(), Vec::new());
+            probes.publish(Vec::new(), Vec::new());
             return;
         };
-        let full = networks.overlay.tunnel_mtu(&networks.host).unwrap_or(1450);
+        let full = overlay.tunnel_mtu(host).unwrap_or(1450);
         self.paths.set_peers(&own, &others, full, now);
-        self.open(networks, &own);
+        self.open(host, &own);
         if self.sockets.is_none() {
             // Without sockets to listen on, nothing is known about other nodes.
             self.paths = Paths::default();
-            publish(networks, Vec::new(), Vec::new());
+            probes.publish(Vec::new(), Vec::new());
             return;
         }
         self.send(&own, &others, full, now);
-        let vxlan = networks.config.vxlan_port;
+        let vxlan = config.vxlan_port;
         let silent = self.paths.silent_nodes(now);
-        publish(networks, self.paths.reports(now, jiff::Timestamp::now(), vxlan, self.port), silent);
+        probes.publish(self.paths.reports(now, jiff::Timestamp::now(), vxlan, self.port), silent);
     }
 
-    fn open(&mut self, networks: &Networks, own: &MeshNode) {
+    fn open(&mut self, host: &Host, own: &MeshNode) {
         let addresses = (own.gateway(MESH_POOL), own.address);
         if self.sockets.as_ref().is_some_and(|sockets| sockets.addresses == addresses) {
             return;
         }
         self.sockets = None;
         let port = self.port;
-        let opened =
-            networks.host.run(|| open(addresses, port)).map_err(io::Error::other).and_then(|result| result);
+        let opened = host.run(|| open(addresses, port)).map_err(io::Error::other).and_then(|result| result);
         match opened {
             Ok(sockets) => {
                 self.sockets = Some(sockets);
@@ -215,7 +212,7 @@ impl Prober {
     }
 
     /// Receives packets until `end`.
-    fn listen(&mut self, end: Instant) {
+    pub fn listen(&mut self, end: Instant) {
         let mut buffer = vec![0; 65_535];
         loop {
             let left = end.saturating_duration_since(Instant::now());
@@ -285,27 +282,6 @@ fn members(state: &OverlayState) -> Option<(MeshNode, Vec<MeshNode>)> {
     let ingress = state.ingress.as_ref()?;
     let own = ingress.nodes.iter().find(|node| node.id == state.node_id)?;
     Some((own.clone(), ingress.nodes.iter().filter(|node| node.id != own.id).cloned().collect()))
-}
-
-fn publish(networks: &Networks, reports: Vec<PathReport>, silent: Vec<NodeId>) {
-    *networks.probes.silent.lock() = silent;
-    let mut shared = networks.probes.reports.lock();
-    for report in &reports {
-        let old = shared.iter().find(|old| old.peer == report.peer && old.direction == report.direction);
-        let was = old.map_or(PathState::Pending, |old| old.state);
-        if was == report.state {
-            continue;
-        }
-        match report.state {
-            PathState::Ok if was == PathState::Pending => tracing::debug!("{}", report.detail),
-            PathState::Ok => tracing::info!("{}", report.detail),
-            PathState::Pending => {}
-            PathState::Blocked | PathState::MtuTooSmall { .. } | PathState::Unreachable => {
-                tracing::warn!("{}", report.detail)
-            }
-        }
-    }
-    *shared = reports;
 }
 
 #[cfg(test)]

@@ -19,8 +19,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The first call to a plug-in that was found in a folder.
-pub(crate) const ACTIVATE: &str = "Plugin.Activate";
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 /// Enough for a list of 50 000 volumes.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;

@@ -1,6 +1,6 @@
 //! Why a plug-in cannot be found or asked.
 
-use crate::kind::Kind;
+use crate::kind::{ACTIVATE, Kind};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl Error {
     /// Whether the plug-in certainly has not got the request.
     pub fn is_undelivered(&self) -> bool {
         match self {
-            Error::Call { method, .. } if method == crate::client::ACTIVATE => true,
+            Error::Call { method, .. } if method == ACTIVATE => true,
             _ => matches!(self.failure(), None | Some(Failure::Unreachable { .. })),
         }
     }

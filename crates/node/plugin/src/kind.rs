@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The first call to a plug-in that was found in a folder.
+pub(crate) const ACTIVATE: &str = "Plugin.Activate";
+
 /// What a plug-in does. One plug-in may be of several kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

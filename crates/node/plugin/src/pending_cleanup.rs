@@ -34,6 +34,13 @@ pub struct PendingCleanups<'a> {
     pub(crate) log: &'a CleanupLog,
 }
 
+impl Plugins {
+    /// What is owed to them.
+    pub fn pending_cleanups(&self) -> PendingCleanups<'_> {
+        PendingCleanups { plugins: self, log: self.cleanup_log() }
+    }
+}
+
 impl PendingCleanups<'_> {
     /// Notes a call that has to be made when the holder is done.
     pub fn register(

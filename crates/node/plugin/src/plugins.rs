@@ -1,11 +1,10 @@
 //! All plug-ins of a node, by kind and name.
 
 use crate::cleanup_log::CleanupLog;
-use crate::client::{ACTIVATE, Managed, Plugin};
+use crate::client::{Managed, Plugin};
 use crate::discovery::{self, PluginFile};
 use crate::error::{Error, Failure, Result};
-use crate::kind::Kind;
-use crate::pending_cleanup::PendingCleanups;
+use crate::kind::{ACTIVATE, Kind};
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -98,9 +97,9 @@ impl Plugins {
         Self { inner: Arc::new(Inner { config, managed, activated, silent, call_limits, cleanup_log }) }
     }
 
-    /// What is owed to them.
-    pub fn pending_cleanups(&self) -> PendingCleanups<'_> {
-        PendingCleanups { plugins: self, log: &self.inner.cleanup_log }
+    /// The persistent record of pending cleanup calls.
+    pub(crate) fn cleanup_log(&self) -> &CleanupLog {
+        &self.inner.cleanup_log
     }
 
     /// The plug-in of a kind with this name. One that is not managed is activated first.

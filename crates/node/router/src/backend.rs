@@ -1,12 +1,11 @@
 //! The tasks behind a service, and the choice of one for a request.
 
-use crate::labels::{Scheme, Target};
 use crate::protocol::{Metrics, NodeConfig, RELAY_PORT};
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{ServiceId, TaskId};
 use ring::digest::{SHA256, digest};
 use std::borrow::Borrow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,6 +13,39 @@ use std::time::{Duration, Instant};
 
 /// For how long a task that refused a connection gets requests only if there is no other.
 const FAIL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How the tasks of a service are reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// The port of the containers; `None`: the first one that the service names, or else 80.
+    pub port: Option<u16>,
+    /// The protocol.
+    pub scheme: Scheme,
+    /// The cookie that keeps a client at one task.
+    pub sticky: Option<String>,
+    /// The share of the requests, among services that want the same ones.
+    pub weight: u32,
+    /// Whether the containers see the name of the host that was asked for.
+    pub passes_host: bool,
+}
+
+impl Default for Target {
+    fn default() -> Self {
+        Self { port: None, scheme: Scheme::Http, sticky: None, weight: 100, passes_host: true }
+    }
+}
+
+/// The protocol between a router and a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Scheme {
+    /// HTTP/1.1.
+    Http,
+    /// HTTP/2 without TLS, as gRPC servers speak it.
+    H2c,
+}
+
+/// Services by id.
+pub type ServiceMap = BTreeMap<ServiceId, Arc<Service>>;
 
 /// A service with its tasks.
 #[derive(Debug)]

@@ -1,13 +1,15 @@
 //! Connections of clients: plain ones, those with TLS, and those of other nodes' routers.
 
+mod sni;
+
+use crate::client::Client;
 use crate::headers::Origin;
 use crate::pool::LocalExecutor;
 use crate::protocol::EntryPoint;
-use crate::proxy::{self, Client};
 use crate::rate::client_key;
 use crate::worker::Worker;
 use crate::worker_load::LoadGuard;
-use crate::{dial, sni, tcp};
+use crate::{dial, proxy, tcp};
 use hyper::rt::{Read, Write};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -115,7 +117,7 @@ async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
 }
 
 /// Answers the requests of a connection until it ends, or until this process leaves and the last one is answered.
-pub async fn serve_http<S>(worker: Rc<Worker>, stream: S, client: Client, is_http2: bool) -> io::Result<()>
+async fn serve_http<S>(worker: Rc<Worker>, stream: S, client: Client, is_http2: bool) -> io::Result<()>
 where
     S: Read + Write + Unpin + Send + 'static,
 {

@@ -1,10 +1,9 @@
 //! A service that decides who may come in: each request is shown to it first (`forwardauth`).
 
+use crate::backend::{ServiceMap, Target};
 use crate::dial;
 use crate::headers;
-use crate::labels::Target;
 use crate::local_response::LocalResponse;
-use crate::middleware::RequestContext;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -76,7 +75,7 @@ impl ForwardAuth {
     }
 
     /// Asks whether a request may go on. `Err` is what the client gets instead.
-    pub async fn ask(&self, head: &mut Parts, context: RequestContext<'_>) -> Result<(), LocalResponse> {
+    pub async fn ask(&self, head: &mut Parts, services: &ServiceMap) -> Result<(), LocalResponse> {
         let silent = |reason: &str| {
             tracing::warn!(address = %self.address, reason, "nobody decides who may come in");
             LocalResponse::new(
@@ -84,7 +83,7 @@ impl ForwardAuth {
                 "the service that decides who may come in does not answer",
             )
         };
-        let answer = timeout(AUTH_TIMEOUT, self.answer(head, context)).await;
+        let answer = timeout(AUTH_TIMEOUT, self.answer(head, services)).await;
         let (answer, body) =
             answer.map_err(|_| silent("it takes too long"))?.map_err(|reason| silent(&reason))?;
         if !answer.status.is_success() {
@@ -111,9 +110,9 @@ impl ForwardAuth {
     async fn answer(
         &self,
         head: &Parts,
-        context: RequestContext<'_>,
+        services: &ServiceMap,
     ) -> Result<(http::response::Parts, Bytes), String> {
-        let stream = self.connect(context).await?;
+        let stream = self.connect(services).await?;
         let text = |error: hyper::Error| error.to_string();
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
@@ -149,7 +148,7 @@ impl ForwardAuth {
         Ok(question)
     }
 
-    async fn connect(&self, context: RequestContext<'_>) -> Result<TcpStream, String> {
+    async fn connect(&self, services: &ServiceMap) -> Result<TcpStream, String> {
         let names = match &self.target {
             AuthTarget::Service(names) => names,
             AuthTarget::Host(host) => {
@@ -157,8 +156,7 @@ impl ForwardAuth {
                 return stream.map_err(|error| format!("connect to {host}: {error}"));
             }
         };
-        let service =
-            names.iter().find_map(|name| context.services.values().find(|service| service.name == *name));
+        let service = names.iter().find_map(|name| services.values().find(|service| service.name == *name));
         let service = service.ok_or_else(|| format!("no service {} has routes", names.join(" or ")))?;
         let target = Target { port: Some(self.port), ..Target::default() };
         let mut tried = Vec::new();

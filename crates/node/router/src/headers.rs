@@ -1,8 +1,7 @@
 //! Headers that a router takes off, and those that it adds (RFC 9110, 7.6).
 
-use crate::body::RequestBody;
+use crate::client::Client;
 use crate::protocol::EntryPoint;
-use crate::proxy::Client;
 use http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
     SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE,
@@ -116,7 +115,7 @@ pub fn backward(headers: &mut HeaderMap) {
 }
 
 /// HTTP/2 has the host in the address.
-pub fn for_http2(request: &mut Request<RequestBody>) {
+pub fn for_http2<B>(request: &mut Request<B>) {
     *request.version_mut() = Version::HTTP_2;
     let host = request.headers_mut().remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());

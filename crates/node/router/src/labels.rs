@@ -9,6 +9,7 @@ mod native;
 mod traefik;
 mod tree;
 
+pub use crate::backend::{Scheme, Target};
 pub use links::Links;
 
 use crate::middleware::Middleware;
@@ -52,36 +53,6 @@ pub enum EntryPoints {
     Both,
     /// Both. Once there is a certificate for the host, requests without TLS are sent to the secure one.
     Best,
-}
-
-/// How the tasks of a service are reached.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// The port of the containers; `None`: the first one that the service names, or else 80.
-    pub port: Option<u16>,
-    /// The protocol.
-    pub scheme: Scheme,
-    /// The cookie that keeps a client at one task.
-    pub sticky: Option<String>,
-    /// The share of the requests, among services that want the same ones.
-    pub weight: u32,
-    /// Whether the containers see the name of the host that was asked for.
-    pub passes_host: bool,
-}
-
-impl Default for Target {
-    fn default() -> Self {
-        Self { port: None, scheme: Scheme::Http, sticky: None, weight: 100, passes_host: true }
-    }
-}
-
-/// The protocol between a router and a container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Scheme {
-    /// HTTP/1.1.
-    Http,
-    /// HTTP/2 without TLS, as gRPC servers speak it.
-    H2c,
 }
 
 /// TCP connections that are recognised by the name in their TLS greeting.

@@ -7,12 +7,12 @@
 //! | [`protocol`] | the requests between both |
 //! | [`labels`], [`rule`], [`middleware`] | what services want, read from their labels |
 //! | [`table`], [`backend`] | the routes that result, and the tasks behind them |
-//! | [`worker`], [`connection`], [`proxy`] | threads, connections of clients, requests |
+//! | [`worker_threads`], [`worker`], [`connection`], [`proxy`] | threads, connections of clients, requests |
 //! | [`pool`], [`dial`] | connections to containers |
 
 mod auth;
 mod backend;
-mod body;
+mod client;
 mod connection;
 pub mod connection_limit;
 mod cors;
@@ -29,14 +29,16 @@ mod pool;
 pub mod protocol;
 mod proxy;
 mod rate;
+mod request_body;
+mod response_body;
 pub mod rule;
 mod server;
-mod sni;
 mod table;
 mod tcp;
 mod tls;
 mod worker;
 mod worker_load;
+mod worker_threads;
 
 #[cfg(test)]
 mod tests;

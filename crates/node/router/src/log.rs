@@ -2,7 +2,7 @@
 //!
 //! A thread writes it. If the disk is too slow, lines are left out, and requests never wait.
 
-use crate::proxy::Client;
+use crate::client::Client;
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::request::Parts;
 use jiff::ZonedDateTime;

@@ -180,7 +180,7 @@ impl Middleware {
                 head.extensions.insert(User(user));
                 Ok(())
             }
-            Self::ForwardAuth(forward_auth) => forward_auth.ask(head, context).await,
+            Self::ForwardAuth(forward_auth) => forward_auth.ask(head, context.services).await,
             Self::Allow(networks) => {
                 if networks.iter().any(|network| network.contains(context.client)) {
                     return Ok(());

@@ -1,9 +1,8 @@
 //! The connections of one thread to containers. Those that wait for the next request are used again.
 
-use crate::backend::Address;
-use crate::body::RequestBody;
+use crate::backend::{Address, Scheme};
 use crate::dial;
-use crate::labels::Scheme;
+use crate::request_body::RequestBody;
 use crate::table::Table;
 use hyper::client::conn::{http1, http2};
 use hyper::rt::Executor;

@@ -5,7 +5,7 @@
 //! The future of each request is copied a few times. So what rarely happens in it is in a box.
 
 use crate::backend::{InFlightGuard, Service, Task, WaitingGuard};
-use crate::body::{BoxError, Content, Lease, RequestBody, ResponseBody};
+use crate::client::Client;
 use crate::headers::{self, Origin};
 use crate::local_response::LocalResponse;
 use crate::log::Line;
@@ -13,6 +13,8 @@ use crate::middleware::{Middleware, RequestContext, User, host_of, set_path};
 use crate::path;
 use crate::pool::Connection;
 use crate::protocol::EntryPoint;
+use crate::request_body::{BoxError, Content, RequestBody};
+use crate::response_body::{Lease, ResponseBody};
 use crate::rule::MatchInput;
 use crate::table::{RouteEntry, Table, WeightedService};
 use crate::worker::Worker;
@@ -26,7 +28,6 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use std::borrow::Cow;
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,15 +41,6 @@ const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration:
 const MAX_UNSENT_RETRIES: u32 = 8;
 /// Where ACME servers look for their answers (RFC 8555, 8.3).
 const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
-
-/// The connection on which a request came.
-#[derive(Debug, Clone, Copy)]
-pub struct Client {
-    /// The client's address.
-    pub address: SocketAddr,
-    /// The door through which it came.
-    pub entry_point: EntryPoint,
-}
 
 /// Why a request gets no answer of a container.
 enum Failure {

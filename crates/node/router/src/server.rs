@@ -1,7 +1,8 @@
 //! The router's process.
 
 use crate::protocol::{IDENTITY, Reply, Request};
-use crate::worker::{Shared, Workers};
+use crate::worker::Shared;
+use crate::worker_threads::Workers;
 use gantry_helper::Service;
 use rustix::fd::OwnedFd;
 use std::ffi::OsString;

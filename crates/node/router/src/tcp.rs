@@ -3,9 +3,8 @@
 //! While a service has no task, the firewall leads connections to its addresses and ports here. The kernel knows where the
 //! client wanted to go.
 
-use crate::backend::{InFlightGuard, Service, WaitingGuard};
+use crate::backend::{InFlightGuard, Service, Target, WaitingGuard};
 use crate::dial::{self, BUFFER_SIZE};
-use crate::labels::Target;
 use crate::worker::Worker;
 use gantry_model::proxy_protocol;
 use rustix::net::sockopt;

@@ -3,7 +3,8 @@
 mod middleware;
 
 use crate::protocol::{EntryPoint, NodeConfig, RELAY_PORT, Update};
-use crate::worker::{Shared, Workers};
+use crate::worker::Shared;
+use crate::worker_threads::Workers;
 use gantry_model::http_ingress::{HttpIngressService, HttpIngressTask};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use http_body_util::BodyExt;

@@ -2,32 +2,26 @@
 //! connections to containers, so that threads rarely wait for each other.
 
 use crate::backend::Service;
-use crate::connection;
 use crate::connection_limit::ConnectionLimiter;
 use crate::log::Log;
 use crate::pool::{Pool, pool};
-use crate::protocol::{EntryPoint, Update};
+use crate::protocol::Update;
 use crate::rate::RateLimiter;
 use crate::table::{RouterState, Table};
-use crate::tls::{self, Certificates};
-use crate::worker_load::{LoadGuard, WorkerLoad};
+use crate::tls::Certificates;
+use crate::worker_load::WorkerLoad;
 use gantry_model::id::ServiceId;
 use parking_lot::{Condvar, Mutex, RwLock};
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::runtime::{Builder, LocalOptions};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// How often connections that wait are looked through.
-const POOL_PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a question for requests that wait is held.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -77,6 +71,11 @@ impl Shared {
     /// The present table.
     pub fn table(&self) -> Arc<Table> {
         Arc::clone(&self.table.read())
+    }
+
+    /// Returns a receiver that is notified whenever the table changes.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
     }
 
     /// Follows the daemon. When this returns, no request goes to a task that is gone.
@@ -159,6 +158,15 @@ impl std::fmt::Debug for TlsAcceptorHolder {
 }
 
 impl Worker {
+    /// Creates the state of the calling thread. `worker_loads` has the loads of all workers and the index of this one.
+    pub fn new(shared: Arc<Shared>, tls: TlsAcceptor, worker_loads: (Arc<[WorkerLoad]>, usize)) -> Self {
+        let mut seed = [0; 8];
+        // Without random numbers, the choices are only less even.
+        let _ = getrandom::fill(&mut seed);
+        let random = Cell::new(u64::from_ne_bytes(seed) | 1);
+        Self { pool: pool(), tls: TlsAcceptorHolder(tls), worker_loads, random, shared }
+    }
+
     /// Its own desk, and that of a worker with clearly fewer connections.
     pub fn worker_loads(&self) -> (&WorkerLoad, Option<&WorkerLoad>) {
         let (all, own) = &self.worker_loads;
@@ -179,120 +187,5 @@ impl Worker {
     pub async fn wait(&self, service: &Service, timeout: Duration) -> Option<Arc<Service>> {
         self.shared.notify_waiting();
         tokio::time::timeout(timeout, self.shared.tasks_of(&service.id)).await.ok().flatten()
-    }
-}
-
-/// The workers, as the control connection sees them.
-#[derive(Debug)]
-pub struct Workers {
-    listeners: Vec<mpsc::UnboundedSender<(EntryPoint, Option<TcpListener>)>>,
-    sockets: Mutex<BTreeMap<EntryPoint, TcpListener>>,
-}
-
-impl Workers {
-    /// Starts the threads.
-    pub fn start(shared: &Arc<Shared>) -> io::Result<Self> {
-        let count = std::thread::available_parallelism().map_or(1, usize::from);
-        let tls = tls::config(Arc::clone(&shared.certificates)).map_err(io::Error::other)?;
-        let tls = TlsAcceptor::from(Arc::new(tls));
-        let mut listeners = Vec::new();
-        let (worker_loads, inboxes): (Vec<_>, Vec<_>) = (0..count).map(|_| WorkerLoad::new()).unzip();
-        let worker_loads: Arc<[WorkerLoad]> = worker_loads.into();
-        for (number, handed) in inboxes.into_iter().enumerate() {
-            let (sender, receiver) = mpsc::unbounded_channel();
-            let parts = (Arc::clone(shared), tls.clone(), (Arc::clone(&worker_loads), number));
-            let (started, start) = std::sync::mpsc::channel();
-            std::thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
-                match Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
-                    Ok(runtime) => {
-                        drop(started);
-                        runtime.block_on(work(parts, receiver, handed));
-                    }
-                    Err(error) => drop(started.send(error)),
-                }
-            })?;
-            start.recv().map_or(Ok(()), Err)?;
-            listeners.push(sender);
-        }
-        Ok(Self { listeners, sockets: Mutex::default() })
-    }
-
-    /// Gives a socket to all workers, in place of the one that the door had.
-    pub fn listen(&self, entry_point: EntryPoint, socket: TcpListener) -> io::Result<()> {
-        socket.set_nonblocking(true)?;
-        for listener in &self.listeners {
-            // A worker ends only with the process.
-            let _ = listener.send((entry_point, Some(socket.try_clone()?)));
-        }
-        self.sockets.lock().insert(entry_point, socket);
-        Ok(())
-    }
-
-    /// Leaves the port of one door to others.
-    pub fn shut(&self, entry_point: EntryPoint) {
-        for listener in &self.listeners {
-            let _ = listener.send((entry_point, None));
-        }
-        self.sockets.lock().remove(&entry_point);
-    }
-
-    /// Leaves the ports to others.
-    pub fn close(&self) {
-        self.sockets.lock().clear();
-    }
-
-    /// The numbers of the sockets.
-    pub fn sockets(&self) -> BTreeMap<EntryPoint, i32> {
-        use std::os::fd::AsRawFd;
-        let sockets = self.sockets.lock();
-        sockets.iter().map(|(entry_point, socket)| (*entry_point, socket.as_raw_fd())).collect()
-    }
-}
-
-async fn work(
-    (shared, tls, worker_loads): (Arc<Shared>, TlsAcceptor, (Arc<[WorkerLoad]>, usize)),
-    mut listeners: mpsc::UnboundedReceiver<(EntryPoint, Option<TcpListener>)>,
-    mut handed: mpsc::UnboundedReceiver<(TcpStream, LoadGuard)>,
-) {
-    let mut seed = [0; 8];
-    // Without random numbers, the choices are only less even.
-    let _ = getrandom::fill(&mut seed);
-    let random = Cell::new(u64::from_ne_bytes(seed) | 1);
-    let worker = Rc::new(Worker { pool: pool(), tls: TlsAcceptorHolder(tls), worker_loads, random, shared });
-    let mut changes = worker.shared.changes.subscribe();
-    let mut tidy = tokio::time::interval(POOL_PRUNE_INTERVAL);
-    let mut open: BTreeMap<EntryPoint, CancellationToken> = BTreeMap::new();
-    loop {
-        tokio::select! {
-            listener = listeners.recv() => {
-                let Some((entry_point, socket)) = listener else { return };
-                let Some(socket) = socket else {
-                    if let Some(old) = open.remove(&entry_point) {
-                        old.cancel();
-                    }
-                    continue;
-                };
-                let replaced = worker.shared.leaving.child_token();
-                match tokio::net::TcpListener::from_std(socket) {
-                    Ok(socket) => {
-                        tokio::task::spawn_local(connection::accept(Rc::clone(&worker), socket, entry_point, replaced.clone()));
-                        if let Some(old) = open.insert(entry_point, replaced) {
-                            old.cancel();
-                        }
-                    }
-                    Err(error) => tracing::error!(?entry_point, %error, "accept connections"),
-                }
-            }
-            Some((stream, ticket)) = handed.recv() => {
-                connection::begin(Rc::clone(&worker), tokio::net::TcpStream::from_std(stream), ticket);
-            }
-            // Containers that are about to end must not hold connections on which requests could come.
-            _ = changes.changed() => worker.pool.prune(&worker.shared.table()),
-            // Two routers that leave would keep each other alive by the connections that wait.
-            _ = tidy.tick() => match worker.shared.leaving.is_cancelled() {
-                true => worker.pool.prune(&Table::default()),
-                false => worker.pool.prune(&worker.shared.table()),
-            },
-        }
     }
 }

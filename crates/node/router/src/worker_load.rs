@@ -2,8 +2,8 @@
 //!
 //! The worker that is awake accepts all connections of a burst. They live long, so it would stay the only busy one.
 
+use crate::client::Client;
 use crate::connection_limit::ConnectionPermit;
-use crate::proxy::Client;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -16,13 +16,11 @@ use crate::{
     error::{Context, Error, Result},
     filter::{self, Filter},
     inherited_fds::InheritedFds,
-    init::{
-        identity::{self, IfCwdMissing},
-        priority::Priority,
-    },
+    init::identity::{self, IfCwdMissing},
     launch, null,
     oci::{Process, Spec, State, Status},
     plan::{self, CapabilitySets, Keyring, Stdio},
+    priority::Priority,
     privilege::Privilege,
     seccomp_agent, stage,
     state::Record,
@@ -246,7 +244,7 @@ fn check(process: &mut Process) -> Result<()> {
     if !process.cwd.starts_with('/') {
         return Err(plan::config("process.cwd", &format!("{:?} is not absolute", process.cwd)));
     }
-    identity::check(process)
+    plan::check_process(process)
 }
 
 /// The kinds of namespaces in which container and caller differ.

@@ -14,9 +14,38 @@ use gantry_linux::{
 use crate::{
     channel::{Channel, ToInit},
     error::{Context, Error, Result},
-    plan::IdMaps,
+    oci::IdMapping,
     privilege::Privilege,
 };
+
+/// Id maps of a user namespace: uids, then gids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IdMaps {
+    /// Users.
+    pub uids: Vec<IdRange>,
+    /// Groups.
+    pub gids: Vec<IdRange>,
+}
+
+impl IdMaps {
+    /// From a configuration. Both users and groups need a range, and no range may be empty.
+    pub fn new(field: &str, uids: &[IdMapping], gids: &[IdMapping]) -> Result<IdMaps> {
+        let ranges = |which: &str, maps: &[IdMapping]| {
+            let invalid = |problem: &str| Error::Config {
+                field: format!("{field}.{which}"),
+                problem: problem.to_owned(),
+            };
+            if maps.is_empty() {
+                return Err(invalid("is missing: both maps are needed"));
+            }
+            if maps.iter().any(|map| map.size == 0) {
+                return Err(invalid("has a range of size 0"));
+            }
+            Ok(maps.iter().map(|map| (map.container_id, map.host_id, map.size)).collect())
+        };
+        Ok(IdMaps { uids: ranges("uidMappings", uids)?, gids: ranges("gidMappings", gids)? })
+    }
+}
 
 /// Writes the maps of the new user namespace of a process.
 pub fn write(pid: i32, maps: &IdMaps) -> Result<()> {

@@ -17,7 +17,6 @@ pub mod devices;
 mod host_view;
 pub mod identity;
 mod masked_paths;
-pub mod priority;
 mod rootfs;
 
 use std::{
@@ -39,6 +38,7 @@ use crate::{
     hooks, network_devices, null,
     oci::{self, Hooks, Spec, Status},
     plan::{JoinedNamespace, Keyring, Plan, StartTrigger, Stdio},
+    priority,
     privilege::Privilege,
 };
 use rootfs::Rootfs;

@@ -11,6 +11,7 @@
 //! | [`plan`], [`limits`], [`filter`], [`mount_options`] | decisions: from the specification to what the kernel wants |
 //! | [`launch`], [`init`], [`channel`], [`hooks`] | making a container: the runtime's side, the first process, what they say |
 //! | [`stage`], [`idmap`] | namespaces that the first process cannot be cloned into; id maps of user namespaces |
+//! | [`priority`] | resource limits, scheduling, I/O priority and CPU affinity of a process |
 //! | [`network_devices`] | network devices that move into a container |
 //! | [`privilege`], [`rootless`] | what the caller may do; the cgroup of an ordinary user's container |
 //! | [`exec`], [`program`] | a further process in a container; finding the program |
@@ -51,6 +52,7 @@ pub mod null;
 pub mod oci;
 pub mod pid1;
 pub mod plan;
+pub mod priority;
 pub mod privilege;
 pub mod program;
 pub mod protect;

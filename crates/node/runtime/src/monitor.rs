@@ -17,10 +17,8 @@ mod serve;
 mod stdio;
 mod target;
 
-pub use crate::error::Failure;
-pub use config::{
-    LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Restore, RuntimeChoice, WhenFull,
-};
+pub use crate::{error::Failure, plan::Overlay};
+pub use config::{LogConfig, MonitorConfig, MonitorKind, QueueConfig, Restore, RuntimeChoice, WhenFull};
 pub use frame::{Frame, FrameHeader, FrameKind, Subscription};
 pub use log::MAX_LINE_LEN;
 pub use report::{ExitStatus, Report};

@@ -3,6 +3,7 @@
 
 mod mounts;
 mod namespaces;
+mod process;
 pub mod sysctls;
 
 use std::{
@@ -23,13 +24,13 @@ use crate::{
     filter::{self, Filter},
     hooks,
     inherited_fds::InheritedFds,
-    init::{identity, priority::Priority},
     log,
-    monitor::Overlay,
     oci::{Capabilities, Linux, Spec},
+    priority::Priority,
 };
-pub use mounts::{PlannedMount, RootSource, mount_overlay, rootfs_path};
-pub use namespaces::{IdMaps, JoinedNamespace, NamespacePlan, flag_of, joined, path_of};
+pub use mounts::{Overlay, PlannedMount, RootSource, mount_overlay, rootfs_path};
+pub use namespaces::{JoinedNamespace, NamespacePlan, flag_of, joined, path_of};
+pub use process::check_process;
 use sysctls::Sysctl;
 
 /// Standard input, output and error of the program.
@@ -217,7 +218,7 @@ impl Plan {
         let filter = linux.seccomp.as_ref().map(filter::compile).transpose()?;
         let capabilities = CapabilitySets::from_oci(process.capabilities.as_ref());
         let priority = Priority::new(process, Some(&linux))?;
-        identity::check(process)?;
+        check_process(process)?;
         Ok(Plan {
             id: id.to_owned(),
             bundle: bundle.to_owned(),

@@ -28,8 +28,9 @@ use rustix::io::Errno;
 use crate::{
     channel::{Channel, FromInit, ToInit},
     error::{Context, Error, Result},
-    idmap, init,
-    plan::{IdMaps, JoinedNamespace, Plan},
+    idmap::{self, IdMaps},
+    init,
+    plan::{JoinedNamespace, Plan},
     privilege::Privilege,
 };
 

@@ -11,7 +11,10 @@ use rustix::{
     net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType},
 };
 
-use crate::{channel::Channel, state::START_SOCKET};
+use crate::channel::Channel;
+
+/// Name of the socket on which a created container waits for its start.
+pub const START_SOCKET: &str = "start.sock";
 
 /// A path to the folder that fits the 108 bytes of a socket address.
 fn short_address(dir: &OwnedFd, name: &str) -> io::Result<SocketAddrUnix> {

@@ -20,15 +20,13 @@ use crate::{
     error::{Context, Error, Result},
     oci::{self, Spec, Status},
     plan::Keyring,
-    resctrl, start_socket,
+    resctrl,
+    start_socket::{self, START_SOCKET},
     systemd::Scope,
 };
 
 /// Where state is kept unless `--root` names another folder.
 pub const DEFAULT_ROOT: &str = "/run/gantry-runtime";
-
-/// Name of the socket on which a created container waits for its start.
-pub const START_SOCKET: &str = "start.sock";
 
 /// Name of the copy of the configuration in a container's folder.
 const CONFIG: &str = "config.json";

@@ -3,9 +3,10 @@
 //! It is written whole before the first change. So whoever undoes it need not know how far the switch came.
 
 use crate::docker::Inventory;
+use crate::docker::api::{Api, REQUEST_TIMEOUT};
 use crate::docker::daemon::Daemon;
 use crate::docker::data_root::DataRoot;
-use crate::error::{Result, on};
+use crate::error::{Result, failed, on};
 use crate::files;
 use crate::plan::ExecutionPlan;
 use gantry_api::migration::{Phase, Status};
@@ -14,11 +15,16 @@ use gantry_model::network::{IpamConfig, NetworkSpec};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const FILE: &str = "migration.json";
 /// Its name on the way back. A full disk may be the reason for going back, and a new name needs no room.
 const ROLLBACK_FILE: &str = "migration.returning.json";
 const FORMAT: u32 = 1;
+/// Docker's default for the time that a container has to end.
+const STOP_TIMEOUT: u64 = 10;
+/// A container that may take for ever to end gets so many seconds.
+const MAX_STOP_TIMEOUT: u64 = 600;
 
 /// The file. It holds the environment of Docker's daemon, so only root reads it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -57,6 +63,17 @@ pub struct ContainerRecord {
     pub stop_timeout: Option<i64>,
     /// Whether it ignores its stop signal.
     pub is_deaf: bool,
+}
+
+impl ContainerRecord {
+    /// Stops the container through Docker's API.
+    pub async fn stop(&self, api: &Api) -> Result<()> {
+        let seconds =
+            self.stop_timeout.map_or(STOP_TIMEOUT, |given| u64::try_from(given).unwrap_or(MAX_STOP_TIMEOUT));
+        let stopped =
+            api.container_action(&self.id, "stop", REQUEST_TIMEOUT + Duration::from_secs(seconds)).await;
+        stopped.map_err(failed(format!("stop container {}", self.name)))
+    }
 }
 
 /// What is made in Gantry's cluster, by name.

@@ -7,7 +7,6 @@ use crate::docker::daemon;
 use crate::error::{Error, Result, blocking, failed};
 use crate::journal::Journal;
 use crate::plan::overlapping;
-use crate::switch::{self, POLL_INTERVAL};
 use crate::{Node, Reporter, swarm};
 use futures_util::future::{join_all, try_join_all};
 use gantry_engine::{ContainerView, ErrorKind, RemoveOptions};
@@ -18,9 +17,11 @@ use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
+/// The delay between attempts to remove the remaining containers.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The networks that go, those that others are made from last. A network that was made after the switch goes if it has the name or
 /// the addresses of one of Docker's, as after `docker compose down` and `up`: its bridge would take Docker's packets.
@@ -144,7 +145,7 @@ pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reporter) -> Resu
     if let Some(api) = &api {
         if daemon::is_start_blocked(&journal.docker) && api.answers().await {
             // It may still be stopping a container for the switch. A start would find that one running, and do nothing.
-            join_all(journal.ran.iter().map(|ran| switch::stop(api, ran))).await;
+            join_all(journal.ran.iter().map(|ran| ran.stop(api))).await;
         }
         reports.report("Starting Docker.");
     }
@@ -180,7 +181,7 @@ async fn remove_containers(node: &Node, journal: &Journal) -> Result<()> {
         // The agent may be removing one just now.
         match try_join_all(left.iter().map(remove)).await {
             Err(error) if begun.elapsed() > REQUEST_TIMEOUT => return Err(error),
-            _ => tokio::time::sleep(POLL_INTERVAL).await,
+            _ => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }

@@ -4,7 +4,6 @@ use crate::Reporter;
 use crate::error::{Result, failed};
 use crate::journal;
 use crate::plan::SwarmPlan;
-use crate::switch::POLL_INTERVAL;
 use gantry_cluster::{Cluster, ErrorKind, LocalNodeState};
 use gantry_model::id::ServiceId;
 use gantry_model::network::NetworkSpec;
@@ -15,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// How long services may take until their tasks run, and a cluster until it answers.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often the state of the cluster is checked while waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes everything. Returns the services, each with the number of tasks to wait for.
 pub async fn make(cluster: &Cluster, work: SwarmPlan, reports: &Reporter) -> Result<Vec<(ServiceId, u64)>> {

@@ -1,9 +1,9 @@
 //! The switch: Docker is stopped, and Gantry makes and starts everything. If a step fails, Docker gets all of it back.
 
-use crate::docker::api::{Api, REQUEST_TIMEOUT};
+use crate::docker::api::Api;
 use crate::docker::{Inventory, logs};
 use crate::error::{Error, Result, blocking, failed};
-use crate::journal::{ContainerRecord, Journal};
+use crate::journal::Journal;
 use crate::plan::{ContainerImport, ExecutionPlan};
 use crate::{Node, Reporter, files, firewall, rollback, swarm};
 use futures_util::future::try_join_all;
@@ -22,11 +22,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// A container without a restart policy that fails is started so many more times, after this pause.
 const START_RETRIES: usize = 2;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
-pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Docker's default for the time that a container has to end.
-const STOP_TIMEOUT: u64 = 10;
-/// A container that may take for ever to end gets so many seconds.
-const MAX_STOP_TIMEOUT: u64 = 600;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub async fn run(node: &Arc<Node>, docker: Inventory, work: ExecutionPlan, reports: &Reporter) -> Result<()> {
     let bridge = node.networks.inspect(NetworkMode::BRIDGE).map_err(failed("find the default network"))?;
@@ -119,7 +115,7 @@ async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reporter) ->
         // Those that ignore the signal serve until they are killed, so the others need not be away while they take their time.
         for is_deaf in [true, false] {
             stopped = Instant::now();
-            try_join_all(journal.ran.iter().filter(|ran| ran.is_deaf == is_deaf).map(|ran| stop(&api, ran)))
+            try_join_all(journal.ran.iter().filter(|ran| ran.is_deaf == is_deaf).map(|ran| ran.stop(&api)))
                 .await?;
         }
         reports.report("Stopping Docker.");
@@ -127,14 +123,6 @@ async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reporter) ->
     let (daemon, dir) = (journal.daemon.clone(), journal.docker.clone());
     blocking(move || daemon.stop(&dir)).await?;
     Ok(stopped)
-}
-
-/// Stops one of Docker's containers.
-pub async fn stop(api: &Api, ran: &ContainerRecord) -> Result<()> {
-    let seconds =
-        ran.stop_timeout.map_or(STOP_TIMEOUT, |given| u64::try_from(given).unwrap_or(MAX_STOP_TIMEOUT));
-    let stopped = api.container_action(&ran.id, "stop", REQUEST_TIMEOUT + Duration::from_secs(seconds)).await;
-    stopped.map_err(failed(format!("stop container {}", ran.name)))
 }
 
 /// The containers' part of a switch.

@@ -17,7 +17,7 @@ pub enum OnUnresolved {
 pub fn canonical(model: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(), Fault> {
     for (name, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         for (key, value) in service.children_mut() {
-            let crate::tree::Step::Key(word) = &key else { continue };
+            let crate::position::Step::Key(word) = &key else { continue };
             service_key(word, value, unread, budget).within(word).within(name.clone()).within("services")?;
         }
     }
@@ -157,7 +157,7 @@ fn publish(node: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(),
 fn build(node: &mut Node, unread: OnUnresolved) -> Result<(), Fault> {
     *node = with_context(std::mem::take(node));
     for (step, value) in node.children_mut() {
-        let crate::tree::Step::Key(key) = &step else { continue };
+        let crate::position::Step::Key(key) = &step else { continue };
         match key.as_ref() {
             "secrets" => each_text(value, |_, item| Ok(source(item))).within("secrets")?,
             "provenance" | "sbom" => value.value = Value::text(value.value.to_string()),

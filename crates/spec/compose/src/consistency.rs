@@ -3,39 +3,12 @@
 mod cycle;
 mod limits;
 
-use crate::error::{Cause, Fault};
+use crate::error::{Cause, Contradiction, Fault};
 use crate::model::{Action, Mount, MountKind, NetworkMode, Project, Requirement, Service};
+use crate::position::Step;
 use crate::suggest::nearest;
-use crate::tree::{Node, Step};
+use crate::tree::Node;
 use std::collections::BTreeMap;
-
-/// Keys whose values do not fit each other.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Contradiction {
-    /// An old key and a new one say different things.
-    #[error("the value differs from that of {0}")]
-    Differs(&'static str),
-    /// A container name for several containers.
-    #[error("only one container can have this name, but the service has several")]
-    Several,
-    /// Two services with one container name.
-    #[error("the service {0} has the same container name")]
-    ContainerName(String),
-    /// An image that is needed for a build, of a service that has none.
-    #[error("the service {0} is not built")]
-    NotBuilt(String),
-    /// An image that would not run.
-    #[error("the service's platform {0} is not among those of its build")]
-    Platform(String),
-    /// Two mounts in one place.
-    #[error("{target} is already mounted by {other}")]
-    Mounted {
-        /// The path in the container.
-        target: String,
-        /// The key of the first mount.
-        other: String,
-    },
-}
 
 /// Checks all active services and all resources.
 pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {

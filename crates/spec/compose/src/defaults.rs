@@ -1,7 +1,8 @@
 //! Values that follow from others in one file, and rules that the schema cannot express.
 
 use crate::error::{Cause, Fault, Within};
-use crate::tree::{Node, Step, Value};
+use crate::position::Step;
+use crate::tree::{Node, Value};
 
 /// Adds the defaults of the long forms.
 pub fn defaults(model: &mut Node) {

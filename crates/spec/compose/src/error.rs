@@ -1,10 +1,11 @@
 //! An error says where it is, which key it is about, and what is wrong.
 
-use crate::consistency::Contradiction;
-use crate::mounts::InvalidMount;
-use crate::ports::InvalidPort;
+mod detail;
+
+pub use detail::{Contradiction, InvalidMount, InvalidPort, TemplateError};
+
+use crate::position::{Mark, Step};
 use crate::suggest::Hint;
-use crate::tree::{Mark, Step};
 use std::fmt;
 
 /// Why files do not make a project.
@@ -166,7 +167,7 @@ pub enum Cause {
     Contradiction(Contradiction),
     /// A variable in the value cannot be replaced.
     #[error("{0}")]
-    Variable(crate::template::TemplateError),
+    Variable(TemplateError),
     /// Two files give values that cannot be merged.
     #[error("{found} cannot override {base}")]
     Override {
@@ -258,8 +259,8 @@ pub enum ReadError {
     Other(String),
 }
 
-impl From<crate::template::TemplateError> for Cause {
-    fn from(invalid: crate::template::TemplateError) -> Cause {
+impl From<TemplateError> for Cause {
+    fn from(invalid: TemplateError) -> Cause {
         Cause::Variable(invalid)
     }
 }

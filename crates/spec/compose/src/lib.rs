@@ -39,9 +39,9 @@
 //! | module | what it does |
 //! |---|---|
 //! | `project_env`, `dotenv` | finds the files, and reads `.env` |
-//! | `yaml`, `tree` | YAML to trees whose nodes know their places; types as Go's library decides them |
+//! | `yaml`, `tree`, `position` | YAML to trees whose nodes know their places; types as Go's library decides them |
 //! | `template`, `interpolate` | variables and the types that they get |
-//! | `extends`, `include`, `load` | other files |
+//! | `load`, `load::extends`, `load::include` | other files |
 //! | `merge`, `dedup` | the rule of each key when two files have it |
 //! | `schema` | known keys and their types |
 //! | `canonical`, `ports`, `mounts`, `defaults` | short forms to long ones, defaults of single values |
@@ -65,9 +65,7 @@ mod defaults;
 mod dotenv;
 mod duration;
 mod error;
-mod extends;
 mod files;
-mod include;
 mod interpolate;
 mod load;
 mod locations;
@@ -80,6 +78,7 @@ mod output;
 mod path;
 mod portable;
 mod ports;
+mod position;
 mod project;
 mod project_env;
 mod raw;
@@ -99,17 +98,15 @@ extern crate self as gantry_compose;
 #[path = "../tests/recorded/mod.rs"]
 mod recorded;
 
-pub use consistency::Contradiction;
 pub use dotenv::Variables;
-pub use error::{Cause, Error, Limit, Location, ReadError};
+pub use error::{
+    Cause, Contradiction, Error, InvalidMount, InvalidPort, Limit, Location, ReadError, TemplateError,
+};
 pub use locations::Locations;
 pub use model::{Project, Service};
-pub use mounts::InvalidMount;
 pub use portable::{Portable, portable};
-pub use ports::InvalidPort;
 pub use project::{LoadedProject, load};
 pub use raw::{Raw, Variable, raw};
 pub use request::{Host, Request, Skip, UnusedResources};
 pub use schema::keys;
 pub use suggest::Hint;
-pub use template::TemplateError;

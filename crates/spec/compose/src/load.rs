@@ -1,16 +1,19 @@
 //! Loading brings the files of a project together in one tree.
 
+mod extends;
+mod include;
+
 use crate::budget::Budget;
 use crate::canonical::{OnUnresolved, canonical};
 use crate::dotenv::Variables;
 use crate::error::{Cause, Fault};
-use crate::extends::Bases;
 use crate::project_env::read_text;
 use crate::request::Host;
 use crate::template::{self, Scope, Unset};
 use crate::tree::{Map, Node, Value};
 use crate::yaml::{self, Document};
 use crate::{dedup, defaults, interpolate, merge, schema};
+use extends::Bases;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -63,7 +66,7 @@ impl Loader<'_> {
 
     /// Merges the files of a group, and completes what follows from them alone.
     pub fn group(&self, files: Vec<(String, Vec<Document>)>, group: &Group) -> Result<Node, Fault> {
-        let mut model = Node::new(Value::Map(Map::new()), crate::tree::Mark::default());
+        let mut model = Node::new(Value::Map(Map::new()), crate::position::Mark::default());
         for (path, documents) in files {
             let bases = Bases::new(self, group);
             for document in documents {

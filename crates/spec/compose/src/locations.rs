@@ -1,7 +1,8 @@
 //! Where the keys of a project stand in its files. What is found out later can name a line, too.
 
 use crate::error::Location;
-use crate::tree::{Mark, Node, Value};
+use crate::position::Mark;
+use crate::tree::{Node, Value};
 use std::fmt;
 use std::sync::Arc;
 

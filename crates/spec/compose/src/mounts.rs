@@ -1,23 +1,10 @@
 //! The short form of a mount: `data:/var/lib:ro`, `./here:/there`, `/anonymous`.
 
-use crate::error::Cause;
-use crate::tree::{Map, Mark, Node, Value};
+use crate::error::{Cause, InvalidMount};
+use crate::position::Mark;
+use crate::tree::{Map, Node, Value};
 
 const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
-
-/// What is wrong with the short form of a mount.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidMount {
-    /// No text at all.
-    #[error("is empty")]
-    Empty,
-    /// Nothing between two colons.
-    #[error("has nothing between two colons")]
-    Part,
-    /// More than source, target and options.
-    #[error("has too many colons")]
-    Colons,
-}
 
 /// The parts of the short form.
 #[derive(Debug, PartialEq, Eq)]

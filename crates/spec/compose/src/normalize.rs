@@ -4,7 +4,8 @@
 use crate::budget::Budget;
 use crate::dotenv::Variables;
 use crate::error::{Fault, Limit};
-use crate::tree::{Map, Mark, Node, Value};
+use crate::position::Mark;
+use crate::tree::{Map, Node, Value};
 
 /// Adds everything that follows from the project as a whole.
 pub fn normalize(
@@ -29,7 +30,7 @@ pub fn normalize(
     }
     for section in ["networks", "volumes", "configs", "secrets"] {
         for (key, resource) in model.get_mut(section).into_iter().flat_map(Node::children_mut) {
-            let crate::tree::Step::Key(key) = key else { continue };
+            let crate::position::Step::Key(key) = key else { continue };
             if resource.is_null() {
                 resource.value = Value::Map(Map::new());
             }

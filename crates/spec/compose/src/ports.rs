@@ -1,30 +1,11 @@
 //! The short form of a published port: `8080:80`, `127.0.0.1:53:53/udp`, `3000-3005`.
 
-use crate::error::Cause;
-use crate::tree::{Map, Mark, Node, Value};
+use crate::error::{Cause, InvalidPort};
+use crate::position::Mark;
+use crate::tree::{Map, Node, Value};
 
 /// So many ports exist.
 const PORT_COUNT: u32 = 65_536;
-
-/// What is wrong with the short form of a port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidPort {
-    /// Another word behind the slash.
-    #[error("has a protocol other than tcp, udp and sctp")]
-    Protocol,
-    /// The host's address.
-    #[error("has an invalid IP address")]
-    Address,
-    /// The last number.
-    #[error("has no valid container port")]
-    Target,
-    /// The number before the last one.
-    #[error("has no valid host port")]
-    Published,
-    /// Two ranges that cannot be matched.
-    #[error("has ranges of different lengths")]
-    Lengths,
-}
 
 /// Turns the short form into the long one; a range into one port each.
 pub fn long(text: &str, at: Mark) -> Result<Vec<Node>, Cause> {

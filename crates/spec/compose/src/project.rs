@@ -5,10 +5,11 @@ use crate::error::{Cause, Error, Fault, Location};
 use crate::load::{Group, Interpolation, Loader};
 use crate::locations::Locations;
 use crate::model::Project;
+use crate::position::Mark;
 use crate::project_env::{self, ProjectEnv};
 use crate::request::{Host, Request};
 use crate::resolve::{self, Base};
-use crate::tree::{Mark, Node};
+use crate::tree::Node;
 use crate::{consistency, files, normalize, path, select};
 
 /// A project, and what deserves a warning.

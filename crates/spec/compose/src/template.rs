@@ -2,32 +2,13 @@
 //! `$$` for `$`.
 
 use crate::budget::Budget;
-use crate::error::Limit;
+use crate::error::{Limit, TemplateError};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 /// Variables may stand in the defaults of others so many times.
 const MAX_DEPTH: usize = 50;
-
-/// Why a template has no value.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TemplateError {
-    /// `${` that does not begin a variable.
-    #[error("{0:?} is not a variable; write $$ for a dollar sign")]
-    Syntax(String),
-    /// `${A?}` or `${A:?}`, and the variable has no value.
-    #[error("the variable {name} is required{}{reason}", if reason.is_empty() { "" } else { ": " })]
-    Required {
-        /// The variable's name.
-        name: String,
-        /// The message behind the question mark.
-        reason: String,
-    },
-    /// The value would be too large, or is nested too deeply.
-    #[error("{0}")]
-    Limit(#[from] Limit),
-}
 
 /// Names of variables that had no value and no default.
 pub type Unset = RefCell<BTreeSet<String>>;

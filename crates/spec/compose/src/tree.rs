@@ -2,18 +2,10 @@
 //! place.
 
 use crate::error::{Cause, Fault};
+use crate::position::{Mark, Step};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-
-/// A place in a file: the file's number in the order in which files were read, and a line and a column from
-/// 1.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark {
-    pub file: u32,
-    pub line: u32,
-    pub column: u32,
-}
 
 /// A map. Its order is that of the keys, as in Docker's output.
 pub type Map = BTreeMap<Arc<str>, Node>;
@@ -180,36 +172,5 @@ impl Node {
     /// An error about this node.
     pub fn fault(&self, cause: impl Into<Cause>) -> Fault {
         Fault::new(self.at, cause)
-    }
-}
-
-/// One step of a path through a tree.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    Key(Arc<str>),
-    Item(usize),
-}
-
-impl From<&str> for Step {
-    fn from(key: &str) -> Step {
-        Step::Key(key.into())
-    }
-}
-
-impl From<Arc<str>> for Step {
-    fn from(key: Arc<str>) -> Step {
-        Step::Key(key)
-    }
-}
-
-impl From<&Arc<str>> for Step {
-    fn from(key: &Arc<str>) -> Step {
-        Step::Key(key.clone())
-    }
-}
-
-impl From<usize> for Step {
-    fn from(index: usize) -> Step {
-        Step::Item(index)
     }
 }

@@ -4,8 +4,9 @@
 
 use crate::error::{Error, Problem, shown};
 use crate::instruction::Command;
+use crate::options::{Base, Options};
 use crate::parse::parse;
-use crate::plan::{Base, Options, Plan};
+use crate::plan::Plan;
 use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
 

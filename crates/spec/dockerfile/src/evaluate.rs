@@ -9,11 +9,13 @@ mod signal;
 mod state;
 mod title;
 
+use crate::budget::Budget;
 use crate::error::{Error, InvalidPlan, Problem};
 use crate::expand::{Style, expand};
+use crate::global_scope::{GlobalScope, PlannedStage};
 use crate::instruction::{Command, Instruction, SourceText};
 use crate::lint::{Linter, Rule};
-use crate::plan::{Base, Budget, GlobalScope, PlannedStage};
+use crate::options::Base;
 use crate::source::Lines;
 use crate::step::{History, Operation, Source, StageId, Step};
 use crate::suggest;

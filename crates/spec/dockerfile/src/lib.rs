@@ -38,7 +38,8 @@
 //! |---|---|---|
 //! | `parse`, [`instruction`] | text to instructions | [`parse()`], [`Dockerfile`] |
 //! | `expand` | variables and quotes of a word | [`expand()`], [`Style`] |
-//! | `plan` | global arguments, needed stages, sources | [`Plan`], [`Options`], [`Base`] |
+//! | `options`, `global_scope` | build options, global arguments, sources of stages | [`Options`], [`Base`] |
+//! | `plan` | needed stages and their order | [`Plan`] |
 //! | `evaluate`, `step` | instructions to steps, history, configuration | [`EvaluatedStage`], [`Step`], [`Operation`], [`Source`] |
 //! | `changes` | `--change` of `docker commit` and `docker import` | [`apply_changes`] |
 //! | `key`, `required_paths` | what a cache key and a transfer of files need | [`Operation::key`], [`RequiredPaths::for_source`] |
@@ -50,20 +51,23 @@
 //! # Promises
 //!
 //! - No I/O, no clock, no async: equal input gives equal output.
-//! - A Dockerfile is foreign input. Parsing is linear in its size; all later work has a limit (`plan::Budget`).
+//! - A Dockerfile is foreign input. Parsing is linear in its size; all later work has a limit (`budget::Budget`).
 
 mod boolean;
+mod budget;
 mod changes;
 pub mod error;
 mod evaluate;
 mod expand;
 mod git;
 pub mod glob;
+mod global_scope;
 pub mod ignore;
 pub mod instruction;
 mod key;
 mod lint;
 mod mode;
+mod options;
 mod parse;
 mod path;
 mod plan;
@@ -82,8 +86,9 @@ pub use git::Git;
 pub use instruction::{Device, Dockerfile, Network, Security};
 pub use lint::{Checks, Rule, Warning};
 pub use mode::Mode;
+pub use options::{Base, Options, Scope};
 pub use parse::{is_built_in, parse};
-pub use plan::{Base, Options, Plan, Scope};
+pub use plan::Plan;
 pub use required_paths::RequiredPaths;
 pub use source::{Lines, excerpt};
 pub use step::*;

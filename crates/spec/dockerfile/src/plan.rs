@@ -7,22 +7,15 @@
 //!                                                                              └──► evaluate, for each stage of `order`
 //! ```
 
-mod budget;
-mod globals;
-mod options;
-mod sources;
-
-pub(crate) use budget::Budget;
-pub use options::{Base, Options, Scope};
-pub(crate) use sources::GlobalScope;
-
-use crate::error::{Error, InvalidPlan, shown};
+use crate::budget::Budget;
+use crate::error::{Error, InvalidPlan};
 use crate::evaluate::{self, EvaluatedStage};
+use crate::global_scope::{GlobalScope, PlannedStage};
 use crate::instruction::{Command, Dockerfile, Instruction};
 use crate::lint::{Checks, Linter, Rule, Warning, structure};
+use crate::options::{Base, Options, Scope};
 use crate::parse;
 use crate::step::{Source, StageId};
-use crate::suggest;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -32,25 +25,11 @@ use std::sync::Arc;
 pub struct Plan {
     global_scope: GlobalScope,
     stages: Vec<PlannedStage>,
+    /// The cached results of [`Plan::evaluate`], indexed like `stages`.
+    evaluated: Vec<Option<Arc<EvaluatedStage>>>,
     target: StageId,
     budget: Budget,
     linter: Linter,
-}
-
-/// A stage of the plan.
-#[derive(Debug)]
-pub(crate) struct PlannedStage {
-    pub from: Source,
-    /// A named context has this stage's name and stands in its place.
-    pub is_replaced: bool,
-    pub platform: Platform,
-    is_needed: bool,
-    /// Whether `PATH` gets a default value if the base has none.
-    pub adds_default_path: bool,
-    /// What `ONBUILD` of the base says.
-    pub triggers: Vec<Instruction>,
-    pub base: Option<Base>,
-    pub evaluated: Option<Arc<EvaluatedStage>>,
 }
 
 impl Plan {
@@ -67,7 +46,8 @@ impl Plan {
         let global_scope = GlobalScope::new(file, options, &mut budget)?;
         let stages = global_scope.stages(&mut budget, &mut linter)?;
         let target = global_scope.target()?;
-        let mut plan = Plan { global_scope, stages, target, budget, linter };
+        let evaluated = vec![None; stages.len()];
+        let mut plan = Plan { global_scope, stages, evaluated, target, budget, linter };
         let wanted = match plan.global_scope.options.scope {
             Scope::Target => vec![target],
             Scope::All => (0..plan.stages.len()).map(StageId).collect(),
@@ -150,11 +130,11 @@ impl Plan {
     pub fn evaluate(&mut self, stage: StageId) -> Result<Arc<EvaluatedStage>, Error> {
         let mut chain = Vec::new();
         let mut next = Some(stage);
-        while let Some(stage) = next.filter(|stage| self.stages[stage.0].evaluated.is_none()) {
+        while let Some(stage) = next.filter(|stage| self.evaluated[stage.0].is_none()) {
             chain.push(stage);
             next = if let Source::Stage(base) = self.stages[stage.0].from { Some(base) } else { None };
         }
-        let mut below = next.and_then(|stage| self.stages[stage.0].evaluated.clone());
+        let mut below = next.and_then(|stage| self.evaluated[stage.0].clone());
         for stage in chain.into_iter().rev() {
             let known = (&self.global_scope, &self.stages[stage.0]);
             let evaluated = Arc::new(evaluate::stage(
@@ -164,7 +144,7 @@ impl Plan {
                 &mut self.budget,
                 &mut self.linter,
             )?);
-            self.stages[stage.0].evaluated = Some(Arc::clone(&evaluated));
+            self.evaluated[stage.0] = Some(Arc::clone(&evaluated));
             below = Some(evaluated);
         }
         below.ok_or_else(|| Error::new(InvalidPlan::UnknownBase(self.name(stage))))
@@ -231,7 +211,7 @@ impl Plan {
         let mut needed = Vec::new();
         for instruction in planned.triggers.iter().chain(own) {
             let fail = |problem| Error::at(instruction.written.lines, problem);
-            for from in sources::names(&instruction.command) {
+            for from in source_names(&instruction.command) {
                 if let Source::Stage(source) = self.global_scope.source(from, stage).map_err(fail)? {
                     needed.push(source);
                 }
@@ -245,22 +225,16 @@ fn same_machine(one: &Platform, other: &Platform) -> bool {
     one.os == other.os && one.architecture == other.architecture
 }
 
-impl GlobalScope {
-    /// Whether a stage is the one that is built.
-    pub fn is_target(&self, stage: StageId) -> bool {
-        self.target().is_ok_and(|target| target == stage)
-    }
-
-    /// The stage that is built.
-    fn target(&self) -> Result<StageId, Error> {
-        let last = StageId(self.file.stages.len().saturating_sub(1));
-        let Some(name) = self.options.target.as_ref().filter(|name| !name.is_empty()) else {
-            return Ok(last);
-        };
-        let known = self.names.get(&name.to_lowercase()).and_then(|stages| stages.last());
-        known.copied().ok_or_else(|| {
-            let hint = suggest::nearest(name, self.names.keys().map(String::as_str));
-            Error::new(InvalidPlan::Target { name: shown(name), hint })
-        })
-    }
+/// Names of sources in an instruction: `--from`, and `from=` of mounts.
+fn source_names(command: &Command) -> impl Iterator<Item = &str> {
+    let (copy, run) = match command {
+        Command::Copy(copy) => (copy.from.as_deref(), None),
+        Command::Run(run) => (None, Some(run)),
+        _ => (None, None),
+    };
+    let mounts = run.into_iter().flat_map(|run| run.mounts.iter().flatten());
+    let of_mounts = mounts
+        .filter_map(|field| field.split_once('='))
+        .filter_map(|(key, value)| (key.eq_ignore_ascii_case("from") && !value.is_empty()).then_some(value));
+    copy.into_iter().chain(of_mounts)
 }

@@ -1,7 +1,8 @@
 //! A grant: one line that gives rights, such as `deployer,label=team=a` or `use,kind=host-mount,name=/srv/shop`.
 
+use crate::Labels;
+use crate::name::NameSyntax;
 use crate::terms::{Kind, UnknownTerm, Verb};
-use crate::{Labels, record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -62,7 +63,7 @@ impl Grant {
             None => match Verb::ALL.iter().find(|verb| verb.as_str() == word) {
                 Some(verb) => drop(self.verbs.insert(*verb)),
                 None => {
-                    record::check_name("role", word)?;
+                    NameSyntax::DEFAULT.check("role", word)?;
                     self.roles.insert(word.to_owned());
                 }
             },

@@ -3,11 +3,13 @@
 //! | module | its noun |
 //! |---|---|
 //! | [`terms`] | verbs, and kinds of things |
+//! | `name` | the syntax of names |
 //! | [`grant`] | one line that gives rights: `deployer,label=team=a` |
 //! | [`role`] | the roles that always exist, and their table |
 //! | [`record`] | what the cluster's store holds: users, groups, roles, tokens, sockets, providers |
 //! | [`edit`] | a change of records, and what it must not break |
 //! | [`policy`] | all records, made ready for decisions |
+//! | [`operation`] | what a client wants to do |
 //! | [`permissions`] | what one client may do |
 //! | [`throttle`] | slows guesses down |
 //! | [`audit`] | one line of the audit log |
@@ -19,6 +21,8 @@ pub mod api;
 pub mod audit;
 pub mod edit;
 pub mod grant;
+mod name;
+pub mod operation;
 pub mod permissions;
 pub mod policy;
 pub mod record;
@@ -28,7 +32,8 @@ pub mod terms;
 pub mod throttle;
 
 pub use grant::Grant;
-pub use permissions::{Operation, Permissions};
+pub use operation::Operation;
+pub use permissions::Permissions;
 pub use policy::{Identity, Policy};
 pub use terms::{Kind, Verb};
 

@@ -1,6 +1,7 @@
 //! Records: what the cluster's store holds about people and rights.
 
 use crate::Grant;
+use crate::name::NameSyntax;
 use gantry_model::list::Keyed;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -263,21 +264,11 @@ impl Keyed for Entry {
 
 /// Checks a name. It becomes a part of paths, of grants and of lines in logs.
 pub fn check_name(noun: &str, name: &str) -> Result<(), String> {
-    // The path of a socket may have 107 bytes.
-    let (longest, more) = match noun {
-        User::NOUN => (128, "._-@+"),
-        Socket::NOUN => (32, "._-"),
-        _ => (64, "._-"),
+    let syntax = match noun {
+        User::NOUN => NameSyntax { longest: 128, more: "._-@+" },
+        // The path of a socket may have 107 bytes.
+        Socket::NOUN => NameSyntax { longest: 32, ..NameSyntax::DEFAULT },
+        _ => NameSyntax::DEFAULT,
     };
-    let fits = |letter: char| letter.is_ascii_alphanumeric() || more.contains(letter);
-    if name.len() <= longest
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.chars().all(fits)
-    {
-        return Ok(());
-    }
-    let name: String = name.chars().take(longest + 1).collect();
-    Err(format!(
-        "invalid name {name:?} of a {noun}: expected up to {longest} letters, digits and {more:?}, a letter or digit first"
-    ))
+    syntax.check(noun, name)
 }

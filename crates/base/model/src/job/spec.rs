@@ -5,6 +5,7 @@ use crate::duration;
 use crate::http_ingress::all_labels;
 use crate::service::{ServiceMode, ServiceSpec};
 use crate::string_enum::string_enum;
+use crate::url::http_call;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -303,15 +304,6 @@ fn shards(text: &str) -> Result<Vec<Shard>, String> {
         return Ok((0..number(text, 1..=MAX_SHARDS)?).map(|n| shard(&n.to_string(), None)).collect());
     }
     Ok(named(text, '=')?.into_iter().map(|(name, parameter)| shard(name, parameter)).collect())
-}
-
-/// Port and path of `http:8080/run`.
-pub(crate) fn http_call(text: &str) -> Option<(u16, String)> {
-    let place = text.strip_prefix("http:")?;
-    let (port, path) = place.split_once('/').unwrap_or((place, ""));
-    let is_plain = path.bytes().all(|b| b.is_ascii_graphic() && !b"<>\"`#".contains(&b));
-    let port = port.parse().ok().filter(|port| *port != 0 && is_plain)?;
-    Some((port, format!("/{path}")))
 }
 
 /// `stdin`, or `http:8080/run`.

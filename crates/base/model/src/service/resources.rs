@@ -1,5 +1,6 @@
 //! Resource limits and reservations of a task.
 
+use crate::generic_resource::GenericResource;
 use crate::{is_zero, nullable};
 use serde::{Deserialize, Serialize};
 
@@ -31,88 +32,4 @@ pub struct TaskResources {
     /// Generic resources (only for reservations).
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
-}
-
-/// A generic resource, which is described only by its name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct GenericResource {
-    /// One particular resource of a kind.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub named_resource_spec: Option<NamedResource>,
-    /// A number of equal resources.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub discrete_resource_spec: Option<DiscreteResource>,
-}
-
-impl GenericResource {
-    /// One particular resource.
-    pub fn named(kind: &str, name: &str) -> Self {
-        let named = NamedResource { kind: kind.to_owned(), value: name.to_owned() };
-        Self { named_resource_spec: Some(named), discrete_resource_spec: None }
-    }
-
-    /// A number of equal resources.
-    pub fn discrete(kind: &str, count: i64) -> Self {
-        let discrete = DiscreteResource { kind: kind.to_owned(), value: count };
-        Self { named_resource_spec: None, discrete_resource_spec: Some(discrete) }
-    }
-
-    /// Parses `kind=number` or `kind=name`.
-    pub fn parse(text: &str) -> Option<Self> {
-        let (kind, value) =
-            text.split_once('=').filter(|(kind, value)| !kind.is_empty() && !value.is_empty())?;
-        match value.parse::<i64>() {
-            Ok(count) => (count >= 0).then(|| Self::discrete(kind, count)),
-            Err(_) => Some(Self::named(kind, value)),
-        }
-    }
-
-    /// Its kind.
-    pub fn kind(&self) -> &str {
-        let discrete = || self.discrete_resource_spec.as_ref().map_or("", |discrete| &discrete.kind);
-        self.named_resource_spec.as_ref().map_or_else(discrete, |named| &named.kind)
-    }
-
-    /// Its name, if it has one.
-    pub fn name(&self) -> Option<&str> {
-        self.named_resource_spec.as_ref().map(|named| named.value.as_str())
-    }
-
-    /// How many it stands for.
-    pub fn count(&self) -> i64 {
-        match (&self.named_resource_spec, &self.discrete_resource_spec) {
-            (Some(_), _) => 1,
-            (None, discrete) => discrete.as_ref().map_or(0, |discrete| discrete.value),
-        }
-    }
-
-    /// Its name, or else its number.
-    pub fn value(&self) -> String {
-        self.name().map_or_else(|| self.count().to_string(), str::to_owned)
-    }
-}
-
-/// A generic resource with its own name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct NamedResource {
-    /// Its kind: `gpu`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub kind: String,
-    /// Its name: `uuid1`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub value: String,
-}
-
-/// A number of equal generic resources.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct DiscreteResource {
-    /// Their kind: `ssd`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub kind: String,
-    /// Their number.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub value: i64,
 }

@@ -1,8 +1,7 @@
 //! `gantry completion`: a shell's completion script.
 
-use crate::app::App;
 use crate::error::Result;
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
 
 /// Arguments.
@@ -12,10 +11,10 @@ pub struct Arguments {
     shell: Shell,
 }
 
-/// Prints the script.
-pub fn run(arguments: &Arguments) -> Result<()> {
+/// Prints the completion script for `command`.
+pub fn run(arguments: &Arguments, mut command: clap::Command) -> Result<()> {
     let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut App::command(), crate::name::get().word(), &mut script);
+    clap_complete::generate(arguments.shell, &mut command, crate::name::get().word(), &mut script);
     crate::table::out(&String::from_utf8_lossy(&script));
     Ok(())
 }
@@ -23,6 +22,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::app::App;
+    use clap::CommandFactory;
 
     #[test]
     fn the_common_shells_have_scripts() {

@@ -1,8 +1,7 @@
 //! `gantry manual`: a man page for each command, from the definitions that `--help` prints. The packages hold them.
 
-use crate::app::App;
 use crate::error::{Error, Result};
-use clap::{Args, CommandFactory};
+use clap::Args;
 use std::path::PathBuf;
 
 /// Arguments.
@@ -16,8 +15,7 @@ pub struct Arguments {
 }
 
 /// Writes `gantry.1`, `gantry-run.1`, `gantry-container-ls.1` and so on.
-pub fn run(arguments: &Arguments) -> Result<()> {
-    let mut command = App::command();
+pub fn run(arguments: &Arguments, mut command: clap::Command) -> Result<()> {
     command.build();
     write(&command, arguments).map_err(Error::io(format!("write man pages into {}", arguments.dir.display())))
 }

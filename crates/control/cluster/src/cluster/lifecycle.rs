@@ -2,7 +2,9 @@
 
 use super::{Cluster, Membership, Shared};
 use crate::agent::ConnectionState;
-use crate::config::{ClusterConfig, ClusterMode, InitRequest, JoinRequest, LocalNodeState, RemoteManager};
+use crate::backend::key::StoreKey;
+use crate::backend::{Seed, blocking};
+use crate::config::{ClusterMode, InitRequest, JoinRequest, LocalNodeState, RemoteManager};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::ca::{self, Authority};
 use crate::identity::files::{self, NodeIdentity};
@@ -11,11 +13,9 @@ use crate::identity::{random, token};
 use crate::manager::Manager;
 use crate::manager::events::BACKLOG;
 use crate::manager::identity::new_node;
-use crate::node::{Layout, Node, Settings, address, join};
+use crate::node::{ClusterConfig, Layout, Node, Settings, address, join};
 use crate::raft::recovery;
-use crate::store::key::StoreKey;
 use crate::store::store_dir::Description;
-use crate::store::{Seed, blocking};
 use gantry_model::id::{ClusterId, NetworkId, NodeId};
 use gantry_model::node::NodeRole;
 use gantry_model::swarm::{Cluster as ClusterObject, SwarmSpec};
@@ -512,7 +512,7 @@ impl BootstrapData {
             data_path_port: if request.data_path_port == 0 { 4789 } else { request.data_path_port },
             ..ClusterObject::default()
         };
-        let unlock_key = crate::control::swarm::unlock_key(&cluster.spec, "", false)?;
+        let unlock_key = crate::manager::writes::swarm::unlock_key(&cluster.spec, "", false)?;
         let secrets = ClusterSecrets {
             unlock_key,
             ca_certificate: authority.root_pem.clone(),

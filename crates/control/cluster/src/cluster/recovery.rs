@@ -9,14 +9,14 @@ pub use restore::RestoreRequest;
 
 use super::Cluster;
 use super::lifecycle::wait_joined;
-use crate::control::request::Request;
+use crate::backend::key::StoreKey;
+use crate::backend::{Seed, blocking};
 use crate::error::{Error, Result};
 use crate::etcd::Tree;
 use crate::manager::Manager;
 use crate::node::{Node, Settings};
-use crate::store::key::StoreKey;
+use crate::request::Request;
 use crate::store::store_dir::Description;
-use crate::store::{Seed, blocking};
 use gantry_model::time::Time;
 use gantry_planner::State;
 use jiff::Timestamp;

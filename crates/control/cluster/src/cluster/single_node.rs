@@ -3,8 +3,8 @@
 use super::Cluster;
 use super::lifecycle::Addresses;
 use crate::config::InitRequest;
-use crate::control::swarm;
 use crate::error::{Error, Result};
+use crate::manager::writes::swarm;
 use crate::node::{Node, Settings};
 use crate::rpc::socket::{Listener, ManagerAddr};
 use gantry_model::id::NodeId;

@@ -1,12 +1,12 @@
 //! The cluster's store as users see it: what it is, its key, and its move to another one.
 
 use super::Cluster;
-use crate::control::request::Request;
+use crate::backend::key::StoreKey;
+use crate::config::store_spec::{EMBEDDED, StoreSpec};
 use crate::error::{Error, ErrorKind, Result};
 use crate::etcd::Tree;
 use crate::manager::Manager;
-use crate::store::key::StoreKey;
-use crate::store::spec::{EMBEDDED, StoreSpec};
+use crate::request::Request;
 use futures_util::StreamExt;
 use gantry_model::id::NodeId;
 use serde::Serialize;

@@ -2,8 +2,8 @@
 
 use super::Cluster;
 use crate::config::Rotate;
-use crate::control::request::{AttachRequest, Attachment, RegistryAuthFrom, Reply, Request, Rollback};
 use crate::error::{Error, Result};
+use crate::request::{AttachRequest, Attachment, RegistryAuthFrom, Reply, Request, Rollback};
 use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
@@ -71,7 +71,7 @@ impl Cluster {
 
     /// Begins to move a task to a node (`gantry_planner::live_migration`). Returns the id of the new task.
     pub async fn begin_migration(&self, task: &TaskId, node: &str) -> Result<TaskId> {
-        let fresh = TaskId::from_random(crate::control::random()?);
+        let fresh = TaskId::from_random(crate::manager::writes::random()?);
         self.write(Request::BeginMove { task: task.clone(), node: node.to_owned(), fresh: fresh.clone() })
             .await?;
         Ok(fresh)

@@ -12,10 +12,10 @@ use super::proto::{
     WatchResponse,
 };
 use super::tls;
+use crate::config::store_spec::{Address, StoreSpec};
 use crate::error::{Error, Result, chain};
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::{cause_of, is_transport};
-use crate::store::spec::{Address, StoreSpec};
 use futures_util::stream::{self, StreamExt};
 use futures_util::{TryFutureExt, future};
 use hyper_util::rt::TokioIo;

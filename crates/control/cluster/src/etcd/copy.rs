@@ -3,10 +3,10 @@
 
 use super::Shared;
 use super::replica::{Replica, Snapshot};
+use crate::backend::blocking;
+use crate::backend::key::StoreKey;
 use crate::error::{Error, Result};
 use crate::identity::files;
-use crate::store::blocking;
-use crate::store::key::StoreKey;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

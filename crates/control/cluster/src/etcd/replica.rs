@@ -1,7 +1,7 @@
 //! What the log in etcd consists of, and what a manager makes of it. No I/O.
 
+use crate::backend::{Command, Members, Seed};
 use crate::error::{Error, Result};
-use crate::store::{Command, Members, Seed};
 use gantry_planner::State;
 use gantry_planner::change::RejectedBatch;
 use serde::{Deserialize, Serialize};

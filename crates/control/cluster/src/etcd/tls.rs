@@ -1,7 +1,7 @@
 //! TLS to etcd, with the certificates that the user gave.
 
+use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
-use crate::store::spec::StoreSpec;
 use gantry_http_client::tls::{Trust, TrustError};
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;

@@ -3,6 +3,7 @@
 
 use super::keystore::{Keystore, KeystoreError};
 use super::{IdentityError, Subject, ca};
+use crate::error::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::io::Write;
@@ -114,6 +115,16 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
         std::fs::File::open(dir).and_then(|f| f.sync_all()).map_err(failed("flush", dir))?;
     }
     Ok(())
+}
+
+/// Removes a file or a folder that may be missing.
+pub(crate) fn remove(path: &Path, operation: impl Fn(&Path) -> std::io::Result<()>) -> Result<(), Error> {
+    match operation(path) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            Err(Error::from_cause(format!("remove {}", path.display()), &e))
+        }
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! fetched. A request for a service without tasks is reported at once.
 
 use super::Term;
-use crate::control;
 use crate::error::Error;
+use crate::manager::writes;
 use gantry_model::id::ServiceId;
 use gantry_model::node::NodeState;
 use gantry_model::service::{Scale, Service, Version};
@@ -54,7 +54,7 @@ pub async fn run(term: Term) {
         let state = term.manager.store.read();
         let scaled = decide(&term, &state, &mut watched);
         for (id, scale) in scaled {
-            if let Err(error) = control::scale(&term.manager, &id, scale).await {
+            if let Err(error) = writes::scale(&term.manager, &id, scale).await {
                 tracing::debug!(service = %id, %error, "a service was not scaled; it is tried again");
             }
         }

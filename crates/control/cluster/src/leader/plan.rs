@@ -2,7 +2,7 @@
 //! named.
 
 use super::Term;
-use crate::store::ProposeError;
+use crate::backend::ProposeError;
 use futures_util::future::OptionFuture;
 use gantry_planner::change::Precondition;
 use gantry_planner::{Change, Ids, Object, Planner};

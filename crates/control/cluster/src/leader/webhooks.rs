@@ -2,7 +2,7 @@
 //! leader does what this one could not. A hook may therefore be told twice.
 
 use super::Term;
-use crate::control;
+use crate::manager::writes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gantry_model::job::{JobSpec, Run, RunId};
@@ -73,7 +73,7 @@ async fn notify(term: &Term, run: &Run) {
 }
 
 async fn mark_notified(term: &Term, id: &RunId) -> crate::Result<()> {
-    control::commit(&term.manager, |state| {
+    writes::commit(&term.manager, |state| {
         let told =
             state.run(id).map(|run| Object::Run(Box::new(Run { unnotified: false, ..Run::clone(run) })));
         Ok((told.map(Change::replace).into_iter().collect(), ()))

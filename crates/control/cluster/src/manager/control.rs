@@ -2,10 +2,10 @@
 
 use super::Manager;
 use super::logs::LogRequest;
-use crate::control::request::Request as Write;
 use crate::error::Error;
 use crate::proto::control_server::Control;
 use crate::proto::{Empty, Invitation, JoinRaftRequest, Payload};
+use crate::request::Request as Write;
 use crate::rpc::status::{self, status};
 use futures_util::{Stream, StreamExt};
 use gantry_model::node::NodeRole;

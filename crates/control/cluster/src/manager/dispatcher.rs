@@ -3,8 +3,8 @@
 
 use super::Manager;
 use crate::assignment::{AssignmentChange, stops_serving};
+use crate::backend::ProposeError;
 use crate::config::LEASE_DURATION;
-use crate::control::request::{AttachRequest, Request as Write};
 use crate::error::Error;
 use crate::identity::Subject;
 use crate::proto::dispatcher_server::Dispatcher;
@@ -12,8 +12,8 @@ use crate::proto::{
     Empty, HeartbeatReply, HeartbeatRequest, LogPart, Manager as KnownManager, Payload, SessionMessage,
     SessionRequest, StatusRequest,
 };
+use crate::request::{AttachRequest, Request as Write};
 use crate::rpc::status::{self, status};
-use crate::store::ProposeError;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;

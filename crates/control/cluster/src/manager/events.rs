@@ -2,7 +2,7 @@
 //! itself, by comparing one state with the next.
 
 use super::Manager;
-use crate::control::request::Request;
+use crate::request::Request;
 use gantry_model::job::Run;
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};

@@ -2,6 +2,7 @@
 //! renewed ones for nodes.
 
 use super::Manager;
+use crate::backend::ProposeError;
 use crate::error::{Error, Result};
 use crate::identity::ca::{self, Authority};
 use crate::identity::{random, token};
@@ -9,7 +10,6 @@ use crate::proto::identity_server::Identity;
 use crate::proto::{CertificateReply, IssueRequest, RenewRequest, RootReply, RootRequest};
 use crate::rpc::listen::Caller;
 use crate::rpc::status::{self, status};
-use crate::store::ProposeError;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node, NodeRole, NodeSpec, NodeState, NodeStatus};
 use gantry_model::string_enum::UnknownVariant;

@@ -1,7 +1,8 @@
 //! Writes the agents' reports. Those that come while a batch is on its way go into the next one together. So the number of
 //! batches depends on the speed of the store, and not on the number of nodes.
 
-use crate::store::{ProposeError, Store};
+use crate::backend::ProposeError;
+use crate::store::Store;
 use gantry_planner::Change;
 use tokio::sync::{mpsc, oneshot};
 

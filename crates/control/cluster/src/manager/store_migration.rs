@@ -7,21 +7,20 @@
 //!    no leader, and each manager starts again with the new one ([`crate::node`]).
 
 use super::Manager;
+use crate::backend::key::StoreKey;
+use crate::backend::{MOVED_TO, Members, ProposeError, Seed, blocking, digest};
 use crate::config::RemoteManager;
+use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
 use crate::proto::Payload;
 use crate::rpc::status::{error_of, is_transport};
-use crate::store::key::StoreKey;
-use crate::store::spec::StoreSpec;
+use crate::store::FreezeGuard;
 use crate::store::store_dir::Description;
-use crate::store::{FreezeGuard, MOVED_TO, Members, ProposeError, Seed, blocking, digest};
 use futures_util::future::try_join_all;
 use gantry_planner::{Change, ClusterRecord, Object};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long a move may take.
-pub const MIGRATION_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long one manager may take for a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 

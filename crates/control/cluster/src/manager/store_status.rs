@@ -1,11 +1,11 @@
 //! Managers tell each other which store they have, and how much of it. That needs no leader.
 
 use super::Manager;
+use crate::backend::LogProgress;
 use crate::config::RemoteManager;
 use crate::error::{Error, Result};
 use crate::proto::Empty;
 use crate::rpc::status::error_of;
-use crate::store::LogProgress;
 use crate::store::store_dir::Description;
 use futures_util::stream::{FuturesUnordered, Stream};
 use gantry_model::node::{Node, NodeRole};

@@ -2,9 +2,9 @@
 //! another manager. A new manager learns its store in the same way.
 
 use super::Node;
+use crate::backend::blocking;
 use crate::config::RemoteManager;
 use crate::manager::Manager;
-use crate::store::blocking;
 use crate::store::store_dir::Description;
 use futures_util::StreamExt;
 use std::collections::BTreeSet;

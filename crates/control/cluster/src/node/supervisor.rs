@@ -1,6 +1,7 @@
 //! Makes the node's role and certificate match its specification, and keeps the known managers on disk.
 
 use super::{Node, generation_watch, start_manager};
+use crate::backend::blocking;
 use crate::error::{Error, Result};
 use crate::identity::ca;
 use crate::identity::files::NodeIdentity;
@@ -9,7 +10,6 @@ use crate::identity::random;
 use crate::manager::Manager;
 use crate::proto::RenewRequest;
 use crate::proto::identity_client::IdentityClient;
-use crate::store::blocking;
 use crate::store::store_dir::{self, Description};
 use gantry_model::node::NodeRole;
 use std::time::{Duration, SystemTime};

@@ -5,11 +5,11 @@ use super::network::Network;
 use super::rejoin_guard::RejoinGuard;
 use super::state_machine::{Disk, StateMachine};
 use super::{Member, Raft, Types};
+use crate::backend::{Backend, Command, LogProgress, LogState, ProposeError, blocking};
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result, chain};
 use crate::identity::keystore::Keystore;
 use crate::rpc::dial::Dialer;
-use crate::store::{Backend, Command, LogProgress, LogState, ProposeError, blocking};
 use gantry_model::id::NodeId;
 use gantry_planner::state::State;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -293,10 +293,6 @@ impl Backend for Embedded {
         let mut state = State::clone(&self.read());
         self.entries.apply_to(&mut state);
         state
-    }
-
-    fn embedded(&self) -> Option<&Embedded> {
-        Some(self)
     }
 
     async fn shutdown(&self) {

@@ -9,14 +9,13 @@
 //!
 //! So one rename takes a manager from one store to the next.
 
-use super::key::StoreKey;
-use super::spec::{EMBEDDED, StoreSpec};
-use super::{Seed, blocking, digest};
+use crate::backend::key::StoreKey;
+use crate::backend::{Seed, blocking, digest};
+use crate::config::store_spec::{EMBEDDED, StoreSpec};
 use crate::error::{Error, Result};
 use crate::etcd::{self, Access};
-use crate::identity::files;
+use crate::identity::files::{self, remove};
 use crate::identity::keystore::Keystore;
-use crate::node::remove;
 use crate::raft;
 use gantry_model::format;
 use gantry_planner::State;

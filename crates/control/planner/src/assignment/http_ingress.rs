@@ -1,9 +1,10 @@
 //! The front door as all routers see it: the services that people reach by a host name, and their tasks.
 
 use super::mesh::{addresses_of, gateway_addresses};
-use super::network::{lingers, serves};
+use super::network::lingers;
 use crate::autoscaler::sleeps;
 use crate::state::State;
+use crate::status::serves;
 use crate::subnet::address_of;
 use crate::table::Keyed;
 use gantry_model::function::Function;

@@ -7,8 +7,9 @@ use crate::index::is_placed;
 use crate::live_migration::{arrives, holder};
 use crate::object::ClusterNetwork;
 use crate::state::State;
+use crate::status::{answers, serves};
 use crate::subnet::address_of;
-use gantry_model::id::{NetworkId, NodeId, ServiceId};
+use gantry_model::id::{NetworkId, ServiceId};
 use gantry_model::job;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
@@ -26,18 +27,6 @@ const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 pub fn data_address(node: &Node) -> Option<IpAddr> {
     let text = if node.data_path_addr.is_empty() { &node.status.addr } else { &node.data_path_addr };
     crate::allocator::host_of(text)
-}
-
-/// Whether a node answers, as far as the managers know. Tasks on nodes that do not answer get no requests.
-fn answers(state: &State, node: &NodeId) -> bool {
-    state.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
-}
-
-/// Whether a task runs and accepts requests, as far as the managers know.
-pub fn serves(state: &State, task: &Task) -> bool {
-    task.status.state == TaskState::Running
-        && task.desired_state <= TaskState::Complete
-        && answers(state, &task.node_id)
 }
 
 /// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there. One

@@ -1,8 +1,7 @@
 //! The scene: the cluster as faults see it. The store says what should run, and the nodes say what does.
 
 use crate::State;
-use crate::assignment::serves;
-use crate::status::service_status;
+use crate::status::{serves, service_status};
 use gantry_model::fault::{EXEMPT_LABEL, Injection, NodeInventory, ObservedContainer, Policy, Selector};
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeRole};

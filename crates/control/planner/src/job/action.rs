@@ -3,10 +3,10 @@
 use super::{Job, graph, stop};
 use crate::change::Change;
 use crate::draft::Draft;
+use crate::error::ValidationError;
 use crate::find;
 use crate::ids::Ids;
 use crate::state::State;
-use crate::validate::ValidationError;
 use gantry_model::id::NodeId;
 use gantry_model::job::{Cause, JobAction, JobRecord, Run, RunId, RunState, Shard};
 use gantry_model::service::Service;

@@ -1,15 +1,14 @@
 //! The shards of a run. Each has at most one task at a time. A task that has ended becomes an attempt in the run's record, and
 //! is deleted in the same batch.
 
-use super::Job;
-use crate::assignment::serves;
+use super::{Job, scheduler_of};
 use crate::constraint::Constraints;
-use crate::draft::Draft;
-use crate::index::is_placed;
+use crate::draft::{Draft, new_task};
+use crate::eligibility::{Eligibility, Fitness, eligibility, fitness, is_lost};
+use crate::index::{is_placed, wanted};
 use crate::object::ObjectRef;
-use crate::offer::scheduler_of;
-use crate::orchestrator::{Eligibility, Fitness, eligibility, fitness, is_lost, new_task, wanted};
 use crate::state::State;
+use crate::status::serves;
 use gantry_model::duration;
 use gantry_model::id::NodeId;
 use gantry_model::job::{Attempt, AttemptState, JobSpec, ResidentCall, Run, RunState, Shard, WorkItem};

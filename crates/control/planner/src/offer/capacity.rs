@@ -1,8 +1,9 @@
 //! The room that is free for an owner. Tasks that were accepted and wait for the next plan have theirs already.
 
-use crate::scheduler::is_open;
+use crate::amounts::Amounts;
+use crate::eligibility::is_open;
 use crate::state::State;
-use crate::team::{Amounts, Ledger};
+use crate::team::Ledger;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::Task;

@@ -2,14 +2,13 @@
 
 use super::capacity::Capacity;
 use super::{check_names, job_name};
+use crate::amounts::{Amounts, Resource};
 use crate::change::Change;
-use crate::draft::Draft;
+use crate::draft::{Draft, new_task};
+use crate::error::{self, ValidationError};
 use crate::ids::Ids;
-use crate::orchestrator::new_task;
 use crate::state::State;
-use crate::team::{Amounts, Resource};
-use crate::validate::{self, ValidationError};
-use crate::{edit, find, job, scheduler};
+use crate::{edit, find, job, scheduler, validate};
 use gantry_model::http_ingress::all_labels;
 use gantry_model::id::NodeId;
 use gantry_model::job::PREFIX;
@@ -47,9 +46,9 @@ pub fn launch(
     now: Timestamp,
     ids: &mut Ids,
 ) -> Result<Vec<Change>, ValidationError> {
-    check_names(&wanted.scheduler, &wanted.owner).or_else(validate::spec)?;
+    check_names(&wanted.scheduler, &wanted.owner).or_else(error::spec)?;
     if !(1..=MAX_TASKS).contains(&wanted.tasks.len()) {
-        return validate::spec(format!("expected from 1 to {MAX_TASKS} tasks"));
+        return error::spec(format!("expected from 1 to {MAX_TASKS} tasks"));
     }
     let node = wanted.node.as_ref().map(|id| find::node(state, id.as_str())).transpose()?;
     let mut draft = Draft::new(state, now, ids);
@@ -102,7 +101,7 @@ fn shortage(state: &State, owner: &str, node: &Node, capacity: Amounts, cost: Am
 impl Launch {
     /// The job that stands for a task. It has one attempt, because the scheduler decides what follows a failure.
     fn job(&self, task: &ServiceSpec) -> Result<ServiceSpec, ValidationError> {
-        let refuse = |reason: &str| validate::spec(format!("task {:?}: {reason}", task.name));
+        let refuse = |reason: &str| error::spec(format!("task {:?}: {reason}", task.name));
         let is_ours =
             |key: &str| key.starts_with("gantry.") && !["gantry.job.timeout", "gantry.class"].contains(&key);
         if let Some((key, _)) = all_labels(task).find(|(key, _)| is_ours(key)) {

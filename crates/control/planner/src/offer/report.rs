@@ -4,10 +4,10 @@
 //! pending ─► starting ─► running ─► finished | failed | killed | lost
 //! ```
 
-use super::{job_name, scheduler_of};
-use crate::job;
+use super::job_name;
+use crate::error::ValidationError;
+use crate::job::{self, scheduler_of};
 use crate::state::State;
-use crate::validate::ValidationError;
 use gantry_model::id::NodeId;
 use gantry_model::job::{Attempt, AttemptState, RunState};
 use gantry_model::service::Service;

@@ -4,10 +4,10 @@
 
 use super::capacity::Capacity;
 use super::report::{Progress, Report};
+use crate::amounts::{Amounts, Resource};
 use crate::maintenance::Window;
 use crate::state::State;
 use crate::table::Keyed;
-use crate::team::{Amounts, Resource};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Maintenance, Node};
 use gantry_model::time::Time;

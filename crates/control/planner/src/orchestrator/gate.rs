@@ -1,10 +1,11 @@
 //! Gates: they tell a prepared task to start, after its predecessor has stopped or the delay of a restart is
 //! over.
 
-use super::slot::{SlotKey, by_node, by_number, goal, is_lost, wanted};
+use super::slot::{SlotKey, by_node, by_number, goal};
 use super::update::is_in_the_way;
 use crate::draft::Draft;
-use crate::index::is_placed;
+use crate::eligibility::is_lost;
+use crate::index::{is_placed, wanted};
 use crate::live_migration::arrives;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;

@@ -1,40 +1,15 @@
 //! Global services: one task on each suitable node.
 
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, is_lost, reconcile, slots_of, wanted};
+use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
-use crate::scheduler::runs_platform;
+use crate::eligibility::{Eligibility, eligibility, is_lost};
+use crate::index::wanted;
 use gantry_model::id::NodeId;
-use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
-
-/// How a global service treats a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Eligibility {
-    /// The node has a task, or gets one.
-    Open,
-    /// The node keeps a task that it has, but gets no new one: it is paused or does not answer.
-    Kept,
-    /// The node must not have a task.
-    Closed,
-}
-
-/// How a global service treats this node.
-pub fn eligibility(node: &Node, service: &Service, constraints: &Constraints) -> Eligibility {
-    let platforms = &service.spec.task_template.placement.platforms;
-    if node.availability() == Availability::Drain
-        || !constraints.met_by(node)
-        || !runs_platform(node, platforms)
-        || !node.is_for(&service.spec.task_template.owner)
-    {
-        return Eligibility::Closed;
-    }
-    let open = node.availability() == Availability::Active && node.status.state == NodeState::Ready;
-    if open { Eligibility::Open } else { Eligibility::Kept }
-}
 
 /// All nodes, and how a global service treats each of them.
 pub fn eligibilities(

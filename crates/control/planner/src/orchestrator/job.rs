@@ -1,12 +1,13 @@
 //! Jobs: services whose tasks run to an end. The version of the service's specification counts the
 //! iterations, so an update starts a new one.
 
-use super::global::{Eligibility, eligibilities, stop_elsewhere};
+use super::global::{eligibilities, stop_elsewhere};
 use super::restart::stopped_by_managers;
-use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, by_number, fill, reconcile, slots_of, wanted};
+use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, by_number, fill, reconcile, slots_of};
 use crate::constraint::Constraints;
 use crate::draft::Draft;
-use crate::index::is_live;
+use crate::eligibility::Eligibility;
+use crate::index::{is_live, wanted};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeMap;

@@ -4,15 +4,15 @@
 use super::restart::{self, Verdict};
 use super::update;
 use crate::constraint::Constraints;
-use crate::draft::Draft;
-use crate::index::{is_live, is_placed};
+use crate::draft::{Draft, new_task};
+use crate::eligibility::{Fitness, fitness, is_lost};
+use crate::index::{is_live, is_placed, wanted};
 use crate::live_migration::arrives;
 use crate::status::is_up_to_date;
-use gantry_model::duration::nanos;
 use gantry_model::id::{NodeId, ServiceId};
-use gantry_model::node::{Availability, NodeState};
-use gantry_model::service::{PortConfig, PublishMode, Service};
-use gantry_model::task::{Task, TaskState, TaskStatus};
+use gantry_model::node::Availability;
+use gantry_model::service::Service;
+use gantry_model::task::{Task, TaskState};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +20,6 @@ use std::time::Duration;
 
 /// How long a task on a drained node keeps running while no other node can take its replacement.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Heartbeat period if the cluster's specification names none. A lost node's tasks also get this much grace.
-const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
 /// Identifies a slot of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -114,11 +112,6 @@ impl Slot {
     }
 }
 
-/// Whether the managers want the task to run (or to be ready).
-pub fn wanted(task: &Task) -> bool {
-    task.desired_state <= TaskState::Complete
-}
-
 /// The slots of a service, without the tasks that are to be removed or still arrive, and without those of runs.
 pub fn slots_of(
     draft: &Draft<'_>,
@@ -147,50 +140,6 @@ pub fn by_number(task: &Task) -> SlotKey {
 /// The slot of a node's task.
 pub fn by_node(task: &Task) -> SlotKey {
     SlotKey::Node(task.node_id.clone())
-}
-
-/// Whether a task can stay on its node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fitness {
-    /// It can, or it has no node yet.
-    Fit,
-    /// The node has not answered for longer than the grace period.
-    Lost,
-    /// The node answers, but the task has to leave it.
-    Unwanted,
-}
-
-/// Whether a node has not answered for longer than the grace period, which is one heartbeat after it was
-/// declared down. A node that is certainly dead has no grace period.
-pub fn is_lost(draft: &mut Draft<'_>, node: &NodeId) -> bool {
-    let Some(node) = draft.state.node(node).cloned() else { return true };
-    match node.status.state {
-        NodeState::Ready | NodeState::Unknown => false,
-        NodeState::Disconnected => true,
-        NodeState::Down if node.status.gone => true,
-        NodeState::Down => {
-            let period =
-                draft.state.cluster().map_or(0, |record| record.cluster.spec.dispatcher.heartbeat_period);
-            let grace = if period > 0 { nanos(period) } else { DEFAULT_HEARTBEAT_PERIOD };
-            draft.passed(node.status.since, grace)
-        }
-    }
-}
-
-/// Whether a task can stay on its node.
-pub fn fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -> Fitness {
-    if !is_placed(task) {
-        return Fitness::Fit;
-    }
-    let Some(node) = draft.state.node(&task.node_id) else { return Fitness::Lost };
-    let is_wanted = node.availability() != Availability::Drain && constraints.met_by(node);
-    if node.status.state != NodeState::Ready && is_lost(draft, &task.node_id) {
-        Fitness::Lost
-    } else if is_wanted {
-        Fitness::Fit
-    } else {
-        Fitness::Unwanted
-    }
 }
 
 /// The final desired state of a service's tasks.
@@ -232,28 +181,6 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
     draft.put_task(task);
 }
 
-/// A task of a service that has neither a slot nor a goal yet.
-pub fn new_task(draft: &mut Draft<'_>, service: &Service) -> Task {
-    Task {
-        id: draft.ids.task(),
-        created_at: Some(draft.now),
-        updated_at: Some(draft.now),
-        spec: draft.template(service),
-        spec_version: service.spec_version,
-        job_iteration: service.job_status.as_ref().map(|status| status.job_iteration),
-        service_id: service.id.clone(),
-        service_name: service.spec.name.clone(),
-        service_labels: service.spec.labels.clone(),
-        status: TaskStatus {
-            timestamp: Some(draft.now),
-            message: "created".to_owned(),
-            ..TaskStatus::default()
-        },
-        host_ports: host_ports(service),
-        ..Task::default()
-    }
-}
-
 /// When a new task may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
@@ -263,15 +190,6 @@ pub enum Start {
     AfterOthers,
     /// The same, but not before this delay has passed.
     After(Duration),
-}
-
-/// The ports that each task of a service publishes on its own node.
-pub fn host_ports(service: &Service) -> Vec<PortConfig> {
-    let published = service.spec.ports().iter();
-    let mut ports: Vec<PortConfig> =
-        published.filter(|port| port.publish_mode == PublishMode::Host).cloned().collect();
-    ports.sort_by_key(|port| (port.target_port, port.published_port, port.protocol));
-    ports
 }
 
 /// Replaces a task that has ended or has to leave its node. Stops older tasks whose replacement runs.

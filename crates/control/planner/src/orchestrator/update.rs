@@ -9,9 +9,10 @@
 //! ```
 
 use super::restart::starts_again_after_success;
-use super::slot::{Slot, SlotKey, Start, fill, host_ports, wanted};
+use super::slot::{Slot, SlotKey, Start, fill};
 use crate::allocator::lacks_ingress_address;
-use crate::draft::{Draft, template_of};
+use crate::draft::{Draft, host_ports, template_of};
+use crate::index::wanted;
 use crate::scheduler::waits_for_quota;
 use crate::status::is_up_to_date;
 use crate::validate;

@@ -6,9 +6,9 @@
 use super::node_cache::NodeCache;
 use super::preempt::Claims;
 use super::{Group, reclaim, serve};
+use crate::amounts::Amounts;
 use crate::draft::Draft;
 use crate::table::Handle;
-use crate::team::Amounts;
 use gantry_model::id::ServiceId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,8 +1,9 @@
 //! Filters: each stands for one reason why a task cannot run on a node.
 
-use super::{generic, is_open};
+use super::generic;
 use crate::allocator::{joined_by, network_of};
-use crate::constraint::{Constraints, architecture};
+use crate::constraint::Constraints;
+use crate::eligibility::{is_named, is_open, runs_platform};
 use crate::index::{NodeLoad, holds_resources, is_live};
 use crate::state::State;
 use gantry_model::container::DeviceRequest;
@@ -319,23 +320,6 @@ fn has_resources(needs: &Requirements, node: &Node, load: Option<&NodeLoad>) -> 
 fn has_plugin(node: &Node, kind: &str, name: &str) -> bool {
     let mut listed = node.description.engine.plugins.iter().filter(|plugin| plugin.r#type == kind).peekable();
     listed.peek().is_none() || listed.any(|plugin| is_named(plugin, name))
-}
-
-/// Whether a name means this plug-in. One without a tag means `latest`.
-pub(crate) fn is_named(plugin: &gantry_model::node::EnginePlugin, name: &str) -> bool {
-    plugin.name == name || plugin.name.strip_suffix(":latest") == Some(name)
-}
-
-/// Whether a node matches one of these platforms. An empty list or an empty field matches any.
-pub fn runs_platform(node: &Node, platforms: &[NodePlatform]) -> bool {
-    let here = &node.description.platform;
-    platforms.is_empty()
-        || platforms.iter().any(|platform| {
-            (platform.os.is_empty() || platform.os.eq_ignore_ascii_case(&here.os))
-                && (platform.architecture.is_empty()
-                    || architecture(&platform.architecture.to_ascii_lowercase())
-                        == architecture(&here.architecture))
-        })
 }
 
 /// How many nodes each filter rejected.

@@ -4,10 +4,10 @@
 //! constraints, how nodes lie in the tree of some labels, and that nothing of a certain size fits anywhere.
 
 use super::filter::{Filter, NodeKind, NodeWithLoad, Requirements};
-use super::is_open;
 use super::order::{NodeOrder, NodeSet};
 use super::tree::Shape;
 use crate::draft::Draft;
+use crate::eligibility::is_open;
 use crate::state::State;
 use crate::team::Ledger;
 use gantry_model::id::NodeId;

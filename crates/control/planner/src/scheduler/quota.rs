@@ -7,11 +7,12 @@
 use super::node_cache::NodeCache;
 use super::successor::{Slot, slot_of};
 use super::{PendingStatus, wait};
+use crate::amounts::Amounts;
 use crate::draft::Draft;
 use crate::index::{holds_resources, is_live, is_placed};
+use crate::quota::Quota;
 use crate::state::State;
 use crate::table::Handle;
-use crate::team::{Amounts, Quota};
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeMap;
 

@@ -6,10 +6,12 @@
 use super::filter::Requirements;
 use super::node_cache::NodeCache;
 use super::preempt::{Claims, lacks_capacity};
+use crate::amounts::Amounts;
 use crate::draft::Draft;
+use crate::index::yields;
 use crate::state::State;
 use crate::table::Handle;
-use crate::team::{Amounts, Ledger, yields};
+use crate::team::Ledger;
 use gantry_model::node::Node;
 use gantry_model::task::{Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};

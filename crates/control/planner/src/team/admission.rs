@@ -2,11 +2,12 @@
 //!
 //! Only steady tasks count here. Those of jobs and those that the scaler adds come and go, so they wait for their turn instead.
 
-use super::{Amounts, Quota, Resource};
+use crate::amounts::{Amounts, Resource};
 use crate::constraint::Constraints;
-use crate::scheduler::runs_platform;
+use crate::eligibility::runs_platform;
+use crate::error::ValidationError;
+use crate::quota::Quota;
 use crate::state::State;
-use crate::validate::ValidationError;
 use gantry_model::job::is_transient;
 use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};

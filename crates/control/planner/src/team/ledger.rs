@@ -3,9 +3,9 @@
 //! A task on a node that does not answer never reports its end. It counts in the quota until the managers give it up, because its
 //! node may come back. It does not count in the share, because its node's room does not count either.
 
-use super::{Amounts, Resource};
+use crate::amounts::{Amounts, Resource};
+use crate::eligibility::is_open;
 use crate::index::{holds_resources, is_live};
-use crate::scheduler::is_open;
 use crate::state::State;
 use gantry_model::service::TaskSpec;
 use std::collections::HashMap;

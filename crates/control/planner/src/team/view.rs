@@ -1,7 +1,9 @@
 //! Owners as clients see them: the quota beside the use.
 
+use super::Ledger;
 use super::admission::asked;
-use super::{Amounts, KIND, Ledger, Resource};
+use crate::amounts::{Amounts, Resource};
+use crate::quota::KIND;
 use crate::settings::{self, Settings};
 use crate::state::State;
 use serde::Serialize;

@@ -1,7 +1,6 @@
 //! Checks of secrets and configs.
 
-use super::error::is_taken;
-use super::{ValidationError, spec};
+use super::{ValidationError, is_taken, spec};
 use crate::state::State;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::ContainerSpec;
@@ -41,7 +40,7 @@ pub fn config_spec(
     existing: Option<&Config>,
 ) -> Result<DataSpec, ValidationError> {
     crate::qos_class::check(&wanted)?;
-    crate::team::check(&wanted)?;
+    crate::quota::check(&wanted)?;
     crate::maintenance::check(&wanted)?;
     if let Some(existing) = existing {
         return only_labels(wanted, &existing.spec);

@@ -1,11 +1,10 @@
 //! Checks of networks.
 
-use super::error::is_taken;
-use super::{ValidationError, check_dns_name, spec};
+use super::{ValidationError, check_dns_name, is_taken, spec};
 use crate::allocator::{network_of, node_addresses, subnets_of, targets};
+use crate::eligibility::is_named;
 use crate::index::is_live;
 use crate::object::ClusterNetwork;
-use crate::scheduler::is_named;
 use crate::state::State;
 use crate::subnet::address_of;
 use gantry_model::network::{IpamConfig, NetworkSpec};

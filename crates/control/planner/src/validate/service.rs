@@ -2,7 +2,7 @@
 
 use super::{ValidationError, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
-use crate::constraint::Constraints;
+use crate::constraint::{Constraints, is_spread};
 use crate::state::State;
 use crate::{find, team};
 use gantry_model::function::Function;
@@ -272,11 +272,6 @@ fn unanswered_ports(state: &State, wanted: &ServiceSpec) -> Option<String> {
     Some(format!(
         "published ports may not answer: tasks in network {name} reply by the LAN, not by the node that was asked; call them at their own addresses there"
     ))
-}
-
-/// Whether this names a label over whose values tasks can be spread.
-pub fn is_spread(descriptor: &str) -> bool {
-    descriptor.starts_with("node.labels.") || descriptor.starts_with("engine.labels.")
 }
 
 fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) -> Result<(), ValidationError> {

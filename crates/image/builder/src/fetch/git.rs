@@ -6,11 +6,10 @@
 mod command;
 
 use crate::Builder;
-use crate::attest::bare;
-use crate::base_images::blocking;
-use crate::error::{Result, io};
+use crate::error::{Result, blocking, io};
 use crate::files::contexts::Context;
 use crate::inputs::Inputs;
+use crate::material::bare;
 use crate::policy::Tenant;
 use command::GitRunner;
 use gantry_dockerfile::Git;

@@ -2,12 +2,11 @@
 
 use super::{git, web};
 use crate::Builder;
-use crate::attest::{Material, bare};
-use crate::base_images::blocking;
-use crate::error::{Cause, Error, Result};
+use crate::error::{Cause, Error, Result, blocking};
 use crate::files::contexts::Context;
 use crate::files::copy::is_archive;
 use crate::inputs::Inputs;
+use crate::material::{Material, bare};
 use crate::progress::ProgressWriter;
 use gantry_dockerfile::Git;
 use gantry_model::url::without_secrets;

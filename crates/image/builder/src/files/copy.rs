@@ -18,10 +18,10 @@ pub use archive::is_archive;
 
 use super::attributes::{Attributes, Owner, modified};
 use super::selection::{Match, Object, Scope, SelectionFilter, matches};
-use super::tree::{PathEnd, ResolvedPath, Tree, TreeError};
+use super::tree::{PathEnd, ResolvedPath, Tree};
+use crate::error::CopyError;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Mode, Selection};
-use gantry_images::unpack::UnpackError;
 use gantry_linux::root::FileTime;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -30,46 +30,6 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use target::Target;
 use write::Writer;
-
-/// Files that can't be copied.
-#[derive(Debug, thiserror::Error)]
-pub enum CopyError {
-    /// The source or the image can't be read.
-    #[error(transparent)]
-    Tree(#[from] TreeError),
-    /// A folder would replace something else. The sentence is that of BuildKit.
-    #[error("cannot copy to non-directory: {}", .0.display())]
-    NotADir(PathBuf),
-    /// A file would replace a folder. The sentence is that of BuildKit.
-    #[error("cannot replace to directory {} with file", .0.display())]
-    DirInTheWay(PathBuf),
-    /// Something stands where a folder is to be made.
-    #[error("mkdir {}: not a directory", .0.display())]
-    NotADirectory(PathBuf),
-    /// An archive can't be unpacked.
-    #[error("unpack {}", path.display())]
-    Unpack {
-        /// The archive.
-        path: PathBuf,
-        /// The cause.
-        #[source]
-        source: UnpackError,
-    },
-    /// The caller did not bring what an item needs.
-    #[error("source {0} of the copy is not there")]
-    NoInput(usize),
-    /// The kernel refused.
-    #[error("{operation} {}", path.display())]
-    Refused {
-        /// What was tried.
-        operation: &'static str,
-        /// The path in the image.
-        path: PathBuf,
-        /// The kernel's answer.
-        #[source]
-        source: io::Error,
-    },
-}
 
 type Result<T> = std::result::Result<T, CopyError>;
 

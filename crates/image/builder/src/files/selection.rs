@@ -1,6 +1,7 @@
 //! The files of a tree that a `COPY` means: what its sources match, and what `--exclude` and `--parents` leave of that.
 
-use super::tree::{Entry, PathEnd, Tree, TreeDir, TreeError};
+use super::tree::{Entry, PathEnd, Tree, TreeDir};
+use crate::error::TreeError;
 use gantry_dockerfile::Selection;
 use gantry_dockerfile::glob::{Wildcard, has_wildcards, unescaped};
 use gantry_dockerfile::ignore::{self, Patterns};

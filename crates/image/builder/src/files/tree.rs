@@ -12,53 +12,18 @@ pub(crate) use dir::{MAX_DEPTH, xattrs};
 
 use super::index::Index;
 use super::stat_cache::StatFingerprint;
+use crate::error::TreeError;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_model::digest::Digest;
 use rustix::fs::{FileType, Mode, OFlags};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A tree that can't be read.
-#[derive(Debug, thiserror::Error)]
-pub enum TreeError {
-    /// There is no such file. The sentence is that of BuildKit.
-    #[error("\"{}\": not found", .0.display())]
-    NotFound(PathBuf),
-    /// A file or a dangling link stands where the path needs a folder.
-    #[error("{}: not a directory", .0.display())]
-    NotADir(PathBuf),
-    /// Links lead to links without an end.
-    #[error("{}: too many levels of symbolic links", .0.display())]
-    Loop(PathBuf),
-    /// Folders lie in folders without an end.
-    #[error("{}: too many folders in each other", .0.display())]
-    TooDeep(PathBuf),
-    /// The kernel refused.
-    #[error("{operation} {}", path.display())]
-    Refused {
-        /// What was tried.
-        operation: &'static str,
-        /// The path in the tree.
-        path: PathBuf,
-        /// The kernel's answer.
-        #[source]
-        source: io::Error,
-    },
-}
-
 type Result<T> = std::result::Result<T, TreeError>;
-
-impl TreeError {
-    /// Whether something was there a moment ago and has gone: people work in their folders while they are built.
-    pub(crate) fn is_gone(&self) -> bool {
-        matches!(self, TreeError::Refused { source, .. } if source.kind() == io::ErrorKind::NotFound)
-    }
-}
 
 /// To whom the files of a tree belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,11 @@
 //! What a `RUN` sees beside its layers: files of other sources, caches, secrets, an agent.
 
-use crate::base_images::blocking;
 use crate::bind_sources::BindSource;
-use crate::build_state::BuildState;
+use crate::build_state::{BuildState, Trees};
 use crate::cache_mounts;
-use crate::error::{Cause, Error, Result, io};
+use crate::error::{Cause, Error, Result, blocking, io};
 use crate::files::digest;
 use crate::relay::Relay;
-use crate::step::Trees;
 use gantry_dockerfile::{Access, Mount, MountKind, Run, Source};
 use gantry_engine::InjectedFile;
 use gantry_model::container::{ContainerMount, MountSource, Propagation, ReadOnlyDepth};

@@ -1,10 +1,9 @@
 //! A step's key is the digest of everything that decides its result. The results of earlier builds are found by it.
 
-use super::{StepBase, Trees, sources};
+use super::{StepBase, sources};
 use crate::Builder;
-use crate::base_images::blocking;
-use crate::build_state::BuildState;
-use crate::error::Result;
+use crate::build_state::{BuildState, Trees};
+use crate::error::{Result, blocking};
 use crate::fetch::Fetched;
 use crate::files::digest;
 use crate::files::tree::Origin;

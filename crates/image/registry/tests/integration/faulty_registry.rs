@@ -351,15 +351,14 @@ async fn a_file_is_fetched_by_its_address_and_refusals_are_told() {
     let mut liar = FakeRegistry::default();
     liar.files.insert("/some/file".to_owned(), ("text/plain".to_owned(), b"content".to_vec()));
     let (_, address) = serve(liar).await;
-    let registries = Arc::default();
-    let mut file = fetch(&format!("http://{address}/some/file"), &registries.http).await.expect("fetch");
+    let config = gantry_http_client::Config::default();
+    let mut file = fetch(&format!("http://{address}/some/file"), &config).await.expect("fetch");
     let mut content = Vec::new();
     file.read_to_end(&mut content).await.expect("read");
     assert_eq!(content, b"content");
     for (wrong, told) in [("other", "404"), ("some/file", "only http and https")] {
         let scheme = if wrong == "other" { "http" } else { "ftp" };
-        let error =
-            fetch(&format!("{scheme}://{address}/{wrong}"), &registries.http).await.err().expect("refused");
+        let error = fetch(&format!("{scheme}://{address}/{wrong}"), &config).await.err().expect("refused");
         assert!(error.to_string().contains(told), "{error}");
     }
 }

@@ -7,7 +7,6 @@ use gantry_model::digest::Digest;
 use http::StatusCode;
 
 use super::MAX_RETRIES;
-use crate::error::ErrorKind;
 
 /// The longest pause that a registry may ask for.
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -70,21 +69,6 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// What kind of refusal it is.
-    pub fn kind(&self) -> ErrorKind {
-        match self {
-            ClientError::NotFound { .. } | ClientError::Denied { .. } | ClientError::NoBlob { .. } => {
-                ErrorKind::NotFound
-            }
-            ClientError::Login { .. } => ErrorKind::Unauthorized,
-            ClientError::Address(_) => ErrorKind::Invalid,
-            ClientError::Http(
-                HttpError::Connect { .. } | HttpError::Broken { .. } | HttpError::Timeout { .. },
-            ) => ErrorKind::Unavailable,
-            _ => ErrorKind::Internal,
-        }
-    }
-
     /// Returns the HTTP status, if the error is an unexpected one.
     pub fn status(&self) -> Option<StatusCode> {
         match self {

@@ -21,10 +21,19 @@ pub struct Registries {
     /// The file that says whose signatures images need.
     pub signature_policy: Option<PathBuf>,
     /// Who hears of the pulls that it stops.
-    pub refusals: Option<tokio::sync::mpsc::Sender<crate::signature::Refusal>>,
+    pub refusals: Option<tokio::sync::mpsc::Sender<Refusal>>,
     /// Whether people name registries who may not call what the host can call. A registry gets the answer of the token server
     /// that it names, so one without TLS must then be the registry itself.
     pub has_tenants: Arc<AtomicBool>,
+}
+
+/// A pull that the policy has stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The image's name.
+    pub image: String,
+    /// The error that the one who pulled has got.
+    pub reason: String,
 }
 
 /// A registry that has copies of Docker Hub's images.

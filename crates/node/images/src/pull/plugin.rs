@@ -21,7 +21,6 @@ use gantry_model::reference::Reference;
 
 use super::download::Source;
 use super::{Store, blocking, log_mirror_failure, next_may_do_better, parse};
-use crate::artifact::written;
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::content::ContentStore;
 use crate::error::{Error, Result};
@@ -31,6 +30,7 @@ use crate::progress::{LayerStatus, Progress, ProgressSink};
 use crate::push::upload_file;
 use crate::tarball::TarReader;
 use crate::unpack::{Limits, OPAQUE, Whiteouts, unpack};
+use crate::upload::written;
 
 const CONFIG_TYPE: &str = "application/vnd.docker.plugin.v1+json";
 

@@ -1,23 +1,15 @@
 //! The policy: a file of rules that say which images need whose signatures. The first rule that fits a name counts.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use gantry_model::reference::{DEFAULT_DOMAIN, Reference};
 use serde::Deserialize;
 
 use super::signer::{RawSigner, Signer};
+use crate::error::PolicyError;
 
 /// Docker Hub's other names.
 const HUB: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
-
-/// Why a policy can't be used.
-#[derive(Debug, thiserror::Error)]
-#[error("read the signature policy {}", path.display())]
-pub struct PolicyError {
-    path: PathBuf,
-    #[source]
-    source: Box<dyn std::error::Error + Send + Sync>,
-}
 
 /// See the module's text.
 #[derive(Debug)]

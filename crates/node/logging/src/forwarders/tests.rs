@@ -1,8 +1,8 @@
 //! The life of a queue, with sockets of the test as receivers.
 
 use super::*;
-use crate::driver::tests::origin;
 use crate::forwarder::Report;
+use crate::settings::tests::origin;
 use gantry_runtime::monitor::queue::{Kind, Queue};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixListener;

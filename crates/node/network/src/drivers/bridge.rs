@@ -1,11 +1,11 @@
 //! The driver `bridge`: containers are on a bridge of this node.
 
 use super::{LinkDefaults, LocalNetwork, NetworkDriver, Wiring};
-use crate::definition::{self, Layout};
 use crate::error::{NetworkError, Result};
 use crate::firewall::BridgeRules;
 use crate::host::Host;
 use crate::options;
+use crate::settings::{self, Layout};
 use gantry_linux::netlink::link::Port;
 use gantry_model::network::NetworkSpec;
 use gantry_model::overlay::{IpFamily, Subnet};
@@ -53,15 +53,15 @@ impl Bridge {
     fn read(spec: &NetworkSpec, default_link: &str) -> Result<Self> {
         let link = spec.options.get(options::BRIDGE_NAME).map_or(default_link, String::as_str);
         Ok(Self {
-            link: definition::link_name(link)?,
-            layouts: definition::layouts(spec, |layout| layout.gateway)?,
-            mtu: definition::mtu(spec)?,
-            icc: definition::flag(spec, options::ICC, true)?,
-            masquerade: definition::flag(spec, options::MASQUERADE, true)?,
+            link: settings::link_name(link)?,
+            layouts: settings::layouts(spec, |layout| layout.gateway)?,
+            mtu: settings::mtu(spec)?,
+            icc: settings::flag(spec, options::ICC, true)?,
+            masquerade: settings::flag(spec, options::MASQUERADE, true)?,
             sources: sources(spec)?,
             host_ip: match spec.options.get(options::HOST_IP).map(String::as_str) {
                 None | Some("") => Ipv4Addr::UNSPECIFIED.into(),
-                Some(text) => definition::address(text)?,
+                Some(text) => settings::address(text)?,
             },
             internal: spec.internal,
         })

@@ -1,9 +1,9 @@
 //! Each driver that is not built in: a plug-in makes the links (`crate::plugin`).
 
 use super::{LocalNetwork, NetworkDriver, Wiring};
-use crate::definition::{self, Layout};
 use crate::error::Result;
-use crate::plugin::NULL_IPAM;
+use crate::ipam::NULL_IPAM;
+use crate::settings::{self, Layout};
 use gantry_model::network::NetworkSpec;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl NetworkDriver for Driver {
     fn read(&self, spec: &NetworkSpec, _default_link: &str) -> Result<Arc<dyn LocalNetwork>> {
         let layouts = match spec.ipam.driver.as_str() {
             NULL_IPAM => Vec::new(),
-            _ => definition::layouts(spec, |layout| layout.gateway)?,
+            _ => settings::layouts(spec, |layout| layout.gateway)?,
         };
         Ok(Arc::new(External { driver: spec.driver.clone(), layouts }))
     }

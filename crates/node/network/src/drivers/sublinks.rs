@@ -1,10 +1,10 @@
 //! The drivers `macvlan` and `ipvlan`: containers have their own links on top of a link of this node.
 
 use super::{LinkDefaults, LocalNetwork, NetworkDriver, Wiring};
-use crate::definition::{self, Layout};
 use crate::error::{NetworkError, Result};
 use crate::host::{Host, Sublink};
 use crate::options;
+use crate::settings::{self, Layout};
 use gantry_model::network::NetworkSpec;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -120,13 +120,13 @@ impl Sublinks {
         Ok(Self {
             kind,
             parent: match spec.options.get("parent") {
-                Some(parent) if !own_parent => definition::link_name(parent)?,
+                Some(parent) if !own_parent => settings::link_name(parent)?,
                 // The same name as Docker's.
                 _ => default_link.replacen("br-", "dm-", 1),
             },
             own_parent,
-            layouts: definition::layouts(spec, gateway)?,
-            mtu: definition::mtu(spec)?,
+            layouts: settings::layouts(spec, gateway)?,
+            mtu: settings::mtu(spec)?,
             internal: !leads_outside(spec),
         })
     }

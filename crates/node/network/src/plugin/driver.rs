@@ -2,13 +2,14 @@
 //! moved back before the plug-in takes it away.
 
 use super::{endpoint_holder, network_holder};
-use crate::definition::{self, Layout};
 use crate::drivers::{self, Wiring};
 use crate::endpoint::{PlannedEndpoint, interface};
 use crate::error::{NetworkError, Result, kernel};
 use crate::host::Host;
+use crate::ipam::NULL_IPAM;
 use crate::networks::{LocalNetworkState, Networks};
 use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec};
+use crate::settings::{self, Layout};
 use crate::store::{EndpointRecord, SandboxRecord};
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::link::{Change, Mac, change};
@@ -102,15 +103,15 @@ impl Networks {
                 let within = |ip: IpAddr| Subnet::new(ip, subnet.prefix());
                 let aux = own.flat_map(|config| &config.aux_addresses);
                 let aux: BTreeMap<_, _> =
-                    aux.map(|(name, ip)| (name, definition::address(ip).ok().map(within))).collect();
+                    aux.map(|(name, ip)| (name, settings::address(ip).ok().map(within))).collect();
                 json!({ "AddressSpace": "LocalDefault", "Pool": subnet, "Gateway": gateway.map(within), "AuxAddresses": aux })
             };
             layouts.map(one).collect()
         };
         let mut four = data(IpFamily::V4);
-        if spec.ipam.driver == super::NULL_IPAM {
+        if spec.ipam.driver == NULL_IPAM {
             // By this pool plug-ins know that the addresses are theirs.
-            four.push(json!({ "AddressSpace": super::NULL_IPAM, "Pool": "0.0.0.0/0" }));
+            four.push(json!({ "AddressSpace": NULL_IPAM, "Pool": "0.0.0.0/0" }));
         }
         let mut options = json!({
             "com.docker.network.generic": spec.options,
@@ -190,10 +191,9 @@ impl Networks {
 
     /// Writes the answer to a join into a plan.
     fn follow(&self, joined: JoinResponse, record: &SandboxRecord, plan: &mut PlannedEndpoint) -> Result<()> {
-        let address =
-            |text: &str| Some(text).filter(|it| !it.is_empty()).map(definition::address).transpose();
+        let address = |text: &str| Some(text).filter(|it| !it.is_empty()).map(settings::address).transpose();
         let InterfaceName { src_name, dst_prefix } = &joined.interface_name;
-        let link = self.host.link(&definition::link_name(src_name)?)?;
+        let link = self.host.link(&settings::link_name(src_name)?)?;
         let link = link.ok_or_else(|| NetworkError::Invalid(format!("the node has no link {src_name}")))?;
         let addresses = self.host.route("addresses", |socket| socket.addresses())?;
         let has_address =
@@ -208,7 +208,7 @@ impl Networks {
         if !dst_prefix.is_empty() {
             let mut others = record.clone();
             others.endpoints.retain(|it| it.endpoint.id != endpoint.id);
-            endpoint.interface = definition::link_name(&interface(&others, &plan.wanted, dst_prefix)?)?;
+            endpoint.interface = settings::link_name(&interface(&others, &plan.wanted, dst_prefix)?)?;
         }
         let gateways = [address(&joined.gateway)?, address(&joined.gateway_ipv6)?];
         for own in &mut endpoint.addresses {

@@ -2,11 +2,12 @@
 //! twice is refused.
 
 use super::{endpoint_holder, ipam_of, network_holder};
-use crate::definition;
 use crate::error::Result;
+use crate::id::random_id;
 use crate::local::find;
-use crate::networks::{Networks, random_id};
+use crate::networks::Networks;
 use crate::sandbox::Attachment;
+use crate::settings;
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_plugin::{Kind, Plugin, wait};
@@ -69,7 +70,7 @@ impl Networks {
             ask(&plugin, "IpamDriver.GetDefaultAddressSpaces", &Value::Null)?.local_default_address_space;
         let (mut pools, mut configs) = (Vec::new(), Vec::new());
         for family in spec.families() {
-            let mut config = definition::config_of(spec, family)?.cloned().unwrap_or_default();
+            let mut config = settings::config_of(spec, family)?.cloned().unwrap_or_default();
             let request = json!({
                 "AddressSpace": space, "Pool": config.subnet, "SubPool": config.ip_range,
                 "Options": spec.ipam.options, "V6": family == IpFamily::V6,
@@ -115,9 +116,9 @@ impl Networks {
         config.subnet = subnet.to_string();
         request["Pool"] = config.subnet.clone().into();
         let pool = Pool { id: answer.pool_id, subnet, request };
-        let wanted = |text: &str| Some(text).filter(|it| !it.is_empty()).map(definition::address).transpose();
+        let wanted = |text: &str| Some(text).filter(|it| !it.is_empty()).map(settings::address).transpose();
         let gateway = match answer.data.get(GATEWAY).filter(|_| config.gateway.is_empty()) {
-            Some(named) => definition::address(named)?,
+            Some(named) => settings::address(named)?,
             None => self.lease(
                 plugin,
                 holder,
@@ -150,7 +151,7 @@ impl Networks {
         )?;
         let invalid =
             |reason: &str| plugin.invalid(REQUEST_ADDRESS, format!("{:?} {reason}", answer.address));
-        let given = definition::address(&answer.address).map_err(|_| invalid("is no address"))?;
+        let given = settings::address(&answer.address).map_err(|_| invalid("is no address"))?;
         if self
             .lock()
             .sandboxes
@@ -220,7 +221,7 @@ impl Networks {
         ask(plugin, REQUEST_POOL, &pool.request)?;
         let fixed =
             spec.ipam.config.iter().flat_map(|config| config.aux_addresses.values().chain([&config.gateway]));
-        let fixed = fixed.filter_map(|text| definition::address(text).ok());
+        let fixed = fixed.filter_map(|text| settings::address(text).ok());
         let members = self.members(network);
         for ip in fixed
             .chain(members.iter().flat_map(|it| it.endpoint.ips()))

@@ -8,7 +8,7 @@
 
 use super::{Durability, file, read, remove, write};
 use crate::error::Result;
-use crate::networks::random_id;
+use crate::id::random_id;
 use gantry_model::list::ListChange;
 use gantry_model::overlay::OverlayState;
 use gantry_model::overlay::change::OverlayChange;

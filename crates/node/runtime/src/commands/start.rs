@@ -11,8 +11,8 @@ use crate::{
     launch,
     notify::Notify,
     oci::{Spec, Status},
-    start_socket,
-    state::{Owner, Record, START_SOCKET},
+    start_socket::{self, START_SOCKET},
+    state::{Owner, Record},
 };
 
 /// Runs the command.

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::plan::Overlay;
+
 /// The whole task of one monitor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MonitorConfig {
@@ -71,20 +73,6 @@ pub enum MonitorKind {
         /// OCI process document.
         process: PathBuf,
     },
-}
-
-/// An overlay file system.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overlay {
-    /// Read-only layers, topmost first; at least one.
-    pub lower: Vec<PathBuf>,
-    /// Layer that takes the changes.
-    pub upper: PathBuf,
-    /// Empty folder on the same file system as `upper`.
-    pub work: PathBuf,
-    /// Never synchronise to disk: for containers that are removed at their end.
-    #[serde(default)]
-    pub volatile: bool,
 }
 
 /// Which OCI runtime makes the container.

@@ -12,18 +12,29 @@ use gantry_linux::{
     userns::IdMap,
 };
 use rustix::fs::{FileType, Mode, OFlags};
+use serde::{Deserialize, Serialize};
 
-use super::{
-    config,
-    namespaces::{IdMaps, NamespacePlan},
-};
+use super::{config, namespaces::NamespacePlan};
 use crate::{
     error::{Context, Error, Result},
-    idmap,
-    monitor::Overlay,
+    idmap::{self, IdMaps},
     mount_options::{self, Kind, Options},
     oci::{self, Spec},
 };
+
+/// An overlay file system.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overlay {
+    /// Read-only layers, topmost first; at least one.
+    pub lower: Vec<PathBuf>,
+    /// Layer that takes the changes.
+    pub upper: PathBuf,
+    /// Empty folder on the same file system as `upper`.
+    pub work: PathBuf,
+    /// Never synchronise to disk: for containers that are removed at their end.
+    #[serde(default)]
+    pub volatile: bool,
+}
 
 /// Where the root file system comes from.
 #[derive(Debug)]

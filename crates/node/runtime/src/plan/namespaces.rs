@@ -6,12 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use gantry_linux::namespace::{self, IdRange, Namespaces};
+use gantry_linux::namespace::{self, Namespaces};
 
 use super::config;
 use crate::{
     error::{Context, Result},
-    oci::{IdMapping, Linux, Namespace, NamespaceKind, Spec},
+    idmap::IdMaps,
+    oci::{Linux, Namespace, NamespaceKind, Spec},
     privilege::Privilege,
 };
 
@@ -24,31 +25,6 @@ pub struct JoinedNamespace {
     pub fd: OwnedFd,
     /// Where it was found, for messages.
     pub path: PathBuf,
-}
-
-/// Id maps of a user namespace: uids, then gids.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IdMaps {
-    /// Users.
-    pub uids: Vec<IdRange>,
-    /// Groups.
-    pub gids: Vec<IdRange>,
-}
-
-impl IdMaps {
-    /// From a configuration. Both users and groups need a range, and no range may be empty.
-    pub fn new(field: &str, uids: &[IdMapping], gids: &[IdMapping]) -> Result<IdMaps> {
-        let ranges = |which: &str, maps: &[IdMapping]| {
-            if maps.is_empty() {
-                return Err(config(&format!("{field}.{which}"), "is missing: both maps are needed"));
-            }
-            if maps.iter().any(|map| map.size == 0) {
-                return Err(config(&format!("{field}.{which}"), "has a range of size 0"));
-            }
-            Ok(maps.iter().map(|map| (map.container_id, map.host_id, map.size)).collect())
-        };
-        Ok(IdMaps { uids: ranges("uidMappings", uids)?, gids: ranges("gidMappings", gids)? })
-    }
 }
 
 /// What is decided about namespaces.

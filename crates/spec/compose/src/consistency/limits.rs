@@ -1,7 +1,7 @@
 //! Limits that a service gives twice, under old and new keys, must agree.
 
-use super::{Check, Contradiction};
-use crate::error::{Cause, Fault};
+use super::Check;
+use crate::error::{Cause, Contradiction, Fault};
 use crate::model::Resource;
 
 pub fn check(check: &Check) -> Result<(), Fault> {

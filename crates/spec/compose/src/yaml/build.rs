@@ -3,7 +3,8 @@
 use super::scalar::{self, Tag};
 use crate::budget::Budget;
 use crate::error::{Cause, Fault, Limit};
-use crate::tree::{Map, Mark, Node, Value};
+use crate::position::Mark;
+use crate::tree::{Map, Node, Value};
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput};
 use std::borrow::Cow;
 use std::collections::HashMap;

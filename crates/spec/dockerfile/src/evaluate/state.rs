@@ -1,7 +1,7 @@
 //! The state of a stage is what one instruction leaves for the next: variables and the image's configuration.
 
+use crate::options::Base;
 use crate::path;
-use crate::plan::Base;
 use crate::variables::Variables;
 use gantry_model::container::ProcessConfig;
 use std::sync::Arc;

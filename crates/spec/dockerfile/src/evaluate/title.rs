@@ -1,7 +1,7 @@
 //! A title is how users see a step: `[stage-1 2/5] RUN make`.
 
+use crate::global_scope::{GlobalScope, PlannedStage};
 use crate::instruction::Command;
-use crate::plan::{GlobalScope, PlannedStage};
 use crate::step::{Source, StageId};
 use crate::variables::Variables;
 use gantry_model::platform::Platform;

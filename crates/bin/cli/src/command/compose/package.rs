@@ -8,10 +8,11 @@ use super::images::ImageOptions;
 use super::local_host::LocalHost;
 use super::{Files, images, project, single_container, up};
 use crate::client::{Call, Query, frames};
-use crate::command::image::{load, save, with_tag};
+use crate::command::image::{load, with_tag};
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::output_file::write_out;
 use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
@@ -102,7 +103,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     let answer = context.client.send(Call::get("/images/get").query(query)).await?;
     let images = frames::reader(answer);
     tokio::select! {
-        written = save::write_out(AsyncReadExt::chain(Cursor::new(packed), images), Some(&output)) => written?,
+        written = write_out(AsyncReadExt::chain(Cursor::new(packed), images), Some(&output)) => written?,
         error = interrupted() => return Err(error),
     }
     if !arguments.quiet {

@@ -1,14 +1,14 @@
 //! A repair: the cluster goes on from what this manager knows, without the managers or the etcd that are lost.
 
 use super::{Recovery, absent, summary};
+use crate::backend::key::StoreKey;
 use crate::cluster::Cluster;
 use crate::config::RemoteManager;
+use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
 use crate::etcd::Tree;
 use crate::manager::Manager;
 use crate::manager::store_status::StoreStatus;
-use crate::store::key::StoreKey;
-use crate::store::spec::StoreSpec;
 use crate::store::store_dir::Description;
 use futures_util::StreamExt;
 use gantry_planner::State;

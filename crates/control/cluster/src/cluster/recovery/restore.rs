@@ -1,17 +1,17 @@
 //! A restore: the cluster goes on with the state of a backup, or with that in an etcd whose managers are all lost.
 
 use super::{Backup, REJOIN_HINT, Recovery, absent, seconds, summary};
+use crate::backend::key::StoreKey;
+use crate::backend::{Seed, blocking, moved_to};
 use crate::cluster::lifecycle::{Addresses, first_identity, wait_joined};
 use crate::cluster::{Cluster, Membership};
+use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
 use crate::etcd::{Access, Tree};
 use crate::identity::ca::Authority;
 use crate::manager::identity::new_node;
 use crate::node::Node;
-use crate::store::key::StoreKey;
-use crate::store::spec::StoreSpec;
 use crate::store::store_dir::Description;
-use crate::store::{Seed, blocking, moved_to};
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
 use gantry_model::service::Version;
@@ -311,7 +311,7 @@ fn choose_node_id(state: &mut State, advertise: &str, hostname: &str) -> Result<
     let id = match namesake {
         Some(id) => id,
         None => {
-            let id = NodeId::from_random(crate::control::random()?);
+            let id = NodeId::from_random(crate::manager::writes::random()?);
             let node = new_node(id.clone(), NodeRole::Manager, Availability::Active);
             changes.push(Change::create(Object::Node(Box::new(node))));
             id

@@ -7,7 +7,8 @@
 //! - Nothing in `/etc` and `/var/spool` is a link, because cron, for one, ignores a table that has two names.
 //! - An image has links in one of its layers at most. So no inode appears at two places of an image.
 
-use crate::files::tree::{Entry, Origin, Tree, TreeDir, TreeError};
+use crate::error::TreeError;
+use crate::files::tree::{Entry, Origin, Tree, TreeDir};
 use rustix::fs::XattrFlags;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! The owner that `--chown` names: ids, or names in the image's own passwd and group files.
 
+use crate::error::TreeError;
 use crate::files::attributes::Owner;
-use crate::files::tree::{Tree, TreeError};
+use crate::files::tree::Tree;
 
 /// A longer file is no list of users or groups.
 const MAX_PASSWD_SIZE: u64 = 10 << 20;

@@ -12,12 +12,13 @@ use gantry_linux::{
 };
 use gantry_runtime::{
     filter, hooks,
-    init::{identity, priority::Priority},
+    idmap::IdMaps,
     launch, limits,
     monitor::{ExitStatus, FrameKind, MonitorConfig, Report, frame},
     mount_options,
     oci::{IdMapping, Linux, Process, Resources, Seccomp, Spec},
-    plan::{IdMaps, sysctls},
+    plan::{check_process, sysctls},
+    priority::Priority,
     state::{Record, check_id},
 };
 
@@ -73,7 +74,7 @@ fn decide(spec: &Spec) {
 }
 
 fn decide_process(process: &Process, linux: Option<&Linux>) {
-    let _ = identity::check(process);
+    let _ = check_process(process);
     let _ = Priority::new(process, linux);
 }
 

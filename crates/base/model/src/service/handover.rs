@@ -1,0 +1,93 @@
+//! The handover settings of a task specification. [`crate::handover`] parses them from labels.
+
+use crate::container::ListeningSocket;
+use crate::url::http_call;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// Signals that programs use for matters of their own.
+const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
+
+/// What the tasks of a service hand over.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Handover {
+    /// The sockets that the program gets, in the order of their descriptors.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sockets: Vec<ListeningSocket>,
+    /// How its state is handed over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<Transfer>,
+}
+
+impl Handover {
+    /// Whether nothing is handed over.
+    pub fn is_empty(&self) -> bool {
+        self.sockets.is_empty() && self.state.is_none()
+    }
+}
+
+/// How a program's state goes to its successor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Transfer {
+    /// How the program is asked.
+    pub ask: HandoverTrigger,
+    /// Nanoseconds from the start of the new program until it is ready. The old one serves meanwhile.
+    pub start: i64,
+    /// Nanoseconds from then until the new one has the state.
+    pub timeout: i64,
+}
+
+/// How a program is asked to hand over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum HandoverTrigger {
+    /// By the signal of this name.
+    Signal(String),
+    /// By a POST request.
+    Http {
+        /// The port in the container.
+        port: u16,
+        /// The path.
+        path: String,
+    },
+}
+
+impl FromStr for HandoverTrigger {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let name = text.to_ascii_uppercase();
+        let signal = SIGNALS.into_iter().find(|known| *known == name || known[3..] == name);
+        let http = || http_call(text).map(|(port, path)| Self::Http { port, path });
+        signal.map(|name| Self::Signal(name.to_owned())).or_else(http).ok_or_else(|| {
+            let signals = SIGNALS.join(", ");
+            format!("{text:?} is neither one of {signals} nor a port with a path, such as http:8080/handover")
+        })
+    }
+}
+
+impl fmt::Display for HandoverTrigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signal(name) => f.write_str(name),
+            Self::Http { port, path } => write!(f, "http:{port}{path}"),
+        }
+    }
+}
+
+impl TryFrom<String> for HandoverTrigger {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<HandoverTrigger> for String {
+    fn from(ask: HandoverTrigger) -> Self {
+        ask.to_string()
+    }
+}

@@ -1,0 +1,129 @@
+//! The leader checks and proposes the users' writes, one after the other. So a checked condition
+//! still holds when the write is proposed, unless the planner or an agent changes something meanwhile. The
+//! versions of the objects catch that.
+
+pub mod attachments;
+pub mod data;
+pub mod networks;
+pub mod nodes;
+pub mod rbac;
+pub mod services;
+pub mod swarm;
+
+use super::Manager;
+use crate::backend::ProposeError;
+use crate::error::{Error, Result};
+use crate::request::{Reply, Request, SETTLE_TIMEOUT};
+use futures_util::future::BoxFuture;
+use gantry_model::id::ServiceId;
+use gantry_model::service::{Scale, Service};
+use gantry_planner::validate::ValidationError;
+use gantry_planner::{Change, ChangeError, Object, State, live_migration};
+use std::sync::Arc;
+
+/// How often a write without a version is repeated if the object changed meanwhile.
+const MAX_ATTEMPTS: usize = 10;
+
+/// Executes one write on the leader. Refusals have the wording that Docker's clients know; see
+/// [`Error::into_status`].
+pub fn execute(manager: &Manager, request: Request) -> BoxFuture<'_, Result<Reply>> {
+    Box::pin(async move {
+        // Docker's clients know nothing about rights.
+        let is_plain = matches!(request, Request::EditRights(_));
+        carry_out(manager, request).await.map_err(|error| if is_plain { error } else { error.into_status() })
+    })
+}
+
+async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
+    match request {
+        Request::UpdateSwarm { version, spec, rotate } => {
+            swarm::update(manager, version, *spec, rotate).await
+        }
+        Request::CreateService { spec, trace } => services::create(manager, *spec, trace).await,
+        Request::UpdateService { id, version, spec, auth, rollback, trace } => {
+            services::update(manager, &id, version, *spec, auth, rollback, trace).await
+        }
+        Request::RemoveService { id } => services::remove(manager, &id).await,
+        Request::Job { name, action } => services::job_action(manager, &name, action).await,
+        Request::Launch(wanted) => services::launch(manager, &wanted).await,
+        Request::UpdateNode { id, version, spec } => nodes::update(manager, &id, version, spec).await,
+        Request::RemoveNode { id, force } => nodes::remove(manager, &id, force).await,
+        Request::CreateNetwork { spec } => networks::create(manager, *spec).await,
+        Request::RemoveNetwork { id } => networks::remove(manager, &id).await,
+        Request::CreateSecret { spec } => data::create_secret(manager, spec).await,
+        Request::UpdateSecret { id, version, spec } => data::update_secret(manager, &id, version, spec).await,
+        Request::RemoveSecret { id } => data::remove_secret(manager, &id).await,
+        Request::CreateConfig { spec } => data::create_config(manager, spec).await,
+        Request::UpdateConfig { id, version, spec } => data::update_config(manager, &id, version, spec).await,
+        Request::RemoveConfig { id } => data::remove_config(manager, &id).await,
+        Request::EditRights(steps) => rbac::edit(manager, &steps).await,
+        Request::BeginMove { task, node, fresh } => {
+            change(manager, |state| {
+                live_migration::begin(state, &task, &node, fresh.clone(), manager.store.now())
+            })
+            .await
+        }
+        Request::FinishMove { task } => change(manager, |state| live_migration::finish(state, &task)).await,
+        Request::GiveUpMove { task } => change(manager, |state| live_migration::abort(state, &task)).await,
+        Request::MoveStore { to, dry_run } => manager.move_store(to, dry_run).await.map(|()| Reply::Done),
+        Request::Supersede { generation } => manager.supersede(generation).await.map(|()| Reply::Done),
+        Request::Attach(request) => attachments::attach(manager, request).await,
+        Request::Detach { node, task } => attachments::detach(manager, &node, task).await,
+        Request::Read => manager.store.confirm().await.map(|()| Reply::Done),
+        Request::Settle => {
+            let (index, mut settled) = (*manager.store.watch().borrow(), manager.sessions.settled());
+            // A node that does not answer must not hold up everybody.
+            drop(tokio::time::timeout(SETTLE_TIMEOUT, settled.wait_for(|known| *known >= index)).await);
+            Ok(Reply::Done)
+        }
+    }
+}
+
+/// Checks and proposes while holding the lock for writes. If an object that was read for the check has
+/// changed, it starts again.
+pub(crate) async fn commit<T>(
+    manager: &Manager,
+    check: impl Fn(&Arc<State>) -> Result<(Vec<Change>, T)>,
+) -> Result<T> {
+    let _writes = manager.exclusive().await;
+    let mut last = Error::out_of_sequence();
+    for _ in 0..MAX_ATTEMPTS {
+        let (changes, value) = check(&manager.store.read())?;
+        match manager.store.propose(changes).await {
+            Ok(_) => return Ok(value),
+            Err(ProposeError::Refused(refused))
+                if matches!(refused.reason, ChangeError::OutOfSequence(_) | ChangeError::Exists(_)) =>
+            {
+                last = ProposeError::Refused(refused).into();
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(last)
+}
+
+/// Commits changes that need no other reply.
+async fn change(
+    manager: &Manager,
+    plan: impl Fn(&State) -> Result<Vec<Change>, ValidationError>,
+) -> Result<Reply> {
+    commit(manager, |state| Ok((plan(state)?, Reply::Done))).await
+}
+
+/// Changes what the scaler wants of a service.
+pub async fn scale(manager: &Manager, id: &ServiceId, scale: Option<Scale>) -> Result<()> {
+    commit(manager, |state| {
+        let changed =
+            state.service(id).map(|service| Service { scale: scale.clone(), ..Service::clone(service) });
+        Ok((
+            changed.map(|service| Change::replace(Object::Service(Box::new(service)))).into_iter().collect(),
+            (),
+        ))
+    })
+    .await
+}
+
+/// Seventeen random bytes for an id.
+pub(crate) fn random() -> Result<[u8; 17]> {
+    crate::identity::random().map_err(|e| Error::from_cause("make an id", &e))
+}

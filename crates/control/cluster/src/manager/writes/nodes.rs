@@ -1,0 +1,92 @@
+//! Writes of nodes: labels, availability, role, and removal from the list.
+
+use super::commit;
+use crate::error::{Error, Result};
+use crate::manager::Manager;
+use crate::request::Reply;
+use gantry_model::id::NodeId;
+use gantry_model::node::{Node, NodeRole, NodeSpec};
+use gantry_model::service::Version;
+use gantry_model::time::Time;
+use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, find, validate};
+use jiff::Timestamp;
+use std::time::Duration;
+
+/// Changes the specification of a node.
+///
+/// The version that the client read may be older than the object's, if only the managers have written to the
+/// object since (reachability, broken paths). A write is refused only if the specification itself has
+/// changed.
+pub async fn update(manager: &Manager, id: &NodeId, version: Version, spec: NodeSpec) -> Result<Reply> {
+    commit(manager, |state| {
+        let node = find::node(state, id.as_str())?;
+        if version.index > node.version.index
+            || version.index < manager.sessions.specified(&node.id, node.version.index)
+        {
+            return Err(Error::out_of_sequence());
+        }
+        let changed = validate::node_update(state, &node, node.version, spec.clone())?;
+        if node.spec.role == NodeRole::Manager && changed.spec.role == NodeRole::Worker {
+            check_quorum(manager, &node)?;
+        }
+        Ok((vec![Change::replace(Object::Node(Box::new(changed)))], node.id.clone()))
+    })
+    .await
+    .map(|id| {
+        let version = manager.store.read().node(&id).map_or(0, |node| node.version.index);
+        manager.sessions.record_specified(id, version);
+        Reply::Done
+    })
+}
+
+/// A majority of the managers that remain must answer.
+fn check_quorum(manager: &Manager, node: &Node) -> Result<()> {
+    if manager.store.voters().contains(&node.id) && !manager.store.can_lose(&node.id) {
+        return Err(Error::precondition(
+            "can't remove member from the raft: this would result in a loss of quorum",
+        ));
+    }
+    Ok(())
+}
+
+/// Removes a node from the list. Its certificate is no longer accepted afterwards.
+pub async fn remove(manager: &Manager, id: &NodeId, force: bool) -> Result<Reply> {
+    let removed = commit(manager, |state| {
+        let node = find::node(state, id.as_str())?;
+        if manager.store.members().iter().any(|member| member.node_id == node.id) {
+            return Err(Error::precondition(format!(
+                "node {} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal",
+                node.id
+            )));
+        }
+        validate::node_remove(&node, force)?;
+        let record = state.cluster().ok_or_else(Error::no_leader)?;
+        let changes = vec![
+            Change::delete(ObjectRef::Node(node.id.clone())),
+            Change::replace(Object::Cluster(Box::new(revoke(record, &node.id)))),
+        ];
+        Ok((changes, node.id.clone()))
+    })
+    .await?;
+    manager.sessions.dismiss(&removed);
+    Ok(Reply::Done)
+}
+
+/// Key of the record which says that a node's certificate is revoked.
+pub fn revocation(node: &NodeId) -> String {
+    format!("revoked/{node}")
+}
+
+/// Records that a node was removed. Records are dropped once their certificates have expired anyway.
+fn revoke(record: &ClusterRecord, node: &NodeId) -> ClusterRecord {
+    let mut record = record.clone();
+    let now = Timestamp::now();
+    let outdated = |until: &str| until.parse::<Timestamp>().is_ok_and(|until| until < now);
+    record.secrets.other.retain(|name, until| !name.starts_with("revoked/") || !outdated(until));
+    // Certificates are valid for 90 days, or as long as the specification says. Twice that time also covers
+    // those that were signed before the specification changed.
+    let spec = u64::try_from(record.cluster.spec.ca_config.node_cert_expiry).unwrap_or(0);
+    let life = Duration::from_nanos(spec).max(Duration::from_secs(90 * 24 * 3600)) * 2;
+    record.secrets.other.insert(revocation(node), Time::from(now).after(life).to_string());
+    record
+}

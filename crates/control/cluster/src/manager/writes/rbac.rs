@@ -1,0 +1,34 @@
+//! Writes of users, groups, roles, tokens and sockets. They are checked one after the other, so two administrators can't
+//! remove each other.
+
+use super::commit;
+use crate::error::{Error, Result};
+use crate::manager::Manager;
+use crate::request::Reply;
+use gantry_planner::{Change, Object, ObjectRef};
+use gantry_rbac::Policy;
+use gantry_rbac::edit::{self, EditError, Step};
+
+/// Carries an edit out.
+pub async fn edit(manager: &Manager, steps: &[Step]) -> Result<Reply> {
+    // A new leader may not have applied the last edits of the one before.
+    manager.store.confirm().await?;
+    commit(manager, |state| {
+        let outcome = edit::apply(&Policy::new(state.rbac().iter().cloned()), steps, manager.store.now())?;
+        let gone = outcome.remove.into_iter().map(|key| Change::delete(ObjectRef::Right(key)));
+        let put = outcome.put.into_iter().map(|entry| Change::force(Object::Right(Box::new(entry))));
+        Ok((gone.chain(put).collect(), Reply::Done))
+    })
+    .await
+}
+
+impl From<EditError> for Error {
+    fn from(refused: EditError) -> Self {
+        let message = refused.to_string();
+        match refused {
+            EditError::Invalid(_) => Self::invalid(message),
+            EditError::Missing(_) => Self::not_found(message),
+            EditError::Exists(_) | EditError::Changed(_) => Self::exists(message),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Writes of services: create, update, roll back, remove, and requests to jobs.
+
+use super::{commit, random};
+use crate::error::{Error, Result};
+use crate::manager::Manager;
+use crate::request::{RegistryAuthFrom, Reply, Rollback};
+use gantry_model::id::ServiceId;
+use gantry_model::job::{JobAction, is_job};
+use gantry_model::service::{Service, ServiceSpec, Version};
+use gantry_planner::offer::{self, Launch};
+use gantry_planner::{Change, Ids, Object, ObjectRef, edit, find, job, validate};
+
+/// Creates a service.
+pub async fn create(manager: &Manager, spec: ServiceSpec, trace: String) -> Result<Reply> {
+    let id = ServiceId::from_random(random()?);
+    commit(manager, |state| {
+        let spec = validate::service_spec(state, spec.clone(), None)?;
+        validate::job_times(&spec, None, manager.store.now())?;
+        let reply = Reply::Service { id: id.clone(), warnings: validate::service_warnings(state, &spec) };
+        let service = Service { trace: trace.clone(), ..edit::service_created(id.clone(), spec) };
+        Ok((vec![Change::create(Object::Service(Box::new(service)))], reply))
+    })
+    .await
+}
+
+/// Gives a service a new specification, or its previous one.
+pub async fn update(
+    manager: &Manager,
+    id: &ServiceId,
+    version: Version,
+    spec: ServiceSpec,
+    auth: RegistryAuthFrom,
+    rollback: Rollback,
+    trace: String,
+) -> Result<Reply> {
+    commit(manager, |state| {
+        let service = find::service(state, id.as_str())?;
+        let now = manager.store.now();
+        let mut updated = match rollback {
+            Rollback::Previous => {
+                let back = edit::service_rolled_back(&service, version, now)?;
+                validate::returned_spec(state, &back.spec, &service)?;
+                back
+            }
+            Rollback::No => {
+                let mut spec = validate::service_spec(state, spec.clone(), Some(&service))?;
+                validate::job_times(&spec, Some(&service), now)?;
+                inherit_auth(&mut spec, &service, auth);
+                edit::service_updated(&service, version, spec, now)?
+            }
+        };
+        updated.trace.clone_from(&trace);
+        let mut warnings = validate::service_warnings(state, &updated.spec);
+        if is_job(&service.spec) && !is_job(&updated.spec) {
+            warnings.push(format!(
+                "{} is no job any more: its containers run all the time, as those of any service",
+                service.spec.name
+            ));
+        }
+        let reply = Reply::Service { id: service.id.clone(), warnings };
+        Ok((vec![Change::replace(Object::Service(Box::new(updated)))], reply))
+    })
+    .await
+}
+
+/// Clients do not see credentials, so they cannot send back the present ones.
+fn inherit_auth(spec: &mut ServiceSpec, service: &Service, auth: RegistryAuthFrom) {
+    let source = match auth {
+        RegistryAuthFrom::Spec => Some(&service.spec),
+        RegistryAuthFrom::PreviousSpec => service.previous_spec.as_deref(),
+    };
+    let old =
+        source.and_then(|spec| spec.task_template.container_spec.as_ref()).and_then(|c| c.pull_auth.clone());
+    if let Some(container) = &mut spec.task_template.container_spec
+        && container.pull_auth.is_none()
+    {
+        container.pull_auth = old;
+    }
+}
+
+/// Removes a service. The planner ends its tasks.
+pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
+    commit(manager, |state| {
+        let service = find::service(state, id.as_str())?;
+        Ok((vec![Change::delete(ObjectRef::Service(service.id.clone()))], Reply::Done))
+    })
+    .await
+}
+
+/// Takes the tasks of an outside scheduler.
+pub async fn launch(manager: &Manager, wanted: &Launch) -> Result<Reply> {
+    let seed = crate::identity::random().map_err(|e| Error::from_cause("make ids", &e))?;
+    super::change(manager, |state| offer::launch(state, wanted, manager.store.now(), &mut Ids::new(seed)))
+        .await
+}
+
+/// Starts, stops, pauses or resumes a job.
+pub async fn job_action(manager: &Manager, name: &str, action: JobAction) -> Result<Reply> {
+    commit(manager, |state| Ok(job::apply(state, name, action, manager.store.now())?)).await.map(Reply::Runs)
+}

@@ -1,0 +1,83 @@
+//! Writes of the cluster itself: its specification and its join tokens.
+
+use super::commit;
+use crate::config::{InitRequest, Rotate};
+use crate::error::{Error, Result};
+use crate::identity::keystore::UnlockKey;
+use crate::identity::{ca, token};
+use crate::manager::Manager;
+use crate::request::Reply;
+use gantry_model::service::Version;
+use gantry_model::swarm::SwarmSpec;
+use gantry_planner::{Change, ClusterRecord, Object, validate};
+
+/// Refuses settings that this version does not support, so that nobody believes that they are on.
+pub fn offered(old: &SwarmSpec, new: &SwarmSpec) -> Result<()> {
+    if new.ca_config.force_rotate != old.ca_config.force_rotate {
+        return Err(Error::unsupported(
+            "replacing the certificate authority is not supported by this version of Gantry",
+        ));
+    }
+    Ok(())
+}
+
+/// The unlock key for a specification: none without autolock, otherwise the present key or a new one.
+pub fn unlock_key(spec: &SwarmSpec, present: &str, rotate: bool) -> Result<String> {
+    match (spec.encryption_config.auto_lock_managers, present) {
+        (false, _) => Ok(String::new()),
+        (true, present) if !present.is_empty() && !rotate => Ok(present.to_owned()),
+        (true, _) => UnlockKey::generate()
+            .map(|key| key.reveal())
+            .map_err(|e| Error::from_cause("make an unlock key", &e)),
+    }
+}
+
+/// Changes the specification, and replaces tokens and the unlock key.
+pub async fn update(manager: &Manager, version: Version, spec: SwarmSpec, rotate: Rotate) -> Result<Reply> {
+    commit(manager, |state| {
+        let record = state.cluster().ok_or_else(Error::no_leader)?;
+        if record.cluster.version != version {
+            return Err(Error::out_of_sequence());
+        }
+        offered(&record.cluster.spec, &spec)?;
+        let mut record = ClusterRecord::clone(record);
+        record.cluster.spec = validate::swarm_spec(spec.clone())?;
+        record.secrets.unlock_key =
+            unlock_key(&record.cluster.spec, &record.secrets.unlock_key, rotate.manager_unlock_key)?;
+        if rotate.worker_token || rotate.manager_token {
+            let operation = "make new join tokens";
+            let root =
+                ca::der_of(&record.secrets.ca_certificate).map_err(|e| Error::from_cause(operation, &e))?;
+            let fresh = token::generate_pair(&root).map_err(|e| Error::from_cause(operation, &e))?;
+            if rotate.worker_token {
+                record.secrets.join_tokens.worker = fresh.worker;
+            }
+            if rotate.manager_token {
+                record.secrets.join_tokens.manager = fresh.manager;
+            }
+        }
+        Ok((vec![Change::replace(Object::Cluster(Box::new(record)))], Reply::Done))
+    })
+    .await
+}
+
+/// Gives a cluster that had no port the settings that other nodes will see.
+pub async fn open(manager: &Manager, request: &InitRequest, spec: SwarmSpec) -> Result<()> {
+    commit(manager, |state| {
+        let mut record = ClusterRecord::clone(state.cluster().ok_or_else(Error::no_leader)?);
+        let cluster = &mut record.cluster;
+        cluster.spec = spec.clone();
+        cluster.spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
+        record.secrets.unlock_key = unlock_key(&cluster.spec, "", false)?;
+        // Networks that exist keep their subnets.
+        cluster.default_addr_pool.clone_from(&request.default_addr_pool);
+        if request.subnet_size != 0 {
+            cluster.subnet_size = request.subnet_size;
+        }
+        if request.data_path_port != 0 {
+            cluster.data_path_port = request.data_path_port;
+        }
+        Ok((vec![Change::replace(Object::Cluster(Box::new(record)))], ()))
+    })
+    .await
+}

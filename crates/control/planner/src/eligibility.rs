@@ -1,0 +1,105 @@
+//! Predicates on nodes: whether a node can accept a new task, and whether a task can stay on its node.
+
+use crate::constraint::{Constraints, architecture};
+use crate::draft::Draft;
+use crate::index::is_placed;
+use gantry_model::duration::nanos;
+use gantry_model::id::NodeId;
+use gantry_model::node::{Availability, EnginePlugin, Node, NodePlatform, NodeState};
+use gantry_model::service::Service;
+use gantry_model::task::Task;
+use std::time::Duration;
+
+/// Heartbeat period if the cluster's specification names none. A lost node's tasks also get this much grace.
+const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
+
+/// Whether a node accepts new tasks.
+pub fn is_open(node: &Node) -> bool {
+    node.status.state == NodeState::Ready && node.availability() == Availability::Active
+}
+
+/// Whether a node matches one of these platforms. An empty list or an empty field matches any.
+pub fn runs_platform(node: &Node, platforms: &[NodePlatform]) -> bool {
+    let here = &node.description.platform;
+    platforms.is_empty()
+        || platforms.iter().any(|platform| {
+            (platform.os.is_empty() || platform.os.eq_ignore_ascii_case(&here.os))
+                && (platform.architecture.is_empty()
+                    || architecture(&platform.architecture.to_ascii_lowercase())
+                        == architecture(&here.architecture))
+        })
+}
+
+/// Whether a name means this plug-in. One without a tag means `latest`.
+pub fn is_named(plugin: &EnginePlugin, name: &str) -> bool {
+    plugin.name == name || plugin.name.strip_suffix(":latest") == Some(name)
+}
+
+/// How a global service treats a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Eligibility {
+    /// The node has a task, or gets one.
+    Open,
+    /// The node keeps a task that it has, but gets no new one: it is paused or does not answer.
+    Kept,
+    /// The node must not have a task.
+    Closed,
+}
+
+/// How a global service treats this node.
+pub fn eligibility(node: &Node, service: &Service, constraints: &Constraints) -> Eligibility {
+    let platforms = &service.spec.task_template.placement.platforms;
+    if node.availability() == Availability::Drain
+        || !constraints.met_by(node)
+        || !runs_platform(node, platforms)
+        || !node.is_for(&service.spec.task_template.owner)
+    {
+        return Eligibility::Closed;
+    }
+    let open = node.availability() == Availability::Active && node.status.state == NodeState::Ready;
+    if open { Eligibility::Open } else { Eligibility::Kept }
+}
+
+/// Whether a task can stay on its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fitness {
+    /// It can, or it has no node yet.
+    Fit,
+    /// The node has not answered for longer than the grace period.
+    Lost,
+    /// The node answers, but the task has to leave it.
+    Unwanted,
+}
+
+/// Whether a node has not answered for longer than the grace period, which is one heartbeat after it was
+/// declared down. A node that is certainly dead has no grace period.
+pub fn is_lost(draft: &mut Draft<'_>, node: &NodeId) -> bool {
+    let Some(node) = draft.state.node(node).cloned() else { return true };
+    match node.status.state {
+        NodeState::Ready | NodeState::Unknown => false,
+        NodeState::Disconnected => true,
+        NodeState::Down if node.status.gone => true,
+        NodeState::Down => {
+            let period =
+                draft.state.cluster().map_or(0, |record| record.cluster.spec.dispatcher.heartbeat_period);
+            let grace = if period > 0 { nanos(period) } else { DEFAULT_HEARTBEAT_PERIOD };
+            draft.passed(node.status.since, grace)
+        }
+    }
+}
+
+/// Whether a task can stay on its node.
+pub fn fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -> Fitness {
+    if !is_placed(task) {
+        return Fitness::Fit;
+    }
+    let Some(node) = draft.state.node(&task.node_id) else { return Fitness::Lost };
+    let is_wanted = node.availability() != Availability::Drain && constraints.met_by(node);
+    if node.status.state != NodeState::Ready && is_lost(draft, &task.node_id) {
+        Fitness::Lost
+    } else if is_wanted {
+        Fitness::Fit
+    } else {
+        Fitness::Unwanted
+    }
+}

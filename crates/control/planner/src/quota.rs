@@ -1,0 +1,95 @@
+//! A quota: the limits of an owner, and its weight when the cluster is full.
+
+use crate::amounts::{Amounts, Resource};
+use crate::config_labels::{self, Settings};
+use crate::error::{self, ValidationError};
+use gantry_model::secret::DataSpec;
+use gantry_model::{size, team};
+
+/// The kind of the configs that hold quotas ([`crate::settings`]).
+pub const KIND: &str = "gantry.quota";
+/// What stands for no limit in sums: more than any tasks can cost.
+const UNLIMITED: i128 = i128::MAX / 2;
+
+/// The limits of an owner. `None` means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quota {
+    limits: [Option<i128>; 3],
+    /// How many services and jobs it may have.
+    pub services: Option<u64>,
+    /// Its share of a full cluster is in proportion to this.
+    pub weight: u32,
+}
+
+/// What holds for an owner without a quota.
+impl Default for Quota {
+    fn default() -> Self {
+        Self { limits: [None; 3], services: None, weight: 1 }
+    }
+}
+
+impl Quota {
+    /// Reads and checks the settings.
+    pub fn parse(owner: &str, settings: &Settings) -> Result<Self, String> {
+        let refuse = |key: &str, reason: String| format!("invalid quota {owner}: {key}: {reason}");
+        team::check_name(owner).map_err(|reason| refuse("name", reason))?;
+        let mut quota = Self::default();
+        for (key, text) in settings {
+            quota.set(key, text).map_err(|reason| refuse(key, reason))?;
+        }
+        Ok(quota)
+    }
+
+    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+        let no = |what: &str| format!("{text:?} is no {what}");
+        match (key, Resource::ALL.into_iter().find(|resource| resource.key() == key)) {
+            (_, Some(Resource::Cpu)) => {
+                let cpus = text.parse::<f64>().ok().filter(|cpus| (0.0..=1e9).contains(cpus));
+                let cpus = cpus.ok_or_else(|| no("number of processors, such as 2.5"))?;
+                self.limits[Resource::Cpu as usize] = Some((cpus * 1e9).round() as i128);
+            }
+            (_, Some(resource)) => {
+                self.limits[resource as usize] =
+                    Some(size::parse(text).map_err(|error| error.to_string())?.into());
+            }
+            ("services", _) => self.services = Some(text.parse().map_err(|_| no("number"))?),
+            ("weight", _) => {
+                let weight = text.parse().ok().filter(|weight| (1..=1000).contains(weight));
+                self.weight = weight.ok_or_else(|| no("number from 1 to 1000"))?;
+            }
+            _ => {
+                return Err(
+                    "there is no such setting, only cpu, memory, storage, services and weight".to_owned()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The limit of a resource.
+    pub fn limit(&self, resource: Resource) -> Option<i128> {
+        self.limits[resource as usize]
+    }
+
+    /// What is left beside these amounts.
+    pub fn left(&self, used: Amounts) -> Amounts {
+        Amounts::by(|resource| self.limit(resource).map_or(UNLIMITED, |limit| limit - used[resource]))
+    }
+
+    /// The first resource of which too much would be used if `new` took the place of `old`, and its limit. What does not grow
+    /// is never too much, so an owner above its quota can still shrink.
+    pub fn exceeded(&self, others: Amounts, old: Amounts, new: Amounts) -> Option<(Resource, i128)> {
+        let mut limits =
+            Resource::ALL.into_iter().filter_map(|resource| Some((resource, self.limit(resource)?)));
+        limits.find(|&(resource, limit)| {
+            new[resource] > old[resource] && others[resource] + new[resource] > limit
+        })
+    }
+}
+
+/// Refuses a config that would define a quota with wrong settings.
+pub fn check(config: &DataSpec) -> Result<(), ValidationError> {
+    let quota =
+        config_labels::of_config(KIND, config).map(|(owner, settings)| Quota::parse(&owner, &settings));
+    quota.transpose().map(drop).or_else(error::spec)
+}

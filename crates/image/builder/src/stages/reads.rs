@@ -1,0 +1,46 @@
+//! The stages that a step reads from, and the key under which a cache records what it read.
+
+use crate::build_state::BuildState;
+use crate::definition::Definition;
+use crate::step::{self, Key, StepBase, selected};
+use gantry_dockerfile::{Operation, Source, StageId};
+use gantry_model::digest::Digest;
+
+/// The stages from which an operation reads files.
+pub(super) fn stages_read(operation: &Operation) -> impl Iterator<Item = StageId> {
+    step::sources(operation).filter_map(|source| match source {
+        Source::Stage(id) => Some(*id),
+        _ => None,
+    })
+}
+
+/// The key under which a cache tells what an operation has read. None unless it reads stages with a definition, and nothing else.
+pub(super) fn read_key(
+    work: &BuildState,
+    operation: &Operation,
+    definition: impl Fn(StageId) -> Option<Definition>,
+) -> Option<Digest> {
+    stages_read(operation).next()?;
+    let texts = step::sources(operation).map(|source| match source {
+        Source::Stage(id) => definition(*id).map(Definition::text),
+        Source::Scratch => Some(String::new()),
+        _ => None,
+    });
+    let texts: Vec<String> = texts.collect::<Option<_>>()?;
+    // The builds of two platforms may have two runs of one stage, and they share a cache.
+    let platform = &work.request.options.target_platform;
+    Some(Digest::from_content(format!("{platform}\n{}\n{}", selected(operation), texts.join(" ")).as_bytes()))
+}
+
+impl Definition {
+    /// The same with one more step, which has this [`read_key`].
+    pub(super) fn then_reading(
+        self,
+        work: &BuildState,
+        below: StepBase<'_>,
+        operation: &Operation,
+        read: Digest,
+    ) -> Self {
+        self.then(&Key::with_files(work, below, operation, read).own)
+    }
+}

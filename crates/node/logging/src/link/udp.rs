@@ -1,0 +1,159 @@
+//! UDP to a receiver. Each line is a datagram, and nearly all of its cost is the kernel's. So a batch goes there in few calls
+//! and few packets.
+
+use super::{Host, lost};
+use crate::line::Batch;
+use gantry_linux::datagram::{GsoBatch, send_batches};
+use rustix::io::Errno;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+/// The most trains of one call. It keeps its thread for a millisecond or two.
+const MAX_GSO_BATCHES: usize = 256;
+/// The most datagrams of a train. Linux takes 64, and 64 KiB in all.
+const MAX_GSO_SEGMENTS: usize = 50;
+/// The longest datagram of a train, which must fit the path whole. Every path of IPv6 has room for this one.
+const MAX_SEGMENT_BYTES: usize = 1232;
+/// How long a full socket is left alone.
+const FULL_SOCKET_BACKOFF: Duration = Duration::from_millis(1);
+
+/// A connected socket. tokio does not know it, because the kernel would wake a thread of tokio's for each datagram that leaves.
+pub(crate) struct Udp(UdpSocket);
+
+impl Udp {
+    /// No answer tells which address of a name is right. Most receivers listen on IPv4 only, so that goes first.
+    pub async fn connect(host: &Host) -> io::Result<Udp> {
+        let found = tokio::net::lookup_host((host.0.as_str(), host.1)).await?.min_by_key(SocketAddr::is_ipv6);
+        let target = found.ok_or_else(|| io::Error::other("the name has no address"))?;
+        let own: SocketAddr = if target.is_ipv4() {
+            (Ipv4Addr::UNSPECIFIED, 0).into()
+        } else {
+            (Ipv6Addr::UNSPECIFIED, 0).into()
+        };
+        let socket = UdpSocket::bind(own)?;
+        socket.set_nonblocking(true)?;
+        socket.connect(target).map(|()| Udp(socket))
+    }
+
+    /// Sends messages. Returns how many of them are too large for a datagram.
+    pub async fn send(&self, batch: &Batch) -> io::Result<u64> {
+        let (trains, mut too_large) = (gso_batches(batch), 0);
+        let mut rest = trains.as_slice();
+        while !rest.is_empty() {
+            let group = &rest[..rest.len().min(MAX_GSO_BATCHES)];
+            let mut done = match send_batches(self.0.as_fd(), group) {
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::CONNREFUSED) => return Err(error),
+                other => other.unwrap_or(0),
+            };
+            // The call does not tell what has stopped it: a full socket, a closed port, a device that takes no trains. Single
+            // datagrams find that out, or get through.
+            if let Some(train) = group.get(done) {
+                too_large += self.send_singly(train).await?;
+                done += 1;
+                self.check_refused()?;
+            }
+            rest = &rest[done..];
+            tokio::task::yield_now().await;
+        }
+        self.check_refused().map(|()| too_large)
+    }
+
+    async fn send_singly(&self, train: &GsoBatch<'_>) -> io::Result<u64> {
+        let (each, mut too_large) = (if train.each == 0 { usize::MAX } else { train.each.into() }, 0);
+        for message in train.bytes.chunks(each) {
+            too_large += loop {
+                match self.0.send(message) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        tokio::time::sleep(FULL_SOCKET_BACKOFF).await
+                    }
+                    sent => break lost(sent)?,
+                }
+            };
+        }
+        Ok(too_large)
+    }
+
+    /// The kernel hears of a closed port only after a datagram has gone there.
+    fn check_refused(&self) -> io::Result<()> {
+        self.0.take_error()?.map_or(Ok(()), Err)
+    }
+}
+
+/// Joins messages of one length that follow each other, and a shorter one after them.
+fn gso_batches(batch: &Batch) -> Vec<GsoBatch<'_>> {
+    let (mut lengths, mut rest) = (batch.messages().map(<[u8]>::len).peekable(), batch.bytes.as_slice());
+    let mut all = Vec::new();
+    while let Some(first) = lengths.next() {
+        let (mut cars, mut last) = (1, first);
+        while last == first && first <= MAX_SEGMENT_BYTES && cars < MAX_GSO_SEGMENTS {
+            let Some(next) = lengths.next_if(|next| *next <= first) else { break };
+            (cars, last) = (cars + 1, next);
+        }
+        let (bytes, after) = rest.split_at((cars - 1) * first + last);
+        all.push(GsoBatch { bytes, each: if cars > 1 { first as u16 } else { 0 } });
+        rest = after;
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(messages: &[Vec<u8>]) -> Batch {
+        let mut batch = Batch::default();
+        for message in messages {
+            batch.put(&[message]);
+            batch.end();
+        }
+        batch
+    }
+
+    async fn pair() -> (Udp, tokio::net::UdpSocket) {
+        let receiver = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let host = Host("127.0.0.1".to_owned(), receiver.local_addr().unwrap().port());
+        (Udp::connect(&host).await.unwrap(), receiver)
+    }
+
+    /// Needs root for the receiver's buffer.
+    #[tokio::test]
+    async fn each_datagram_arrives_once_and_in_order_around_one_that_is_too_large() {
+        for place in [0, 7, MAX_GSO_BATCHES, MAX_GSO_BATCHES + 7] {
+            let (link, receiver) = pair().await;
+            rustix::net::sockopt::set_socket_recv_buffer_size_force(&receiver, 4 << 20).unwrap();
+            let mut messages: Vec<_> = (0..4 * MAX_GSO_BATCHES)
+                .map(|number| (number * number % 1009).to_string().into_bytes())
+                .collect();
+            messages[place] = vec![0; 70_000];
+            assert_eq!(link.send(&batch(&messages)).await.unwrap(), 1);
+            messages.remove(place);
+            let mut buffer = [0; 16];
+            for message in messages {
+                let length = tokio::time::timeout(Duration::from_secs(20), receiver.recv(&mut buffer)).await;
+                assert_eq!(buffer[..length.unwrap().unwrap()], message);
+            }
+        }
+    }
+
+    #[test]
+    fn a_train_ends_with_a_shorter_message_or_before_a_longer_one() {
+        let lengths = [5, 5, 3, 3, 4, 2000, 2000].into_iter().chain([9; MAX_GSO_SEGMENTS + 1]);
+        let batch = batch(&lengths.map(|length| vec![0; length]).collect::<Vec<_>>());
+        let found: Vec<_> = gso_batches(&batch).iter().map(|train| (train.bytes.len(), train.each)).collect();
+        assert_eq!(found, [(13, 5), (3, 0), (4, 0), (2000, 0), (2000, 0), (9 * MAX_GSO_SEGMENTS, 9), (9, 0)]);
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_fails_a_batch_of_any_length() {
+        for count in
+            [1, 2, MAX_GSO_SEGMENTS + 1, 2 * MAX_GSO_SEGMENTS + 1, MAX_GSO_SEGMENTS * MAX_GSO_BATCHES + 1]
+        {
+            let (link, receiver) = pair().await;
+            drop(receiver);
+            let error = link.send(&batch(&vec![b"line".to_vec(); count])).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{count}");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Keeps the resolver running, and sends it all names after each start ([`crate::dns`]).
+
+use super::Networks;
+use crate::error::{NetworkError, Result};
+use crate::store::SandboxRecord;
+use std::io;
+use std::sync::Arc;
+
+impl Networks {
+    /// Ensures that a resolver of this version runs and has all names.
+    pub(super) fn start_dns(&self) {
+        if !self.dns.enabled() {
+            return;
+        }
+        self.dns.begin();
+        if let Err(error) = self.repair_dns() {
+            tracing::error!(cause = crate::chain(&error), "containers have no DNS for the moment");
+        }
+    }
+
+    /// Watches the resolver until the last user of the network layer is gone.
+    pub(super) fn watch_dns(self: &Arc<Self>) {
+        if let Some(resolver) = self.dns.supervisor() {
+            gantry_helper::watch(Arc::downgrade(self), resolver, Self::start_dns);
+        }
+    }
+
+    fn repair_dns(&self) -> Result<()> {
+        let mut inherited = self.dns.inherit();
+        let inside = |error: NetworkError| io::Error::other(crate::chain(&error));
+        let served = self.dns.connect(|command| self.outside(|| command.spawn()).map_err(inside)?)?;
+        let records: Vec<SandboxRecord> = self.lock().sandboxes.values().cloned().collect();
+        self.dns.resync(&served, &records)?;
+        for id in records.iter().map(|record| &record.spec.id) {
+            // If the sandbox was removed meanwhile, it needs no names.
+            if let Err(error) = self.send_names_with(id, &mut inherited)
+                && self.lock().sandboxes.contains_key(id)
+            {
+                tracing::warn!(container = id, cause = crate::chain(&error), "the container gets no DNS");
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,239 @@
+//! Makes the bridges, tunnels and tunnel entries in the kernel match the cluster state.
+
+use super::plan::{self, DesiredLinks, ObservedLinks, Peer, Step, TunnelLink};
+use super::{Overlay, mesh};
+use crate::error::{NetworkError, Result};
+use crate::host::{self, Host};
+use gantry_linux::netlink::Message;
+use gantry_linux::netlink::link::{Change, Kind, NewLink, OuterFragments, change};
+use gantry_linux::netlink::neighbour::{FdbEntry, Neighbour};
+use parking_lot::MutexGuard;
+use std::collections::BTreeSet;
+
+/// The links after the last change.
+#[derive(Debug)]
+pub(super) struct Links {
+    desired: DesiredLinks,
+    /// Whether all of them were checked since the last change.
+    is_checked: bool,
+}
+
+impl Overlay {
+    fn links(&self) -> MutexGuard<'_, Option<Links>> {
+        self.applying.lock()
+    }
+
+    /// Whether the links have changed since they were last compared with the kernel.
+    pub(crate) fn needs_check(&self) -> bool {
+        self.links().as_ref().is_none_or(|links| !links.is_checked)
+    }
+
+    /// Whether the links of an overlay network exist. Waits for a running change first: it may not know about
+    /// the caller's container yet, and be about to delete the links.
+    pub(crate) fn has_link(&self, host: &Host, bridge: &str) -> Result<bool> {
+        let _order = self.links();
+        Ok(host.link(bridge)?.is_some())
+    }
+
+    /// Makes links, tunnel entries and routes match the state. Writes only the differences if possible.
+    /// `used_networks` returns the ids of the networks with a sandbox on this node. It is called with the links locked.
+    pub(crate) fn sync(&self, host: &Host, used_networks: impl FnOnce() -> BTreeSet<String>) -> Result<()> {
+        self.sync_from(host, &mut self.links(), used_networks)
+    }
+
+    /// The same, but looks at what the kernel really has. The cost depends on the number of containers.
+    pub(crate) fn check(&self, host: &Host, used_networks: impl FnOnce() -> BTreeSet<String>) -> Result<()> {
+        let mut links = self.links();
+        *links = None;
+        self.sync_from(host, &mut links, used_networks)
+    }
+
+    fn sync_from(
+        &self,
+        host: &Host,
+        links: &mut Option<Links>,
+        used_networks: impl FnOnce() -> BTreeSet<String>,
+    ) -> Result<()> {
+        let state = self.state();
+        let local = used_networks();
+        let believed = links.take();
+        if believed.is_none() {
+            // The uplink may have changed.
+            self.lock().underlay_mtu = None;
+        }
+        let mtu = if state.is_some() { self.tunnel_mtu(host)? } else { 0 };
+        let desired = state.as_ref().map(|state| plan::desired(state, &local, mtu)).unwrap_or_default();
+        if let Some(Links { desired: old, .. }) = believed
+            && plan::differ_in_peers_only(&old, &desired)
+        {
+            match change_peers(host, &old, &desired) {
+                Ok(()) => {
+                    *links = Some(Links { desired, is_checked: false });
+                    return Ok(());
+                }
+                Err(error) => {
+                    tracing::debug!(
+                        cause = crate::chain(&error),
+                        "the tunnels are not as they were left; looking at all"
+                    );
+                }
+            }
+        }
+        self.sync_links(host, &desired)?;
+        *links = Some(Links { desired, is_checked: true });
+        Ok(())
+    }
+
+    /// Checks all links and corrects them.
+    fn sync_links(&self, host: &Host, desired: &DesiredLinks) -> Result<()> {
+        let observed = observe(host)?;
+        let mut failure = None;
+        for step in plan::plan(desired, &observed) {
+            // If one step fails, the others must still run. The next call repeats the failed one.
+            if let Err(error) = self.apply_step(host, &step) {
+                tracing::warn!(
+                    ?step,
+                    cause = crate::chain(&error),
+                    "a step towards the cluster's networks failed"
+                );
+                failure = Some(error);
+            }
+        }
+        if let Err(error) = apply_entries(host, desired) {
+            failure = Some(error);
+        }
+        if let Err(error) = mesh::apply(host, desired) {
+            failure = Some(error);
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn apply_step(&self, host: &Host, step: &Step) -> Result<()> {
+        match step {
+            Step::Delete(names) => host.delete_links(names),
+            Step::Bridge(bridge) => {
+                let alias = format!("{}:vni-{}", self.table, bridge.vni);
+                host.ensure_bridge(&bridge.name, &bridge.addresses, bridge.mtu, &alias)
+            }
+            Step::Tunnel(tunnel) => self.make_tunnel(host, tunnel),
+            Step::Mtu(name, mtu) => host.route(name, |socket| {
+                let Some(link) = socket.link(name)? else { return Ok(()) };
+                socket.request(change(link.index, Change { mtu: Some(*mtu), ..Change::default() }))
+            }),
+        }
+    }
+
+    fn make_tunnel(&self, host: &Host, tunnel: &TunnelLink) -> Result<()> {
+        let name = tunnel.name.as_str();
+        let master = match &tunnel.bridge {
+            Some(bridge) => host.link(bridge)?.map(|link| link.index),
+            None => None,
+        };
+        let kind = Kind::Vxlan {
+            vni: tunnel.vni,
+            port: self.port,
+            local: tunnel.local,
+            proxy: tunnel.bridge.is_some(),
+            // In the mesh, the outer packet has the same fragmentation setting as the inner one, so that
+            // probes and TCP notice a path that is too narrow. The outer packets of containers may be
+            // fragmented, which is slow but works.
+            fragments: if tunnel.bridge.is_some() {
+                OuterFragments::Allowed
+            } else {
+                OuterFragments::Inherit
+            },
+        };
+        let mac = tunnel.mac;
+        let new = NewLink { mtu: Some(tunnel.mtu), mac, master, up: true, ..NewLink::new(name, kind) };
+        host.route(name, |socket| socket.request(new.message()))?;
+        if tunnel.bridge.is_none() {
+            host.relax_link(name)?;
+        }
+        Ok(())
+    }
+}
+
+fn observe(host: &Host) -> Result<ObservedLinks> {
+    let links = host.route("links", |socket| socket.links())?;
+    Ok(plan::observed(&links))
+}
+
+/// Writes the tunnel entries that differ from the kernel's.
+fn apply_entries(host: &Host, desired: &DesiredLinks) -> Result<()> {
+    for tunnel in &desired.tunnels {
+        host.route(&tunnel.name, |socket| {
+            let Some(link) = socket.link(&tunnel.name)? else { return Ok(()) };
+            let there = Entries {
+                neighbours: socket.neighbours(link.index)?.into_iter().collect(),
+                forwards: socket.fdb_entries(link.index)?.into_iter().collect(),
+            };
+            let wanted = Entries::for_peers(tunnel, link.index, &tunnel.peers);
+            host::first(socket.batch(wanted.differences(&there))?)
+        })?;
+    }
+    Ok(())
+}
+
+/// Adds entries for new members behind a tunnel, and removes those of members that are gone.
+fn change_peers(host: &Host, old: &DesiredLinks, new: &DesiredLinks) -> Result<()> {
+    for (old, new) in old.tunnels.iter().zip(&new.tunnels).filter(|(old, new)| old.peers != new.peers) {
+        let (was, is): (BTreeSet<Peer>, BTreeSet<Peer>) =
+            (old.peers.iter().copied().collect(), new.peers.iter().copied().collect());
+        let there = host.route(&new.name, |socket| {
+            let Some(link) = socket.link(&new.name)? else { return Ok(false) };
+            let gone = Entries::for_peers(new, link.index, was.difference(&is));
+            let come = Entries::for_peers(new, link.index, is.difference(&was));
+            host::first(socket.batch(come.differences(&gone))?).map(|()| true)
+        })?;
+        if !there {
+            return Err(NetworkError::NoBridge(new.name.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// The entries of a tunnel.
+struct Entries {
+    neighbours: BTreeSet<Neighbour>,
+    forwards: BTreeSet<FdbEntry>,
+}
+
+impl Entries {
+    fn for_peers<'p>(
+        tunnel: &TunnelLink,
+        link: u32,
+        peers: impl IntoIterator<Item = &'p Peer> + Clone,
+    ) -> Self {
+        let ports = tunnel.bridge.is_some();
+        let neighbour = |peer: &Peer| Neighbour { link, ip: peer.ip, mac: peer.mac };
+        let forwards = |peer: &Peer| {
+            let own = FdbEntry { link, mac: peer.mac, tunnel: Some(peer.node) };
+            [Some(own), ports.then_some(FdbEntry { tunnel: None, ..own })]
+        };
+        Self {
+            neighbours: peers.clone().into_iter().map(neighbour).collect(),
+            forwards: peers.into_iter().flat_map(forwards).flatten().collect(),
+        }
+    }
+
+    /// The changes that turn `there` into these entries.
+    fn differences(&self, there: &Self) -> Vec<Message> {
+        differences(&self.neighbours, &there.neighbours, &self.forwards, &there.forwards)
+    }
+}
+
+/// Removals come first. If the tunnel endpoint of an entry has changed, a later removal would delete the new
+/// entry.
+fn differences(
+    wanted_neighbours: &BTreeSet<Neighbour>,
+    neighbours: &BTreeSet<Neighbour>,
+    wanted_forwards: &BTreeSet<FdbEntry>,
+    forwards: &BTreeSet<FdbEntry>,
+) -> Vec<Message> {
+    let mut batch = Vec::new();
+    batch.extend(forwards.difference(wanted_forwards).map(FdbEntry::delete));
+    batch.extend(neighbours.difference(wanted_neighbours).map(Neighbour::delete));
+    batch.extend(wanted_forwards.difference(forwards).map(FdbEntry::add));
+    batch.extend(wanted_neighbours.difference(neighbours).map(Neighbour::add));
+    batch
+}

@@ -1,0 +1,61 @@
+//! TLS connections that are told apart by the name in their greeting. Some go to a container as they are.
+
+use super::serve_http;
+use crate::client::Client;
+use crate::tcp;
+use crate::worker::Worker;
+use hyper_util::rt::TokioIo;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// How long the greeting may take.
+const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest greeting: the largest TLS record, twice.
+const MAX_CLIENT_HELLO_LEN: usize = 32 << 10;
+
+/// Serves a connection as its name says.
+pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) -> io::Result<()> {
+    let (greeting, name) = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(&mut stream)).await??;
+    let table = worker.shared.table();
+    let wanted = table.tcp(name.as_deref()).cloned();
+    drop(table);
+    let (read, write) = stream.into_split();
+    let mut whole = tokio::io::join(io::Cursor::new(greeting).chain(read), write);
+    if let Some(wanted) = wanted.as_ref().filter(|wanted| !wanted.route.ends_tls) {
+        return tcp::pass(&worker, &mut whole, &wanted.service, &wanted.route.target).await;
+    }
+    let mut stream = timeout(CLIENT_HELLO_TIMEOUT, worker.tls.0.accept(whole)).await??;
+    if let Some(wanted) = wanted {
+        return tcp::pass(&worker, &mut stream, &wanted.service, &wanted.route.target).await;
+    }
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    serve_http(worker, TokioIo::new(stream), client, is_http2).await
+}
+
+/// Reads until the greeting is complete. Returns its bytes and the name in it.
+async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Option<String>)> {
+    let mut bytes = Vec::with_capacity(1024);
+    let mut acceptor = rustls::server::Acceptor::default();
+    loop {
+        let before = bytes.len();
+        if before >= MAX_CLIENT_HELLO_LEN || stream.read_buf(&mut bytes).await? == 0 {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut new = &bytes[before..];
+        while !new.is_empty() {
+            acceptor.read_tls(&mut new)?;
+        }
+        match acceptor.accept() {
+            Ok(Some(accepted)) => {
+                let name = accepted.client_hello().server_name().map(str::to_ascii_lowercase);
+                return Ok((bytes, name));
+            }
+            Ok(None) => {}
+            Err((error, _)) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+        }
+    }
+}

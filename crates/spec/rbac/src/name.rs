@@ -1,0 +1,30 @@
+//! The syntax of the names of records.
+
+/// The limits on a name.
+pub(crate) struct NameSyntax {
+    /// The maximum length in bytes.
+    pub longest: usize,
+    /// The characters that are allowed in addition to letters and digits.
+    pub more: &'static str,
+}
+
+impl NameSyntax {
+    /// The syntax for roles and most other records.
+    pub const DEFAULT: Self = Self { longest: 64, more: "._-" };
+
+    /// Validates a name. `noun` is the type of the record, for the error message.
+    pub fn check(self, noun: &str, name: &str) -> Result<(), String> {
+        let Self { longest, more } = self;
+        let fits = |letter: char| letter.is_ascii_alphanumeric() || more.contains(letter);
+        if name.len() <= longest
+            && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.chars().all(fits)
+        {
+            return Ok(());
+        }
+        let name: String = name.chars().take(longest + 1).collect();
+        Err(format!(
+            "invalid name {name:?} of a {noun}: expected up to {longest} letters, digits and {more:?}, a letter or digit first"
+        ))
+    }
+}
