@@ -4,6 +4,8 @@
 //! `tokio::spawn` and `spawn_blocking`: up to four copies each, which were a fifth of the daemon's code. With these
 //! functions it is compiled once per output type, for the price of an allocation per task.
 
+pub mod idle;
+
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;

@@ -1,64 +1,28 @@
-//! The node daemon: the Docker Engine API over this node's engine, images, networks and its cluster.
+//! The node daemon: it reads the settings, opens the parts, connects them, and shuts them down.
 //!
-//! This crate makes no decisions. A handler turns a request into one call to a lower crate, and the result
-//! into Docker's answer.
-//!
-//! | module | what it does | woken by |
-//! |---|---|---|
-//! | [`settings`] | flags and daemon.json | |
-//! | [`start`] | opens the parts, serves, and closes them, in a fixed order | SIGTERM, SIGINT |
-//! | [`rootless`] | the namespaces of a daemon without root, and the process that keeps them | |
-//! | [`systemd`] | its sockets, readiness, the watchdog, the cgroup of what outlives the daemon | a clock |
-//! | [`server`], [`listen`] | sockets, connections, the version prefix, hijacking with `200 OK` | clients |
-//! | [`auth`] | who may do what, scoped sockets, the audit log | requests, the cluster's rules |
-//! | [`registry`] | Gantry's own registry, beside the daemon or alone | clients |
-//! | [`http`] | errors, requests, streamed answers, hijacked sessions | |
-//! | [`history`], [`alerts`] | what was used, and what needs attention | clocks |
-//! | [`gc`] | removes what nothing uses | a clock, the disk, pulls, clients |
-//! | [`telemetry`] | logs and traces for OpenTelemetry | the log, containers, requests |
-//! | [`job_trace`] | the events of jobs, for a file or PostgreSQL | a clock |
-//! | [`dashboard`] | pages for browsers, and who may see them | clients |
-//! | `http_ingress` | what the router of this node has to know | orders of the managers |
-//! | [`faults`] | faults on purpose: the leader's part, and each node's | clocks, the store, the leader |
-//! | [`builds`] | images from Dockerfiles | clients |
-//! | `signatures` | shows the signature policy, and tells what it has refused | pulls |
-//! | `routes` | one file for each resource of the API | requests |
-//! | [`daemon`] | all parts, as handlers see them | |
+//! | module | what it does |
+//! |---|---|
+//! | [`settings`] | flags and daemon.json |
+//! | [`start`] | opens the parts, serves until SIGTERM or SIGINT, and closes them |
+//! | [`registry`] | runs Gantry's registry, inside the daemon or as `gantry registry` |
+//! | [`rootless`] | the namespaces of a daemon without root, and their pause process |
+//! | [`systemd`] | socket activation, readiness, the watchdog, and the cgroup of helper processes |
+//! | [`lock`] | keeps a second daemon out of the data directory |
+//! | `logging`, `memory`, `signatures` | the log, returning memory when idle, and events for refused pulls |
 
-pub mod alerts;
-pub mod attachments;
-pub mod auth;
-pub mod authz_plugins;
-mod builds;
-pub mod cluster;
-pub mod daemon;
-mod dashboard;
-pub mod drivers;
-mod executor;
-pub mod faults;
-pub mod gc;
-pub mod history;
-pub mod host;
-pub mod http;
-mod http_ingress;
-pub mod job_trace;
-pub mod listen;
-pub mod live_migration;
 pub mod lock;
-mod metrics;
-pub mod pull;
+mod logging;
+mod memory;
 pub mod registry;
 pub mod rootless;
-pub mod routes;
-pub mod server;
 pub mod settings;
 mod signatures;
 pub mod start;
 pub mod systemd;
-pub mod telemetry;
 
-pub use dashboard::confine;
+pub use gantry_dashboard::confine;
 
+use gantry_model::error::chain;
 use settings::Invocation;
 use std::process::ExitCode;
 
@@ -81,7 +45,7 @@ pub fn injector() -> ExitCode {
 /// `gantry router ARGS…`: the process that the daemon starts for the front door. It also answers while the daemon is
 /// not running.
 pub fn router(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
-    start::init_log("info", settings::LogFormat::Text);
+    logging::init("info", settings::LogFormat::Text);
     gantry_router::main(args)
 }
 
@@ -98,7 +62,7 @@ pub fn main(args: &[String]) -> ExitCode {
         }
         Ok(Invocation::Validate(settings)) => return validate(&settings),
         Ok(Invocation::Halt(settings)) => {
-            start::init_log(&settings.log_level, settings.log_format);
+            logging::init(&settings.log_level, settings.log_format);
             return exit_code(start::halt::run(*settings));
         }
         Ok(Invocation::HandOver(cgroup)) => {
@@ -108,14 +72,14 @@ pub fn main(args: &[String]) -> ExitCode {
         }
         Ok(Invocation::Run(settings)) => *settings,
         Err(error) => {
-            eprintln!("gantry daemon: {}", http::error::chain(&error));
+            eprintln!("gantry daemon: {}", chain(&error));
             return ExitCode::from(2);
         }
     };
     if settings.otlp_endpoint.is_some() {
-        telemetry::begin();
+        gantry_telemetry::begin();
     }
-    start::init_log(&settings.log_level, settings.log_format);
+    logging::init(&settings.log_level, settings.log_format);
     exit_code(start::run(settings))
 }
 
@@ -123,7 +87,7 @@ fn exit_code(outcome: Result<(), impl std::error::Error + 'static>) -> ExitCode 
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("gantry daemon: {}", http::error::chain(&error));
+            eprintln!("gantry daemon: {}", chain(&error));
             ExitCode::FAILURE
         }
     }
@@ -132,7 +96,7 @@ fn exit_code(outcome: Result<(), impl std::error::Error + 'static>) -> ExitCode 
 /// `gantry daemon --validate`: reports the errors and warnings that a start with these settings would give.
 fn validate(settings: &settings::Settings) -> ExitCode {
     if let Err(error) = start::check(settings) {
-        eprintln!("gantry daemon: {}", http::error::chain(&error));
+        eprintln!("gantry daemon: {}", chain(&error));
         return ExitCode::from(2);
     }
     for warning in &settings.warnings {

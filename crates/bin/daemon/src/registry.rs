@@ -1,8 +1,8 @@
 //! Gantry's own registry: as a part of the daemon, or as its own process (`gantry registry`).
 
-use crate::http::error::chain;
 use crate::lock::{DataLock, LockError};
 use crate::settings::{EmbeddedRegistrySettings, LogFormat, RegistryAccess, SettingsError};
+use gantry_model::error::chain;
 use gantry_registry::access::{HtpasswdError, TokenError};
 use gantry_registry::problem::Problem;
 use gantry_registry::tls::TlsError;
@@ -17,12 +17,11 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-mod authorizer;
 mod events;
 mod gc;
 
-pub use authorizer::RegistryAuthorizer;
 pub(crate) use events::forward_events;
+use gantry_auth::registry::RegistryAuthorizer;
 
 /// The default data folder of `gantry registry`.
 const DEFAULT_DATA_DIR: &str = "/var/lib/gantry-registry";
@@ -276,7 +275,7 @@ pub fn main(args: &[String]) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    crate::start::init_log(if debug { "debug" } else { "info" }, LogFormat::Text);
+    crate::logging::init(if debug { "debug" } else { "info" }, LogFormat::Text);
     match run(&registry, &reach, data) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

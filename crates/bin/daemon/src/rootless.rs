@@ -134,7 +134,7 @@ impl PauseDir {
 
     fn start_pause_process(&self) -> Result<OwnedFd> {
         let [uids, gids] = own_ids()?;
-        crate::start::in_path("pasta").ok_or(RootlessError::Missing("pasta", "passt"))?;
+        in_path("pasta").ok_or(RootlessError::Missing("pasta", "passt"))?;
         let operation = "start the keeper of the namespaces";
         let mut command = Command::new(std::env::current_exe().map_err(failed(operation))?);
         command.arg("keeper").arg(std::path::absolute(&self.0).map_err(failed(operation))?).current_dir("/");
@@ -176,7 +176,7 @@ fn own_ids() -> Result<[Vec<namespace::IdRange>; 2]> {
 }
 
 fn map(program: &'static str, pid: i32, ranges: &[namespace::IdRange]) -> Result<()> {
-    let path = crate::start::in_path(program).ok_or(RootlessError::Missing(program, "uidmap"))?;
+    let path = in_path(program).ok_or(RootlessError::Missing(program, "uidmap"))?;
     let numbers = ranges.iter().flat_map(|&range| <[u32; 3]>::from(range)).map(|number| number.to_string());
     let output = Command::new(path).arg(pid.to_string()).args(numbers).output();
     let output = output.map_err(failed(format!("run {program}")))?;
@@ -197,4 +197,11 @@ pub fn delegated_cgroup() -> Option<String> {
         file.metadata().is_ok_and(|about| about.uid() == rustix::process::geteuid().as_raw())
     };
     Some(own.ancestors().take_while(is_ours).last()?.to_str()?.to_owned())
+}
+
+/// Finds a program in PATH. Also looks in /usr/sbin, which a service's PATH often lacks.
+pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
+    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
 }

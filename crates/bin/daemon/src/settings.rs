@@ -18,15 +18,16 @@ pub use defaults::Defaults;
 pub use embedded_registry::{EmbeddedRegistrySettings, TokenIssuer};
 pub use features::Features;
 pub use flags::USAGE;
-pub use gc::{ExtraTarget, GcSettings};
+use gantry_gc::GcSettings;
+pub use gantry_http_server::listen::{Host, TlsFiles};
 pub use http_ingress::HttpIngressSettings;
 pub use isolation::Isolation;
 pub use plugins::PluginSettings;
 pub use registries::RegistryAccess;
 
-use crate::alerts::rules::{self, RulesError};
-use crate::dashboard::DashboardSettings;
+use gantry_dashboard::DashboardSettings;
 use gantry_engine::config::BUILTIN_RUNTIME_NAMES;
+use gantry_monitoring::alerts::rules::{self, RulesError};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -138,35 +139,6 @@ pub enum SettingsError {
     NoSuchRuntime(String),
 }
 
-/// An address on which the API is served.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Host {
-    /// A unix socket.
-    Unix(PathBuf),
-    /// TCP, with TLS.
-    Tcp(String),
-}
-
-impl std::fmt::Display for Host {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Unix(path) => write!(f, "unix://{}", path.display()),
-            Self::Tcp(address) => write!(f, "tcp://{address}"),
-        }
-    }
-}
-
-/// Certificates for the API on TCP.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The CA. Clients must present a certificate that it has signed.
-    pub ca: PathBuf,
-    /// The daemon's certificate.
-    pub cert: PathBuf,
-    /// Its key.
-    pub key: PathBuf,
-}
-
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
@@ -267,7 +239,7 @@ pub struct Settings {
     /// File with changes of the rules of alerts.
     pub alert_rules: Option<PathBuf>,
     /// Where a manager writes the events of jobs.
-    pub job_trace: Option<crate::job_trace::Target>,
+    pub job_trace: Option<gantry_controllers::job_trace::Target>,
     /// The panel's address, and who may log in there.
     pub dashboard: DashboardSettings,
     /// The front door.
@@ -344,6 +316,13 @@ impl Default for Settings {
             vxlan_port: None,
             cluster_heartbeat_ms: None,
         }
+    }
+}
+
+impl Settings {
+    /// Returns the directory of the daemon's own registry.
+    pub fn registry_dir(&self) -> PathBuf {
+        self.data_root.join("registry")
     }
 }
 
@@ -442,7 +421,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "log-format" => settings.log_format = format(value)?,
         "node-name" => settings.node_name = Some(text()),
         "default-addr" | "default-advertise-addr" | "swarm-default-advertise-addr" => {
-            let named = value.parse().ok().or_else(|| crate::cluster::interface_address(value));
+            let named = value.parse().ok().or_else(|| gantry_linux::host::interface_address(value));
             settings.default_addr =
                 Some(named.ok_or_else(|| bad(name, value, "an IP address, or an interface that has one"))?);
         }
@@ -503,7 +482,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         _ if settings.defaults.apply(name, value)? => {}
         _ if settings.isolation.apply(name, value)? => {}
         _ if settings.plugins.apply(name, value)? => {}
-        _ if settings.gc.apply(name, value)? => {}
+        _ if gc::apply(&mut settings.gc, name, value)? => {}
         _ if settings.http_ingress.apply(name, value)? => {}
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}
         _ => match dockerd::otherwise(name, value) {
@@ -539,7 +518,7 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
         return Err(SettingsError::TcpWithoutTls(host.to_string()));
     }
     settings.own_registry.check()?;
-    settings.gc.check()?;
+    gc::check(&settings.gc)?;
     settings.alert_rules.as_deref().map(rules::read).transpose()?;
     let dashboard = &settings.dashboard;
     let is_far = dashboard.listen.is_some_and(|address| !address.ip().is_loopback());

@@ -8,48 +8,32 @@
 //! (the node's tasks keep running) · engine (its records are already durable; monitors and containers keep
 //! running) · networks · socket files and pidfile.
 
+mod addresses;
+mod api;
 mod configs;
 mod format;
 pub mod halt;
+mod parts;
 
-pub(crate) use configs::in_path;
-
-use crate::alerts::{self, Alerts};
-use crate::attachments::{self, ClusterNetworks};
-use crate::builds::{BuildEnv, Tenants};
-use crate::daemon::Daemon;
-use crate::dashboard::{self, Access, DashboardError};
-use crate::executor::{Description, NodeExecutor, RunLogs};
-use crate::faults;
-use crate::gc::{self, Collector};
-use crate::history::{self, History};
-use crate::host::Host;
-use crate::http_ingress;
-use crate::job_trace;
-use crate::listen::{self, ListenError, Listener};
 use crate::lock::{DataLock, LockError};
-use crate::metrics;
-use crate::pull::Puller;
-use crate::registry::{RegistryAuthorizer, RegistryError, RunningRegistry};
+use crate::registry::{RegistryError, RunningRegistry};
 use crate::rootless::RootlessError;
-use crate::routes;
-use crate::server;
-use crate::settings::{LogFormat, Settings, SettingsError};
+use crate::settings::{Settings, SettingsError};
 use crate::systemd::{self, HelperCgroup, ServiceManager};
-use crate::telemetry::{self, LogLayer};
-use gantry_builder::{Builder, BuilderConfig};
-use gantry_cluster::{Cluster, ClusterConfig};
-use gantry_engine::{Engine, EngineConfig, Event};
-use gantry_images::Store;
-use gantry_network::{NetworkConfig, Networks};
-use gantry_plugin::Plugins;
-use gantry_registry::Registry;
-use gantry_router::HttpIngress;
+use futures_util::future::BoxFuture;
+use gantry_api_server::Daemon;
+use gantry_auth::registry::RegistryAuthorizer;
+use gantry_dashboard::DashboardError;
+use gantry_engine::Event;
+use gantry_http_server::Server;
+use gantry_http_server::listen::{self, ListenError, Listener};
+use gantry_monitoring::{alerts, container_logs, history, metrics};
+use gantry_task::boxed;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixStream};
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -177,28 +161,6 @@ fn file(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> 
     move |source| StartError::File { operation, path, source }
 }
 
-/// Turns on logging at `error`, `warn`, `info`, `debug` or `trace`.
-pub fn init_log(level: &str, format: LogFormat) {
-    use tracing_subscriber::EnvFilter;
-    use tracing_subscriber::layer::SubscriberExt;
-    use tracing_subscriber::util::SubscriberInitExt;
-    // The libraries log a lot at debug level; GANTRY_LOG can select them by name. openraft warns at every
-    // heartbeat that an absent manager misses, while the cluster itself says it only once.
-    let own = format!("warn,openraft=off,gantry={level}");
-    let crates = [
-        "daemon", "engine", "images", "network", "registry", "cluster", "planner", "linux", "router",
-        "helper", "plugin", "s3",
-    ];
-    let filter = crates.iter().fold(own, |text, name| format!("{text},gantry_{name}={level}"));
-    let filter = EnvFilter::try_from_env("GANTRY_LOG").unwrap_or_else(|_| EnvFilter::new(filter));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // In tests, one process may do this twice. That is not an error.
-    let _ = match format {
-        LogFormat::Json => builder.json().finish().with(LogLayer).try_init(),
-        LogFormat::Text => builder.with_ansi(false).finish().with(LogLayer).try_init(),
-    };
-}
-
 /// Runs until SIGTERM or SIGINT.
 pub fn run(settings: Settings) -> Result<(), StartError> {
     // This comes first: nothing else may take their numbers, and no child may inherit them.
@@ -236,7 +198,7 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     let authorizer = Arc::new(RegistryAuthorizer::new(&settings.data_root));
     let registry = match settings.own_registry.listen {
         Some(address) => {
-            let dir = settings.data_root.join("registry");
+            let dir = settings.registry_dir();
             let authorizer = Some(Arc::clone(&authorizer));
             Some(
                 RunningRegistry::start(
@@ -253,23 +215,25 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     };
     let (clients, arrivals) = mpsc::channel(CLIENT_BACKLOG);
     let content = registry.as_ref().map(|running| Arc::clone(&running.registry));
-    let daemon = open(settings, content, clients).await?;
-    authorizer.serve(Arc::clone(&daemon));
+    let daemon = parts::open(&settings, content, clients).await?;
+    authorizer.serve(Arc::clone(&daemon.authorizer));
     let mut listeners = vec![Listener::Cluster(arrivals)];
-    listeners.extend(listen::all(&daemon.settings, activated).await?);
-    let metrics = match daemon.settings.metrics_addr {
+    listeners.extend(
+        listen::all(&settings.hosts, settings.tls.as_ref(), settings.group.as_deref(), activated).await?,
+    );
+    let metrics = match settings.metrics_addr {
         Some(address) => Some(listen::plain(address).await?),
         None => None,
     };
-    let pidfile = daemon.settings.pidfile.as_deref().map(Pidfile::write).transpose()?;
-    let hosts: Vec<String> = daemon.settings.hosts.iter().map(ToString::to_string).collect();
+    let pidfile = settings.pidfile.as_deref().map(Pidfile::write).transpose()?;
+    let hosts: Vec<String> = settings.hosts.iter().map(ToString::to_string).collect();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), api = %hosts.join(" "), "daemon is ready");
-    serve_until_shutdown(&daemon, listeners, metrics, helper_cgroup).await?;
+    serve_until_shutdown(&settings, &daemon, listeners, metrics, helper_cgroup).await?;
     tracing::info!("daemon ends; containers live on");
     if let Some(registry) = registry {
         registry.end(SHUTDOWN_GRACE_PERIOD).await;
     }
-    close(&daemon).await;
+    close(&settings, &daemon).await;
     drop(pidfile);
     drop(lock);
     Ok(())
@@ -283,174 +247,6 @@ pub fn check(settings: &Settings) -> Result<(), StartError> {
     Ok(())
 }
 
-async fn open(
-    settings: Settings,
-    registry: Option<Arc<Registry>>,
-    clients: mpsc::Sender<UnixStream>,
-) -> Result<Arc<Daemon>, StartError> {
-    let host = Host::observe();
-    let name = settings.node_name.clone().unwrap_or_else(|| host.hostname.clone());
-    let engine_config = configs::engine_config(&settings, &name)?;
-    let network_config = configs::network_config(&settings)?;
-    let mut registries = settings.registries.registries()?;
-    if let Err(error) =
-        gantry_migration::link_socket(&settings.data_root, engine_config.api_socket.as_deref())
-    {
-        tracing::warn!(error = crate::http::error::chain(&error), "answer at Docker's socket");
-    }
-    let (images, networks, engine) = open_engine(&settings, engine_config, network_config).await?;
-    registries.refusals = Some(crate::signatures::report_refusals(engine.clone()));
-    let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
-    let id = identity(&settings.data_root)?;
-    let http_ingress = http_ingress::open(&settings)
-        .map_err(|source| StartError::System { operation: "prepare the front door", source })?;
-    let parts = ExecutorParts {
-        engine: &engine,
-        networks: &networks,
-        http_ingress: &http_ingress,
-        puller: &puller,
-        host: &host,
-        name: &name,
-    };
-    let cluster = open_cluster(&settings, parts, clients.clone()).await?;
-    let history = History::open(settings.data_root.join("history"));
-    let dashboard = Access::open(&settings.data_root, &settings.dashboard)?;
-    let node = open_builds(&settings, &id, &engine, &images, &puller, &networks).await?;
-    let records = settings.data_root.join(BUILDS_DIR).join("history");
-    let builds = blocking("reading the history of builds", move || Tenants::open(records)).await?;
-    let migrations = gantry_migration::Migrations::new(gantry_migration::Node {
-        id: id.clone(),
-        dir: settings.data_root.clone(),
-        engine: engine.clone(),
-        images: Arc::clone(&images),
-        networks: Arc::clone(&networks),
-        cluster: cluster.clone(),
-        has_authorization: !settings.plugins.authorization.is_empty(),
-    });
-    migrations.resume();
-    let listeners = Arc::default();
-    let daemon = Daemon {
-        authorizer: crate::auth::Authorizer::open(&settings, &name),
-        injections: faults::Injections::new(&settings),
-        settings,
-        host,
-        id,
-        name,
-        images,
-        puller,
-        networks,
-        http_ingress,
-        certificates: http_ingress::acme::Failures::default(),
-        engine,
-        cluster,
-        migrations,
-        node,
-        builds,
-        registry,
-        clients,
-        history,
-        job_trace: job_trace::LastError::default(),
-        alerts: Alerts::default(),
-        collector: Collector::default(),
-        dashboard,
-        applications: crate::routes::Locks::default(),
-        relays: crate::routes::Relays::default(),
-        schedulers: crate::routes::Subscriptions::default(),
-        listeners,
-    };
-    Ok(Arc::new(daemon))
-}
-
-/// Opens the engine, and what it stands on.
-async fn open_engine(
-    settings: &Settings,
-    mut config: EngineConfig,
-    mut network_config: NetworkConfig,
-) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
-    let root = config.data_dir.clone();
-    config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-debts"))?;
-    network_config.plugins = config.plugins.clone();
-    let dir = root.join("images");
-    let images = blocking("opening the images", move || Store::open(dir)).await?;
-    let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
-    let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
-    let networks = networks.map_err(StartError::Networks)?;
-    let engine = Engine::open(config, Arc::clone(&images), Arc::clone(&networks)).await;
-    let engine = engine.map_err(|source| StartError::Engine { path: root, source })?;
-    Ok((images, networks, engine))
-}
-
-/// The builder's folder in the data root. Only the daemon's user can enter it.
-const BUILDS_DIR: &str = "builds";
-
-/// Opens the builder, with what its builds need.
-async fn open_builds(
-    settings: &Settings,
-    id: &str,
-    engine: &Engine,
-    images: &Arc<Store>,
-    puller: &Arc<Puller>,
-    networks: &Arc<Networks>,
-) -> Result<BuildEnv, StartError> {
-    let dir = settings.data_root.join(BUILDS_DIR);
-    let config = BuilderConfig { dir: dir.clone(), registries: Arc::clone(puller.registries()) };
-    let (own_engine, own_images) = (engine.clone(), Arc::clone(images));
-    let builder =
-        blocking("opening the builder", move || Builder::open(config, own_engine, own_images)).await?;
-    let gateways = &settings.defaults.host_gateways;
-    Ok(BuildEnv {
-        id: id.to_owned(),
-        builder: builder.map_err(|source| StartError::Builder { path: dir, source })?,
-        engine: engine.clone(),
-        images: Arc::clone(images),
-        puller: Arc::clone(puller),
-        run_root: settings.run_root.clone(),
-        // A step's container has IPv4 in any case.
-        host_gateway: gateways.iter().find(|ip| ip.is_ipv4()).copied(),
-        networks: Arc::clone(networks),
-    })
-}
-
-/// The parts that the cluster's executor needs.
-struct ExecutorParts<'a> {
-    engine: &'a Engine,
-    networks: &'a Arc<Networks>,
-    http_ingress: &'a Arc<HttpIngress>,
-    puller: &'a Arc<Puller>,
-    host: &'a Host,
-    name: &'a str,
-}
-
-/// Opens this node's part in its cluster, if it has one, and connects the engine to the cluster's networks.
-async fn open_cluster(
-    settings: &Settings,
-    parts: ExecutorParts<'_>,
-    clients: mpsc::Sender<UnixStream>,
-) -> Result<Cluster, StartError> {
-    let ExecutorParts { engine, networks, http_ingress, puller, host, name } = parts;
-    let link = networks.reservable_rate().into_iter().flat_map(gantry_model::qos_class::offers);
-    let description = Description {
-        hostname: name.to_owned(),
-        host: host.clone(),
-        labels: settings.labels.clone(),
-        resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
-        addresses: crate::dashboard::addresses(settings, name),
-    };
-    let (networks, http_ingress, puller) =
-        (Arc::clone(networks), Arc::clone(http_ingress), Arc::clone(puller));
-    let run_logs = RunLogs::new(&settings.data_root);
-    let executor =
-        NodeExecutor::new(engine.clone(), networks, http_ingress, puller, description, run_logs, clients);
-    let config = ClusterConfig {
-        state_dir: settings.data_root.join("cluster"),
-        executor: Arc::new(executor),
-        timing: configs::timing(settings.cluster_heartbeat_ms),
-    };
-    let cluster = Cluster::open(config).await.map_err(StartError::Cluster)?;
-    engine.sandboxes.set_source(Arc::new(ClusterNetworks::new(cluster.clone())));
-    Ok(cluster)
-}
-
 /// Runs work that waits for disks or the kernel, in a thread that may block.
 async fn blocking<T: Send + 'static>(
     operation: &'static str,
@@ -459,21 +255,22 @@ async fn blocking<T: Send + 'static>(
     gantry_task::spawn_blocking(work).await.map_err(|source| StartError::Interrupted { operation, source })
 }
 
-async fn close(daemon: &Daemon) {
-    daemon.builds.stop().await;
+async fn close(settings: &Settings, daemon: &Daemon) {
+    daemon.builds.tenants.stop().await;
     daemon.cluster.shutdown().await;
     daemon.engine.close().await;
     let networks = Arc::clone(&daemon.networks);
     if let Err(error) = blocking("closing the networks", move || networks.shutdown()).await {
-        tracing::warn!(error = crate::http::error::chain(&error), "close the networks");
+        tracing::warn!(error = gantry_model::error::chain(&error), "close the networks");
     }
     let counts = daemon.engine.containers.counts();
-    if let Some(dir) = daemon.settings.rootless().filter(|_| counts.running + counts.paused == 0) {
+    if let Some(dir) = settings.rootless().filter(|_| counts.running + counts.paused == 0) {
         dir.stop_pause_process();
     }
 }
 
 async fn serve_until_shutdown(
+    settings: &Settings,
     daemon: &Arc<Daemon>,
     listeners: Vec<Listener>,
     metrics: Option<TcpListener>,
@@ -488,49 +285,33 @@ async fn serve_until_shutdown(
         signal(SignalKind::hangup()).map_err(|source| StartError::System { operation, source })?;
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
-    tasks.spawn(gantry_task::boxed(forward_events(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(attachments::release_unused(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(telemetry::send(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(history::record(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(history::measure_volumes(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(crate::registry::forward_events(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(job_trace::write(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(metrics::plugins::serve(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(alerts::watch(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(faults::run(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(http_ingress::acme::keep(Arc::clone(daemon), stop.clone())));
-    let router = routes::router(Arc::clone(daemon));
-    tasks.spawn(gantry_task::boxed(server::memory::release_when_idle(stop.clone())));
-    tasks.spawn(gantry_task::boxed(gc::watch(Arc::clone(daemon), stop.clone())));
-    tasks.spawn(gantry_task::boxed(crate::auth::follow(
-        Arc::clone(daemon),
-        router.clone(),
-        stop.clone(),
-        tasks.clone(),
-    )));
-    for listener in listeners {
-        tasks.spawn(gantry_task::boxed(server::serve(
-            Arc::clone(daemon),
-            listener,
-            router.clone(),
-            stop.clone(),
-            tasks.clone(),
-        )));
+    for task in background_tasks(settings, daemon, &stop) {
+        tasks.spawn(task);
     }
-    dashboard::listen(daemon, stop.clone()).await?;
+    let authorizer = Arc::clone(&daemon.authorizer);
+    let server = Server {
+        router: gantry_api_server::router(Arc::clone(daemon)),
+        accepts_tokens: Arc::new(move || gantry_auth::has_users(&authorizer)),
+        tasks: tasks.clone(),
+    };
+    tasks.spawn(boxed(gantry_auth::follow(Arc::clone(&daemon.authorizer), server.clone(), stop.clone())));
+    for listener in listeners {
+        tasks.spawn(boxed(gantry_http_server::serve(server.clone(), listener, stop.clone())));
+    }
+    gantry_dashboard::listen(&daemon.dashboard, stop.clone()).await?;
     if let Some(listener) = metrics {
-        let served = axum::serve(listener, metrics::router(Arc::clone(daemon)));
+        let served = axum::serve(listener, metrics::router(Arc::clone(&daemon.monitor)));
         let served = served.with_graceful_shutdown(stop.clone().cancelled_owned());
-        tasks.spawn(gantry_task::boxed(async move {
+        tasks.spawn(boxed(async move {
             if let Err(error) = served.await {
                 tracing::warn!(%error, "serve the figures of this node");
             }
         }));
     }
     let manager = ServiceManager::of_this_process();
-    tasks.spawn(gantry_task::boxed(manager.clone().run_watchdog(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(boxed(manager.clone().run_watchdog(Arc::clone(daemon), stop.clone())));
     if let Some(helper_cgroup) = helper_cgroup {
-        tasks.spawn(gantry_task::boxed(helper_cgroup.gather_regularly(stop.clone())));
+        tasks.spawn(boxed(helper_cgroup.gather_regularly(stop.clone())));
     }
     manager.notify("READY=1");
     loop {
@@ -547,6 +328,59 @@ async fn serve_until_shutdown(
         tracing::debug!("requests still run; they are cut off");
     }
     Ok(())
+}
+
+/// Everything that runs until `stop`, apart from the listeners.
+fn background_tasks(
+    settings: &Settings,
+    daemon: &Arc<Daemon>,
+    stop: &CancellationToken,
+) -> Vec<BoxFuture<'static, ()>> {
+    let (monitor, cluster, stop) =
+        (|| Arc::clone(&daemon.monitor), || daemon.cluster.clone(), || stop.clone());
+    let http = &daemon.puller.registries().http;
+    let faults = Arc::clone(&daemon.faults);
+    let until_stop = stop();
+    let mut tasks = vec![
+        boxed(forward_events(Arc::clone(daemon), stop())),
+        boxed(gantry_executor::attachments::release_unused(cluster(), daemon.engine.clone(), stop())),
+        boxed(gantry_executor::faults::run(Arc::clone(&daemon.faults), stop())),
+        boxed(async move {
+            until_stop.run_until_cancelled(gantry_controllers::faults::run(&faults)).await.unwrap_or(())
+        }),
+        boxed(history::record(monitor(), stop())),
+        boxed(history::measure_volumes(monitor(), stop())),
+        boxed(metrics::plugins::serve(monitor(), stop())),
+        boxed(alerts::watch(monitor(), stop())),
+        boxed(gantry_gc::watch(Arc::clone(&daemon.collector), stop())),
+        boxed(crate::memory::release_when_idle(stop())),
+    ];
+    if let Some(registry) = daemon.registry.clone() {
+        tasks.push(boxed(crate::registry::forward_events(registry, daemon.engine.clone(), stop())));
+    }
+    if let Some(endpoint) = settings.otlp_endpoint.clone() {
+        let (instance_id, host_name) = (daemon.settings.info.id.clone(), daemon.name.clone());
+        let exporter = gantry_telemetry::Exporter { endpoint, instance_id, host_name, http: http.clone() };
+        tasks.push(boxed(gantry_telemetry::export(exporter, stop())));
+        tasks.push(boxed(container_logs::follow_all(monitor(), stop())));
+        tasks.push(boxed(gantry_controllers::update_spans::follow_all(cluster(), stop())));
+    }
+    if let Some(target) = settings.job_trace.clone() {
+        let (data_root, error) = (settings.data_root.clone(), Arc::clone(&daemon.monitor.job_trace));
+        tasks.push(boxed(gantry_controllers::job_trace::write(cluster(), target, data_root, error, stop())));
+    }
+    if let Some(email) = settings.http_ingress.acme_email.clone() {
+        let acme = gantry_controllers::acme::Acme {
+            cluster: cluster(),
+            server: settings.http_ingress.acme_server.clone(),
+            email,
+            is_http_off: settings.http_ingress.listen.is_none(),
+            http: Arc::new(http.clone()),
+            certificates: Arc::clone(&daemon.monitor.certificates),
+        };
+        tasks.push(boxed(gantry_controllers::acme::keep(Arc::new(acme), stop())));
+    }
+    tasks
 }
 
 /// Adds the cluster's events to those of the node.
@@ -571,21 +405,6 @@ async fn forward_events(daemon: Arc<Daemon>, stop: CancellationToken) {
             Err(RecvError::Closed) => return,
         }
     }
-}
-
-/// The daemon's id. It is generated once, and kept in the data folder.
-fn identity(data_root: &Path) -> Result<String, StartError> {
-    let path = data_root.join("daemon-id");
-    match std::fs::read_to_string(&path) {
-        Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
-        Ok(_) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(file("read", &path)(error)),
-    }
-    let id =
-        std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("draw an id from", &path))?;
-    replace(&path, id.trim())?;
-    Ok(id.trim().to_owned())
 }
 
 /// Writes a small file, so that a crash leaves all of it or what was there before.

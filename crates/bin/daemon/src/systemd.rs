@@ -5,7 +5,7 @@ mod helpers;
 
 pub use helpers::HelperCgroup;
 
-use crate::daemon::Daemon;
+use gantry_api_server::Daemon;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt;
@@ -88,7 +88,7 @@ impl ServiceManager {
 /// images or networks for ever. The cluster is not asked: a restart would not bring other managers back.
 async fn health_check(daemon: Arc<Daemon>) -> io::Result<()> {
     let (mut client, served) = UnixStream::pair()?;
-    daemon.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+    daemon.dashboard.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
     client.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: gantry\r\nConnection: close\r\n\r\n").await?;
     let mut answer = String::new();
     client.read_to_string(&mut answer).await?;

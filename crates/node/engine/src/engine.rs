@@ -48,6 +48,28 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
+    /// Returns the names of the built-in drivers and the plugins of one kind.
+    pub fn driver_names(&self, kind: gantry_plugin::Kind) -> Vec<String> {
+        use gantry_plugin::Kind;
+        let built_in: &[&str] = match kind {
+            Kind::Volume => &["local"],
+            Kind::Network => &gantry_network::drivers::names(),
+            Kind::Log => &crate::log_drivers(),
+            Kind::Ipam | Kind::Authorization | Kind::Metrics => &[],
+        };
+        built_in.iter().map(|name| (*name).to_owned()).chain(self.config().plugins.names(kind)).collect()
+    }
+
+    /// The image's name in lists of containers: the name that the user gave, as long as it still refers to
+    /// the same image.
+    pub fn image_name(&self, container: &crate::ContainerView) -> String {
+        let named = &container.spec.image;
+        match self.context.images.resolve(named) {
+            Ok(id) if id.to_string() == container.image_id => named.clone(),
+            _ => container.image_id.clone(),
+        }
+    }
+
     /// Opens the engine: reads the records, removes half-made objects, finds running monitors again, records
     /// ends that happened meanwhile, and applies restart policies.
     pub fn open(

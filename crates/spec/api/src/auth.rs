@@ -1,5 +1,6 @@
 //! Registry credentials: the `X-Registry-Auth` header, and the body and answer of `POST /auth`.
 
+use base64::Engine as _;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -56,4 +57,60 @@ pub struct AuthResponse {
     pub status: String,
     /// Token to keep instead of the password; empty if there is none.
     pub identity_token: String,
+}
+
+/// Decodes `X-Registry-Auth`: base64 (usually with the URL alphabet) of a JSON object. As with Docker, a
+/// value that can't be decoded means no credentials: clients without any send arbitrary values, and a
+/// registry that needs some will say so.
+pub fn decode_auth(text: &str) -> Option<AuthConfig> {
+    use base64::alphabet;
+    use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+    let lenient = GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
+    let alphabet = if text.contains(['+', '/']) { &alphabet::STANDARD } else { &alphabet::URL_SAFE };
+    let json = GeneralPurpose::new(alphabet, lenient).decode(text).ok()?;
+    let auth: AuthConfig = gantry_model::json::from_slice(&json).ok()?;
+    Some(with_user(auth)).filter(|auth| !auth.is_empty())
+}
+
+/// If user and password are only in `auth`, as in config.json, copies them to their own fields.
+fn with_user(mut auth: AuthConfig) -> AuthConfig {
+    if auth.username.is_empty()
+        && let Some((user, password)) = split_basic(&auth.auth)
+    {
+        auth.username = user;
+        auth.password = password;
+    }
+    auth
+}
+
+fn split_basic(auth: &str) -> Option<(String, String)> {
+    let bytes = base64::engine::general_purpose::STANDARD.decode(auth).ok()?;
+    let text = String::from_utf8(bytes).ok()?;
+    let (user, password) = text.split_once(':')?;
+    Some((user.to_owned(), password.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_decoded_in_every_dress() {
+        let json = br#"{"username":"u","password":"p\u00ff?>","serveraddress":"r"}"#;
+        let url = base64::engine::general_purpose::URL_SAFE.encode(json);
+        let bare = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(json);
+        for text in [url, bare] {
+            assert_eq!(decode_auth(&text).unwrap().username, "u");
+        }
+        let basic = base64::engine::general_purpose::URL_SAFE.encode(r#"{"Auth":"dTpw","email":null}"#);
+        assert_eq!(decode_auth(&basic).unwrap().password, "p");
+    }
+
+    #[test]
+    fn what_is_no_credentials_counts_as_none() {
+        let encode = |text: &str| base64::engine::general_purpose::URL_SAFE.encode(text);
+        for text in ["", "placeholder", "%%%", "bm9qc29u", &encode("null"), &encode("{}"), &encode("[]")] {
+            assert_eq!(decode_auth(text), None, "{text}");
+        }
+    }
 }

@@ -1,18 +1,17 @@
 //! The news of the node's own registry, as events of the type `repository`.
 
-use crate::daemon::Daemon;
-use gantry_engine::Event;
-use gantry_registry::RegistryEvent;
+use gantry_engine::{Engine, Event};
+use gantry_registry::{Registry, RegistryEvent};
 use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 /// Publishes them until the daemon stops.
-pub(crate) async fn forward_events(daemon: Arc<Daemon>, stop: CancellationToken) {
-    let Some(mut news) = daemon.registry.as_ref().map(|registry| registry.subscribe()) else { return };
+pub(crate) async fn forward_events(registry: Arc<Registry>, engine: Engine, stop: CancellationToken) {
+    let mut news = registry.subscribe();
     while let Some(next) = stop.run_until_cancelled(news.recv()).await {
         match next {
-            Ok(news) => daemon.engine.publish(event(news)),
+            Ok(news) => engine.publish(event(news)),
             Err(RecvError::Lagged(lost)) => tracing::warn!(lost, "events of the registry are lost"),
             Err(RecvError::Closed) => return,
         }

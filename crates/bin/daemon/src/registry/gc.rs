@@ -4,10 +4,10 @@
 //! A running registry listens on a socket in its folder, which only its owner can reach. It reads one line of
 //! JSON, and writes one when the work is done.
 
-use crate::http::error::chain;
 use crate::lock::{DataLock, LockError};
 use crate::settings::{SettingsError, age, number};
 use gantry_api::progress::human_size;
+use gantry_model::error::chain;
 use gantry_registry::{GcReport, Registry, RegistryConfig, Retention};
 use gantry_s3::Address;
 use serde::{Deserialize, Serialize};

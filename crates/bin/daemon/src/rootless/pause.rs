@@ -43,7 +43,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            report(&crate::http::error::chain(&error));
+            report(&gantry_model::error::chain(&error));
             ExitCode::FAILURE
         }
     }
@@ -81,7 +81,7 @@ fn make_network(dir: &PauseDir) -> io::Result<()> {
 /// Starts pasta and waits until it is ready. It fails while the host has no route, and says so in its log.
 fn start_pasta(dir: &PauseDir) -> Option<Child> {
     let _none = std::fs::remove_file(dir.pasta());
-    let mut command = Command::new(crate::start::in_path("pasta")?);
+    let mut command = Command::new(super::in_path("pasta")?);
     command.args(PASTA_ARGS.split_whitespace()).arg("--pid").arg(dir.pasta()).arg("--netns").arg(dir.netns());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(dir.log()).ok()?);
     let (mut pasta, begun) = (command.spawn().ok()?, Instant::now());

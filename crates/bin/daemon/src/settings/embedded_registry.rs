@@ -185,7 +185,7 @@ mod tests {
             assert!(matches!(told(&wrong), Err(SettingsError::RegistryFlags(_))), "{wrong:?}");
         }
         for wrong in [("storage", "s3://anna:geheim@b"), ("cache-of", "anna:geheim@b.example")] {
-            assert!(!crate::http::error::chain(&told(&[wrong]).unwrap_err()).contains("geheim"));
+            assert!(!gantry_model::error::chain(&told(&[wrong]).unwrap_err()).contains("geheim"));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Converts the daemon's settings for the lower crates.
 
 use super::StartError;
+use crate::rootless::in_path;
 use crate::settings::{Host, Settings, SettingsError};
 use gantry_cluster::Timing;
 use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind, ids};
@@ -8,8 +9,10 @@ use gantry_model::container::{Dns, Ulimit};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_network::{AddressPool, IsolatedNetns, NetworkConfig};
 use gantry_plugin::PluginsConfig;
+use gantry_router::http_ingress::{HttpIngress, HttpIngressConfig};
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The configuration of the engine.
@@ -191,13 +194,6 @@ fn find_runtime() -> Result<PathBuf, StartError> {
         .ok_or(StartError::NoRuntime(own))
 }
 
-/// Finds a program in PATH. Also looks in /usr/sbin, which a service's PATH often lacks.
-pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
-}
-
 /// The cluster's timeouts and intervals: the default ones, or shorter ones for tests.
 pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
     let Some(heartbeat) = heartbeat_ms.map(Duration::from_millis) else { return Timing::default() };
@@ -207,6 +203,23 @@ pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
         agent_heartbeat: Some(heartbeat),
         ..Timing::default()
     }
+}
+
+/// The router of this node. It runs only while a service wants requests.
+pub(super) fn open_http_ingress(settings: &Settings) -> std::io::Result<Arc<HttpIngress>> {
+    let dir = settings.run_root.join("front");
+    std::fs::create_dir_all(&dir)?;
+    let http_ingress = &settings.http_ingress;
+    let config = HttpIngressConfig {
+        command: vec![std::env::current_exe()?.into_os_string(), "router".into()],
+        dir,
+        plain: http_ingress.listen,
+        secure: http_ingress.tls_listen,
+        access_log: http_ingress.access_log.clone(),
+    };
+    let http_ingress = Arc::new(HttpIngress::new(config));
+    HttpIngress::watch(&http_ingress);
+    Ok(http_ingress)
 }
 
 #[cfg(test)]

@@ -3,14 +3,15 @@
 //! It runs when the daemon has ended, and opens only the engine. So no client, no restart policy and no cluster starts
 //! anything meanwhile. The next daemon starts containers by their policies, as after any reboot.
 
-use super::{StartError, blocking, configs, on_threads, open_engine};
-use crate::http::error::chain;
+use super::parts::open_engine;
+use super::{StartError, blocking, configs, on_threads};
 use crate::lock::DataLock;
 use crate::settings::Settings;
 use futures_util::future::join_all;
 use gantry_compose::application::{LABEL_NEEDS, LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::{ContainerView, Engine, EngineConfig};
 use gantry_model::container::{ContainerStatus, NetworkMode};
+use gantry_model::error::chain;
 
 /// Stops the containers, and takes their networks out of the kernel.
 pub fn run(settings: Settings) -> Result<(), StartError> {

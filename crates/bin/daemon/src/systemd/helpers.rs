@@ -62,7 +62,7 @@ impl HelperCgroup {
             let helper_cgroup = Arc::clone(&helper_cgroup);
             if let Ok(Err(error)) = gantry_task::spawn_blocking(move || helper_cgroup.gather()).await {
                 tracing::warn!(
-                    error = crate::http::error::chain(&error),
+                    error = gantry_model::error::chain(&error),
                     "move monitors out of the daemon's unit"
                 );
             }

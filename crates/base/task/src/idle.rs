@@ -1,0 +1,16 @@
+//! Signals that a burst of work has ended, so that the process can return memory to the kernel.
+
+use tokio::sync::Notify;
+
+static WORK_ENDED: Notify = Notify::const_new();
+
+/// Reports that a request or the start of a task has ended.
+pub fn work_ended() {
+    WORK_ENDED.notify_one();
+}
+
+/// Waits for the next call of [`work_ended`], or returns at once if there was one since the last wait. Only one
+/// task may wait.
+pub async fn wait_for_work_ended() {
+    WORK_ENDED.notified().await;
+}

@@ -1,0 +1,255 @@
+//! A span: a piece of work with its beginning and its end, and the span of which it is a part.
+//!
+//! Work that goes on in the same task knows its span by itself. [`carried`] takes it along into another task, and
+//! `traceparent` into another process: a client's request, or a service that a node runs.
+
+use crate::{RECORDS, Record};
+use gantry_model::digest::Digest;
+use http::{Request, Response};
+use jiff::Timestamp;
+use std::fmt::{self, Display};
+
+tokio::task_local! {
+    /// The span that goes on here.
+    static CURRENT: SpanContext;
+}
+
+/// Attributes by their names.
+pub type Fields<'a> = &'a [(&'static str, &'a str)];
+
+/// Where a span stands: its trace and its own id, in hex.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SpanContext {
+    /// The trace id.
+    pub trace: String,
+    /// Empty for the place above a trace's first span.
+    pub span: String,
+}
+
+impl SpanContext {
+    /// The span that goes on here.
+    pub fn current() -> Option<SpanContext> {
+        CURRENT.try_with(Clone::clone).ok()
+    }
+
+    /// Reads `00-TRACE-SPAN-FLAGS` (W3C Trace Context, section 3.2).
+    pub fn read(text: &str) -> Option<SpanContext> {
+        let mut parts = text.split('-').skip(1);
+        let (trace, span) = (parts.next()?, parts.next()?);
+        let is_id = |text: &str, length| {
+            text.len() == length
+                && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+                && text.bytes().any(|byte| byte != b'0')
+        };
+        let place = || SpanContext { trace: trace.to_owned(), span: span.to_owned() };
+        (is_id(trace, 32) && is_id(span, 16)).then(place)
+    }
+
+    /// The beginning of the trace about something with this id. Whoever knows the id finds the same one.
+    pub fn about(id: &str) -> SpanContext {
+        let mut trace = Digest::from_content(id.as_bytes()).hex();
+        trace.truncate(32);
+        SpanContext { trace, span: String::new() }
+    }
+
+    fn below(parent: Option<&SpanContext>) -> SpanContext {
+        let trace = parent.map_or_else(random::<16>, |parent| parent.trace.clone());
+        SpanContext { trace, span: random::<8>() }
+    }
+}
+
+impl Display for SpanContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "00-{}-{}-01", self.trace, self.span)
+    }
+}
+
+/// The header `traceparent` for what the present work causes elsewhere; empty if nobody collects traces.
+pub fn current() -> String {
+    SpanContext::current().map(|place| place.to_string()).unwrap_or_default()
+}
+
+/// A span as it is told.
+#[derive(Debug)]
+pub(crate) struct Span {
+    pub context: SpanContext,
+    /// The span above; empty if there is none.
+    pub parent: String,
+    pub name: String,
+    pub kind: Kind,
+    pub fields: Vec<(&'static str, String)>,
+    /// Why the work failed; empty if nobody says so.
+    pub failure: Option<String>,
+    pub begun: Timestamp,
+    pub ended: Timestamp,
+}
+
+impl Span {
+    fn new(parent: Option<SpanContext>, kind: Kind, name: &str, fields: Fields<'_>) -> Span {
+        let now = Timestamp::now();
+        Span {
+            context: SpanContext::below(parent.as_ref()),
+            parent: parent.map(|parent| parent.span).unwrap_or_default(),
+            name: name.to_owned(),
+            kind,
+            fields: fields.iter().map(|(key, value)| (*key, (*value).to_owned())).collect(),
+            failure: None,
+            begun: now,
+            ended: now,
+        }
+    }
+}
+
+/// Work that goes on. Whoever drops it unfinished has given it up.
+struct ActiveSpan(Option<Span>);
+
+impl ActiveSpan {
+    fn end(mut self, failure: Option<String>, fields: Fields<'_>) {
+        if let Some(mut span) = self.0.take() {
+            span.fields.extend(fields.iter().map(|(key, value)| (*key, (*value).to_owned())));
+            export(Span { failure, ended: Timestamp::now(), ..span });
+        }
+    }
+}
+
+impl Drop for ActiveSpan {
+    fn drop(&mut self) {
+        if let Some(span) = self.0.take() {
+            export(Span { failure: Some("given up".to_owned()), ended: Timestamp::now(), ..span });
+        }
+    }
+}
+
+fn export(span: Span) {
+    if let Some(queue) = RECORDS.get() {
+        queue.add(Record::Span(span));
+    }
+}
+
+/// Does a part of the present work as a span of its own. If it fails, the span doesn't say why: the reason may have a
+/// command in it, or what a container wrote.
+pub async fn step<T, E>(
+    name: &str,
+    fields: Fields<'_>,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    within(SpanContext::current(), name, fields, |_| String::new(), work).await
+}
+
+/// Pulls an image as a span of its own, which says why that failed.
+pub async fn pull<T, E: std::error::Error>(
+    image: &str,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let fields = [("container.image.name", image)];
+    within(SpanContext::current(), "pull image", &fields, |error| gantry_model::error::chain(error), work)
+        .await
+}
+
+/// Does work that was caused elsewhere. `reason` says what may be told of a failure.
+pub async fn within<T, E>(
+    parent: Option<SpanContext>,
+    name: &str,
+    fields: Fields<'_>,
+    reason: impl FnOnce(&E) -> String,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    if RECORDS.get().is_none() {
+        return work.await;
+    }
+    let span = Span::new(parent, Kind::Internal, name, fields);
+    let place = span.context.clone();
+    let open = ActiveSpan(Some(span));
+    let outcome = CURRENT.scope(place, work).await;
+    open.end(outcome.as_ref().err().map(reason), &[]);
+    outcome
+}
+
+/// Tells of work that has been watched from outside, with its beginning and its end.
+pub fn past(
+    parent: Option<SpanContext>,
+    name: &str,
+    fields: Fields<'_>,
+    (begun, ended): (Timestamp, Timestamp),
+    failure: Option<String>,
+) {
+    export(Span { begun, ended, failure, ..Span::new(parent, Kind::Internal, name, fields) });
+}
+
+/// The same work, which stays a part of the present span when another task does it.
+pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    let place = SpanContext::current();
+    async move {
+        match place {
+            Some(place) => CURRENT.scope(place, work).await,
+            None => work.await,
+        }
+    }
+}
+
+/// Serves an HTTP request as a server span. `route` is the path with placeholders. A `traceparent` header makes the
+/// span part of the client's trace.
+pub async fn server<A, B, F>(
+    route: &str,
+    request: Request<A>,
+    serve: impl FnOnce(Request<A>) -> F,
+) -> Response<B>
+where
+    F: Future<Output = Response<B>>,
+{
+    let method = request.method().as_str();
+    let parent =
+        request.headers().get("traceparent").and_then(|value| SpanContext::read(value.to_str().ok()?));
+    let fields = [("http.request.method", method), ("http.route", route)];
+    let span = Span::new(parent, Kind::Server, &format!("{method} {route}"), &fields);
+    let context = span.context.clone();
+    let open = ActiveSpan(Some(span));
+    let response = CURRENT.scope(context, serve(request)).await;
+    let status = response.status();
+    open.end(status.is_server_error().then(String::new), &[("http.response.status_code", status.as_str())]);
+    response
+}
+
+/// On which side of a request a span is, by OpenTelemetry's numbers.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Kind {
+    /// Work within Gantry.
+    Internal = 1,
+    /// A request of a client.
+    Server = 2,
+}
+
+/// A random id of so many bytes, in hex.
+pub fn random<const N: usize>() -> String {
+    let mut id = [0; N];
+    // Without randomness, spans would only be harder to tell apart.
+    let _ = getrandom::fill(&mut id);
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_may_belong_to_a_trace() {
+        let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+        let text = format!("00-{trace}-{span}-01");
+        let place = SpanContext::read(&text).expect("a place");
+        assert_eq!((place.trace.as_str(), place.span.as_str(), place.to_string()), (trace, span, text));
+        for bad in ["", "00", "00-x-y-01", &format!("00-{}-{span}-01", "0".repeat(32))] {
+            assert_eq!(SpanContext::read(bad), None, "{bad}");
+        }
+    }
+
+    #[tokio::test]
+    async fn work_knows_its_span_in_another_task_too() {
+        let place = SpanContext::about("a task");
+        let inner = CURRENT.scope(place.clone(), async {
+            let (with, without) =
+                (tokio::spawn(carried(async { SpanContext::current() })), async { SpanContext::current() });
+            (with.await.expect("no panic"), tokio::spawn(without).await.expect("no panic"))
+        });
+        assert_eq!(inner.await, (Some(place), None));
+    }
+}

@@ -1,0 +1,46 @@
+//! The addresses that a node tells its cluster, so that a panel finds another manager when its own has died.
+
+use crate::settings::{Host, Settings};
+use gantry_model::node::ANY_ADDRESS;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::net::IpAddr;
+use std::path::Path;
+use x509_parser::extensions::GeneralName;
+
+/// Where the node with this name serves its API and its panel. Loopback addresses are of no use to others.
+pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
+    let api = settings.hosts.iter().filter_map(|host| match host {
+        Host::Unix(_) => Some(host.to_string()),
+        Host::Tcp(address) => far("tcp", address, &settings.tls.as_ref()?.cert, node),
+    });
+    let dashboard = settings.dashboard.listen.zip(settings.dashboard.tls_cert.as_ref());
+    let dashboard =
+        dashboard.and_then(|(address, certificate)| far("https", &address.to_string(), certificate, node));
+    api.chain(dashboard).collect()
+}
+
+/// Clients check the certificate, so a name in it is better than a number.
+fn far(scheme: &str, address: &str, certificate: &Path, node: &str) -> Option<String> {
+    if gantry_http_client::is_loopback(address) {
+        return None;
+    }
+    let (host, port) = address.rsplit_once(':')?;
+    let is_any = host.is_empty()
+        || host.trim_matches(['[', ']']).parse().is_ok_and(|host: IpAddr| host.is_unspecified());
+    let named = name_in(certificate, node);
+    let host = named.as_deref().unwrap_or(if is_any { ANY_ADDRESS } else { host });
+    Some(format!("{scheme}://{host}:{port}"))
+}
+
+/// The longest name of the node in a certificate. One certificate may name all managers.
+fn name_in(certificate: &Path, node: &str) -> Option<String> {
+    let certificate = CertificateDer::from_pem_file(certificate).ok()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
+    let names = certificate.subject_alternative_name().ok()??;
+    let own = names.value.general_names.iter().filter_map(|name| match name {
+        GeneralName::DNSName(name) if *name == node || name.split('.').next() == Some(node) => Some(*name),
+        _ => None,
+    });
+    own.max_by_key(|name| name.len()).map(str::to_owned)
+}

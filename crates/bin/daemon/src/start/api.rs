@@ -1,0 +1,75 @@
+//! Derives the API server's settings from the daemon's.
+
+use crate::settings::{RegistryAccess, Settings};
+use crate::signatures;
+use gantry_api::system::{AddressPool, IndexInfo, InfoResponse, RegistryConfig};
+use gantry_api_server::ApiSettings;
+use gantry_network::Networks;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) fn settings(settings: &Settings, id: &str, networks: &Arc<Networks>) -> ApiSettings {
+    let (all, networks) = (settings.clone(), Arc::clone(networks));
+    ApiSettings {
+        info: info(settings, id),
+        warnings: Box::new(move || warnings(&all, &networks)),
+        is_rootless: settings.isolation.is_rootless,
+        has_cgroups: settings.has_cgroups(),
+        buildkit: settings.features.buildkit,
+        default_addr: settings.default_addr,
+        network_options: settings.defaults.networks.clone(),
+        generic_resources: settings.isolation.resources.clone(),
+        registry_address: settings.own_registry.listen,
+        registry_dir: settings.registry_dir(),
+    }
+}
+
+fn info(settings: &Settings, id: &str) -> InfoResponse {
+    let pools = settings.default_address_pools.iter();
+    InfoResponse {
+        id: id.to_owned(),
+        debug: matches!(settings.log_level.as_str(), "debug" | "trace"),
+        registry_config: Some(registries(&settings.registries)),
+        docker_root_dir: settings.data_root.to_string_lossy().into_owned(),
+        http_proxy: settings.registries.shown_proxy("HTTP_PROXY"),
+        https_proxy: settings.registries.shown_proxy("HTTPS_PROXY"),
+        no_proxy: settings.registries.shown_proxy("NO_PROXY"),
+        labels: settings.labels.clone(),
+        default_runtime: settings.default_runtime.clone(),
+        default_address_pools: pools
+            .map(|pool| AddressPool { base: pool.base.clone(), size: pool.size })
+            .collect(),
+        security_options: signatures::option(&settings.registries).into_iter().collect(),
+        ..InfoResponse::default()
+    }
+}
+
+fn warnings(settings: &Settings, networks: &Networks) -> Vec<String> {
+    let is_rate_ignored = settings.isolation.link_rate.is_some() && networks.reservable_rate().is_none();
+    let current = [
+        settings.rootless().and_then(|dir| dir.network_problem()),
+        is_rate_ignored.then(|| "--network-rate has no effect: the daemon's log says why".to_owned()),
+        signatures::warning(&settings.registries),
+    ];
+    current.into_iter().flatten().chain(settings.warnings.iter().cloned()).collect()
+}
+
+fn registries(reach: &RegistryAccess) -> RegistryConfig {
+    let mut index_configs = BTreeMap::new();
+    let mirrors: Vec<String> = reach.mirrors.iter().map(ToString::to_string).collect();
+    let hub =
+        IndexInfo { name: "docker.io".to_owned(), mirrors: mirrors.clone(), secure: true, official: true };
+    index_configs.insert(hub.name.clone(), hub);
+    let (networks, hosts): (Vec<&String>, Vec<&String>) =
+        reach.insecure.iter().partition(|entry| entry.contains('/'));
+    for name in hosts {
+        let index = IndexInfo { name: name.clone(), ..IndexInfo::default() };
+        index_configs.insert(name.clone(), index);
+    }
+    let loopback = ["::1/128".to_owned(), "127.0.0.0/8".to_owned()];
+    RegistryConfig {
+        insecure_registry_cidrs: loopback.into_iter().chain(networks.into_iter().cloned()).collect(),
+        index_configs,
+        mirrors: Some(mirrors),
+    }
+}

@@ -1,0 +1,304 @@
+//! Opens the parts of the daemon, and connects them to each other.
+
+use super::{StartError, addresses, api, blocking, configs, file, replace};
+use crate::settings::{self, Settings};
+use gantry_api_server::Daemon;
+use gantry_auth::{AuthNode, Authorizer};
+use gantry_build_service::{BuildEnv, BuildService, Tenants};
+use gantry_builder::{Builder, BuilderConfig};
+use gantry_cluster::{Cluster, ClusterConfig};
+use gantry_dashboard::{Access, Dashboard};
+use gantry_engine::{Engine, EngineConfig};
+use gantry_executor::attachments::ClusterNetworks;
+use gantry_executor::faults::FaultAgent;
+use gantry_executor::faults::injections::Injections;
+use gantry_executor::pull::Puller;
+use gantry_executor::{Description, NodeExecutor, RunLogs};
+use gantry_gc::{Collector, GcNode};
+use gantry_images::Store;
+use gantry_linux::host::Host;
+use gantry_monitoring::history::History;
+use gantry_monitoring::{Monitor, MonitorSettings};
+use gantry_network::{NetworkConfig, Networks};
+use gantry_plugin::Plugins;
+use gantry_registry::Registry;
+use gantry_router::HttpIngress;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+
+/// The builder's directory in the data root. Only the daemon's user can enter it.
+const BUILDS_DIR: &str = "builds";
+
+/// The parts that run containers. All others are built on them.
+struct Node<'s> {
+    settings: &'s Settings,
+    id: String,
+    name: String,
+    host: Host,
+    images: Arc<Store>,
+    networks: Arc<Networks>,
+    engine: Engine,
+    puller: Arc<Puller>,
+    http_ingress: Arc<HttpIngress>,
+    /// Takes connections to this daemon's API from other nodes and from its own parts.
+    clients: mpsc::Sender<UnixStream>,
+}
+
+/// Opens all parts, lower ones first.
+pub(super) async fn open(
+    settings: &Settings,
+    registry: Option<Arc<Registry>>,
+    clients: mpsc::Sender<UnixStream>,
+) -> Result<Arc<Daemon>, StartError> {
+    let node = Node::open(settings, clients).await?;
+    let cluster = node.open_cluster().await?;
+    let authorizer = node.authorizer(&cluster);
+    let builds = node.open_builds(&authorizer).await?;
+    let collector = node.collector(&cluster, &builds);
+    let faults = node.fault_agent(&cluster);
+    let monitor = node.monitor(&collector, &faults, registry.clone());
+    let dashboard = node.open_dashboard(&authorizer, &monitor)?;
+    let migrations = node.migrations(&cluster);
+    migrations.resume();
+    let Node { id, name, host, images, networks, engine, puller, .. } = node;
+    Ok(Arc::new(Daemon {
+        settings: api::settings(settings, &id, &networks),
+        host,
+        name,
+        images,
+        puller,
+        networks,
+        engine,
+        cluster,
+        migrations,
+        builds,
+        registry,
+        monitor,
+        faults,
+        collector,
+        authorizer,
+        dashboard,
+        state: Default::default(),
+    }))
+}
+
+impl<'s> Node<'s> {
+    async fn open(settings: &'s Settings, clients: mpsc::Sender<UnixStream>) -> Result<Self, StartError> {
+        let host = Host::observe();
+        let name = settings.node_name.clone().unwrap_or_else(|| host.hostname.clone());
+        let engine_config = configs::engine_config(settings, &name)?;
+        let network_config = configs::network_config(settings)?;
+        let mut registries = settings.registries.registries()?;
+        if let Err(error) =
+            gantry_migration::link_socket(&settings.data_root, engine_config.api_socket.as_deref())
+        {
+            tracing::warn!(error = gantry_model::error::chain(&error), "answer at Docker's socket");
+        }
+        let (images, networks, engine) = open_engine(settings, engine_config, network_config).await?;
+        registries.refusals = Some(crate::signatures::report_refusals(engine.clone()));
+        let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
+        let id = identity(&settings.data_root)?;
+        let http_ingress = configs::open_http_ingress(settings)
+            .map_err(|source| StartError::System { operation: "prepare the HTTP ingress", source })?;
+        Ok(Self { settings, id, name, host, images, networks, engine, puller, http_ingress, clients })
+    }
+
+    /// Opens this node's part in its cluster, if it has one, and connects the engine to the cluster's networks.
+    async fn open_cluster(&self) -> Result<Cluster, StartError> {
+        let settings = self.settings;
+        let link = self.networks.reservable_rate().into_iter().flat_map(gantry_model::qos_class::offers);
+        let description = Description {
+            hostname: self.name.clone(),
+            host: self.host.clone(),
+            labels: settings.labels.clone(),
+            resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
+            addresses: addresses::addresses(settings, &self.name),
+        };
+        let executor = NodeExecutor::new(
+            self.engine.clone(),
+            Arc::clone(&self.networks),
+            Arc::clone(&self.http_ingress),
+            Arc::clone(&self.puller),
+            description,
+            RunLogs::new(&settings.data_root),
+            self.clients.clone(),
+        );
+        let config = ClusterConfig {
+            state_dir: settings.data_root.join("cluster"),
+            executor: Arc::new(executor),
+            timing: configs::timing(settings.cluster_heartbeat_ms),
+        };
+        let cluster = Cluster::open(config).await.map_err(StartError::Cluster)?;
+        self.engine.sandboxes.set_source(Arc::new(ClusterNetworks::new(cluster.clone())));
+        Ok(cluster)
+    }
+
+    fn authorizer(&self, cluster: &Cluster) -> Arc<Authorizer> {
+        let node = AuthNode {
+            name: self.name.clone(),
+            cluster: cluster.clone(),
+            engine: self.engine.clone(),
+            images: Arc::clone(&self.images),
+            networks: Arc::clone(&self.networks),
+            registries: Arc::clone(self.puller.registries()),
+            cgroup_version: self.host.cgroup_version,
+            plugins: self.settings.plugins.authorization.clone(),
+        };
+        Arc::new(Authorizer::open(node, &self.settings.data_root, &self.settings.run_root))
+    }
+
+    async fn open_builds(&self, authorizer: &Arc<Authorizer>) -> Result<Arc<BuildService>, StartError> {
+        let dir = self.settings.data_root.join(BUILDS_DIR);
+        let history = dir.join("history");
+        let config = BuilderConfig { dir: dir.clone(), registries: Arc::clone(self.puller.registries()) };
+        let (engine, images) = (self.engine.clone(), Arc::clone(&self.images));
+        let builder = blocking("opening the builder", move || Builder::open(config, engine, images)).await?;
+        let node = BuildEnv {
+            id: self.id.clone(),
+            builder: builder.map_err(|source| StartError::Builder { path: dir, source })?,
+            engine: self.engine.clone(),
+            images: Arc::clone(&self.images),
+            puller: Arc::clone(&self.puller),
+            run_root: self.settings.run_root.clone(),
+            // A step's container has IPv4 in any case.
+            host_gateway: self.settings.defaults.host_gateways.iter().find(|ip| ip.is_ipv4()).copied(),
+            networks: Arc::clone(&self.networks),
+        };
+        let tenants = blocking("reading the history of builds", move || Tenants::open(history)).await?;
+        Ok(Arc::new(BuildService { node, authorizer: Arc::clone(authorizer), tenants }))
+    }
+
+    fn collector(&self, cluster: &Cluster, builds: &BuildService) -> Arc<Collector> {
+        let node = GcNode {
+            id: self.id.clone(),
+            name: self.name.clone(),
+            data_root: self.settings.data_root.clone(),
+            engine: self.engine.clone(),
+            images: Arc::clone(&self.images),
+            builder: builds.node.builder.clone(),
+            cluster: cluster.clone(),
+        };
+        Arc::new(Collector::new(node, self.settings.gc.clone()))
+    }
+
+    fn fault_agent(&self, cluster: &Cluster) -> Arc<FaultAgent> {
+        Arc::new(FaultAgent {
+            name: self.name.clone(),
+            engine: self.engine.clone(),
+            cluster: cluster.clone(),
+            http_ingress: Arc::clone(&self.http_ingress),
+            injections: Injections::new(&self.settings.data_root, &self.settings.run_root),
+        })
+    }
+
+    fn monitor(
+        &self,
+        collector: &Arc<Collector>,
+        faults: &Arc<FaultAgent>,
+        registry: Option<Arc<Registry>>,
+    ) -> Arc<Monitor> {
+        let settings = self.settings;
+        let certificates = [
+            ("the API", settings.tls.as_ref().map(|files| &files.cert)),
+            ("the registry", settings.own_registry.tls_cert.as_ref()),
+            ("the panel", settings.dashboard.tls_cert.as_ref()),
+        ];
+        Arc::new(Monitor {
+            settings: MonitorSettings {
+                data_root: settings.data_root.clone(),
+                alert_rules: settings.alert_rules.clone(),
+                alert_webhooks: settings.alert_webhooks.clone(),
+                http: Arc::new(self.puller.registries().http.clone()),
+                certificates: certificates
+                    .into_iter()
+                    .filter_map(|(of, path)| Some((of, path?.clone())))
+                    .collect(),
+            },
+            name: self.name.clone(),
+            host: self.host.clone(),
+            engine: self.engine.clone(),
+            images: Arc::clone(&self.images),
+            networks: Arc::clone(&self.networks),
+            http_ingress: Arc::clone(&self.http_ingress),
+            cluster: faults.cluster.clone(),
+            // Measuring a bucket would list all of its objects.
+            registry: registry.filter(|_| settings.own_registry.storage.is_none()),
+            collector: Arc::clone(collector),
+            faults: Arc::clone(faults),
+            certificates: Arc::default(),
+            job_trace: Arc::default(),
+            history: History::open(settings.data_root.join("history")),
+            alerts: Default::default(),
+        })
+    }
+
+    fn open_dashboard(
+        &self,
+        authorizer: &Arc<Authorizer>,
+        monitor: &Arc<Monitor>,
+    ) -> Result<Arc<Dashboard>, StartError> {
+        let settings = self.settings;
+        Ok(Arc::new(Dashboard {
+            settings: settings.dashboard.clone(),
+            name: self.name.clone(),
+            run_root: settings.run_root.clone(),
+            api_socket: settings.hosts.iter().find_map(|host| match host {
+                settings::Host::Unix(path) => Some(path.clone()),
+                settings::Host::Tcp(_) => None,
+            }),
+            clients: self.clients.clone(),
+            cluster: monitor.cluster.clone(),
+            authorizer: Arc::clone(authorizer),
+            monitor: Arc::clone(monitor),
+            access: Access::open(&settings.data_root, &settings.dashboard)?,
+        }))
+    }
+
+    fn migrations(&self, cluster: &Cluster) -> gantry_migration::Migrations {
+        gantry_migration::Migrations::new(gantry_migration::Node {
+            id: self.id.clone(),
+            dir: self.settings.data_root.clone(),
+            engine: self.engine.clone(),
+            images: Arc::clone(&self.images),
+            networks: Arc::clone(&self.networks),
+            cluster: cluster.clone(),
+            has_authorization: !self.settings.plugins.authorization.is_empty(),
+        })
+    }
+}
+
+/// Opens the engine, and what it stands on.
+pub(super) async fn open_engine(
+    settings: &Settings,
+    mut config: EngineConfig,
+    mut network_config: NetworkConfig,
+) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
+    let root = config.data_dir.clone();
+    config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-debts"))?;
+    network_config.plugins = config.plugins.clone();
+    let dir = root.join("images");
+    let images = blocking("opening the images", move || Store::open(dir)).await?;
+    let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
+    let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
+    let networks = networks.map_err(StartError::Networks)?;
+    let engine = Engine::open(config, Arc::clone(&images), Arc::clone(&networks)).await;
+    let engine = engine.map_err(|source| StartError::Engine { path: root, source })?;
+    Ok((images, networks, engine))
+}
+
+/// The daemon's id. It is generated once, and kept in the data folder.
+fn identity(data_root: &Path) -> Result<String, StartError> {
+    let path = data_root.join("daemon-id");
+    match std::fs::read_to_string(&path) {
+        Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
+        Ok(_) => {}
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) => return Err(file("read", &path)(error)),
+    }
+    let id =
+        std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("draw an id from", &path))?;
+    replace(&path, id.trim())?;
+    Ok(id.trim().to_owned())
+}

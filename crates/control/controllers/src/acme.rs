@@ -1,0 +1,432 @@
+//! Certificates by themselves: the leading manager orders them from an ACME server (RFC 8555) for the hosts that services
+//! name, keeps them as secrets of the cluster, and renews them when two thirds of their time are over.
+//!
+//! The proof that the server asks for is a config, which all routers get. So the server may ask any node.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use gantry_cluster::Cluster;
+use gantry_http_client::Config;
+use gantry_model::error::chain;
+use gantry_model::http_ingress::{
+    self, ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL,
+};
+use gantry_model::secret::{DataSpec, Secret};
+use gantry_planner::State;
+use gantry_router::labels;
+use http_body_util::BodyExt;
+use instant_acme::{
+    Account, AccountCredentials, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
+    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+};
+use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// How often the manager looks whether a certificate is missing.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The pause after the first failure. Each later one is four times as long.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(12 * 3600);
+/// How long the server may take to look at a host.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(90);
+/// The name of the secret with the account.
+const ACCOUNT_SECRET: &str = "gantry-acme-account";
+/// The longest name of a secret.
+const MAX_SECRET_NAME_LEN: usize = 64;
+
+/// Why a certificate could not be ordered.
+#[derive(Debug, thiserror::Error)]
+pub enum AcmeError {
+    /// The ACME server refused something, or could not be asked.
+    #[error("{operation}")]
+    Server {
+        /// The failed action.
+        operation: &'static str,
+        /// Cause.
+        #[source]
+        source: instant_acme::Error,
+    },
+    /// The server offers none of the proofs that routers can give.
+    #[error("the server takes neither http-01 nor tls-alpn-01 as a proof")]
+    NoProof,
+    /// The server has looked, and was not convinced.
+    #[error("the server does not find this cluster at the host: {0}")]
+    NotFound(String),
+    /// The managers could not keep something.
+    #[error("{operation}")]
+    Store {
+        /// The failed action.
+        operation: &'static str,
+        /// Cause.
+        #[source]
+        source: gantry_cluster::Error,
+    },
+}
+
+fn server(operation: &'static str) -> impl FnOnce(instant_acme::Error) -> AcmeError {
+    move |source| AcmeError::Server { operation, source }
+}
+
+fn store(operation: &'static str) -> impl FnOnce(gantry_cluster::Error) -> AcmeError {
+    move |source| AcmeError::Store { operation, source }
+}
+
+/// What went wrong for each host.
+#[derive(Debug, Default)]
+pub struct Failures(Mutex<BTreeMap<String, Failure>>);
+
+#[derive(Debug, Clone)]
+struct Failure {
+    reason: String,
+    count: u32,
+    next: Instant,
+}
+
+impl Failures {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
+        self.0.lock()
+    }
+
+    /// The hosts without a new certificate, and why.
+    pub fn all(&self) -> Vec<(String, String)> {
+        self.lock().iter().map(|(host, failure)| (host.clone(), failure.reason.clone())).collect()
+    }
+
+    fn add(&self, host: &str, reason: String, now: Instant) {
+        let mut all = self.lock();
+        let count = all.get(host).map_or(0, |failure| failure.count);
+        let pause = INITIAL_BACKOFF.saturating_mul(4_u32.saturating_pow(count)).min(MAX_BACKOFF);
+        all.insert(host.to_owned(), Failure { reason, count: count + 1, next: now + pause });
+    }
+
+    /// How often a host has failed; `None`: it is too early to try again.
+    fn tries(&self, host: &str, now: Instant) -> Option<u32> {
+        self.lock().get(host).map_or(Some(0), |failure| (failure.next <= now).then_some(failure.count))
+    }
+}
+
+/// Orders certificates.
+pub struct Acme {
+    /// The cluster that stores them.
+    pub cluster: Cluster,
+    /// The URL of the ACME server's directory.
+    pub server: String,
+    /// The contact address of the account.
+    pub email: String,
+    /// Whether the ingress has no plain HTTP listener, so that only `tls-alpn-01` can succeed.
+    pub is_http_off: bool,
+    /// How the server is reached.
+    pub http: Arc<Config>,
+    /// The hosts whose last order failed.
+    pub certificates: Arc<Failures>,
+}
+
+/// Keeps certificates for all hosts until the daemon stops, if the settings say whom the server can write to.
+pub async fn keep(acme: Arc<Acme>, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+        let Some(state) = acme.cluster.known_state().filter(|_| acme.cluster.is_leader()) else { continue };
+        let wanted = hosts(&state);
+        acme.certificates.lock().retain(|host, _| wanted.contains(host));
+        let now = Timestamp::now().as_second();
+        let mut good = certificates(&state);
+        good.retain(|certificate| !certificate.is_due(now));
+        for host in wanted.iter().filter(|host| !good.iter().any(|certificate| certificate.covers(host))) {
+            let Some(tries) = acme.certificates.tries(host, Instant::now()) else { continue };
+            let order = CertificateOrder { acme: &acme, email: &acme.email, host, tries };
+            match stop.run_until_cancelled(order.certificate()).await {
+                Some(Ok(())) => {
+                    tracing::info!(host, "there is a new certificate");
+                    acme.certificates.lock().remove(host);
+                }
+                Some(Err(error)) => {
+                    let error = chain(&error);
+                    tracing::warn!(host, error, "order a certificate");
+                    acme.certificates.add(host, error, Instant::now());
+                }
+                None => return,
+            }
+        }
+    }
+}
+
+/// The hosts for which services want a certificate.
+fn hosts(state: &State) -> Vec<String> {
+    let mut hosts: Vec<String> = state
+        .persistent_services()
+        .filter(|service| http_ingress::uses_http_ingress(&service.spec))
+        .flat_map(|service| labels::secure_hosts(&service.spec.name, http_ingress::labels(&service.spec)))
+        .collect();
+    hosts.sort_unstable();
+    hosts.dedup();
+    hosts
+}
+
+/// A certificate that the cluster has.
+pub struct Certificate {
+    /// The hosts for which it is good; `*.` stands for one label.
+    names: Vec<String>,
+    /// The end of its time, in seconds since 1970.
+    pub until: i64,
+    /// When it is renewed. What the user has put there is the user's to renew.
+    renewed: Option<i64>,
+}
+
+impl Certificate {
+    fn read(secret: &Secret) -> Option<Self> {
+        let pem = STANDARD.decode(&secret.spec.data).ok()?;
+        let (_, first) = x509_parser::pem::parse_x509_pem(&pem).ok()?;
+        let certificate = first.parse_x509().ok()?;
+        let names = certificate.subject_alternative_name().ok()??;
+        let names = names.value.general_names.iter().filter_map(|name| match name {
+            x509_parser::extensions::GeneralName::DNSName(name) => Some((*name).to_owned()),
+            _ => None,
+        });
+        let time = certificate.validity();
+        let (from, until) = (time.not_before.timestamp(), time.not_after.timestamp());
+        let is_ours = secret.spec.labels.contains_key(ACME_LABEL);
+        let renewed = is_ours.then(|| until - (until - from) / 3);
+        Some(Self { names: names.collect(), until, renewed })
+    }
+
+    /// Whether it is good for a host.
+    pub fn covers(&self, host: &str) -> bool {
+        let is_below =
+            |domain| host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain));
+        self.names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(host) || name.strip_prefix("*.").is_some_and(is_below))
+    }
+
+    fn is_due(&self, now: i64) -> bool {
+        self.renewed.unwrap_or(self.until) <= now
+    }
+}
+
+/// The certificates that the cluster has.
+pub fn certificates(state: &State) -> Vec<Certificate> {
+    let secrets = state.secrets().iter();
+    let certificates = secrets.filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
+    certificates.filter_map(|secret| Certificate::read(secret)).collect()
+}
+
+/// One order.
+struct CertificateOrder<'d> {
+    acme: &'d Acme,
+    email: &'d str,
+    host: &'d str,
+    tries: u32,
+}
+
+impl CertificateOrder<'_> {
+    fn cluster(&self) -> &Cluster {
+        &self.acme.cluster
+    }
+
+    async fn certificate(&self) -> Result<(), AcmeError> {
+        let identifiers = [Identifier::Dns(self.host.to_owned())];
+        let wanted = NewOrder::new(&identifiers);
+        let mut order = self.account().await?.new_order(&wanted).await;
+        if order.as_ref().is_err_and(is_unknown) {
+            self.forget_account().await?;
+            order = self.account().await?.new_order(&wanted).await;
+        }
+        let mut order = order.map_err(server("order a certificate"))?;
+        let proved = self.solve_challenges(&mut order).await;
+        self.remove_challenges().await;
+        proved?;
+        let key = order.finalize().await.map_err(server("ask for the certificate"))?;
+        let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
+        let chain = order.poll_certificate(&policy).await.map_err(server("fetch the certificate"))?;
+        self.keep(&format!("{chain}\n{key}")).await
+    }
+
+    /// The account at the server. All managers use the same one.
+    async fn account(&self) -> Result<Account, AcmeError> {
+        let http = || Box::new(AcmeTransport(Arc::clone(&self.acme.http)));
+        let state = self.cluster().state().await.map_err(store("read the account"))?;
+        let known = state.secrets().iter().find(|secret| secret.spec.name == ACCOUNT_SECRET);
+        let address = &self.acme.server;
+        if let Some(secret) = known {
+            let of_server = secret.spec.labels.get(ACME_LABEL) == Some(address);
+            let credentials = STANDARD.decode(&secret.spec.data).ok();
+            let credentials: Option<AccountCredentials> =
+                credentials.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            if let Some(credentials) = credentials.filter(|_| of_server) {
+                let account = Account::builder_with_http(http()).from_credentials(credentials).await;
+                return account.map_err(server("use the account"));
+            }
+            self.forget_account().await?;
+        }
+        let contact = format!("mailto:{}", self.email);
+        let new =
+            NewAccount { contact: &[&contact], terms_of_service_agreed: true, only_return_existing: false };
+        let made = Account::builder_with_http(http()).create(&new, address.clone(), None).await;
+        let (account, credentials) = made.map_err(server("register at the server"))?;
+        let data =
+            serde_json::to_vec(&credentials).map_err(|error| server("keep the account")(error.into()))?;
+        let spec = DataSpec {
+            name: ACCOUNT_SECRET.to_owned(),
+            labels: BTreeMap::from([(ACME_LABEL.to_owned(), address.clone())]),
+            data: DataSpec::encoded(&data),
+            ..DataSpec::default()
+        };
+        self.cluster().create_secret(spec).await.map_err(store("keep the account"))?;
+        Ok(account)
+    }
+
+    /// Forgets an account that is of no use any more, so that the next order makes a new one.
+    async fn forget_account(&self) -> Result<(), AcmeError> {
+        self.cluster().remove_secret(ACCOUNT_SECRET).await.map_err(store("forget the old account"))
+    }
+
+    /// Shows the server that the host leads to this cluster.
+    async fn solve_challenges(&self, order: &mut Order) -> Result<(), AcmeError> {
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization.map_err(server("ask what has to be proved"))?;
+            if authorization.status == AuthorizationStatus::Valid {
+                continue;
+            }
+            // If one way has failed, perhaps the other port is open.
+            let mut kinds = [ChallengeType::Http01, ChallengeType::TlsAlpn01];
+            if self.tries % 2 == 1 || self.acme.is_http_off {
+                kinds.reverse();
+            }
+            let offered =
+                |kind: &ChallengeType| authorization.challenges.iter().any(|one| one.r#type == *kind);
+            let kind = kinds.into_iter().find(offered).ok_or(AcmeError::NoProof)?;
+            let mut challenge = authorization.challenge(kind).ok_or(AcmeError::NoProof)?;
+            let labels =
+                [(CHALLENGE_LABEL, challenge.token.clone()), (CHALLENGE_HOST_LABEL, self.host.to_owned())];
+            let answer = challenge.key_authorization();
+            let spec = DataSpec {
+                name: self.name("challenge"),
+                labels: labels.map(|(key, value)| (key.to_owned(), value)).into(),
+                data: DataSpec::encoded(answer.as_str().as_bytes()),
+                ..DataSpec::default()
+            };
+            self.cluster().create_config(spec).await.map_err(store("give the routers the proof"))?;
+            // The server may ask any node.
+            self.cluster().settle().await.map_err(store("wait for the routers"))?;
+            challenge.set_ready().await.map_err(server("offer the proof"))?;
+        }
+        let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
+        let status = order.poll_ready(&policy).await.map_err(server("wait for the server's look"))?;
+        if status == OrderStatus::Ready {
+            return Ok(());
+        }
+        Err(AcmeError::NotFound(self.reason(order).await))
+    }
+
+    /// What the server has seen.
+    async fn reason(&self, order: &mut Order) -> String {
+        let mut authorizations = order.authorizations();
+        while let Some(Ok(mut authorization)) = authorizations.next().await {
+            if authorization.refresh().await.is_err() {
+                break;
+            }
+            if let Some(problem) =
+                authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref())
+            {
+                return problem.to_string();
+            }
+        }
+        "it does not say why".to_owned()
+    }
+
+    /// A proof is good only once.
+    async fn remove_challenges(&self) {
+        let Ok(state) = self.cluster().state().await else { return };
+        let of_host = |labels: &BTreeMap<String, String>| {
+            labels.get(CHALLENGE_HOST_LABEL).is_some_and(|host| host == self.host)
+        };
+        for config in state.configs().iter().filter(|config| of_host(&config.spec.labels)) {
+            if let Err(error) = self.cluster().remove_config(config.id.as_str()).await {
+                tracing::warn!(host = self.host, %error, "remove what an ACME server was shown");
+            }
+        }
+    }
+
+    /// Keeps a certificate as a secret, and removes the one before.
+    async fn keep(&self, pem: &str) -> Result<(), AcmeError> {
+        let labels = [(CERTIFICATE_LABEL, self.host), (ACME_LABEL, &self.acme.server)];
+        let spec = DataSpec {
+            name: self.name("certificate"),
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            data: DataSpec::encoded(pem.as_bytes()),
+            ..DataSpec::default()
+        };
+        let new = self.cluster().create_secret(spec).await.map_err(store("keep the certificate"))?;
+        let state = self.cluster().state().await.map_err(store("look for the old certificate"))?;
+        let is_old = |labels: &BTreeMap<String, String>| {
+            labels.contains_key(ACME_LABEL)
+                && labels.get(CERTIFICATE_LABEL).is_some_and(|host| host == self.host)
+        };
+        for old in state.secrets().iter().filter(|secret| secret.id != new && is_old(&secret.spec.labels)) {
+            if let Err(error) = self.cluster().remove_secret(old.id.as_str()).await {
+                tracing::warn!(host = self.host, %error, "remove an old certificate");
+            }
+        }
+        Ok(())
+    }
+
+    /// A new name that says for what it is.
+    fn name(&self, kind: &str) -> String {
+        let time = Timestamp::now().as_millisecond();
+        let room = MAX_SECRET_NAME_LEN.saturating_sub(kind.len() + time.to_string().len() + 2);
+        let host: String = self.host.chars().take(room).collect();
+        format!("{kind}-{host}-{time}")
+    }
+}
+
+/// Whether a server has forgotten the account.
+fn is_unknown(error: &instant_acme::Error) -> bool {
+    let instant_acme::Error::Api(problem) = error else { return false };
+    problem.r#type.as_deref().is_some_and(|kind| kind.ends_with(":accountDoesNotExist"))
+}
+
+/// Sends the requests of the ACME client as all others of this node: through its proxies, and with the authorities in the
+/// folders of certificates.
+struct AcmeTransport(Arc<Config>);
+
+impl HttpClient for AcmeTransport {
+    fn request(
+        &self,
+        request: http::Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
+        let config = Arc::clone(&self.0);
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let body = body.collect().await.map_or_else(|never| match never {}, |body| body.to_bytes());
+            let answer = gantry_http_client::send(http::Request::from_parts(head, body), &config).await;
+            answer.map(BytesResponse::from).map_err(|error| instant_acme::Error::Other(Box::new(error)))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_that_fails_is_tried_less_and_less_often() {
+        let (failures, begun) = (Failures::default(), Instant::now());
+        assert_eq!(failures.tries("a.example", begun), Some(0));
+        let mut now = begun;
+        for (count, pause) in [(1, 60), (2, 240), (3, 960), (4, 3840), (5, 15_360), (6, 43_200), (7, 43_200)]
+        {
+            failures.add("a.example", "it refuses".into(), now);
+            assert_eq!(failures.tries("a.example", now + Duration::from_secs(pause - 1)), None);
+            now += Duration::from_secs(pause);
+            assert_eq!(failures.tries("a.example", now), Some(count));
+        }
+        assert_eq!(failures.tries("b.example", begun), Some(0));
+        assert_eq!(failures.all(), [("a.example".to_owned(), "it refuses".to_owned())]);
+    }
+}

@@ -1,0 +1,153 @@
+//! The requests of one fault: those of its probes, and those that the routers have counted.
+
+use axum::body::Body;
+use gantry_executor::faults::FaultAgent;
+use gantry_executor::faults::injections::append_record;
+use gantry_model::duration;
+use gantry_model::error::chain;
+use gantry_model::fault::{Effect, FaultEvent, Policy, Probe, RequestCounts, SchedulePhase};
+use gantry_planner::fault::StoredFault;
+use http::{Request, header};
+use http_body_util::BodyExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+/// The time between two requests of a probe. They do not wait for each other.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// A request that takes longer has failed, unless the fault expects answers to be slower.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the counts go into the record.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
+/// So many different reasons for failed probes go into the record.
+const MAX_FAILURE_REASONS: usize = 32;
+
+/// A subject, whether it was in a round, and the requests.
+type Sample = (String, bool, RequestCounts);
+
+/// The way to a task that counts. Without [`Observer::close`], it ends as for a fault that another leader takes over.
+pub struct Observer(mpsc::UnboundedSender<Option<Sample>>);
+
+impl Observer {
+    /// Begins to ask the probes.
+    pub fn start(agent: Arc<FaultAgent>, fault: StoredFault) -> Self {
+        // The task never waits for anything but this channel and its clocks.
+        let (sender, receiver) = mpsc::unbounded_channel();
+        gantry_task::spawn(observe(agent, fault, receiver));
+        Self(sender)
+    }
+
+    /// Adds requests of others.
+    pub fn count(&self, subject: String, in_round: bool, tally: RequestCounts) {
+        let _ = self.0.send(Some((subject, in_round, tally)));
+    }
+
+    /// Closes the record once the last probes have ended.
+    pub fn close(self) {
+        let _ = self.0.send(None);
+    }
+}
+
+async fn observe(
+    agent: Arc<FaultAgent>,
+    fault: StoredFault,
+    mut others: mpsc::UnboundedReceiver<Option<Sample>>,
+) {
+    let (mut asked, mut pace, mut write) =
+        (JoinSet::new(), interval(PROBE_INTERVAL), interval(FLUSH_INTERVAL));
+    pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let timeout = fault
+        .policy
+        .expectations
+        .max_answer_time
+        .map_or(PROBE_TIMEOUT, |most| (most * 2).clamp(PROBE_TIMEOUT, PROBE_TIMEOUT * 6));
+    let (mut tallies, mut reasons) = (Tallies::default(), BTreeSet::new());
+    append_record(&agent, &fault.id, FaultEvent::Watching);
+    let is_over = loop {
+        tokio::select! {
+            _ = pace.tick(), if !fault.policy.probes.is_empty() => {
+                let in_round = matches!(fault.at(agent.cluster.now()).0, SchedulePhase::Round(_));
+                // A dead machine asks nobody.
+                let probes = if plays_dead(&agent) { Vec::new() } else { fault.policy.probes.clone() };
+                for probe in probes {
+                    asked.spawn(async move { (probe.name(), in_round, measure(&probe, timeout).await) });
+                }
+            }
+            Some(Ok((subject, in_round, (tally, failure)))) = asked.join_next() => {
+                let is_new = |reason: &String| reasons.len() < MAX_FAILURE_REASONS && reasons.insert((subject.clone(), reason.clone()));
+                if let Some(detail) = failure.filter(is_new) {
+                    append_record(&agent, &fault.id, FaultEvent::ProbeFailed { subject: subject.clone(), detail });
+                }
+                tallies.add((subject, in_round, tally));
+            }
+            _ = write.tick() => tallies.write(&agent, &fault),
+            other = others.recv() => match other {
+                Some(Some(counted)) => tallies.add(counted),
+                end => break end.is_some(),
+            },
+        }
+    };
+    // The slowest requests are those that matter.
+    while let Some(Ok((subject, in_round, (tally, _)))) = asked.join_next().await {
+        tallies.add((subject, in_round, tally));
+    }
+    tallies.write(&agent, &fault);
+    if is_over && is_stored(&agent, &fault) {
+        append_record(&agent, &fault.id, FaultEvent::Closed);
+    }
+}
+
+fn plays_dead(agent: &FaultAgent) -> bool {
+    let mut policies =
+        agent.injections.active().into_iter().filter_map(|one| Policy::from_settings(&one.settings).ok());
+    policies.any(|policy| policy.effect == Effect::NodeDown)
+}
+
+fn is_stored(agent: &FaultAgent, fault: &StoredFault) -> bool {
+    agent.cluster.known_state().is_some_and(|state| state.config(&fault.id).is_some())
+}
+
+#[derive(Default)]
+struct Tallies(BTreeMap<(String, bool), RequestCounts>);
+
+impl Tallies {
+    fn add(&mut self, (subject, in_round, tally): Sample) {
+        self.0.entry((subject, in_round)).or_default().add(tally);
+    }
+
+    fn write(&mut self, agent: &FaultAgent, fault: &StoredFault) {
+        for ((subject, in_round), tally) in
+            std::mem::take(&mut self.0).into_iter().filter(|_| is_stored(agent, fault))
+        {
+            append_record(agent, &fault.id, FaultEvent::Requests { subject, in_round, tally });
+        }
+    }
+}
+
+/// One request, and why it has failed.
+async fn measure(probe: &Probe, time_limit: Duration) -> (RequestCounts, Option<String>) {
+    let begin = Instant::now();
+    let late = |_| Err(format!("no answer within {}", duration::format(time_limit)));
+    let failure = timeout(time_limit, ask(probe)).await.unwrap_or_else(late).err();
+    let seconds = begin.elapsed().as_secs_f64();
+    (RequestCounts { count: 1, failed: u64::from(failure.is_some()), seconds, slowest: seconds }, failure)
+}
+
+/// Each request has a connection of its own, and so a task of its own choice.
+async fn ask(probe: &Probe) -> Result<(), String> {
+    let request = Request::get(&probe.path)
+        .header(header::HOST, &probe.host)
+        .header(header::USER_AGENT, "gantry-probe");
+    let request = request.body(Body::empty()).map_err(|error| chain(&error))?;
+    let connected = TcpStream::connect(&probe.server).await;
+    let stream = connected.map_err(|error| format!("connect to {}: {error}", probe.server))?;
+    let mut answer = gantry_http_client::send_over(stream, request).await.map_err(|error| chain(&error))?;
+    while let Some(frame) = answer.frame().await {
+        frame.map_err(|error| chain(&error))?;
+    }
+    if answer.status().as_u16() < 400 { Ok(()) } else { Err(format!("status {}", answer.status())) }
+}

@@ -1,0 +1,182 @@
+//! The trace of jobs: an event for each step of each run, in a file or in PostgreSQL.
+//!
+//! The events follow from the difference between the state that was written last and the present one. So a target that was away
+//! gets what it has missed, as far as the history still has it, and nothing piles up here meanwhile.
+
+mod file;
+mod postgres;
+
+use gantry_cluster::Cluster;
+use gantry_model::error::chain;
+use gantry_model::job::Run;
+use gantry_planner::{Changed, State};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde::Serialize;
+use std::collections::HashSet;
+use std::io;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The time between two writes, and between two that fail.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// The events of so many runs are written together.
+const BATCH_SIZE: usize = 1000;
+
+/// Where the trace goes. Printed, it shows no password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// A file with a line of JSON for each event.
+    File(PathBuf),
+    /// The table `gantry_job_events` of a database.
+    Postgres(Box<tokio_postgres::Config>),
+}
+
+impl FromStr for Target {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.starts_with('/') {
+            return Ok(Self::File(text.into()));
+        }
+        let config = text.parse().ok().filter(|_| text.starts_with("postgres"));
+        config
+            .map(|config| Self::Postgres(Box::new(config)))
+            .ok_or("an absolute path or postgres://USER:PASSWORD@HOST/DATABASE")
+    }
+}
+
+/// Why the trace can't be written now.
+#[derive(Debug, Default)]
+pub struct LastError(Mutex<Option<String>>);
+
+impl LastError {
+    /// The reason, if the last write has failed.
+    pub fn get(&self) -> Option<String> {
+        self.0.lock().clone()
+    }
+}
+
+/// One event. The fields are the columns of the table.
+#[derive(Debug, Clone, Serialize)]
+struct Event<'r> {
+    /// The same on every manager.
+    id: String,
+    time: Timestamp,
+    job: &'r str,
+    run: u64,
+    due: Timestamp,
+    /// `run` or `attempt`.
+    kind: &'static str,
+    state: &'static str,
+    started: Option<Timestamp>,
+    shard: Option<&'r str>,
+    attempt: Option<usize>,
+    node: Option<&'r str>,
+    exit_code: Option<i64>,
+    reason: &'r str,
+}
+
+/// All events of a run so far: its start, the end of each attempt, its end.
+fn events(run: &Run) -> Vec<Event<'_>> {
+    let event = |name: &str, time, state, reason| Event {
+        id: format!("{}.{name}", run.id),
+        time,
+        job: &run.job,
+        run: run.number,
+        due: run.due,
+        kind: "run",
+        state,
+        started: run.started_at,
+        shard: None,
+        attempt: None,
+        node: None,
+        exit_code: None,
+        reason,
+    };
+    let mut all: Vec<Event<'_>> =
+        run.started_at.map(|time| event("start", time, "running", "")).into_iter().collect();
+    for (place, shard) in run.shards.iter().enumerate() {
+        all.extend((1..).zip(&shard.attempts).map(|(number, attempt)| Event {
+            kind: "attempt",
+            started: attempt.started_at,
+            shard: Some(&shard.name),
+            attempt: Some(number),
+            node: Some(&attempt.node),
+            exit_code: attempt.exit_code,
+            ..event(
+                &format!("{place}.{number}"),
+                attempt.ended_at.unwrap_or(run.due),
+                attempt.state.as_str(),
+                &attempt.reason,
+            )
+        }));
+    }
+    all.extend(run.ended_at.map(|time| event("end", time, run.state.as_str(), &run.reason)));
+    all
+}
+
+/// The events that a run did not have before.
+fn new_events<'r>(change: &Changed<'r, Run>) -> Vec<Event<'r>> {
+    let known: HashSet<String> =
+        change.before.into_iter().flat_map(|run| events(run)).map(|event| event.id).collect();
+    change.now.into_iter().flat_map(|run| events(run)).filter(|event| !known.contains(&event.id)).collect()
+}
+
+/// An open target.
+enum Sink {
+    File(file::FileSink),
+    Postgres(postgres::PostgresSink),
+}
+
+impl Sink {
+    async fn write(&mut self, written: &State, state: &State) -> io::Result<()> {
+        let mut changes = state.runs().changes(written.runs());
+        changes.retain(|change| change.now.is_some());
+        changes.sort_unstable_by_key(|change| change.now.map(|run| run.version));
+        for changes in changes.chunks(BATCH_SIZE) {
+            match self {
+                Self::File(lines) => lines.write(state, changes).await?,
+                Self::Postgres(table) => {
+                    table.write(&changes.iter().flat_map(new_events).collect::<Vec<_>>()).await?
+                }
+            }
+        }
+        match self {
+            Self::File(lines) if !changes.is_empty() => lines.reached(state).await,
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Writes the trace while this node is a manager, until the daemon stops.
+pub async fn write(
+    cluster: Cluster,
+    target: Target,
+    data_root: PathBuf,
+    error: Arc<LastError>,
+    stop: CancellationToken,
+) {
+    let mut sink = match target {
+        Target::File(path) => Sink::File(file::FileSink::new(path, &data_root)),
+        Target::Postgres(config) => Sink::Postgres(postgres::PostgresSink::new(config)),
+    };
+    let writing = async {
+        let mut written = Arc::<State>::default();
+        loop {
+            let state = cluster.known_state().unwrap_or_else(|| Arc::clone(&written));
+            let failure = sink.write(&written, &state).await.err().map(|error| chain(&error));
+            let pause = if failure.is_some() { RETRY_DELAY } else { WRITE_INTERVAL };
+            if failure.is_none() {
+                written = state;
+            }
+            *error.0.lock() = failure;
+            tokio::time::sleep(pause).await;
+        }
+    };
+    stop.run_until_cancelled(writing).await;
+}

@@ -1,0 +1,102 @@
+//! Updates of services as spans. The leader tells of them when they end.
+
+use gantry_cluster::Cluster;
+use gantry_model::id::ServiceId;
+use gantry_model::service::{Service, UpdateState, UpdateStatus};
+use gantry_model::time::Time;
+use gantry_telemetry::span::{self, SpanContext};
+use jiff::Timestamp;
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// How often the services are looked at.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The updates that go on, with their beginnings. An update that is taken back is one piece of work.
+#[derive(Debug, Default)]
+struct Updates(HashMap<ServiceId, Timestamp>);
+
+impl Updates {
+    /// Looks at a service. Returns the beginning and the end of an update that has ended since the last look.
+    fn ended(
+        &mut self,
+        service: &Service,
+        last: Timestamp,
+        now: Timestamp,
+    ) -> Option<(Timestamp, Timestamp)> {
+        let status = service.update_status.as_ref()?;
+        let started = status.started_at.map_or(now, Time::timestamp);
+        if status.state.is_going_on() {
+            self.0.entry(service.id.clone()).or_insert(started);
+            return None;
+        }
+        let completed = status.completed_at.map(Time::timestamp);
+        let begun = self.0.remove(&service.id);
+        // One that took less time than a step was never seen to go on.
+        let is_new = begun.is_some() || completed.is_some_and(|completed| completed > last);
+        is_new.then(|| (begun.unwrap_or(started), completed.unwrap_or(now)))
+    }
+}
+
+/// Follows the services for as long as the daemon runs.
+pub async fn follow_all(cluster: Cluster, stop: CancellationToken) {
+    let (mut updates, mut last) = (Updates::default(), Timestamp::now());
+    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+        let now = Timestamp::now();
+        let leads = cluster.is_leader();
+        if let Some(state) = cluster.known_state() {
+            updates.0.retain(|id, _| state.services().contains(id.as_str()));
+            for service in state.persistent_services() {
+                // Every manager watches, so that the next leader knows when an update began.
+                if let Some(times) = updates.ended(service, last, now).filter(|_| leads) {
+                    export_span(service, times);
+                }
+            }
+        }
+        last = now;
+    }
+}
+
+fn export_span(service: &Service, times: (Timestamp, Timestamp)) {
+    let Some(UpdateStatus { state, message, .. }) = &service.update_status else { return };
+    let name = service.spec.name.as_str();
+    let fields = [("gantry.service.name", name), ("gantry.update.state", state.as_str())];
+    let failure = (*state != UpdateState::Completed).then(|| message.clone());
+    let parent = SpanContext::read(&service.trace).unwrap_or_else(|| SpanContext::about(service.id.as_str()));
+    span::past(Some(parent), &format!("update service {name}"), &fields, times, failure);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).expect("a time")
+    }
+
+    fn service(state: UpdateState, started: i64, completed: Option<i64>) -> Service {
+        let status = UpdateStatus {
+            state,
+            started_at: Some(at(started).into()),
+            completed_at: completed.map(|second| at(second).into()),
+            message: String::new(),
+        };
+        Service { update_status: Some(status), ..Service::default() }
+    }
+
+    #[test]
+    fn an_update_is_told_once_from_its_first_moment_on() {
+        use UpdateState::{Completed, Paused, RollbackCompleted, RollbackStarted, Updating};
+        let mut updates = Updates::default();
+        let mut look = |service: Service, now| updates.ended(&service, at(now - 1), at(now));
+        assert_eq!(look(service(Completed, 1, Some(2)), 10), None, "it ended long ago");
+        assert_eq!(look(service(Completed, 8, Some(10)), 10), Some((at(8), at(10))), "a short one");
+        assert_eq!(look(service(Completed, 8, Some(10)), 11), None);
+        assert_eq!(look(service(Updating, 12, None), 13), None);
+        assert_eq!(look(service(RollbackStarted, 14, None), 15), None);
+        assert_eq!(look(service(RollbackCompleted, 14, Some(16)), 17), Some((at(12), at(16))));
+        assert_eq!(look(service(Updating, 20, None), 21), None);
+        assert_eq!(look(service(Paused, 20, None), 22), Some((at(20), at(22))));
+    }
+}

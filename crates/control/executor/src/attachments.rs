@@ -1,0 +1,197 @@
+//! Attachments: containers outside services on cluster networks (`docker run --network OVERLAY`). The engine
+//! asks here for an attachment, and the cluster provides it. A container keeps it until it leaves the network
+//! or is removed. The node's assignment lists all attachments, also after a restart of the daemon. Unused
+//! ones are returned periodically.
+
+use gantry_cluster::{AttachRequest, Attachment, Cluster, ErrorKind};
+use gantry_engine::error::Cause;
+use gantry_engine::{BoxFuture, ClusterAttachment, Engine, NetworkSource};
+use gantry_model::endpoint::EndpointSpec;
+use gantry_model::id::{ContainerId, TaskId};
+use gantry_model::overlay::{IpFamily, Subnet};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// How often to look for unused attachments.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Requests attachments from the cluster.
+pub struct ClusterNetworks {
+    cluster: Cluster,
+    /// Returned attachments that may still be in the node's assignment for a moment.
+    given_back: Mutex<HashSet<TaskId>>,
+}
+
+impl ClusterNetworks {
+    /// The attachments of this node's cluster.
+    pub fn new(cluster: Cluster) -> Self {
+        Self { cluster, given_back: Mutex::default() }
+    }
+
+    fn given_back(&self) -> MutexGuard<'_, HashSet<TaskId>> {
+        self.given_back.lock()
+    }
+
+    /// The attachment that a container already has.
+    fn held(&self, container: &ContainerId, networks: &[&str]) -> Option<Attachment> {
+        // Outside a cluster there are no attachments.
+        let places = self.cluster.attachments().unwrap_or_default();
+        let mut given_back = self.given_back();
+        given_back.retain(|task| places.iter().any(|place| place.task == *task));
+        places.into_iter().find(|place| {
+            !given_back.contains(&place.task)
+                && place.container_id == container.as_str()
+                && networks.iter().any(|n| *n == place.network_id.as_str() || *n == place.network_name)
+        })
+    }
+
+    async fn ask(
+        &self,
+        network: &str,
+        container: &ContainerId,
+        names: Vec<String>,
+        wanted: &EndpointSpec,
+    ) -> Result<Option<ClusterAttachment>, Cause> {
+        let held = self.held(container, &[network]);
+        if let Some(place) = held.as_ref().filter(|place| place.names == names) {
+            return Ok(Some(given(place)));
+        }
+        let asked = |family| wanted.addresses.iter().find(|ip| IpFamily::from_address(**ip) == family);
+        let text = |ip: Option<&IpAddr>| ip.map(ToString::to_string).unwrap_or_default();
+        let request = AttachRequest {
+            network: network.to_owned(),
+            container_id: container.to_string(),
+            names,
+            address: text(asked(IpFamily::V4)),
+            ipv6_address: text(asked(IpFamily::V6)),
+            ..AttachRequest::default()
+        };
+        match self.cluster.attach_network(request).await {
+            Ok(place) => {
+                // If an attachment could not be returned, the container has it again.
+                self.given_back().remove(&place.task);
+                Ok(Some(given(&place)))
+            }
+            // The container was renamed while it did not run. Its attachment is still valid, and the managers
+            // learn the new name with the next request.
+            Err(_) if let Some(place) = held => Ok(Some(given(&place))),
+            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::NotInSwarm) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn given(place: &Attachment) -> ClusterAttachment {
+    let addresses = place.addresses.iter().filter_map(|cidr| Subnet::parse(cidr).ok());
+    ClusterAttachment {
+        network_id: place.network_id.to_string(),
+        addresses: addresses.map(Subnet::address).collect(),
+    }
+}
+
+impl NetworkSource for ClusterNetworks {
+    fn attach<'a>(
+        &'a self,
+        network: &'a str,
+        container: &'a ContainerId,
+        names: Vec<String>,
+        wanted: &'a EndpointSpec,
+    ) -> BoxFuture<'a, Result<Option<ClusterAttachment>, Cause>> {
+        Box::pin(self.ask(network, container, names, wanted))
+    }
+
+    fn rename<'a>(
+        &'a self,
+        network_id: &'a str,
+        container: &'a ContainerId,
+        names: Vec<String>,
+    ) -> BoxFuture<'a, Result<(), Cause>> {
+        Box::pin(async move {
+            if self.held(container, &[network_id]).is_none_or(|place| place.names == names) {
+                return Ok(());
+            }
+            let (network, container_id) = (network_id.to_owned(), container.to_string());
+            let request = AttachRequest { network, container_id, names, ..AttachRequest::default() };
+            self.cluster.attach_network(request).await.map(drop).map_err(Cause::from)
+        })
+    }
+
+    fn detach<'a>(&'a self, network_id: &'a str, container: &'a ContainerId) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(place) = self.held(container, &[network_id]) else { return };
+            self.given_back().insert(place.task.clone());
+            if let Err(error) = self.cluster.detach_network(&place.task).await {
+                tracing::warn!(container = container.short(), network_id, %error, "a place in a cluster network is given back later");
+            }
+        })
+    }
+}
+
+/// Returns the attachments of removed containers, if there was no leader at the time, or the daemon died in
+/// between.
+pub async fn release_unused(cluster: Cluster, engine: Engine, stop: CancellationToken) {
+    let mut suspects = UnusedCandidates::default();
+    while tokio::time::timeout(CLEANUP_INTERVAL, stop.cancelled()).await.is_err() {
+        let places = cluster.attachments().unwrap_or_default();
+        let unused = places.into_iter().filter(|place| !in_use(&engine, place));
+        for task in suspects.again(unused.map(|place| place.task).collect()) {
+            match cluster.detach_network(&task).await {
+                Ok(()) => {
+                    tracing::info!(%task, "gave the place of a gone container in a cluster network back")
+                }
+                Err(error) => tracing::debug!(%task, %error, "give a place in a cluster network back"),
+            }
+        }
+    }
+}
+
+fn in_use(engine: &Engine, place: &Attachment) -> bool {
+    let Ok(container) = engine.containers.get(&place.container_id) else { return false };
+    let mut networks = container.network.networks.iter();
+    networks.any(|(name, e)| *name == place.network_name || e.network_id == place.network_id.as_str())
+}
+
+/// The attachments that were unused at the last check. A single check proves nothing: a container that is
+/// just joining a network has an attachment before its record says so.
+#[derive(Debug, Default)]
+struct UnusedCandidates(HashSet<TaskId>);
+
+impl UnusedCandidates {
+    /// The attachments that were unused this time and last time.
+    fn again(&mut self, unused: HashSet<TaskId>) -> Vec<TaskId> {
+        let known = std::mem::replace(&mut self.0, unused);
+        self.0.intersection(&known).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::id::NetworkId;
+
+    #[test]
+    fn a_place_has_its_addresses_without_their_prefixes() {
+        let place = Attachment {
+            task: TaskId::parse("t").unwrap(),
+            network_id: NetworkId::parse("net1").unwrap(),
+            network_name: "front".into(),
+            container_id: "c".into(),
+            addresses: vec!["10.0.1.7/24".into(), "fd00::7/64".into()],
+            names: Vec::new(),
+        };
+        let addresses = ["10.0.1.7", "fd00::7"].map(|ip| ip.parse().unwrap()).to_vec();
+        assert_eq!(given(&place), ClusterAttachment { network_id: "net1".to_owned(), addresses });
+    }
+
+    #[test]
+    fn a_place_is_given_back_when_it_is_unused_twice() {
+        let set = |ids: &[&str]| ids.iter().map(|id| TaskId::parse(id).unwrap()).collect::<HashSet<_>>();
+        let mut suspects = UnusedCandidates::default();
+        assert_eq!(suspects.again(set(&["joining", "gone"])), []);
+        assert_eq!(suspects.again(set(&["gone", "new"])), [TaskId::parse("gone").unwrap()]);
+        assert_eq!(suspects.again(set(&["joining"])), []);
+    }
+}

@@ -1,0 +1,688 @@
+//! Drives the container of one task. Every method can be called again, also after a restart of the daemon.
+
+use crate::container::{
+    self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
+};
+use crate::failure::Failure;
+use crate::pull::Puller;
+use crate::{OwnNetworks, RunLogs, find, functions, handover, hooks, tcp_sockets};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use gantry_cluster::executor::{
+    Adopted, ImageSource, TaskContext, TaskController, TaskError, TaskExit, async_trait,
+};
+use gantry_compose::application::LABEL_PROJECT;
+use gantry_engine::{
+    ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, RemoveOptions, WaitCondition,
+};
+use gantry_model::container::MountSource;
+use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+use gantry_model::function::Function;
+use gantry_model::id::ContainerId;
+use gantry_model::overlay::Transport;
+use gantry_model::service::{ContainerSpec, Hooks, PullPolicy, RestartCondition};
+use gantry_model::task::TaskContainerStatus;
+use gantry_telemetry::span::{self, SpanContext, step};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// Where a task's image comes from.
+pub(crate) struct Images {
+    /// Registries.
+    pub puller: Arc<Puller>,
+    /// The managers' nodes, for images that no registry has.
+    pub source: ImageSource,
+}
+
+impl Images {
+    /// Ensures that the image of a specification exists here.
+    async fn ensure(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
+        let policy = spec.pull_policy.unwrap_or_default();
+        if spec.image_id.is_empty() {
+            return Ok(self.puller.ensure(&spec.image, policy, spec.pull_auth.as_ref()).await?);
+        }
+        self.fetch(&spec.image_id, &spec.image).await
+    }
+
+    /// The same for an image that its container mounts. An id stands for one that only a manager can give.
+    async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
+        if Digest::parse(image).is_ok() {
+            return self.fetch(image, "").await;
+        }
+        let policy =
+            spec.pull_policy.filter(|policy| *policy == PullPolicy::Never).unwrap_or(PullPolicy::Missing);
+        // The service's credentials are for the registry of its own image.
+        Ok(self.puller.ensure(image, policy, None).await?)
+    }
+
+    /// Gets an image from a manager's node, unless it is here. It gets the name, if that is not empty.
+    async fn fetch(&self, id: &str, name: &str) -> Result<(), TaskError> {
+        let fetched = self.puller.ensure_local(id, |layers| self.source.fetch(id, name, layers)).await;
+        let name = if name.is_empty() { id } else { name };
+        fetched.map_err(|source| Failure::NoImage { name: name.to_owned(), source }.into())
+    }
+}
+
+/// How long a program may take until it listens.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// After the first port, the others may take so long. Files often publish ports that a program does not use.
+const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often that is looked at.
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
+/// So many times another task may take the container's name at the same moment.
+const MAX_NAME_ATTEMPTS: u32 = 7;
+
+/// One task's container.
+pub(crate) struct Controller {
+    engine: Engine,
+    images: Images,
+    own_networks: OwnNetworks,
+    run_logs: RunLogs,
+    context: TaskContext,
+    /// Id of the container once it is known, which saves searching through all containers.
+    known: Mutex<Option<String>>,
+    /// Held while the engine creates the container. The engine goes on when a runner gives up, so whoever removes the task
+    /// waits for the container first.
+    creating: Arc<tokio::sync::Mutex<()>>,
+    /// Takes the calls, if the service is a function.
+    calls: tokio::sync::Mutex<Option<functions::Server>>,
+    /// Whether the programs before the container's end have run. A stop that failed is tried again without them.
+    said_goodbye: AtomicBool,
+}
+
+/// The containers whose namespaces a container shares.
+fn owners(own: &ContainerView) -> Vec<String> {
+    let network = if let NetworkMode::Container(id) = &own.spec.network { Some(id) } else { None };
+    let ipc = if let Some(IpcMode::Container(id)) = &own.spec.ipc { Some(id) } else { None };
+    let pid = if let PidMode::Container(id) = &own.spec.pid { Some(id) } else { None };
+    [network, ipc, pid].into_iter().flatten().cloned().collect()
+}
+
+/// The container of another service on this node with which a task shares something: the one with the same
+/// slot, if there is one.
+pub(crate) fn colocated_container(engine: &Engine, service: &str, slot: u64) -> Result<String, SpecError> {
+    let of_service = |view: &ContainerView| {
+        let label = |key: &str| view.spec.program.labels.get(key).map(String::as_str);
+        view.state.status == ContainerStatus::Running && label(LABEL_SERVICE_NAME) == Some(service)
+    };
+    let mut found: Vec<ContainerView> = engine.containers.list().into_iter().filter(of_service).collect();
+    let slot = format!("{service}.{slot}.");
+    let name = |view: &ContainerView| view.spec.program.labels.get(LABEL_TASK_NAME).cloned();
+    // During an update, the old container may still be stopping.
+    found.sort_by_key(|view| {
+        let is_other = !name(view).is_some_and(|name| name.starts_with(&slot));
+        (is_other, std::cmp::Reverse(view.created))
+    });
+    let first = found.first().map(|view| view.id.to_string());
+    first.ok_or_else(|| SpecError::Alone(service.to_owned()))
+}
+
+impl Controller {
+    pub(crate) fn new(
+        engine: Engine,
+        images: Images,
+        own_networks: OwnNetworks,
+        run_logs: RunLogs,
+        context: TaskContext,
+    ) -> Self {
+        let (known, creating, calls, said_goodbye) = Default::default();
+        Self { engine, images, own_networks, run_logs, context, known, creating, calls, said_goodbye }
+    }
+
+    /// Does a step of the task as a span of the request that has caused it.
+    async fn step<T>(
+        &self,
+        operation: &str,
+        work: impl Future<Output = Result<T, TaskError>>,
+    ) -> Result<T, TaskError> {
+        let task = &self.context.task;
+        let cause = SpanContext::read(&task.trace).unwrap_or_else(|| SpanContext::about(task.id.as_str()));
+        let name = match task.slot {
+            0 => task.service_name.clone(),
+            slot => format!("{}.{slot}", task.service_name),
+        };
+        let fields =
+            [("gantry.service.name", task.service_name.as_str()), ("gantry.task.id", task.id.as_str())];
+        let done =
+            span::within(Some(cause), &format!("{operation} task {name}"), &fields, |_| String::new(), work)
+                .await;
+        gantry_task::idle::work_ended();
+        done
+    }
+
+    fn spec(&self) -> Option<&ContainerSpec> {
+        self.context.task.spec.container_spec.as_ref()
+    }
+
+    fn hooks(&self) -> Option<&Hooks> {
+        self.spec()?.hooks.as_ref()
+    }
+
+    /// Returns when a container has ended whose namespaces this one shares. It is cut off then.
+    async fn abandoned(&self, owners: &[String]) {
+        let mut ends: FuturesUnordered<_> = owners
+            .iter()
+            .map(|id| async {
+                if let Ok(wait) = self.engine.containers.wait(id, WaitCondition::NotRunning) {
+                    let _how = wait.done().await;
+                }
+            })
+            .collect();
+        if ends.next().await.is_none() {
+            std::future::pending().await
+        }
+    }
+
+    /// Frees the name that the service asks for. The container of an earlier task gets its task's name.
+    async fn take_name(&self) -> Result<(), TaskError> {
+        let name = container::container_name(&self.context);
+        let Ok(holder) = self.engine.containers.get(&name) else { return Ok(()) };
+        let label = |key: &str| holder.spec.program.labels.get(key).map(String::as_str);
+        let project = self.spec().and_then(|spec| spec.labels.get(LABEL_PROJECT)).map(String::as_str);
+        // Another service of the application has had the name before.
+        let is_past = holder.state.status == ContainerStatus::Exited
+            && label(LABEL_TASK_NAME).is_some()
+            && project.is_some_and(|project| label(LABEL_PROJECT) == Some(project));
+        let is_own = label(LABEL_SERVICE_NAME) == Some(self.context.task.service_name.as_str());
+        if holder.name != name || !(is_own || is_past) {
+            // If it is the name of somebody else's container, the engine refuses it.
+            return Ok(());
+        }
+        let task = label(LABEL_TASK_NAME).unwrap_or_default();
+        let holds_it = || self.engine.containers.get(holder.id.as_str()).is_ok_and(|now| now.name == name);
+        match self.engine.containers.rename(holder.id.as_str(), task).await {
+            Err(error) if holds_it() => Err(error.into()),
+            // The holder's own task may have given the name back meanwhile, or removed the container.
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives the name back to the container that served before, if it serves on: after an update that was taken back.
+    async fn return_name(&self) {
+        let name = container::container_name(&self.context);
+        let own = container::task_name(&self.context);
+        let Some(view) = self.view().filter(|view| view.name == name && name != own) else { return };
+        let slot = format!("{}.{}.", self.context.task.service_name, self.context.task.slot);
+        let task =
+            |view: &ContainerView| view.spec.program.labels.get(LABEL_TASK_NAME).cloned().unwrap_or_default();
+        let serves = |other: &ContainerView| {
+            other.id != view.id
+                && other.state.status == ContainerStatus::Running
+                && task(other).starts_with(&slot)
+                // A successor with another name keeps that.
+                && other.name == task(other)
+        };
+        let Some(other) = self.engine.containers.list().into_iter().find(serves) else { return };
+        for (id, name) in [(&view.id, &own), (&other.id, &name)] {
+            if let Err(error) = self.engine.containers.rename(id.as_str(), name).await {
+                tracing::debug!(container = id.short(), name, error = error.full_message(), "return a name");
+                return;
+            }
+        }
+    }
+
+    fn remember(&self, id: &str) {
+        *self.known.lock() = Some(id.to_owned());
+    }
+
+    /// The present state of the container.
+    fn view(&self) -> Option<ContainerView> {
+        let known = self.known.lock().clone();
+        if let Some(id) = known {
+            return self.engine.containers.get(&id).ok();
+        }
+        let view = find(&self.engine, &self.context.task.id)?;
+        self.remember(view.id.as_str());
+        Some(view)
+    }
+
+    fn needed(&self) -> Result<ContainerView, TaskError> {
+        self.view().ok_or_else(|| Failure::Gone(self.context.task.id.clone()).into())
+    }
+
+    /// The ports on which the other containers of the service listen that run here. New ones may not have opened all.
+    fn usual(&self, ports: &[u16]) -> Vec<u16> {
+        let service = self.context.task.service_id.as_str();
+        let is_old =
+            |begun: Timestamp| Timestamp::now().duration_since(begun).unsigned_abs() > OTHER_PORTS_TIMEOUT;
+        let is_other = |view: &ContainerView| {
+            view.state.status == ContainerStatus::Running
+                && view.state.started_at.is_some_and(is_old)
+                && view.spec.program.labels.get(LABEL_SERVICE_ID).is_some_and(|id| id == service)
+                && view
+                    .spec
+                    .program
+                    .labels
+                    .get(LABEL_TASK_ID)
+                    .is_some_and(|id| *id != *self.context.task.id.as_str())
+        };
+        let others = self.engine.containers.each().filter(is_other);
+        let open: BTreeSet<u16> = others.flat_map(|view| tcp_sockets::open(view.state.pid, ports)).collect();
+        open.into_iter().collect()
+    }
+
+    /// Waits until the container's program listens on its ports: those of its predecessor, so that an update loses nothing, or
+    /// else all that the file publishes. One that takes very long counts all the same.
+    async fn listening(&self, ports: &[u16]) -> Result<(), TaskError> {
+        if ports.is_empty() {
+            return Ok(());
+        }
+        let (usual, begun) = (self.usual(ports), Instant::now());
+        let expected = if usual.is_empty() { ports } else { &usual };
+        let mut first = None;
+        while begun.elapsed() < LISTEN_TIMEOUT {
+            let view = self.needed()?;
+            if view.state.status != ContainerStatus::Running {
+                return Err(self.too_soon(&view));
+            }
+            let open = tcp_sockets::open(view.state.pid, expected);
+            if open.len() == expected.len() {
+                return Ok(());
+            }
+            let is_first = usual.is_empty() && !open.is_empty();
+            if is_first && first.get_or_insert_with(Instant::now).elapsed() > OTHER_PORTS_TIMEOUT {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        tracing::info!(task = %self.context.task.id, ?ports, "the program does not listen, and counts as running");
+        Ok(())
+    }
+
+    /// Waits until the container is healthy. Returns at once if it has no health check.
+    async fn healthy(&self, id: &str) -> Result<(), TaskError> {
+        let mut changes = self.changes(id)?;
+        loop {
+            let view = self.needed()?;
+            if view.state.status != ContainerStatus::Running {
+                return Err(self.too_soon(&view));
+            }
+            match view.state.health.as_ref().map(|health| health.status) {
+                None | Some(HealthStatus::Healthy) => return Ok(()),
+                Some(HealthStatus::Unhealthy) => return Err(self.give_up(&view).await),
+                Some(HealthStatus::Starting) => {}
+            }
+            // A slow subscriber may lose events, so the state is also checked periodically.
+            let _ = tokio::time::timeout(Duration::from_secs(5), changes.next()).await;
+        }
+    }
+
+    /// Why a container has ended before it was ready.
+    fn too_soon(&self, view: &ContainerView) -> TaskError {
+        match self.engine.containers.was_stopped(view.id.as_str()) {
+            true => Failure::Stopped.into(),
+            false => ended(view),
+        }
+    }
+
+    /// Events of the container.
+    fn changes(&self, id: &str) -> Result<gantry_engine::ResultStream<gantry_engine::Event>, TaskError> {
+        let filters = BTreeMap::from([
+            ("type".to_owned(), vec!["container".to_owned()]),
+            ("container".to_owned(), vec![id.to_owned()]),
+        ]);
+        self.engine.events(None, None, filters).map_err(TaskError::from)
+    }
+
+    /// Stops a container that is of no use any more.
+    async fn stop_unneeded(&self, id: &ContainerId) {
+        if let Err(error) = self.engine.containers.stop(id.as_str(), None, None).await
+            && error.kind() != ErrorKind::NotModified
+        {
+            tracing::warn!(container = id.short(), error = error.full_message(), "stop a useless container");
+        }
+    }
+
+    /// Stops an unhealthy container, and returns the reason.
+    async fn give_up(&self, view: &ContainerView) -> TaskError {
+        let last = view.state.health.as_ref().and_then(|health| health.log.last());
+        let output = last.map(|check| check.output.trim().to_owned()).unwrap_or_default();
+        self.stop_unneeded(&view.id).await;
+        Failure::Unhealthy { output }.into()
+    }
+
+    /// Waits for the container's end. `docker restart` is none.
+    async fn ended(&self, id: &str) -> Result<TaskExit, TaskError> {
+        loop {
+            let wait = self.engine.containers.wait(id, WaitCondition::NotRunning)?;
+            let exit = wait.done().await?;
+            let is_there = self.engine.containers.restarted(id).await.is_ok();
+            if is_there && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running) {
+                continue;
+            }
+            return match exit.error {
+                Some(error) if !error.is_empty() => Err(Failure::Recorded(error).into()),
+                _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
+                // The managers did not want that, so it is no success, whatever the exit code says.
+                _ if self.engine.containers.was_stopped(id) => Err(Failure::Stopped.into()),
+                _ => Ok(TaskExit { code: i64::from(exit.code) }),
+            };
+        }
+    }
+
+    /// Whether no other task takes its place when it ends.
+    fn runs_once(&self) -> bool {
+        let policy = self.context.task.spec.restart_policy.as_ref();
+        policy.and_then(|policy| policy.condition) == Some(RestartCondition::Never)
+    }
+
+    /// Returns when the container becomes unhealthy. One that would not be replaced is left alone.
+    async fn unhealthy(&self, id: &str) -> Box<ContainerView> {
+        if self.runs_once() {
+            return std::future::pending().await;
+        }
+        let Ok(mut changes) = self.changes(id) else { return std::future::pending().await };
+        loop {
+            if let Some(view) = self.view()
+                && view.state.status == ContainerStatus::Running
+                && view.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Unhealthy)
+            {
+                return Box::new(view);
+            }
+            match changes.next().await {
+                Some(_) => {}
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    /// What makes the service a function, if it is one.
+    fn function(&self) -> Result<Option<Function>, TaskError> {
+        let mut labels = self.spec().map(|spec| spec.labels.clone()).unwrap_or_default();
+        labels.extend(self.context.task.service_labels.clone());
+        Function::from_labels(&labels).map_err(|reason| Failure::FunctionLabels { reason }.into())
+    }
+
+    /// Begins to take calls, if the service is a function and this was not done yet.
+    async fn open(&self, view: &ContainerView) -> Result<(), TaskError> {
+        let Some(function) = self.function()? else { return Ok(()) };
+        let mut calls = self.calls.lock().await;
+        if calls.is_none() {
+            let name = &self.context.task.service_name;
+            let server = functions::Server::open(&self.engine, view, name, function, self.request()?).await?;
+            *calls = Some(server);
+        }
+        Ok(())
+    }
+
+    /// Takes no more connections from nodes that have not learned that the task was told to stop.
+    async fn leave_mesh(&self, view: &ContainerView) {
+        let endpoints = view.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
+        let addresses: Vec<IpAddr> =
+            endpoints.flat_map(|endpoint| &endpoint.addresses).map(|address| address.ip.address()).collect();
+        if addresses.is_empty() {
+            return;
+        }
+        let networks = Arc::clone(&self.own_networks.networks);
+        if let Ok(Err(error)) = gantry_task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
+        {
+            tracing::warn!(error = chain(&error), "the mesh still leads to a task that is stopped");
+        }
+    }
+
+    /// Takes no more calls, and waits for the open ones as long as the container may take to end.
+    async fn close(&self, view: &ContainerView) {
+        if let Some(server) = self.calls.lock().await.take() {
+            server.finish(hooks::time_of(view.spec.program.stop_timeout)).await;
+        }
+        // Some may be those of a daemon that died.
+        if !matches!(self.function(), Ok(None)) {
+            functions::clear(&self.engine, view).await;
+        }
+    }
+
+    /// The request for a usual container of the task.
+    fn request(&self) -> Result<CreateRequest, TaskError> {
+        let company = |service: &str| colocated_container(&self.engine, service, self.context.task.slot);
+        let mut request =
+            container::request(&self.context, self.engine.config().api_socket.as_deref(), company)?;
+        let share = &self.context.task.assigned_generic_resources;
+        if !share.is_empty() {
+            request.spec.reserved_devices = crate::generic_resources::devices(share, &self.engine.devices());
+        }
+        handover::complete(&mut request.spec, &self.context.task);
+        Ok(request)
+    }
+
+    /// Makes the container with all that it needs.
+    async fn make(&self) -> Result<(), TaskError> {
+        let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
+        self.images.ensure(spec).await?;
+        self.own_networks.ensure(&self.context.task).await?;
+        let mut request = self.request()?;
+        for mount in &request.spec.mounts {
+            if let MountSource::Image { name, .. } = &mount.source {
+                self.images.ensure_mounted(name, spec).await?;
+            }
+        }
+        if self.function()?.is_some() {
+            request = functions::host(request);
+        }
+        debug_assert!(request.spec.program.labels.contains_key(LABEL_TASK_ID));
+        step("create container", &[], self.create(spec, request)).await
+    }
+
+    async fn create(&self, spec: &ContainerSpec, request: CreateRequest) -> Result<(), TaskError> {
+        let mut tries = 0;
+        let created = loop {
+            if !spec.container_name.is_empty() {
+                self.take_name().await?;
+            }
+            let (engine, creating) = (self.engine.clone(), Arc::clone(&self.creating).lock_owned().await);
+            let request = request.clone();
+            let create = async move {
+                let _creating = creating;
+                engine.containers.create(request).await
+            };
+            match gantry_task::spawn(create).await? {
+                Err(gantry_engine::Error::NameInUse { .. }) if tries < MAX_NAME_ATTEMPTS => {
+                    // A container that is being renamed keeps its old name until the disk has the new one.
+                    tokio::time::sleep(POLL_INTERVAL * (1 << tries)).await;
+                    tries += 1;
+                }
+                created => break created?,
+            }
+        };
+        self.remember(created.id.as_str());
+        Ok(())
+    }
+
+    /// Starts the container, and waits until it serves.
+    async fn begin(&self) -> Result<(), TaskError> {
+        let view = self.needed()?;
+        let task = &self.context.task;
+        let is_job = task.work.is_some() || task.job_iteration.is_some();
+        if is_job && view.state.status != ContainerStatus::Created {
+            // An earlier daemon has started it. If it ends just now, another start would do its work twice.
+            return Ok(());
+        }
+        if view.state.status == ContainerStatus::Paused {
+            // An earlier daemon has started it, and a user or a move has frozen it since.
+            return Ok(());
+        }
+        if task.moved_from.is_some() && view.state.status == ContainerStatus::Running {
+            // It has served a moment ago, and its first health check may be a long interval away.
+            return self.engine.containers.resume(view.id.as_str(), None).await.map_err(TaskError::from);
+        }
+        handover::announce(&self.engine, &view).await?;
+        match self.engine.containers.start(view.id.as_str()).await {
+            Ok(()) => {
+                let hooks = self.hooks().map_or(&[][..], |hooks| &hooks.post_start);
+                hooks::after_start(&self.engine, view.id.as_str(), hooks).await?;
+            }
+            Err(error) if error.kind() == ErrorKind::NotModified => {}
+            Err(error) => return Err(error.into()),
+        }
+        if self.function()?.is_some() {
+            return self.open(&self.needed()?).await;
+        }
+        if is_job {
+            // Nobody is sent to it, and it may have done its work already.
+            return Ok(());
+        }
+        if let Some(transfer) = &task.spec.handover.state
+            && step("take over", &[], handover::supervise(&self.engine, &view, transfer)).await?
+        {
+            // Nobody else has the state now, so it serves whatever its health check will say.
+            return Ok(());
+        }
+        step("wait until it serves", &[], self.serving(view.id.as_str())).await
+    }
+
+    /// Removes the container, and what only it has needed.
+    async fn erase(&self, view: &ContainerView) -> Result<(), TaskError> {
+        let options = RemoveOptions { force: true, volumes: true, link: false };
+        match self.engine.containers.remove(view.id.as_str(), options).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+            _ => handover::release(&self.engine, view).await,
+        }
+        Ok(())
+    }
+
+    async fn serving(&self, id: &str) -> Result<(), TaskError> {
+        let served = async {
+            self.healthy(id).await?;
+            match self.spec() {
+                Some(spec) if self.needed()?.state.health.is_none() => {
+                    self.listening(&spec.ready_ports).await
+                }
+                _ => Ok(()),
+            }
+        };
+        served.await.or_else(|error| if self.is_done() { Ok(()) } else { Err(error) })
+    }
+
+    /// Whether the program has done its work before it could count as running. That is no failure if it has no ports, and either
+    /// runs only once or has no health check.
+    fn is_done(&self) -> bool {
+        let (Some(view), Some(spec)) = (self.view(), self.spec()) else { return false };
+        view.state.status == ContainerStatus::Exited
+            && view.state.exit_code == 0
+            && view.state.error.is_empty()
+            && !self.engine.containers.was_stopped(view.id.as_str())
+            && spec.ready_ports.is_empty()
+            && (self.runs_once() || view.state.health.is_none())
+    }
+}
+
+/// Why a container that should run has ended.
+fn ended(view: &ContainerView) -> TaskError {
+    match (view.state.error.as_str(), view.state.exit_code) {
+        ("", 0) => Failure::NeverReady.into(),
+        ("", code) => Failure::Exit(code).into(),
+        (error, _) => Failure::Recorded(error.to_owned()).into(),
+    }
+}
+
+#[async_trait]
+impl TaskController for Controller {
+    async fn adopt(&self) -> Adopted {
+        match self.view().map(|view| view.state.status) {
+            None | Some(ContainerStatus::Removing | ContainerStatus::Dead) => Adopted::Nothing,
+            Some(ContainerStatus::Created) => Adopted::Created,
+            Some(ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting) => {
+                Adopted::Running
+            }
+            Some(ContainerStatus::Exited) => Adopted::Exited,
+        }
+    }
+
+    async fn prepare(&self) -> Result<(), TaskError> {
+        if self.view().is_some() {
+            return Ok(());
+        }
+        self.step("prepare", self.make()).await
+    }
+
+    async fn start(&self) -> Result<(), TaskError> {
+        self.step("start", self.begin()).await
+    }
+
+    async fn wait(&self) -> Result<TaskExit, TaskError> {
+        // This future lives as long as the task. So it keeps no view, and the large steps are boxed.
+        let view = Box::new(self.needed()?);
+        if view.state.status == ContainerStatus::Running {
+            // An earlier daemon may have started it.
+            Box::pin(self.open(&view)).await?;
+        }
+        let (id, owners, has_check) = (view.id.clone(), owners(&view), view.spec.program.health.is_some());
+        drop(view);
+        // Whoever stops the container must not see that as its own end.
+        tokio::select! {
+            exit = self.ended(id.as_str()) => exit,
+            view = self.unhealthy(id.as_str()), if has_check => Err(Box::pin(self.give_up(&view)).await),
+            () = self.abandoned(&owners) => {
+                Box::pin(self.stop_unneeded(&id)).await;
+                Err(Failure::Abandoned.into())
+            }
+        }
+    }
+
+    async fn stop(&self) -> Result<(), TaskError> {
+        drop(self.creating.lock().await);
+        let Some(view) = self.view() else { return Ok(()) };
+        if self.engine.containers.is_held(view.id.as_str()) && view.state.status != ContainerStatus::Exited {
+            // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
+            drop(self.engine.containers.kill(view.id.as_str(), None).await);
+        }
+        self.leave_mesh(&view).await;
+        self.close(&view).await;
+        handover::withdraw(&self.engine, &view).await;
+        if let Some(hooks) = self.hooks().filter(|hooks| !hooks.pre_stop.is_empty())
+            && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running)
+            && !self.said_goodbye.swap(true, Ordering::Relaxed)
+        {
+            let grace = view.spec.program.stop_timeout;
+            hooks::before_stop(&self.engine, view.id.as_str(), &hooks.pre_stop, grace).await;
+        }
+        let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
+        self.return_name().await;
+        // A berth is kept for a container that has never run, and the managers give its addresses to others now.
+        let is_awaited =
+            |view: &ContainerView| view.spec.shared_sandbox.is_some() && view.state.started_at.is_none();
+        if let Some(view) = self.view().filter(is_awaited) {
+            return self.erase(&view).await;
+        }
+        match stopped {
+            Ok(()) => Ok(()),
+            Err(error) if matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn remove(&self) -> Result<(), TaskError> {
+        self.stop().await?;
+        let Some(view) = self.view() else { return Ok(()) };
+        self.run_logs.keep(&self.engine, &view).await;
+        self.erase(&view).await
+    }
+
+    fn was_interrupted(&self) -> bool {
+        self.view().is_some_and(|view| {
+            view.has_lost_lease() || view.state.is_lost && self.context.task.work.is_some()
+        })
+    }
+
+    async fn chosen_port(&self, protocol: Transport, target: u16) -> Option<u16> {
+        let view = self.view()?;
+        let bound = view.network.ports.get(&Port { number: target, protocol })?;
+        bound.first().map(|address| address.port)
+    }
+
+    async fn container(&self) -> Option<TaskContainerStatus> {
+        let view = self.view()?;
+        Some(TaskContainerStatus {
+            container_id: view.id.to_string(),
+            pid: i64::from(view.state.pid),
+            exit_code: i64::from(view.state.exit_code),
+            hostname: view.spec.hostname.clone(),
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! This node's description for the managers.
+
+use gantry_engine::Engine;
+use gantry_linux::host::Host;
+use gantry_model::node::{
+    EngineDescription, EnginePlugin, NodeDescription, NodePlatform, NodeResources, TlsInfo,
+};
+use gantry_model::service::GenericResource;
+use gantry_plugin::Kind;
+use std::collections::BTreeMap;
+
+/// The parts of the description that do not change while the daemon runs.
+#[derive(Debug, Clone)]
+pub struct Description {
+    /// Host name.
+    pub hostname: String,
+    /// Facts about the machine.
+    pub host: Host,
+    /// Labels of the daemon, `key=value`.
+    pub labels: Vec<String>,
+    /// The generic resources that the settings name.
+    pub resources: Vec<GenericResource>,
+    /// Where it serves its API and its panel.
+    pub addresses: Vec<String>,
+}
+
+impl Description {
+    /// The description in the cluster's form, with the names of the node's devices.
+    pub fn node(&self, engine: &Engine, devices: Vec<String>) -> NodeDescription {
+        let labels: BTreeMap<String, String> = self
+            .labels
+            .iter()
+            .filter_map(|label| label.split_once('='))
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
+        let kinds = [("Log", Kind::Log), ("Network", Kind::Network), ("Volume", Kind::Volume)];
+        let plugins = kinds.into_iter().flat_map(|(word, kind)| {
+            engine.driver_names(kind).into_iter().map(|name| EnginePlugin { r#type: word.to_owned(), name })
+        });
+        let cpus = i64::try_from(self.host.cpus).unwrap_or(i64::MAX);
+        NodeDescription {
+            hostname: self.hostname.clone(),
+            platform: NodePlatform { architecture: self.host.machine.clone(), os: "linux".to_owned() },
+            resources: NodeResources {
+                nano_cpus: cpus.saturating_mul(1_000_000_000),
+                memory_bytes: i64::try_from(self.host.memory).unwrap_or(i64::MAX),
+                generic_resources: crate::generic_resources::offers(&self.resources, &engine.devices()),
+            },
+            engine: EngineDescription {
+                engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+                labels,
+                plugins: plugins.collect(),
+                devices,
+                knows_jobs: true,
+                knows_handover: true,
+                addresses: self.addresses.clone(),
+            },
+            tls_info: TlsInfo::default(),
+        }
+    }
+}

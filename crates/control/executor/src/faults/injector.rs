@@ -1,0 +1,294 @@
+//! The life of one injector. A note says what it was told, from before its start until nothing of it is left.
+
+use super::FaultAgent;
+use super::injections::append_record;
+use crate::LABEL_TASK_ID;
+use gantry_engine::{ContainerView, Event};
+use gantry_injector::{Container, InjectRequest, Process, Reply};
+use gantry_model::fault::{Effect, FaultEvent, Injection, Policy};
+use gantry_model::subnet::Subnet;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// A container's injection ends if the leader has not repeated it for so long. That of a node may be the reason for the silence.
+const LEASE_DURATION: Duration = Duration::from_secs(15);
+/// How long an injector may take to end. One that shares the cgroup of a paused container can't.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// What the daemon wants of an injector.
+#[derive(Debug, Clone)]
+enum DesiredState {
+    /// To go on, with these peers.
+    Hold(Option<Vec<Subnet>>),
+    /// To end, for this reason.
+    End(&'static str),
+}
+
+/// The way to an injector.
+#[derive(Debug, Clone)]
+pub struct Handle {
+    desired: watch::Sender<DesiredState>,
+    ended: CancellationToken,
+}
+
+impl Handle {
+    /// Renews its lease, unless it was told to end.
+    pub fn renew(&self, peers: Option<Vec<Subnet>>) {
+        self.set_desired(DesiredState::Hold(peers));
+    }
+
+    /// Ends it, and waits until nothing of it is left.
+    pub async fn end(&self, reason: &'static str) {
+        self.set_desired(DesiredState::End(reason));
+        self.ended.cancelled().await;
+    }
+
+    fn set_desired(&self, new: DesiredState) {
+        self.desired.send_modify(|wish| {
+            if matches!(wish, DesiredState::Hold(_)) {
+                *wish = new;
+            }
+        });
+    }
+
+    /// Whether nothing of it is left.
+    pub fn has_ended(&self) -> bool {
+        self.ended.is_cancelled()
+    }
+}
+
+/// Starts an injector. What becomes of it goes into the record.
+pub fn start(agent: Arc<FaultAgent>, injection: Injection) -> Handle {
+    let (desired, options) = watch::channel(DesiredState::Hold(injection.peers.clone()));
+    let ended = CancellationToken::new();
+    let guard = ended.clone().drop_guard();
+    gantry_task::spawn(async move {
+        let word = inject(&agent, &injection, options).await.unwrap_or_else(Reply::Failed);
+        report(&agent, &injection, word);
+        drop(guard);
+    });
+    Handle { desired, ended }
+}
+
+/// Returns the last word.
+async fn inject(
+    agent: &FaultAgent,
+    injection: &Injection,
+    options: watch::Receiver<DesiredState>,
+) -> Result<Reply, String> {
+    let order = build_request(agent, injection)?;
+    let dir = &agent.injections.notes;
+    let path = dir.join(gantry_telemetry::span::random::<8>());
+    let text = serde_json::to_vec(&(injection, &order)).unwrap_or_default();
+    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&path, text));
+    written.map_err(|error| format!("write {}: {error}", path.display()))?;
+    let word = match hold(agent, injection, order.clone(), options).await {
+        Ok(Some(word)) => word,
+        Ok(None) if is_gone(&order) => Reply::Ended("the container has ended".to_owned()),
+        Ok(None) if injection.settings.0.contains_key("memory") => {
+            Reply::Ended("its injector was killed, as happens when memory runs out".to_owned())
+        }
+        Ok(None) => undo(order, "its injector was killed").await,
+        Err(error) => Reply::Failed(format!("start an injector: {error}")),
+    };
+    remove(&path);
+    Ok(word)
+}
+
+fn is_gone(order: &InjectRequest) -> bool {
+    order
+        .container
+        .as_ref()
+        .is_some_and(|Container { process, .. }| Process::with_pid(process.pid) != Some(*process))
+}
+
+fn build_request(agent: &FaultAgent, injection: &Injection) -> Result<InjectRequest, String> {
+    let effect = Policy::from_settings(&injection.settings)
+        .map_err(|error| format!("read the fault: {error}"))?
+        .effect;
+    let containers = &agent.engine.containers;
+    let container = |id: &String| {
+        let view = containers.get(id).map_err(|error| error.to_string())?;
+        if matches!(effect, Effect::DiskSlow { .. }) && has_disk_limits(&view) {
+            return Err("the container has limits of its own for disks".to_owned());
+        }
+        let process = Process::with_pid(view.state.pid).ok_or("the container does not run")?;
+        Ok(Container { process, cgroup: containers.cgroup(id).map_err(|error| error.to_string())? })
+    };
+    let container = injection.victim.container.as_ref().map(container).transpose()?;
+    let dying = if effect == Effect::NodeDown { containers.list() } else { Vec::new() };
+    let tasks = dying.iter().filter(|view| view.spec.program.labels.contains_key(LABEL_TASK_ID));
+    Ok(InjectRequest {
+        settings: injection.settings.clone(),
+        lease: container.is_some().then_some(LEASE_DURATION),
+        container,
+        peers: injection.peers.clone(),
+        tasks: tasks.filter_map(|view| Process::with_pid(view.state.pid)).collect(),
+        lasts: injection.ends_at.duration_since(agent.injections.now()).try_into().unwrap_or_default(),
+        // People choose low handles, and the kernel those from 0x8000 on.
+        handle: 0x4000 | getrandom::u32().unwrap_or_default() as u16 >> 2,
+        undo: false,
+    })
+}
+
+fn has_disk_limits(view: &ContainerView) -> bool {
+    let own = &view.spec.resources;
+    let all = [
+        &own.blkio_device_read_bps,
+        &own.blkio_device_write_bps,
+        &own.blkio_device_read_iops,
+        &own.blkio_device_write_iops,
+    ];
+    all.iter().any(|limits| !limits.is_empty())
+        || view.spec.class.as_ref().is_some_and(|class| class.disk_rate + class.disk_iops > 0)
+}
+
+/// Runs an injector to its end. Returns its last word, if it has said one.
+async fn hold(
+    agent: &FaultAgent,
+    injection: &Injection,
+    mut order: InjectRequest,
+    mut options: watch::Receiver<DesiredState>,
+) -> io::Result<Option<Reply>> {
+    let mut injector = Injector::start(&order).await?;
+    let end = Instant::now() + order.lasts;
+    let (mut deadline, mut cause) = (end + EXIT_TIMEOUT, None);
+    let last = loop {
+        tokio::select! {
+            word = timeout_at(deadline, next_message(&mut injector.words)) => match word.ok().flatten() {
+                Some(word @ Reply::Began(_)) => report(agent, injection, word),
+                last => break last,
+            },
+            Ok(()) = options.changed(), if injector.child.stdin.is_some() => {
+                let wish = options.borrow_and_update().clone();
+                match wish {
+                    DesiredState::Hold(peers) => {
+                        order.peers = peers;
+                        injector.send(&order).await;
+                    }
+                    DesiredState::End(reason) => {
+                        let is_due = Instant::now() + Duration::from_millis(500) > end;
+                        cause = Some(if is_due { "its time is over" } else { reason });
+                        (deadline, injector.child.stdin) = (Instant::now() + EXIT_TIMEOUT, None);
+                    }
+                }
+            }
+        }
+    };
+    injector.finish().await;
+    Ok(match (last, cause) {
+        (Some(Reply::Ended(_)), Some(cause)) => Some(Reply::Ended(cause.to_owned())),
+        (last, _) => last,
+    })
+}
+
+/// Removes what an injector may have left.
+async fn undo(order: InjectRequest, reason: &str) -> Reply {
+    let word = async {
+        let mut injector = Injector::start(&InjectRequest { undo: true, ..order })
+            .await
+            .map_err(|error| error.to_string())?;
+        let word = timeout(EXIT_TIMEOUT, next_message(&mut injector.words)).await;
+        injector.finish().await;
+        word.ok().flatten().ok_or("no answer".to_owned())
+    };
+    match word.await {
+        Err(error) | Ok(Reply::Failed(error)) => {
+            Reply::Failed(format!("{reason}; remove what it has left: {error}"))
+        }
+        Ok(_) => Reply::Ended(reason.to_owned()),
+    }
+}
+
+/// Undoes the injections of an earlier daemon. Their injectors have done so, unless they died with it.
+pub async fn recover(agent: &FaultAgent) {
+    for file in fs::read_dir(&agent.injections.notes).into_iter().flatten().flatten() {
+        // A note that is not whole had no injector.
+        let noted = fs::read(file.path())
+            .ok()
+            .and_then(|text| serde_json::from_slice::<(Injection, InjectRequest)>(&text).ok());
+        if let Some((injection, order)) = noted {
+            report(agent, &injection, undo(order, "the daemon died before this start").await);
+        }
+        remove(&file.path());
+    }
+}
+
+fn remove(path: &Path) {
+    if let Err(error) = fs::remove_file(path) {
+        tracing::warn!(path = %path.display(), %error, "remove the note of an injector");
+    }
+}
+
+/// Tells the record, the log and the events.
+fn report(agent: &FaultAgent, injection: &Injection, word: Reply) {
+    let victim = injection.victim.name.clone();
+    let (action, detail, what) = match word {
+        Reply::Sent => return,
+        Reply::Began(means) => {
+            let effect = Policy::from_settings(&injection.settings)
+                .map(|policy| policy.effect.to_string())
+                .unwrap_or_default();
+            let detail = if means.is_empty() { effect } else { format!("{effect}, by {means}") };
+            ("inject", detail.clone(), FaultEvent::Began { round: injection.round, victim, detail })
+        }
+        Reply::Ended(detail) => ("release", detail.clone(), FaultEvent::Ended { victim, detail }),
+        Reply::Failed(detail) => ("fail", detail.clone(), FaultEvent::Failed { victim, detail }),
+    };
+    tracing::info!(
+        fault = injection.name,
+        victim = injection.victim.name,
+        action,
+        detail,
+        "a fault on purpose"
+    );
+    let event = Event::local("fault", action, injection.fault.as_str()).with("name", &injection.name);
+    agent.engine.publish(event.with("victim", &injection.victim.name).with("detail", detail));
+    append_record(agent, &injection.fault, what);
+}
+
+/// A running `gantry injector`.
+struct Injector {
+    child: Child,
+    words: Lines<BufReader<ChildStdout>>,
+}
+
+impl Injector {
+    async fn start(order: &InjectRequest) -> io::Result<Self> {
+        // This path works after an upgrade has replaced the file, too.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("gantry").arg("injector").env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn()?;
+        let words = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?).lines();
+        let mut this = Self { child, words };
+        this.send(order).await;
+        Ok(this)
+    }
+
+    /// An injector that does not read has ended, or its lease will.
+    async fn send(&mut self, order: &InjectRequest) {
+        let line = serde_json::to_string(order).unwrap_or_default() + "\n";
+        let Some(input) = &mut self.child.stdin else { return };
+        if !matches!(timeout(EXIT_TIMEOUT, input.write_all(line.as_bytes())).await, Ok(Ok(()))) {
+            self.child.stdin = None;
+        }
+    }
+
+    /// The kernel removes most effects when the process ends. After its last word it has nothing more to do.
+    async fn finish(mut self) {
+        let _ = timeout(EXIT_TIMEOUT, self.child.kill()).await;
+    }
+}
+
+async fn next_message(words: &mut Lines<BufReader<ChildStdout>>) -> Option<Reply> {
+    serde_json::from_str(&words.next_line().await.ok()??).ok()
+}

@@ -1,0 +1,95 @@
+//! Requests of a manager to the API of all nodes.
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream};
+use gantry_api::error::ErrorBody;
+use gantry_cluster::Cluster;
+use gantry_model::error::chain;
+use gantry_model::id::NodeId;
+use gantry_model::node::NodeState;
+use gantry_planner::State;
+use http::{Method, Request, header};
+use http_body_util::{BodyExt, Full, Limited};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// So many nodes are asked at the same time.
+const CONCURRENCY: usize = 64;
+/// The longest answer.
+const MAX_RESPONSE_SIZE: usize = 64 << 20;
+
+/// One request for several nodes.
+pub struct NodeRequest<'q> {
+    /// Its method.
+    pub method: Method,
+    /// Path and query.
+    pub target: &'q str,
+    /// How long a node may take.
+    pub timeout: Duration,
+}
+
+/// The answers, and a sentence for each node that gave none.
+pub type NodeResponses<T> = (BTreeMap<NodeId, T>, Vec<String>);
+
+impl NodeRequest<'_> {
+    /// Asks all nodes that are not known to be down.
+    pub async fn ask_all<T: DeserializeOwned>(&self, cluster: &Cluster, state: &State) -> NodeResponses<T> {
+        let (down, up): (Vec<_>, Vec<_>) =
+            state.nodes().iter().partition(|node| node.status.state == NodeState::Down);
+        let bodies = up.into_iter().map(|node| (node.id.clone(), Vec::new())).collect();
+        let (answers, mut silent) = self.ask(cluster, state, bodies).await;
+        silent.extend(down.into_iter().map(|node| format!("node {} is down", node.description.hostname)));
+        (answers, silent)
+    }
+
+    /// Sends each node its body.
+    pub async fn ask<T: DeserializeOwned>(
+        &self,
+        cluster: &Cluster,
+        state: &State,
+        bodies: Vec<(NodeId, Vec<u8>)>,
+    ) -> NodeResponses<T> {
+        let asked = stream::iter(bodies).map(|(node, body)| async move {
+            let answer = tokio::time::timeout(self.timeout, self.send(cluster, &node, body)).await;
+            (node, answer.unwrap_or_else(|_| Err("the time is over".to_owned())))
+        });
+        let (mut answers, mut silent) = (BTreeMap::new(), Vec::new());
+        for (node, answer) in asked.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await {
+            match answer.and_then(|bytes| serde_json::from_slice(&bytes).map_err(|error| error.to_string())) {
+                Ok(answer) => drop(answers.insert(node, answer)),
+                Err(reason) => {
+                    let name = state.node(&node).map_or(node.as_str(), |node| &node.description.hostname);
+                    silent.push(format!("node {name} does not answer ({reason})"));
+                }
+            }
+        }
+        (answers, silent)
+    }
+
+    async fn send(&self, cluster: &Cluster, node: &NodeId, body: Vec<u8>) -> Result<Bytes, String> {
+        let stream = cluster.connect(node.as_str()).boxed().await.map_err(|error| error.to_string())?;
+        let request = Request::builder().method(&self.method).uri(self.target).header(header::HOST, "gantry");
+        let request =
+            request.header(header::CONTENT_TYPE, "application/json").body(Full::new(Bytes::from(body)));
+        let answer = gantry_http_client::send_over(stream, request.map_err(|error| error.to_string())?)
+            .await
+            .map_err(|error| chain(&error))?;
+        let status = answer.status();
+        let body = Limited::new(answer.into_body(), MAX_RESPONSE_SIZE).collect().await;
+        let bytes = body.map_err(|error| chain(&*error))?.to_bytes();
+        match status.is_success() {
+            true => Ok(bytes),
+            false => Err(serde_json::from_slice(&bytes)
+                .map_or_else(|_| status.to_string(), |body: ErrorBody| body.message)),
+        }
+    }
+}
+
+/// A query with one key and several values.
+pub fn query<'v>(key: &str, values: impl IntoIterator<Item = &'v str>) -> String {
+    let pair = |value| {
+        format!("{key}={}", percent_encoding::utf8_percent_encode(value, percent_encoding::NON_ALPHANUMERIC))
+    };
+    values.into_iter().map(pair).collect::<Vec<_>>().join("&")
+}

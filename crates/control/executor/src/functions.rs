@@ -1,0 +1,329 @@
+//! Functions: a task that starts a container for each call.
+//!
+//! The task's own container, the host, has the image's file system but not its program. It holds the network, and the socket to
+//! which calls come. This module takes them from that socket. The containers of calls share the host's network, so they start
+//! without one of their own. What they write to their standard error goes into the host's log.
+
+mod call;
+mod cgi;
+mod request;
+
+pub use request::LABEL_HOST;
+pub(crate) use request::host;
+
+use crate::failure::Failure;
+use call::{Call, Caller};
+use futures_util::StreamExt;
+use gantry_cluster::executor::TaskError;
+use gantry_engine::{AttachOptions, ContainerView, CreateRequest, Engine, RemoveOptions};
+use gantry_model::function::{Function, LISTEN_FD, PORT};
+use gantry_model::proxy_protocol::{self, ParsedHeader};
+use gantry_router::connection_limit::ConnectionLimiter;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How long the host may take until it listens.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often that is looked at.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How many pieces of a log wait. More are dropped: a caller must not wait for a log.
+const LOG_QUEUE_SIZE: usize = 1024;
+/// How many connections a function has at most, and how many of them one client. The node's routers limit their own clients.
+const MAX_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS_PER_CLIENT: usize = 256;
+/// How often the warm containers are looked at.
+const WARM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Answers the calls of one task. Dropping it ends all of them.
+#[derive(Debug)]
+pub(crate) struct Server {
+    shared: Arc<Shared>,
+    calls: TaskTracker,
+}
+
+/// What all calls of a task share.
+#[derive(Debug)]
+struct Shared {
+    engine: Engine,
+    function: Function,
+    /// The name of the service.
+    name: String,
+    /// The request for the container of a call.
+    request: CreateRequest,
+    /// The addresses at which containers reach their node. Its routers come from there.
+    gateways: Vec<IpAddr>,
+    guests: Arc<ConnectionLimiter>,
+    permits: Arc<Semaphore>,
+    warm: Mutex<Vec<Call>>,
+    /// Told when one of these is taken.
+    taken: Notify,
+    log: mpsc::Sender<bytes::Bytes>,
+    /// No new calls.
+    closing: CancellationToken,
+    /// No calls at all.
+    end: CancellationToken,
+}
+
+impl Server {
+    /// Begins to take calls from a host. `request` is the one for a usual container of the service.
+    pub async fn open(
+        engine: &Engine,
+        host: &ContainerView,
+        name: &str,
+        function: Function,
+        request: CreateRequest,
+    ) -> Result<Self, TaskError> {
+        // Those of a daemon that died. Nobody waits for their answers.
+        clear(engine, host).await;
+        let listener =
+            socket(host).await.map_err(|source| Failure::FunctionSocket { name: name.to_owned(), source })?;
+        let gateways = host.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
+        let gateways = gateways.flat_map(|endpoint| &endpoint.addresses);
+        let shared = Arc::new(Shared {
+            engine: engine.clone(),
+            name: name.to_owned(),
+            request: request::call(request, host, &function),
+            gateways: gateways.filter_map(|address| address.gateway).collect(),
+            guests: ConnectionLimiter::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT),
+            permits: Arc::new(Semaphore::new(function.at_once)),
+            warm: Mutex::default(),
+            taken: Notify::new(),
+            log: log(engine, host).await?,
+            closing: CancellationToken::new(),
+            end: CancellationToken::new(),
+            function,
+        });
+        let calls = TaskTracker::new();
+        gantry_task::spawn(accept(Arc::clone(&shared), listener, calls.clone()));
+        gantry_task::spawn(keep_warm(Arc::clone(&shared)));
+        Ok(Self { shared, calls })
+    }
+
+    /// Takes no more calls, and waits for the open ones.
+    pub async fn finish(self, grace: Duration) {
+        self.shared.closing.cancel();
+        self.calls.close();
+        if tokio::time::timeout(grace, self.calls.wait()).await.is_err() {
+            tracing::info!(
+                function = self.shared.name,
+                "calls are cut off, because they take longer than the grace period"
+            );
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.shared.closing.cancel();
+        self.shared.end.cancel();
+    }
+}
+
+/// Removes the containers of all calls of a host.
+pub(crate) async fn clear(engine: &Engine, host: &ContainerView) {
+    let is_call = |view: &ContainerView| {
+        view.spec.program.labels.get(request::LABEL_HOST).is_some_and(|id| id == host.id.as_str())
+    };
+    for call in engine.containers.list().into_iter().filter(is_call) {
+        let options = RemoveOptions { force: true, volumes: true, link: false };
+        // It may have ended meanwhile.
+        drop(engine.containers.remove(call.id.as_str(), options).await);
+    }
+}
+
+/// Takes the socket of a host.
+async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
+    let begun = Instant::now();
+    while crate::tcp_sockets::open(host.state.pid, &[PORT]).is_empty() {
+        if begun.elapsed() > LISTEN_TIMEOUT {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "it does not listen"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let pid = Pid::from_raw(host.state.pid).ok_or(io::ErrorKind::NotFound)?;
+    let socket = pidfd_getfd(pidfd_open(pid, PidfdFlags::empty())?, LISTEN_FD, PidfdGetfdFlags::empty())?;
+    let socket = std::net::TcpListener::from(socket);
+    socket.set_nonblocking(true)?;
+    TcpListener::from_std(socket)
+}
+
+/// A way into the log of a host.
+async fn log(engine: &Engine, host: &ContainerView) -> Result<mpsc::Sender<bytes::Bytes>, TaskError> {
+    let (sender, mut lines) = mpsc::channel::<bytes::Bytes>(LOG_QUEUE_SIZE);
+    let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
+    let mut attached = engine.processes.attach(host.id.as_str(), options).await?;
+    gantry_task::spawn(async move {
+        let Some(mut input) = attached.input.take() else { return };
+        loop {
+            tokio::select! {
+                line = lines.recv() => match line {
+                    Some(line) => if input.write_all(&line).await.is_err() { return },
+                    None => return,
+                },
+                // The host has ended.
+                frame = attached.output.next() => if frame.is_none() { return },
+            }
+        }
+    });
+    Ok(sender)
+}
+
+async fn accept(shared: Arc<Shared>, listener: TcpListener, calls: TaskTracker) {
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = shared.closing.cancelled() => return,
+        };
+        match accepted {
+            Ok((stream, client)) => {
+                let client = client.ip().to_canonical();
+                let is_node = shared.gateways.contains(&client);
+                // One that comes too often finds its connection closed.
+                let Some(guest) = shared.guests.try_acquire((!is_node).then_some(client)) else { continue };
+                let serving = serve(Arc::clone(&shared), stream, client, is_node);
+                let end = shared.end.clone();
+                calls.spawn(async move {
+                    let _guest = guest;
+                    end.run_until_cancelled(serving).await
+                });
+            }
+            Err(error) => {
+                tracing::warn!(function = shared.name, %error, "accept a call");
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+}
+
+async fn serve(shared: Arc<Shared>, mut stream: TcpStream, client: IpAddr, is_node: bool) {
+    // Without it, only the last piece of an answer would be late.
+    let _ = stream.set_nodelay(true);
+    let mut caller = Caller { ip: client, is_router: is_node };
+    if is_node {
+        // The router has passed on a connection as it is, and says whose it is.
+        let introduced = tokio::time::timeout(LISTEN_TIMEOUT, read_proxy_header(&mut stream));
+        match shared.closing.run_until_cancelled(introduced).await {
+            Some(Ok(Ok(Some(ip)))) => caller = Caller { ip, is_router: false },
+            Some(Ok(Ok(None))) => {}
+            Some(Ok(Err(_)) | Err(_)) | None => return,
+        }
+    }
+    let closing = shared.closing.clone();
+    let answer = service_fn(|request| {
+        let shared = Arc::clone(&shared);
+        async move { Ok::<_, Infallible>(call::answer(shared, caller, request).await) }
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new());
+    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), answer));
+    let served = tokio::select! {
+        served = connection.as_mut() => served,
+        () = closing.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = served {
+        tracing::trace!(%client, %error, "the connection of a call broke");
+    }
+}
+
+/// Reads who has sent a connection, if a proxy says so before the first request.
+async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
+    let mut seen = [0; proxy_protocol::MAX_HEADER_LEN];
+    loop {
+        let count = stream.peek(&mut seen).await?;
+        match proxy_protocol::read(&seen[..count]) {
+            ParsedHeader::Other => return Ok(None),
+            ParsedHeader::Client(ip, length) => {
+                stream.read_exact(&mut seen[..length]).await?;
+                return Ok(Some(ip));
+            }
+            ParsedHeader::Unknown if count == 0 => return Ok(None),
+            // The kernel says that there is something to read, but not that there is more than before.
+            ParsedHeader::Unknown => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+impl Shared {
+    /// Writes a line for the operator. If the log is behind, it is missing there.
+    fn log_line(&self, line: impl Into<bytes::Bytes>) {
+        let _ = self.log.try_send(line.into());
+    }
+
+    fn warm(&self) -> parking_lot::MutexGuard<'_, Vec<Call>> {
+        self.warm.lock()
+    }
+
+    /// Starts a container. If nobody waits for it any more, it is removed again.
+    async fn make(&self) -> gantry_engine::Result<Call> {
+        let (engine, request) = (self.engine.clone(), self.request.clone());
+        let made = gantry_task::spawn(async move { Call::begin(&engine, request).await });
+        made.await.unwrap_or(Err(gantry_engine::Error::Cancelled("starting the container of a call")))
+    }
+
+    /// A container for the next call: one that waits for it, or a new one.
+    async fn begin(&self) -> gantry_engine::Result<Call> {
+        loop {
+            let warm = self.warm().pop();
+            self.taken.notify_one();
+            match warm {
+                // Its program may have ended, because nobody called.
+                Some(call) if call.is_over() => {}
+                Some(call) => return Ok(call),
+                None => return self.make().await,
+            }
+        }
+    }
+}
+
+/// Keeps as many containers ready as the function's labels say.
+async fn keep_warm(shared: Arc<Shared>) {
+    while !shared.closing.is_cancelled() {
+        let ended = {
+            let mut warm = shared.warm();
+            let before = warm.len();
+            warm.retain(|call| !call.is_over());
+            before - warm.len()
+        };
+        if ended > 0 {
+            // Perhaps it does not wait for input at all. Then it must not be started without end.
+            shared.log_line(format!("{ended} containers that waited for calls have ended by themselves\n"));
+            let _ = shared.closing.run_until_cancelled(tokio::time::sleep(WARM_CHECK_INTERVAL)).await;
+        }
+        let mut may_begin = shared.warm().len() < shared.function.warm;
+        if may_begin {
+            match shared.make().await {
+                Ok(call) => shared.warm().push(call),
+                Err(error) => {
+                    let error = error.full_message();
+                    tracing::warn!(function = shared.name, error, "start a container that waits for calls");
+                    may_begin = false;
+                }
+            }
+        }
+        if !may_begin {
+            tokio::select! {
+                () = shared.taken.notified() => {}
+                // Some may have ended by themselves.
+                () = tokio::time::sleep(WARM_CHECK_INTERVAL) => {}
+                () = shared.closing.cancelled() => {}
+            }
+        }
+    }
+    shared.warm().clear();
+}

@@ -1,0 +1,267 @@
+//! Brings the state of a program to its successor (docs/handover.md).
+//!
+//! The containers of a slot share a folder in memory. The two programs move the state through it themselves. This module
+//! only tells each when it is its turn, and ends a hand-over that takes too long. It remembers nothing: all that it knows is
+//! in the [`dir`], so the next daemon goes on where this one has died.
+//!
+//! ```text
+//! announced ──(new: ready)──▶ asked ──(new: has the state)──▶ taken
+//!     └─────────────────────────┴─────(anybody gives up)────▶ kept
+//! ```
+
+mod dir;
+
+use crate::container::LABEL_TASK_ID;
+use crate::failure::Failure;
+use crate::resident_job::post;
+use dir::{HandoverDir, Marker, Outcome};
+use gantry_cluster::executor::TaskError;
+use gantry_engine::{ContainerView, Engine, ErrorKind};
+use gantry_model::container::{
+    ContainerMount, ContainerStatus, MountSource, Propagation, SharedSandbox, Spec,
+};
+use gantry_model::duration::nanos;
+use gantry_model::error::chain;
+use gantry_model::handover::{HandoverTrigger, Transfer};
+use gantry_model::task::Task;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Where containers have the folder of their slot.
+const MOUNT_PATH: &str = "/run/handover";
+/// The variable with the path of a program's own hand-over in it.
+const ENV_VAR: &str = "GANTRY_HANDOVER";
+/// Label of a container with the name of the folder's volume. The volume has this label, too.
+const LABEL_DIR: &str = "gantry.task.folder";
+/// Label of a container that says how its program is asked. The next version may be asked in another way.
+const LABEL_ASK: &str = "gantry.task.ask";
+/// How often the folder is looked at. Neither program waits for that while it doesn't serve, unless one has failed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Gives the container of a task its berth and the folder of its slot, if it has them.
+pub(crate) fn complete(spec: &mut Spec, task: &Task) {
+    let handover = &task.spec.handover;
+    spec.shared_sandbox = task
+        .shared_sandbox()
+        .map(|id| SharedSandbox { id: id.to_string(), sockets: handover.sockets.clone() });
+    // A service must not name the folder of another one.
+    spec.program.labels.remove(LABEL_DIR);
+    let Some(transfer) = &handover.state else { return };
+    let name = format!("handover-{}-{}", task.service_id, task.slot);
+    let labels = [(LABEL_DIR, name.clone()), (LABEL_ASK, transfer.ask.to_string())];
+    spec.program.labels.extend(labels.map(|(key, value)| (key.to_owned(), value)));
+    spec.program.env.push(format!("{ENV_VAR}={MOUNT_PATH}/{}", task.id));
+    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "nosuid,nodev,noexec,mode=0777")];
+    let source = MountSource::Volume {
+        name,
+        driver: "local".to_owned(),
+        options: options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        // A volume that somebody has made under this name beforehand lacks the label.
+        labels: [(LABEL_DIR, ""), (gantry_engine::LABEL_SAME, LABEL_DIR)]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        no_copy: true,
+        subpath: String::new(),
+        anonymous: false,
+    };
+    spec.mounts.push(ContainerMount {
+        destination: MOUNT_PATH.to_owned(),
+        source,
+        rw: true,
+        mode: String::new(),
+        propagation: Propagation::default(),
+        hidden: false,
+    });
+}
+
+fn label<'v>(view: &'v ContainerView, key: &str) -> Option<&'v str> {
+    view.spec.program.labels.get(key).map(String::as_str)
+}
+
+/// The place of the hand-over to a container; `None` if its program takes part in none.
+fn dir_of(engine: &Engine, view: &ContainerView) -> Option<HandoverDir> {
+    let volume = engine.volumes.get(label(view, LABEL_DIR)?).ok()?;
+    Some(HandoverDir::new(volume.mountpoint, label(view, LABEL_TASK_ID)?))
+}
+
+fn runs(view: &ContainerView) -> bool {
+    matches!(view.state.status, ContainerStatus::Running | ContainerStatus::Paused)
+}
+
+/// The older containers of the slot that run, the newest first.
+fn older_containers(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> {
+    let is_elder = |other: &ContainerView| {
+        runs(other) && other.created < own.created && label(other, LABEL_DIR) == label(own, LABEL_DIR)
+    };
+    engine.containers.list().into_iter().filter(is_elder).collect()
+}
+
+/// The container that has the state. One that is still waiting for it has been overtaken, and gets it no more.
+fn predecessor(engine: &Engine, own: &ContainerView) -> Option<ContainerView> {
+    let has_state =
+        |view: &ContainerView| dir_of(engine, view).is_some_and(|dir| dir.give_up() != Outcome::Kept);
+    older_containers(engine, own).into_iter().find(has_state)
+}
+
+/// Tells a program that is about to start whether it has a predecessor.
+pub(crate) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(), TaskError> {
+    let Some(dir) = dir_of(engine, own).filter(|_| own.state.status == ContainerStatus::Created) else {
+        return Ok(());
+    };
+    if predecessor(engine, own).is_none() {
+        return Ok(());
+    }
+    let elders: Vec<HandoverDir> =
+        older_containers(engine, own).iter().filter_map(|view| dir_of(engine, view)).collect();
+    let begun = gantry_task::spawn_blocking(move || dir.begin(&elders)).await;
+    Ok(begun?.map_err(Failure::BeginHandover)?)
+}
+
+/// Leads a program that has started through its hand-over. Returns whether it has taken the state of a predecessor. After an
+/// error the predecessor still has it.
+pub(crate) async fn supervise(
+    engine: &Engine,
+    own: &ContainerView,
+    transfer: &Transfer,
+) -> Result<bool, TaskError> {
+    let Some(dir) = dir_of(engine, own) else { return Ok(false) };
+    let reason = match dir.outcome() {
+        Some(_) => None,
+        None => PendingHandover { engine, own, dir: &dir }.lead(transfer).await.err(),
+    };
+    // The new program may have been faster than the one who gives up.
+    match dir.give_up() {
+        Outcome::Absent => Ok(false),
+        Outcome::Taken => Ok(true),
+        Outcome::Kept => {
+            let reason = reason.unwrap_or_else(|| "one of the programs has given up".to_owned());
+            Err(Failure::Handover { reason }.into())
+        }
+    }
+}
+
+/// One hand-over that has no outcome yet. Each `Err` says why it has to be given up.
+struct PendingHandover<'a> {
+    engine: &'a Engine,
+    own: &'a ContainerView,
+    dir: &'a HandoverDir,
+}
+
+impl PendingHandover<'_> {
+    async fn lead(&self, transfer: &Transfer) -> Result<(), String> {
+        let (start, timeout) = (nanos(transfer.start), nanos(transfer.timeout));
+        let Some(old) = predecessor(self.engine, self.own) else {
+            return self.alone(timeout).await;
+        };
+        let ready = tokio::time::timeout(start, self.until(Some(&old), Some(Marker::Ready))).await;
+        ready.map_err(|_| format!("the new program was not ready within {start:?}"))??;
+        let exchange = async {
+            tokio::select! {
+                Err(reason) = self.ask(&old) => Err(reason),
+                over = self.until(Some(&old), None) => over,
+            }
+        };
+        tokio::time::timeout(timeout, exchange).await.map_err(|_| self.too_slow(timeout))?
+    }
+
+    /// The old program has ended while no daemon ran. It may have left its state.
+    async fn alone(&self, timeout: Duration) -> Result<(), String> {
+        if !self.dir.has(Marker::Done) {
+            return Err(OLD_ENDED.to_owned());
+        }
+        tokio::time::timeout(timeout, self.until(None, None)).await.map_err(|_| self.too_slow(timeout))?
+    }
+
+    fn too_slow(&self, timeout: Duration) -> String {
+        match self.dir.has(Marker::Done) {
+            true => format!("the new program did not take the state within {timeout:?}"),
+            false => format!("the old program did not give its state within {timeout:?}"),
+        }
+    }
+
+    /// Waits for an outcome, or for a mark before it.
+    async fn until(&self, old: Option<&ContainerView>, mark: Option<Marker>) -> Result<(), String> {
+        let now = |view: &ContainerView| self.engine.containers.get(view.id.as_str()).ok();
+        while self.dir.outcome().is_none() && !mark.is_some_and(|mark| self.dir.has(mark)) {
+            match now(self.own) {
+                Some(new) if runs(&new) => {}
+                new => {
+                    let code = new.map(|new| format!(" with exit code {}", new.state.exit_code));
+                    return Err(format!("the new program has ended{}", code.unwrap_or_default()));
+                }
+            }
+            if old.is_some_and(|old| !now(old).is_some_and(|old| runs(&old))) && !self.dir.has(Marker::Done) {
+                return Err(OLD_ENDED.to_owned());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Asks the old program, at most once.
+    async fn ask(&self, old: &ContainerView) -> Result<(), String> {
+        let failed = |reason: String| format!("ask the old program: {reason}");
+        if self.dir.outcome().is_some() || !self.dir.mark_asked().map_err(|e| failed(chain(&e)))? {
+            return Ok(());
+        }
+        match label(old, LABEL_ASK).unwrap_or_default().parse().map_err(failed)? {
+            HandoverTrigger::Signal(signal) => {
+                let sent = self.engine.containers.kill(old.id.as_str(), Some(&signal)).await;
+                sent.map_err(|error| failed(error.full_message()))
+            }
+            HandoverTrigger::Http { port, path } => {
+                match post(old.state.pid, port, &path, "{}".to_owned()).await {
+                    Ok(status) if status.is_success() => Ok(()),
+                    Ok(status) => Err(failed(format!("POST {path} was answered with {status}"))),
+                    // It may have ended before its answer.
+                    Err(_) if self.dir.has(Marker::Done) => Ok(()),
+                    Err(error) => Err(failed(format!("POST {path}: {error}"))),
+                }
+            }
+        }
+    }
+}
+
+const OLD_ENDED: &str = "the old program has ended before it gave its state";
+
+/// Settles the hand-over to a container that is about to stop. If it has the state, the older ones stop too: the managers
+/// would take them for tasks that serve.
+pub(crate) async fn withdraw(engine: &Engine, own: &ContainerView) {
+    if dir_of(engine, own).map(|dir| dir.give_up()) != Some(Outcome::Taken) {
+        return;
+    }
+    for old in older_containers(engine, own) {
+        if let Err(error) = engine.containers.stop(old.id.as_str(), None, None).await
+            && !matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound)
+        {
+            tracing::warn!(
+                container = old.id.short(),
+                error = error.full_message(),
+                "stop what has handed over"
+            );
+        }
+    }
+}
+
+/// Removes the folder of a container that is gone, unless another one has it.
+pub(crate) async fn release(engine: &Engine, gone: &ContainerView) {
+    if let Some(volume) = label(gone, LABEL_DIR) {
+        remove(engine, volume).await;
+    }
+}
+
+/// Removes all folders that no container has.
+pub(crate) async fn sweep(engine: &Engine) {
+    let filters = BTreeMap::from([("label".to_owned(), vec![LABEL_DIR.to_owned()])]);
+    for volume in engine.volumes.list(&filters).unwrap_or_default() {
+        remove(engine, &volume.name).await;
+    }
+}
+
+async fn remove(engine: &Engine, volume: &str) {
+    if let Err(error) = engine.volumes.remove(volume, false).await
+        && !matches!(error.kind(), ErrorKind::Conflict | ErrorKind::NotFound)
+    {
+        tracing::warn!(volume, error = error.full_message(), "remove the folder of hand-overs");
+    }
+}

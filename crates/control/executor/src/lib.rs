@@ -1,0 +1,341 @@
+//! Runs the cluster's tasks on this node: the `Executor` that `gantry_cluster` defines, over engine, images
+//! and networks.
+//!
+//! `container` and `files` are pure: they turn a task into a request to the engine. `controller` drives the
+//! container of one task, and finds it by its label after a restart. `hooks` runs programs in it at its start and
+//! end. `describe` makes the node's description. `resident` calls the warm containers of jobs, and `run_logs` keeps the
+//! output of their runs. `handover` brings the state of a program to its successor.
+
+pub mod attachments;
+mod container;
+mod controller;
+mod custom_metric;
+mod describe;
+mod failure;
+pub mod faults;
+mod functions;
+pub mod generic_resources;
+mod handover;
+mod hooks;
+mod http_ingress;
+mod one_off;
+mod preflight;
+pub mod pull;
+mod resident_job;
+mod run_logs;
+mod tcp_sockets;
+mod usage;
+
+use crate::pull::Puller;
+use controller::{Controller, Images};
+use failure::Failure;
+use futures_util::StreamExt;
+use gantry_cluster::executor::{
+    Executor, HttpIngressUpdate, ImageArchive, ImageSource, LogChunk, LogOptions, LogSource, LogStream,
+    TaskContext, TaskController, TaskError, async_trait,
+};
+use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
+use gantry_model::container::ContainerStatus;
+use gantry_model::error::chain;
+use gantry_model::id::{NodeId, TaskId};
+use gantry_model::job::RunId;
+use gantry_model::load::ServiceLoad;
+use gantry_model::network::Network;
+use gantry_model::node::{NodeDescription, PathProblem};
+use gantry_model::overlay::OverlayState;
+use gantry_model::service::ServiceSpec;
+use gantry_model::task::Task;
+use gantry_network::Networks;
+use gantry_planner::State;
+use gantry_router::HttpIngress;
+use parking_lot::RwLock;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::net::UnixStream;
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+
+pub use container::{COMPANION, LABEL_TASK_ID, outline, outline_of_mount};
+pub use describe::Description;
+pub use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
+pub use preflight::Candidate;
+pub use run_logs::RunLogs;
+
+/// The request for a container that is like those of a service, but belongs to no task.
+pub fn single(
+    engine: &Engine,
+    service: ServiceSpec,
+    asked: CreateRequest,
+    state: &State,
+    hostname: &str,
+) -> Result<CreateRequest, TaskError> {
+    let company = |name: &str| controller::colocated_container(engine, name, 1);
+    let socket = engine.config().api_socket.as_deref();
+    one_off::request(service, asked, state, hostname, socket, company).map_err(TaskError::from)
+}
+
+/// The executor of this node.
+pub struct NodeExecutor {
+    engine: Engine,
+    networks: Arc<Networks>,
+    http_ingress: Arc<HttpIngress>,
+    puller: Arc<Puller>,
+    description: Description,
+    run_logs: RunLogs,
+    /// Takes clients that come through the cluster.
+    clients: mpsc::Sender<UnixStream>,
+    /// Cluster networks that this node makes itself.
+    own_networks: Arc<RwLock<Vec<Network>>>,
+}
+
+impl NodeExecutor {
+    /// An executor over the parts of this node.
+    pub fn new(
+        engine: Engine,
+        networks: Arc<Networks>,
+        http_ingress: Arc<HttpIngress>,
+        puller: Arc<Puller>,
+        description: Description,
+        run_logs: RunLogs,
+        clients: mpsc::Sender<UnixStream>,
+    ) -> Self {
+        Self {
+            engine,
+            networks,
+            http_ingress,
+            puller,
+            description,
+            run_logs,
+            clients,
+            own_networks: Arc::default(),
+        }
+    }
+}
+
+/// The cluster networks that this node makes itself.
+struct OwnNetworks {
+    networks: Arc<Networks>,
+    known: Arc<RwLock<Vec<Network>>>,
+}
+
+impl OwnNetworks {
+    /// Makes a task's networks that could not be made when they were announced. Their template may exist by
+    /// now.
+    async fn ensure(&self, task: &Task) -> Result<(), TaskError> {
+        let joins = |network: &&Network| task.networks_attachments.iter().any(|a| a.network_id == network.id);
+        let needed: Vec<Network> = {
+            let known = self.known.read();
+            known.iter().filter(joins).cloned().collect()
+        };
+        if needed.is_empty() {
+            return Ok(());
+        }
+        let networks = Arc::clone(&self.networks);
+        let make = move || {
+            needed.iter().try_for_each(|network| {
+                networks
+                    .adopt(network)
+                    .map_err(|source| Failure::Network { name: network.spec.name.clone(), source }.into())
+            })
+        };
+        gantry_task::spawn_blocking(make).await?
+    }
+}
+
+/// Finds the container of a task by its label.
+fn find(engine: &Engine, task: &TaskId) -> Option<ContainerView> {
+    engine.containers.labelled(LABEL_TASK_ID, task.as_str())
+}
+
+#[async_trait]
+impl Executor for NodeExecutor {
+    async fn describe(&self) -> NodeDescription {
+        // A plug-in that hangs must not keep the node from its managers. They hear of a new one the next time.
+        let plugins = self.engine.config().plugins.clone();
+        gantry_task::spawn(async move { plugins.discover().await });
+        self.description.node(&self.engine, self.engine.device_names())
+    }
+
+    async fn learn_overlay(&self, overlay: OverlayState) {
+        self.http_ingress.learn(|wanted| http_ingress::set_location(wanted, &overlay));
+        self.networks.learn_overlay(overlay);
+    }
+
+    async fn learn_http_ingress(&self, door: HttpIngressUpdate) {
+        self.http_ingress.learn(|wanted| http_ingress::learn(wanted, door));
+    }
+
+    async fn follow_overlay(&self) -> Result<(), TaskError> {
+        let (networks, http_ingress) = (Arc::clone(&self.networks), Arc::clone(&self.http_ingress));
+        let follow = move || {
+            let applied = networks.follow_overlay();
+            // A router that doesn't answer is started again, and must not hold up the rest.
+            if let Err(error) = http_ingress.follow() {
+                tracing::warn!(error = chain(&error), "the router does not follow");
+            }
+            applied
+        };
+        Ok(gantry_task::spawn_blocking(follow).await??)
+    }
+
+    async fn learn_networks(&self, wanted: &[Network]) {
+        wanted.clone_into(&mut self.own_networks.write());
+        let (networks, wanted) = (Arc::clone(&self.networks), wanted.to_vec());
+        let made = gantry_task::spawn_blocking(move || {
+            networks.retain_adopted(&wanted);
+            // A plug-in that hangs must not hold up the agent, so its network is made for its first task.
+            for network in wanted.iter().filter(|network| !gantry_network::needs_plugin(&network.spec)) {
+                // A task that needs this network tries again, and gets the error.
+                if let Err(error) = networks.adopt(network) {
+                    tracing::warn!(
+                        network = network.spec.name,
+                        error = chain(&error),
+                        "make a network of the swarm"
+                    );
+                }
+            }
+        });
+        if let Err(error) = made.await {
+            tracing::error!(%error, "make the networks of the swarm that this node has by itself");
+        }
+    }
+
+    fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController> {
+        let (engine, run_logs) = (self.engine.clone(), self.run_logs.clone());
+        if let Some(call) = task.task.call().cloned() {
+            return Arc::new(resident_job::CallController::new(engine, run_logs, task.task, call));
+        }
+        let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
+        let images = Images { puller: Arc::clone(&self.puller), source: images };
+        Arc::new(Controller::new(engine, images, own, run_logs, task))
+    }
+
+    async fn export_image(
+        &self,
+        id: &str,
+        name: &str,
+        known: Vec<String>,
+    ) -> Result<ImageArchive, TaskError> {
+        let (puller, id, name) = (Arc::clone(&self.puller), id.to_owned(), name.to_owned());
+        let archive = gantry_task::spawn_blocking(move || puller.export(&id, &name, &known)).await??;
+        Ok(ReceiverStream::new(archive).boxed())
+    }
+
+    async fn serve_api(&self, client: UnixStream) {
+        // A daemon that stops takes no clients any more. This one sees that its connection ends.
+        drop(self.clients.send(client).await);
+    }
+
+    async fn retain(&self, tasks: &[TaskId]) {
+        let keep: HashSet<&str> = tasks.iter().map(TaskId::as_str).collect();
+        let all = self.engine.containers.list();
+        let label = |view: &ContainerView, key: &str| view.spec.program.labels.get(key).cloned();
+        let is_past = |view: &ContainerView| {
+            label(view, LABEL_TASK_ID).is_some_and(|task| !keep.contains(task.as_str()))
+        };
+        let stays: HashSet<String> =
+            all.iter().filter(|view| !is_past(view)).map(|view| view.id.to_string()).collect();
+        // The container of a function's call ends with its host.
+        let is_alone = |view: &ContainerView| {
+            label(view, functions::LABEL_HOST).is_some_and(|host| !stays.contains(&host))
+        };
+        for view in all.iter().filter(|view| is_past(view) || is_alone(view)) {
+            self.run_logs.keep(&self.engine, view).await;
+            let options = RemoveOptions { force: true, volumes: true, link: false };
+            if let Err(error) = self.engine.containers.remove(view.id.as_str(), options).await {
+                tracing::warn!(
+                    container = view.id.short(),
+                    error = error.full_message(),
+                    "the container of a past task stays"
+                );
+            }
+        }
+        handover::sweep(&self.engine).await;
+    }
+
+    async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
+        let logs = container_logs(&self.engine, task, options).await;
+        // A removal that began before the files were opened makes the log look empty. The copy is complete by then.
+        let is_present = || {
+            find(&self.engine, &task.id).is_some_and(|view| view.state.status != ContainerStatus::Removing)
+        };
+        if task.work.is_some() && !(logs.is_ok() && is_present()) {
+            return self.run_logs.read(task, options).await;
+        }
+        logs
+    }
+
+    async fn logged_runs(&self) -> Vec<RunId> {
+        let logs = self.run_logs.clone();
+        gantry_task::spawn_blocking(move || logs.runs()).await.unwrap_or_default()
+    }
+
+    async fn forget_runs(&self, runs: Vec<RunId>) {
+        let logs = self.run_logs.clone();
+        if !runs.is_empty() {
+            drop(gantry_task::spawn_blocking(move || logs.forget(&runs.into_iter().collect())).await);
+        }
+    }
+
+    fn extend_lease(&self, until: Instant) -> Result<(), TaskError> {
+        self.engine.extend_lease(until).map_err(TaskError::from)
+    }
+
+    async fn send_webhook(&self, address: &str, document: String) -> Result<(), TaskError> {
+        let told = gantry_http_client::post_json(address, document.into(), &self.puller.registries().http);
+        told.await.map_err(TaskError::from)
+    }
+
+    async fn loads(&self) -> Vec<ServiceLoad> {
+        let services = self.http_ingress.scaled();
+        if services.is_empty() {
+            return Vec::new();
+        }
+        let http_ingress = Arc::clone(&self.http_ingress);
+        let loads =
+            gantry_task::spawn_blocking(move || http_ingress.loads(services)).await.unwrap_or_default();
+        usage::add(&self.engine, loads).await
+    }
+
+    async fn fetch_metric(&self, address: &str) -> Result<f64, TaskError> {
+        custom_metric::fetch(address, &self.puller.registries().http).await.map_err(TaskError::from)
+    }
+
+    fn waiting(&self) -> Option<watch::Receiver<u64>> {
+        Some(self.http_ingress.waiting())
+    }
+
+    fn path_problems(&self) -> Vec<PathProblem> {
+        self.networks.path_problems()
+    }
+
+    fn silent_nodes(&self) -> Vec<NodeId> {
+        self.networks.silent_nodes()
+    }
+}
+
+/// The output of the container of a task.
+async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
+    let Some(view) = find(engine, &task.id) else {
+        return Err(Failure::NoLog(task.id.clone()).into());
+    };
+    let wanted = gantry_engine::LogOptions {
+        stdout: options.stdout,
+        stderr: options.stderr,
+        since: options.since,
+        until: options.until,
+        tail: options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
+        follow: options.follow,
+    };
+    let lines = engine.processes.logs(view.id.as_str(), wanted).await?;
+    Ok(lines.map(|line| line.map(chunk).map_err(TaskError::from)).boxed())
+}
+
+fn chunk(line: gantry_engine::LogLine) -> LogChunk {
+    let source = match line.stream {
+        StdStream::Stdout => LogSource::Stdout,
+        StdStream::Stderr => LogSource::Stderr,
+    };
+    LogChunk { time: line.time, source, data: line.bytes }
+}

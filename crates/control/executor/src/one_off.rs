@@ -1,0 +1,94 @@
+//! A container that is like those of a service, but belongs to no task: for a shell, a migration or a test.
+
+use crate::container::{self, SpecError};
+use gantry_cluster::executor::TaskContext;
+use gantry_engine::CreateRequest;
+use gantry_model::container::ProcessConfig;
+use gantry_model::service::ServiceSpec;
+use gantry_model::task::{NetworkAttachment, Task};
+use gantry_planner::State;
+use std::path::Path;
+
+/// The labels that only containers of tasks have.
+const LABELS_TASK: &str = "com.docker.swarm.";
+
+/// The request for the container. What `asked` says goes before the service's specification. The service need not exist.
+pub fn request(
+    service: ServiceSpec,
+    asked: CreateRequest,
+    state: &State,
+    hostname: &str,
+    socket: Option<&Path>,
+    company: impl Fn(&str) -> Result<String, SpecError>,
+) -> Result<CreateRequest, SpecError> {
+    let mut template = service.task_template;
+    template.singleton = false;
+    // Managers look these up when a service is created.
+    if let Some(container) = &mut template.container_spec {
+        for reference in container.secrets.iter_mut().filter(|reference| reference.secret_id.is_empty()) {
+            let found = state.secrets().iter().find(|secret| secret.spec.name == reference.secret_name);
+            reference.secret_id = found.map(|secret| secret.id.clone()).unwrap_or_default();
+        }
+        for reference in container.configs.iter_mut().filter(|reference| reference.config_id.is_empty()) {
+            let found = state.configs().iter().find(|config| config.spec.name == reference.config_name);
+            reference.config_id = found.map(|config| config.id.clone()).unwrap_or_default();
+        }
+        // That of a service's container.
+        container.container_name.clear();
+    }
+    let networks = template.networks.iter().map(|network| NetworkAttachment {
+        network_id: network.target.clone(),
+        aliases: network.aliases.clone(),
+        ..NetworkAttachment::default()
+    });
+    let task = Task {
+        service_name: service.name,
+        service_labels: service.labels,
+        slot: 1,
+        networks_attachments: networks.collect(),
+        spec: template.into(),
+        ..Task::default()
+    };
+    let context = TaskContext {
+        task: task.into(),
+        node_id: Default::default(),
+        hostname: hostname.to_owned(),
+        secrets: state.secrets().iter().map(|secret| secret.as_ref().clone()).collect(),
+        configs: state.configs().iter().map(|config| config.as_ref().clone()).collect(),
+    };
+    Ok(merged(container::request(&context, socket, company)?, asked))
+}
+
+fn merged(mut like: CreateRequest, asked: CreateRequest) -> CreateRequest {
+    let (spec, wanted) = (&mut like.spec, asked.spec);
+    let program = &mut spec.program;
+    let ProcessConfig { user, env, entrypoint, cmd, working_dir, labels, exposed_ports, .. } = wanted.program;
+    program.labels.retain(|label, _| !label.starts_with(LABELS_TASK));
+    program.labels.extend(labels);
+    program.exposed_ports.extend(exposed_ports);
+    if entrypoint.is_some() {
+        // The service's arguments belong to its own program.
+        (program.entrypoint, program.cmd) = (entrypoint, None);
+    }
+    program.cmd = cmd.or(program.cmd.take());
+    let name = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
+    program.env.retain(|old| !env.iter().any(|new| name(new) == name(old)));
+    program.env.extend(env);
+    if !user.is_empty() {
+        program.user = user;
+    }
+    if !working_dir.is_empty() {
+        program.working_dir = working_dir;
+    }
+    // Nobody waits for its health.
+    program.health = None;
+    spec.mounts.retain(|old| !wanted.mounts.iter().any(|new| new.destination == old.destination));
+    spec.mounts.extend(wanted.mounts);
+    spec.published = wanted.published;
+    spec.tty = wanted.tty;
+    spec.open_stdin = wanted.open_stdin;
+    spec.stdin_once = wanted.stdin_once;
+    spec.auto_remove = wanted.auto_remove;
+    like.name = asked.name;
+    like
+}

@@ -1,0 +1,139 @@
+//! A task that a service might have, to learn whether a node could run it.
+
+use crate::container::{self, COMPANION, LABEL_TASK_ID, SpecError};
+use crate::failure::Failure;
+use gantry_cluster::executor::{TaskContext, TaskError};
+use gantry_compose::application::LABEL_PROJECT;
+use gantry_engine::{CreateRequest, Engine};
+use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Spec};
+use gantry_model::overlay::Transport;
+use gantry_model::secret::{Config, Secret};
+use gantry_model::service::{PublishMode, ServiceSpec};
+use gantry_model::task::{NetworkAttachment, Task};
+use gantry_network::Networks;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::Path;
+
+/// A service, and what it needs of a node besides. Body of `POST /gantry/tasks/check`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Candidate {
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceSpec,
+    /// The containers that it shares something with, and that no service makes.
+    pub containers: Vec<String>,
+    /// The parent links of its networks.
+    pub parent_links: Vec<String>,
+}
+
+impl Candidate {
+    /// Why this node could run none of its tasks, whatever the image holds.
+    pub async fn rejection_reason(self, engine: &Engine, networks: &Networks) -> Option<String> {
+        self.check(engine, networks).await.err().map(|error| error.to_string())
+    }
+
+    async fn check(self, engine: &Engine, networks: &Networks) -> Result<(), TaskError> {
+        let request = request(self.service, engine.config().api_socket.as_deref())?;
+        check_name(engine, &request)?;
+        check_ports(engine, networks, &request.spec)?;
+        self.containers.iter().try_for_each(|name| check_shared(engine, &request.spec, name))?;
+        for name in &self.parent_links {
+            networks.check_parent_link(name)?;
+        }
+        engine.containers.check(request).await.map_err(TaskError::from)
+    }
+}
+
+/// Refuses a container that is missing, or that does not run although its namespaces are asked for.
+fn check_shared(engine: &Engine, spec: &Spec, name: &str) -> Result<(), TaskError> {
+    let refuse = |reason| Err(Failure::Shared { name: name.to_owned(), reason }.into());
+    let Ok(other) = engine.containers.get(name) else {
+        return refuse("does not exist, and no service has that name");
+    };
+    let shares_ipc = matches!(&spec.ipc, Some(IpcMode::Container(one)) if one == name);
+    let is_joined = shares_ipc
+        || matches!(&spec.network, NetworkMode::Container(one) if one == name)
+        || matches!(&spec.pid, PidMode::Container(one) if one == name);
+    match () {
+        () if is_joined && other.state.status == ContainerStatus::Exited => refuse("does not run"),
+        () if shares_ipc && other.spec.ipc == Some(IpcMode::Private) => {
+            refuse("was not made with ipc: shareable")
+        }
+        () => Ok(()),
+    }
+}
+
+/// A task of the same application may be about to give the name up.
+fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError> {
+    let name = request.name.as_deref().unwrap_or_default();
+    let holder = engine.containers.get(name).ok().filter(|view| view.name == name);
+    let is_related = |labels: &BTreeMap<String, String>| {
+        labels.contains_key(LABEL_TASK_ID)
+            && labels.get(LABEL_PROJECT) == request.spec.program.labels.get(LABEL_PROJECT)
+    };
+    match holder.is_some_and(|view| !is_related(&view.spec.program.labels)) {
+        true => Err(Failure::NameInUse(name.to_owned()).into()),
+        false => Ok(()),
+    }
+}
+
+/// Refuses a port of this node that a program or a plain container has. The managers know about those of tasks.
+fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), TaskError> {
+    if spec.published.is_empty() {
+        return Ok(());
+    }
+    let tasks = engine.containers.list().into_iter();
+    let tasks = tasks.filter(|view| view.spec.program.labels.contains_key(LABEL_TASK_ID));
+    let of_tasks: BTreeSet<(Transport, u16)> = tasks
+        .flat_map(|view| {
+            fixed_ports(&view.spec).map(|(protocol, port, _)| (protocol, port)).collect::<Vec<_>>()
+        })
+        .collect();
+    fixed_ports(spec)
+        .filter(|(protocol, port, _)| !of_tasks.contains(&(*protocol, *port)))
+        .try_for_each(|(protocol, port, address)| networks.check_mesh_port(protocol, port, address))
+        .map_err(TaskError::from)
+}
+
+/// The ports of the host that a container asks for by their numbers.
+fn fixed_ports(spec: &Spec) -> impl Iterator<Item = (Transport, u16, Option<IpAddr>)> {
+    spec.published.iter().flat_map(|(port, places)| {
+        let fixed = places.iter().filter(|place| place.ports.0 != 0 && place.ports.0 == place.ports.1);
+        fixed.map(|place| (port.protocol, place.ports.0, place.address))
+    })
+}
+
+/// The request for its container. Its secrets and configs are empty.
+fn request(service: ServiceSpec, socket: Option<&Path>) -> Result<CreateRequest, SpecError> {
+    let host_ports = service.ports().iter().filter(|port| port.publish_mode == PublishMode::Host);
+    let host_ports = host_ports.cloned().collect();
+    let template = service.task_template;
+    let container = template.container_spec.iter();
+    let secrets = container.clone().flat_map(|container| &container.secrets);
+    let secrets = secrets.map(|one| Secret { id: one.secret_id.clone(), ..Secret::default() }).collect();
+    let configs = container.flat_map(|container| &container.configs);
+    let configs = configs.map(|one| Config { id: one.config_id.clone(), ..Config::default() }).collect();
+    let networks = template.networks.iter();
+    let networks =
+        networks.map(|one| NetworkAttachment { network_id: one.target.clone(), ..Default::default() });
+    let task = Task {
+        service_name: service.name,
+        service_labels: service.labels,
+        slot: 1,
+        host_ports,
+        networks_attachments: networks.collect(),
+        spec: template.into(),
+        ..Task::default()
+    };
+    let context = TaskContext {
+        task: task.into(),
+        node_id: Default::default(),
+        hostname: "node".to_owned(),
+        secrets,
+        configs,
+    };
+    container::request(&context, socket, |_| Ok(COMPANION.to_owned()))
+}

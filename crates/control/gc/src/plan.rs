@@ -1,0 +1,395 @@
+//! The decision: what goes, what could go, and what stays. Pure.
+//!
+//! Three causes are tried one after the other: a thing is old, the build cache is too large, the disk is too full. For the
+//! disk all kinds stand in one line, the longest unused first. Otherwise forgotten containers would keep their images, and
+//! images that are wanted every day would go in their place.
+
+use crate::config::GcSettings as Settings;
+use gantry_images::eviction::Part;
+use gantry_linux::host::Disk;
+use gantry_model::digest::Digest;
+use gantry_model::duration::human;
+use jiff::Timestamp;
+use serde::Serialize;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// Without a setting, the build cache may take this part of its disk, …
+const CACHE_DISK_DIVISOR: u64 = 10;
+/// … and so many bytes in any case.
+const MIN_CACHE_LIMIT: u64 = 2 << 30;
+
+/// What a thing is. Containers come first, because they have to go before their images.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// A container.
+    Container,
+    /// A volume.
+    Volume,
+    /// An image.
+    Image,
+    /// A part of the build cache.
+    BuildCache,
+}
+
+impl Kind {
+    /// All of them.
+    pub const ALL: [Kind; 4] = [Kind::Container, Kind::Volume, Kind::Image, Kind::BuildCache];
+
+    /// Its word in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Kind::Container => "container",
+            Kind::Volume => "volume",
+            Kind::Image => "image",
+            Kind::BuildCache => "build-cache",
+        }
+    }
+}
+
+/// What is lost with a thing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EvictionCost {
+    /// Only time: a pull or a build brings it back.
+    Replaceable,
+    /// It exists only here, but nothing says that anybody wants it.
+    Scratch,
+    /// The same with a container's data. It goes by its age, but never for the disk.
+    Data,
+    /// It stays, for this reason.
+    Kept(String),
+}
+
+/// Something that takes room.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resource {
+    /// What it is.
+    pub kind: Kind,
+    /// Its id among those of its kind.
+    pub id: String,
+    /// Its name for people.
+    pub name: String,
+    /// What is lost with it.
+    pub eviction_cost: EvictionCost,
+    /// When it was last used.
+    pub used: Timestamp,
+    /// Bytes that only it has.
+    pub size: u64,
+    /// Files that others may have, too.
+    pub parts: Vec<Part>,
+    /// The ids of the containers that have to go first.
+    pub containers: Vec<String>,
+}
+
+/// Why something goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// It was not used for so long.
+    Age(Duration),
+    /// The build cache is larger than it may be.
+    CacheSize,
+    /// The disk needs room.
+    Disk,
+}
+
+/// What becomes of a thing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Disposition {
+    /// It goes now.
+    Goes(Cause),
+    /// It goes when the disk needs room.
+    CouldGo,
+    /// It stays, for this reason.
+    Stays(String),
+}
+
+impl Disposition {
+    /// The reason, for people.
+    pub fn reason(&self) -> String {
+        match self {
+            Disposition::Goes(Cause::Age(age)) => format!("unused for more than {}", span(*age)),
+            Disposition::Goes(Cause::CacheSize) => "the build cache is too large".to_owned(),
+            Disposition::Goes(Cause::Disk) => "the disk needs room".to_owned(),
+            Disposition::CouldGo => "nothing uses it".to_owned(),
+            Disposition::Stays(reason) => reason.clone(),
+        }
+    }
+}
+
+/// A thing with its fate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verdict {
+    /// The thing.
+    pub resource: Resource,
+    /// Its fate.
+    pub fate: Disposition,
+    /// Bytes that the disk gains if it goes after all before it. So a common layer counts once, for its last owner.
+    pub bytes: u64,
+}
+
+/// How much room is asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReclaimTarget {
+    /// What the watermarks say, as if so many bytes of pulls were written already.
+    Watermarks(u64),
+    /// All that may go.
+    Everything,
+}
+
+impl ReclaimTarget {
+    /// Bytes that are missing on a disk.
+    pub fn missing(self, disk: Disk, settings: &Settings) -> u64 {
+        let ReclaimTarget::Watermarks(coming) = self else { return u64::MAX };
+        let used = disk.used().saturating_add(coming);
+        if used > disk.share(settings.high) { used - disk.share(settings.low) } else { 0 }
+    }
+}
+
+/// The fates of all things: those that go in the order of their removal, then those that could go, then those that stay.
+pub fn decide(
+    mut resources: Vec<Resource>,
+    disk: Disk,
+    demand: ReclaimTarget,
+    settings: &Settings,
+    now: Timestamp,
+) -> Vec<Verdict> {
+    let fates = each_by_itself(&mut resources, settings, now);
+    let mut line: Vec<(Resource, Disposition)> = resources.into_iter().zip(fates).collect();
+    line.sort_by(|(one, _), (other, _)| {
+        (one.used, one.kind, &one.id).cmp(&(other.used, other.kind, &other.id))
+    });
+    limit_cache(
+        &mut line,
+        settings.build_cache_size.unwrap_or((disk.size / CACHE_DISK_DIVISOR).max(MIN_CACHE_LIMIT)),
+    );
+    line.sort_by_key(|(_, fate)| match fate {
+        Disposition::Goes(_) => 0,
+        Disposition::CouldGo => 1,
+        Disposition::Stays(_) => 2,
+    });
+    let mut verdicts = weigh(line);
+    let mut missing = demand.missing(disk, settings);
+    for verdict in &mut verdicts {
+        if verdict.fate == Disposition::CouldGo && missing > 0 {
+            verdict.fate = Disposition::Goes(Cause::Disk);
+        }
+        missing = missing.saturating_sub(verdict.bytes);
+    }
+    verdicts
+}
+
+/// The fates by worth and age. An image is in use for as long as its containers are, and waits for them.
+fn each_by_itself(resources: &mut [Resource], settings: &Settings, now: Timestamp) -> Vec<Disposition> {
+    let containers: HashMap<String, (Timestamp, Disposition)> = resources
+        .iter()
+        .filter(|resource| resource.kind == Kind::Container)
+        .map(|resource| (resource.id.clone(), (resource.used, by_age(resource, settings, now))))
+        .collect();
+    let fate = |resource: &mut Resource| {
+        // An unknown container is just being created.
+        let users: Vec<_> = resource.containers.iter().map(|id| containers.get(id)).collect();
+        resource.used = users.iter().flatten().map(|(used, _)| *used).fold(resource.used, Timestamp::max);
+        if users.iter().any(|user| user.is_none_or(|(_, fate)| matches!(fate, Disposition::Stays(_)))) {
+            return Disposition::Stays("a container uses it".to_owned());
+        }
+        match by_age(resource, settings, now) {
+            Disposition::Goes(_) if users.iter().flatten().any(|(_, fate)| *fate == Disposition::CouldGo) => {
+                Disposition::CouldGo
+            }
+            fate => fate,
+        }
+    };
+    resources.iter_mut().map(fate).collect()
+}
+
+fn by_age(resource: &Resource, settings: &Settings, now: Timestamp) -> Disposition {
+    // A use in the future means that the clock was set back.
+    let unused = Duration::try_from(now.duration_since(resource.used)).unwrap_or_default();
+    let age = match resource.kind {
+        Kind::Container => settings.container_age,
+        Kind::Volume => settings.volume_age,
+        Kind::Image => settings.image_age,
+        Kind::BuildCache => settings.build_cache_age,
+    };
+    let least = match (&resource.eviction_cost, age) {
+        (EvictionCost::Kept(reason), _) => return Disposition::Stays(reason.clone()),
+        (_, Some(age)) if unused >= age => return Disposition::Goes(Cause::Age(age)),
+        (EvictionCost::Data, None) => return Disposition::Stays("it has files".to_owned()),
+        (EvictionCost::Data, Some(age)) => age,
+        (EvictionCost::Scratch, _) => settings.scratch_min_age,
+        (EvictionCost::Replaceable, _) => settings.min_age,
+    };
+    if unused < least {
+        Disposition::Stays(format!("used within {}", span(least)))
+    } else {
+        Disposition::CouldGo
+    }
+}
+
+/// Lets the oldest parts of the build cache go, until the rest has a size. Layers that an image has, too, do not count.
+fn limit_cache(line: &mut [(Resource, Disposition)], most: u64) {
+    let mut counted: HashMap<Digest, u64> = HashMap::new();
+    counted.extend(
+        line.iter()
+            .filter(|(resource, _)| resource.kind == Kind::Image)
+            .flat_map(|(resource, _)| resource.parts.clone()),
+    );
+    let mut size = 0_u64;
+    let cache = line.iter_mut().rev().filter(|(resource, fate)| {
+        resource.kind == Kind::BuildCache && !matches!(fate, Disposition::Goes(_))
+    });
+    for (resource, fate) in cache {
+        let new = resource.parts.iter().filter(|(digest, size)| counted.insert(*digest, *size).is_none());
+        let own = new.map(|(_, size)| *size).fold(resource.size, u64::saturating_add);
+        size = size.saturating_add(own);
+        if size > most && *fate == Disposition::CouldGo {
+            *fate = Disposition::Goes(Cause::CacheSize);
+        }
+    }
+}
+
+/// Finds what each removal gains.
+fn weigh(line: Vec<(Resource, Disposition)>) -> Vec<Verdict> {
+    let mut last_owners: HashMap<Digest, usize> = HashMap::new();
+    for (place, (resource, _)) in line.iter().enumerate() {
+        last_owners.extend(resource.parts.iter().map(|(digest, _)| (*digest, place)));
+    }
+    let verdict = |(place, (resource, fate)): (usize, (Resource, Disposition))| {
+        let own = resource.parts.iter().filter(|(digest, _)| last_owners.get(digest) == Some(&place));
+        Verdict { bytes: own.map(|(_, size)| *size).fold(resource.size, u64::saturating_add), resource, fate }
+    };
+    line.into_iter().enumerate().map(verdict).collect()
+}
+
+/// A duration within a sentence. Days stay days, as in the settings.
+fn span(duration: Duration) -> String {
+    match duration.as_secs() / (24 * 3600) {
+        days @ 2.. => format!("{days} days"),
+        _ => human(duration).to_lowercase().replace("about ", ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3600;
+    const DAY: i64 = 24 * HOUR;
+    const NOW: i64 = 1000 * DAY;
+
+    fn resource(kind: Kind, id: &str, eviction_cost: EvictionCost, unused: i64) -> Resource {
+        let used = Timestamp::from_second(NOW - unused).unwrap();
+        let (id, name) = (id.to_owned(), id.to_owned());
+        Resource { kind, id, name, eviction_cost, used, size: 30, parts: Vec::new(), containers: Vec::new() }
+    }
+
+    fn image(id: &str, unused: i64) -> Resource {
+        resource(Kind::Image, id, EvictionCost::Replaceable, unused)
+    }
+
+    fn decided(
+        resources: &[Resource],
+        used: u64,
+        demand: ReclaimTarget,
+        settings: &Settings,
+    ) -> Vec<Verdict> {
+        let disk = Disk { size: 1000, free: 1000 - used };
+        decide(resources.to_vec(), disk, demand, settings, Timestamp::from_second(NOW).unwrap())
+    }
+
+    fn names(verdicts: &[Verdict]) -> String {
+        let going = verdicts.iter().filter(|verdict| matches!(verdict.fate, Disposition::Goes(_)));
+        going.map(|verdict| verdict.resource.id.as_str()).collect::<Vec<_>>().join(" ")
+    }
+
+    /// What goes from a disk of 1000 bytes with the default settings.
+    fn going(resources: &[Resource], used: u64) -> String {
+        names(&decided(resources, used, ReclaimTarget::Watermarks(0), &Settings::default()))
+    }
+
+    #[test]
+    fn above_the_high_mark_the_longest_unused_go_until_the_low_one() {
+        let resources = [image("b", 3 * DAY), image("a", 4 * DAY), image("c", 2 * DAY), image("d", DAY)];
+        assert_eq!(going(&resources, 850), "");
+        assert_eq!(going(&resources, 851), "a b");
+        assert_eq!(going(&resources, 880), "a b c");
+        assert_eq!(
+            names(&decided(&resources, 700, ReclaimTarget::Watermarks(160), &Settings::default())),
+            "a b"
+        );
+        assert_eq!(
+            names(&decided(&resources, 0, ReclaimTarget::Everything, &Settings::default())),
+            "a b c d"
+        );
+    }
+
+    #[test]
+    fn what_is_old_goes_from_an_empty_disk_and_counts_on_a_full_one() {
+        let resources = [image("old", 91 * DAY), image("a", 2 * DAY), image("b", DAY)];
+        assert_eq!(going(&resources, 100), "old");
+        assert_eq!(going(&resources, 860), "old a");
+        let never = Settings { image_age: None, ..Settings::default() };
+        assert_eq!(names(&decided(&resources, 100, ReclaimTarget::Watermarks(0), &never)), "");
+    }
+
+    #[test]
+    fn a_full_disk_takes_nothing_that_is_young_kept_or_has_data() {
+        let resources = [
+            image("young", HOUR - 1),
+            image("of-a-clock-that-was-set-back", -200 * DAY),
+            resource(Kind::Container, "of-today", EvictionCost::Scratch, DAY - 1),
+            resource(Kind::Volume, "database", EvictionCost::Data, 29 * DAY),
+            resource(Kind::Volume, "named", EvictionCost::Kept("it has a name".to_owned()), 900 * DAY),
+        ];
+        assert_eq!(going(&resources, 1000), "");
+        assert_eq!(going(&[resource(Kind::Volume, "left", EvictionCost::Data, 30 * DAY)], 0), "left");
+    }
+
+    #[test]
+    fn a_forgotten_container_and_its_image_go_before_an_image_of_yesterday() {
+        let pinned =
+            |id: &str, by: &str| Resource { containers: vec![by.to_owned()], ..image(id, 200 * DAY) };
+        let resources = [
+            image("yesterday", DAY),
+            pinned("its-image", "forgotten"),
+            resource(Kind::Container, "forgotten", EvictionCost::Scratch, 9 * DAY),
+            pinned("served", "runs"),
+            resource(Kind::Container, "runs", EvictionCost::Kept("it runs".to_owned()), 300 * DAY),
+            pinned("begun", "not-yet-listed"),
+        ];
+        assert_eq!(going(&resources, 100), "");
+        assert_eq!(going(&resources, 860), "forgotten its-image");
+        assert_eq!(going(&resources, 1000), "forgotten its-image yesterday");
+    }
+
+    #[test]
+    fn a_common_layer_is_gained_with_its_last_owner_only() {
+        let on_base = |id: &str, unused| Resource {
+            size: 1,
+            parts: vec![(Digest::from_content(b"base"), 100)],
+            ..image(id, unused)
+        };
+        let resources = [on_base("a", 4 * DAY), on_base("b", 3 * DAY), image("c", 2 * DAY)];
+        assert_eq!(going(&resources, 860), "a b");
+        let resources = [on_base("a", 4 * DAY), on_base("young", 0), image("c", 2 * DAY)];
+        let verdicts = decided(&resources, 860, ReclaimTarget::Watermarks(0), &Settings::default());
+        assert_eq!(names(&verdicts), "a c");
+        assert_eq!(verdicts.iter().map(|verdict| verdict.bytes).collect::<Vec<_>>(), [1, 30, 101]);
+    }
+
+    #[test]
+    fn the_build_cache_keeps_its_newest_parts() {
+        let part = |id: &str, unused| resource(Kind::BuildCache, id, EvictionCost::Replaceable, unused);
+        let layer = vec![(Digest::from_content(b"layer"), 500)];
+        let resources = [
+            part("a", 4 * DAY),
+            part("b", 3 * DAY),
+            part("c", 2 * DAY),
+            Resource { size: 0, parts: layer.clone(), ..part("of-an-image", DAY) },
+            Resource { parts: layer, ..image("image", 5 * DAY) },
+        ];
+        let settings = Settings { build_cache_size: Some(60), ..Settings::default() };
+        assert_eq!(names(&decided(&resources, 0, ReclaimTarget::Watermarks(0), &settings)), "a");
+    }
+}

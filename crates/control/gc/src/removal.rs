@@ -1,0 +1,104 @@
+//! Carrying a decision out. The owner of each thing checks again, under its own lock, that nobody has used it since.
+
+use crate::Collector;
+use crate::inventory::Observations;
+use crate::plan::{Disposition, Kind, Resource, Verdict};
+use crate::{GcError, blocking};
+use gantry_builder::PruneRequest;
+use gantry_engine::Event;
+use gantry_images::eviction::Victim;
+use gantry_model::digest::Digest;
+use jiff::SignedDuration;
+use std::sync::Arc;
+
+/// Removes all that goes. What turns out to be needed stays, and so does what can't be removed.
+pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observations) {
+    let going = verdicts.iter_mut().filter(|verdict| matches!(verdict.fate, Disposition::Goes(_)));
+    let (mut of_store, mut of_builder) = (Vec::new(), Vec::new());
+    for verdict in going {
+        let Resource { kind, id, .. } = &verdict.resource;
+        let removed = match (kind, seen.containers.get(id), seen.volumes.get(id)) {
+            (Kind::Container, Some(view), _) => gc.node.engine.containers.collect(view).await,
+            (Kind::Volume, _, Some((view, contents))) => {
+                gc.node.engine.volumes.collect(view, *contents).await
+            }
+            (Kind::BuildCache, ..) if !seen.steps.contains(id) => {
+                of_builder.push(verdict);
+                continue;
+            }
+            _ => {
+                of_store.push(verdict);
+                continue;
+            }
+        };
+        conclude(gc, verdict, seen, removed.map_err(|error| error.full_message()));
+    }
+    let evicted = evict(gc, of_store.iter().filter_map(|verdict| victim(&verdict.resource)).collect()).await;
+    let forgotten = forget(gc, &of_builder).await;
+    for (verdicts, removed) in [(of_store, evicted), (of_builder, forgotten)] {
+        let removed = removed.map_err(|error| gantry_model::error::chain(&error));
+        for verdict in verdicts {
+            let id = verdict.resource.id.trim_start_matches("sha256:");
+            let is_gone = removed.as_ref().map(|ids| ids.iter().any(|gone| gone == id));
+            conclude(gc, verdict, seen, is_gone.map_err(String::clone));
+        }
+    }
+}
+
+fn victim(resource: &Resource) -> Option<Victim> {
+    Some(Victim { key: Digest::parse_hex(resource.id.trim_start_matches("sha256:"))?, used: resource.used })
+}
+
+/// Removes images and steps. Returns the digits of their ids.
+async fn evict(gc: &Collector, victims: Vec<Victim>) -> Result<Vec<String>, GcError> {
+    let images = Arc::clone(&gc.node.images);
+    Ok(blocking(move || images.evict(&victims)).await??.iter().map(Digest::hex).collect())
+}
+
+/// Removes contexts and cache mounts. Returns their ids.
+async fn forget(gc: &Collector, verdicts: &[&mut Verdict]) -> Result<Vec<String>, GcError> {
+    let Some(newest) = verdicts.iter().map(|verdict| verdict.resource.used).max() else {
+        return Ok(Vec::new());
+    };
+    let removal = PruneRequest {
+        ids: verdicts.iter().map(|verdict| verdict.resource.id.clone()).collect(),
+        unused_since: Some(newest + SignedDuration::from_nanos(1)),
+        ..PruneRequest::default()
+    };
+    Ok(gc.node.builder.prune(removal).await?.into_iter().map(|kept| kept.id).collect())
+}
+
+/// Tells of a removal, or takes the verdict back.
+fn conclude(gc: &Collector, verdict: &mut Verdict, seen: &Observations, is_gone: Result<bool, String>) {
+    let Verdict { resource, fate, bytes } = verdict;
+    match is_gone {
+        Ok(true) => {}
+        Ok(false) => return *fate = Disposition::Stays("it was in use just now".to_owned()),
+        Err(error) => {
+            tracing::warn!(
+                kind = resource.kind.as_str(),
+                name = resource.name,
+                error,
+                "collect what nothing uses"
+            );
+            return *fate = Disposition::Stays(format!("it can't be removed: {error}"));
+        }
+    }
+    tracing::info!(
+        kind = resource.kind.as_str(),
+        name = resource.name,
+        bytes = *bytes,
+        reason = fate.reason(),
+        "collected"
+    );
+    if let Some(image) = seen.images.get(&resource.id).filter(|_| resource.kind == Kind::Image) {
+        // Docker's clients follow these.
+        for name in &image.repo_tags {
+            gc.node.engine.publish(Event::local("image", "untag", &resource.id).with("name", name));
+        }
+        gc.node.engine.publish(Event::local("image", "delete", &resource.id).with("name", &resource.id));
+    }
+    let kind = if resource.kind == Kind::BuildCache { "builder" } else { resource.kind.as_str() };
+    let event = Event::local(kind, "collect", &resource.id).with("name", &resource.name);
+    gc.node.engine.publish(event.with("reason", fate.reason()).with("reclaimed", bytes.to_string()));
+}

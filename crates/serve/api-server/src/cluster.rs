@@ -1,0 +1,142 @@
+//! Facts about the cluster for the handlers of other resources: its part of `info`, and its networks beside
+//! the local ones.
+
+use crate::daemon::Daemon;
+use gantry_api::network::{PeerInfo, ServiceInfo, ServiceTask};
+use gantry_cluster::LocalInfo;
+use gantry_http_server::ApiError;
+use gantry_model::network::{Network, NetworkSpec};
+use gantry_model::task::{Task, TaskState};
+use std::collections::BTreeMap;
+
+impl Daemon {
+    /// The `Swarm` section of `/info`.
+    pub fn swarm_section(&self) -> serde_json::Value {
+        let info = self.cluster.info();
+        if info.alone {
+            // Docker's clients see a node that is in no swarm, which they may let make or join one.
+            let mut outside = section(&LocalInfo::default());
+            outside["GantryAlone"] = true.into();
+            return outside;
+        }
+        section(&info)
+    }
+
+    /// Whether this node knows the cluster's objects.
+    fn is_manager(&self) -> bool {
+        self.cluster.info().control_available
+    }
+
+    /// Networks of the cluster, if this node knows them.
+    pub async fn cluster_networks(&self) -> Vec<Network> {
+        if !self.is_manager() {
+            return self.networks.overlays();
+        }
+        self.cluster.networks().await.unwrap_or_default()
+    }
+
+    /// Creates a network of the cluster. Returns its id.
+    pub async fn create_cluster_network(&self, spec: NetworkSpec) -> Result<String, ApiError> {
+        Ok(self.cluster.create_network(spec).await?.to_string())
+    }
+
+    /// Removes a network of the cluster.
+    pub async fn remove_cluster_network(&self, network: &Network) -> Result<(), ApiError> {
+        Ok(self.cluster.remove_network(&network.id).await?)
+    }
+
+    /// The nodes of an overlay network and, on request, its services.
+    pub async fn overlay_details(
+        &self,
+        network: &str,
+        verbose: bool,
+    ) -> (Option<Vec<PeerInfo>>, Option<BTreeMap<String, ServiceInfo>>) {
+        if !self.is_manager() {
+            return (None, None);
+        }
+        let tasks = self.cluster.tasks().await.unwrap_or_default();
+        let inside: Vec<&Task> = tasks
+            .iter()
+            .map(|task| -> &Task { task })
+            .filter(|task| task.status.state == TaskState::Running && address_in(task, network).is_some())
+            .collect();
+        let nodes = self.cluster.nodes().await.unwrap_or_default();
+        let peers =
+            nodes.iter().filter(|node| inside.iter().any(|task| task.node_id == node.id)).map(|node| {
+                let ip =
+                    if node.data_path_addr.is_empty() { &node.status.addr } else { &node.data_path_addr };
+                PeerInfo { name: node.description.hostname.clone(), ip: ip.clone() }
+            });
+        let peers = Some(peers.collect());
+        if !verbose {
+            return (peers, None);
+        }
+        let mut services = BTreeMap::new();
+        for service in self.cluster.services().await.unwrap_or_default() {
+            let own = inside.iter().filter(|task| task.service_id == service.id);
+            let tasks: Vec<ServiceTask> = own.map(|task| service_task(task, network)).collect();
+            let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network_id == network);
+            if tasks.is_empty() && vip.is_none() {
+                continue;
+            }
+            let ports = service.endpoint.ports.iter();
+            let ports =
+                ports.map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port));
+            let vip = vip.map(|vip| bare(&vip.addr).to_owned()).unwrap_or_default();
+            let info = ServiceInfo { vip, ports: ports.collect(), local_lb_index: 0, tasks };
+            services.insert(service.spec.name.clone(), info);
+        }
+        (peers, Some(services))
+    }
+}
+
+fn bare(cidr: &str) -> &str {
+    cidr.split('/').next().unwrap_or(cidr)
+}
+
+fn address_in<'a>(task: &'a Task, network: &str) -> Option<&'a str> {
+    let place = task.networks_attachments.iter().find(|place| place.network_id == network)?;
+    place.addresses.first().map(|cidr| bare(cidr))
+}
+
+fn service_task(task: &Task, network: &str) -> ServiceTask {
+    let slot = if task.slot == 0 { task.node_id.to_string() } else { task.slot.to_string() };
+    ServiceTask {
+        name: format!("{}.{slot}.{}", task.service_name, task.id),
+        endpoint_id: String::new(),
+        endpoint_ip: address_in(task, network).unwrap_or_default().to_owned(),
+        info: BTreeMap::from([("Host IP".to_owned(), task.node_id.to_string())]),
+    }
+}
+
+/// `swarm.Info` of Docker's API.
+fn section(info: &LocalInfo) -> serde_json::Value {
+    let managers = (!info.remote_managers.is_empty()).then_some(&info.remote_managers);
+    let mut section = serde_json::json!({
+        "NodeID": info.node_id,
+        "NodeAddr": info.node_addr,
+        "LocalNodeState": info.local_node_state.as_str(),
+        "ControlAvailable": info.control_available,
+        "Error": info.error,
+        "RemoteManagers": managers,
+    });
+    if let (Some(map), Some(cluster)) = (section.as_object_mut(), &info.cluster) {
+        map.insert("Nodes".to_owned(), info.nodes.into());
+        map.insert("Managers".to_owned(), info.managers.into());
+        map.insert("Cluster".to_owned(), serde_json::to_value(cluster).unwrap_or_default());
+    }
+    section
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_outside_any_cluster_says_so() {
+        let value = section(&LocalInfo::default());
+        assert_eq!(value["LocalNodeState"], "inactive");
+        assert!(value["RemoteManagers"].is_null());
+        assert!(value.get("Cluster").is_none());
+    }
+}

@@ -1,0 +1,127 @@
+//! `GET /gantry/whoami` and `GET /gantry/can-i?verb=&kind=&name=&label=&user=&socket=`. Every node answers by itself.
+
+use crate::daemon::{Daemon, Shared};
+use gantry_auth::resource::ResourceParam;
+use gantry_auth::{AuditEvent, Principal, admission};
+use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_model::reference::Reference;
+use gantry_rbac::api::{AccessReview, Whoami};
+use gantry_rbac::record::{Group, Socket, Token, User};
+use gantry_rbac::terms::UnknownTerm;
+use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
+use http::StatusCode;
+
+pub async fn whoami(daemon: Shared, principal: Principal) -> Reply {
+    let policy = &principal.policy;
+    let user = principal.permissions.user.as_deref().and_then(|name| policy.get::<User>(name));
+    let groups: Vec<String> = user.iter().flat_map(|user| policy.groups_of(user)).cloned().collect();
+    let of_groups =
+        groups.iter().filter_map(|name| policy.get::<Group>(name)).flat_map(|group| &group.grants);
+    let (token_id, only) = match &principal.identity {
+        Identity::Token(id) => (id.clone(), policy.get::<Token>(id).map(|token| token.only.clone())),
+        Identity::Socket(name) => {
+            (String::new(), policy.get::<Socket>(name).map(|socket| socket.only.clone()))
+        }
+        Identity::Root | Identity::User(_) => (String::new(), None),
+    };
+    stream::json(&Whoami {
+        name: principal.name(),
+        by: principal.by.to_string(),
+        token_id,
+        expires_at: principal.permissions.until,
+        grants: user.iter().flat_map(|user| &user.grants).chain(of_groups).cloned().collect(),
+        groups,
+        only: only.unwrap_or_default(),
+        has_users: gantry_auth::has_users(&daemon.authorizer),
+    })
+}
+
+pub async fn can_i(daemon: Shared, asker: Principal, call: RequestContext) -> Reply {
+    let invalid = |error: UnknownTerm| ApiError::bad_request(error.to_string());
+    let verb: Verb = call.query.required("verb")?.parse().map_err(invalid)?;
+    let kind: Kind = call.query.required("kind")?.parse().map_err(invalid)?;
+    if !kind.verbs().contains(&verb) {
+        let verbs: Vec<&str> = kind.verbs().iter().map(|verb| verb.as_str()).collect();
+        return Err(ApiError::bad_request(format!(
+            "nothing needs {verb},kind={kind}: the verbs for {kind} are {}",
+            verbs.join(", ")
+        )));
+    }
+    let labels = call.query.all("label").map(|label| label.split_once('=').unwrap_or((label, "")));
+    let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let of_user = call.query.text("user").map(|name| Identity::User(name.to_owned()));
+    let other = of_user.or_else(|| call.query.text("socket").map(|name| Identity::Socket(name.to_owned())));
+    if other.is_some() {
+        asker.require(&Operation::on_all(Verb::Read, Kind::Rights))?;
+    }
+    // A question is no attempt, so it has a visit that never reaches the log.
+    let audit_event = AuditEvent::new(&daemon.authorizer.audit, asker.audit_event.source, "");
+    let outcome =
+        match Principal::new(&daemon.authorizer, other.unwrap_or(asker.identity), &asker.by, audit_event) {
+            Ok(principal) => {
+                attempt(&daemon, &principal, verb, kind, call.query.text("name").unwrap_or_default(), labels)
+                    .await
+            }
+            Err(stranger) => {
+                Err(ApiError::forbidden(stranger.message.trim_start_matches("authentication required: ")))
+            }
+        };
+    match outcome {
+        Ok(()) => stream::json(&AccessReview { allowed: true, reason: String::new() }),
+        Err(refusal) if refusal.status == StatusCode::FORBIDDEN => {
+            stream::json(&AccessReview { allowed: false, reason: refusal.message })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Decides as a request would be decided. A thing that exists has its own labels.
+async fn attempt(
+    daemon: &Daemon,
+    principal: &Principal,
+    verb: Verb,
+    kind: Kind,
+    name: &str,
+    mut labels: Labels,
+) -> Result<(), ApiError> {
+    let subjects = [
+        ResourceParam::Container,
+        ResourceParam::Volume,
+        ResourceParam::Network,
+        ResourceParam::Service,
+        ResourceParam::Job,
+        ResourceParam::Secret,
+        ResourceParam::Config,
+    ];
+    let is_there = !name.is_empty() && labels.is_empty() && verb != Verb::Create;
+    if let Some(subject) = subjects.iter().find(|subject| is_there && subject.kind() == kind) {
+        return admission::resource(
+            &daemon.authorizer,
+            principal,
+            verb,
+            &subject.find(&daemon.authorizer, name, None, principal).await?,
+        );
+    }
+    match (verb, kind) {
+        (Verb::Create, Kind::Image) => {
+            let name = Reference::parse(name).ok().map(Reference::with_default_tag);
+            admission::image::create(&daemon.authorizer, principal, name.as_ref(), &mut labels)
+        }
+        (_, Kind::Image) if is_there => {
+            admission::image::require(&daemon.authorizer, principal, verb, name).map(drop)
+        }
+        (Verb::Create, _) if kind.is_workload() && kind != Kind::Repository => {
+            principal.own(kind, name, &mut labels, None)
+        }
+        (Verb::Read, Kind::Node | Kind::Setting) => principal.require_some(verb, kind),
+        // Lists show what a client may see.
+        (Verb::Read, _) if kind.is_workload() && name.is_empty() && labels.is_empty() => {
+            principal.require_some(verb, kind)
+        }
+        (_, Kind::HostMount) => {
+            admission::host::HostAdmission { authorizer: &daemon.authorizer, principal, labels: &labels }
+                .path(name, verb == Verb::Use)
+        }
+        _ => principal.require(&Operation::new(verb, kind, name, &labels)),
+    }
+}

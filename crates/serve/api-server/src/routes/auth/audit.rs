@@ -1,0 +1,65 @@
+//! `GET /gantry/audit?since=&until=&limit=&filters=`: the audit log. A manager answers with that of all nodes, unless `local=1`.
+
+use crate::daemon::Shared;
+use gantry_api::time::parse_bound;
+use gantry_executor::faults::nodes::NodeRequest;
+use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_rbac::Kind;
+use gantry_rbac::audit::{AuditEntry, AuditPage};
+use http::{Method, Uri};
+use jiff::Timestamp;
+use std::sync::Arc;
+use std::time::Duration;
+
+const FILTERS: [&str; 6] = ["user", "verb", "kind", "name", "node", "outcome"];
+const OUTCOMES: [&str; 4] = ["begun", "done", "failed", "refused"];
+/// How many lines there are: unless the client says otherwise, and at most.
+const LINE_LIMITS: (usize, usize) = (100, 100_000);
+/// How long another node may take.
+const NODE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub async fn read(daemon: Shared, call: RequestContext, uri: Uri) -> Reply {
+    let mut filters = call.query.filters()?.only(&FILTERS)?;
+    if let Some(other) = filters.values("outcome").find(|word| !OUTCOMES.contains(word)) {
+        return Err(ApiError::bad_request(format!(
+            "invalid outcome {other:?}: expected one of {}",
+            OUTCOMES.join(", ")
+        )));
+    }
+    let bound = |name| parse_bound(call.query.get(name).unwrap_or(""), Timestamp::now());
+    let (since, until) = (bound("since")?, bound("until")?);
+    let most = call.query.number("limit")?.unwrap_or(LINE_LIMITS.0).min(LINE_LIMITS.1);
+    // Lines name the sort of record, which is more than grants do.
+    if filters.values("kind").any(|kind| kind == Kind::Rights.as_str()) {
+        ["user", "password", "group", "role", "token", "provider"]
+            .into_iter()
+            .for_each(|sort| filters.add("kind", sort));
+    }
+    let wanted = move |line: &AuditEntry| {
+        let fields = [&line.user, &line.verb, &line.kind, &line.name, &line.node, line.outcome.as_str()];
+        until.is_none_or(|until| line.time <= until)
+            && FILTERS.iter().zip(fields).all(|(key, value)| filters.exact(key, value))
+    };
+    let log = Arc::clone(&daemon.authorizer.audit);
+    let lines = gantry_task::spawn_blocking(move || log.read(since, most, wanted))
+        .await
+        .map_err(std::io::Error::other)
+        .flatten();
+    let lines = lines.map_err(|error| {
+        ApiError::internal(format!("read the audit log of node {}: {error}", daemon.name))
+    })?;
+    let mut excerpt = AuditPage { lines, warnings: Vec::new() };
+    if let Some(state) =
+        daemon.cluster.known_state().filter(|state| state.nodes().len() > 1 && !call.query.flag("local"))
+    {
+        let target = format!("/gantry/audit?local=1&{}", uri.query().unwrap_or_default());
+        let question = NodeRequest { method: Method::GET, target: &target, timeout: NODE_TIMEOUT };
+        let (mut answers, silent) = question.ask_all::<AuditPage>(&daemon.cluster, &state).await;
+        answers.remove(&daemon.cluster.info().node_id);
+        excerpt.lines.extend(answers.into_values().flat_map(|other| other.lines));
+        excerpt.lines.sort_by_key(|line| line.time);
+        excerpt.lines.drain(..excerpt.lines.len().saturating_sub(most));
+        excerpt.warnings = silent;
+    }
+    stream::json(&excerpt)
+}

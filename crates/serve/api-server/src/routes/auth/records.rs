@@ -1,0 +1,187 @@
+//! What the endpoints of all sorts of records share.
+
+use crate::daemon::{Daemon, Shared};
+use axum::extract::Path;
+use gantry_auth::AuditEvent;
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_rbac::api::RecordView;
+use gantry_rbac::edit::{EditError, Step};
+use gantry_rbac::record::{Entry, Group, Password, Provider, RecordType, Role, Socket, Token, User};
+use gantry_rbac::{Policy, Verb, role};
+use http::StatusCode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+
+/// A sort of record that the API shows.
+pub trait ApiRecord: RecordType + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Takes the secrets out, and adds what follows from other records.
+    fn show(_shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {}
+
+    /// Gives a client's record what clients can't see or choose.
+    fn keep(&mut self, _old: &Self) {}
+
+    /// Those that always exist.
+    fn built_in() -> Vec<Self> {
+        Vec::new()
+    }
+}
+
+impl ApiRecord for User {
+    fn show(shown: &mut RecordView<Self>, _: &Daemon, policy: &Policy) {
+        shown.has_password = Some(policy.get::<Password>(&shown.record.name).is_some());
+    }
+
+    fn keep(&mut self, old: &Self) {
+        self.origin.clone_from(&old.origin);
+    }
+}
+
+impl ApiRecord for Group {
+    fn show(shown: &mut RecordView<Self>, _: &Daemon, policy: &Policy) {
+        let users = policy.all::<User>().map(|(_, user)| user);
+        let members = users.filter(|user| policy.groups_of(user).any(|group| *group == shown.record.name));
+        shown.members = Some(members.map(|user| user.name.clone()).collect());
+    }
+}
+
+impl ApiRecord for Role {
+    fn built_in() -> Vec<Self> {
+        role::built_in().into()
+    }
+}
+
+impl ApiRecord for Provider {
+    fn show(shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {
+        shown.record.client_secret.clear();
+    }
+
+    /// The secret does not go to another issuer.
+    fn keep(&mut self, old: &Self) {
+        if self.client_secret.is_empty() && (&self.issuer, &self.client_id) == (&old.issuer, &old.client_id) {
+            self.client_secret.clone_from(&old.client_secret);
+        }
+    }
+}
+
+impl ApiRecord for Token {
+    fn show(shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {
+        shown.record.hash.clear();
+    }
+}
+
+impl ApiRecord for Socket {
+    fn show(shown: &mut RecordView<Self>, daemon: &Daemon, _: &Policy) {
+        shown.path = Some(daemon.authorizer.sockets.path(&shown.record.name).to_string_lossy().into_owned());
+    }
+
+    fn keep(&mut self, old: &Self) {
+        self.user.clone_from(&old.user);
+    }
+}
+
+/// The rules, with every edit that was acknowledged before.
+pub async fn current(daemon: &Daemon) -> Result<Arc<Policy>, ApiError> {
+    if daemon.cluster.is_inactive() {
+        return Ok(Arc::default());
+    }
+    daemon.cluster.state().await?;
+    gantry_auth::policy(&daemon.authorizer)
+}
+
+/// A record for a client.
+pub fn shown<S: ApiRecord>(daemon: &Daemon, policy: &Policy, (entry, record): (&Entry, &S)) -> RecordView<S> {
+    let mut shown = RecordView {
+        record: record.clone(),
+        version: entry.version,
+        created_at: Some(entry.created_at),
+        ..RecordView::default()
+    };
+    S::show(&mut shown, daemon, policy);
+    shown
+}
+
+/// A record, or the error that it does not exist.
+pub fn find<'p, S: ApiRecord>(policy: &'p Policy, name: &str) -> Result<(&'p Entry, &'p S), ApiError> {
+    if S::built_in().iter().any(|one| one.name() == name) {
+        return Err(ApiError::bad_request(format!(
+            "the {} {name} is built in, and can't be changed",
+            S::NOUN
+        )));
+    }
+    policy.entry(name).ok_or_else(|| ApiError::not_found(EditError::Missing(S::key(name)).to_string()))
+}
+
+fn built_in<S: ApiRecord>() -> impl Iterator<Item = RecordView<S>> {
+    S::built_in().into_iter().map(|record| RecordView { record, ..RecordView::default() })
+}
+
+pub async fn list<S: ApiRecord>(daemon: Shared) -> Reply {
+    let policy = current(&daemon).await?;
+    let own = policy.all::<S>().map(|found| shown(&daemon, &policy, found));
+    stream::json(&built_in().chain(own).collect::<Vec<_>>())
+}
+
+pub async fn inspect<S: ApiRecord>(daemon: Shared, Path(name): Path<String>) -> Reply {
+    if let Some(one) = built_in::<S>().find(|one| one.record.name() == name) {
+        return stream::json(&one);
+    }
+    let policy = current(&daemon).await?;
+    stream::json(&shown(&daemon, &policy, find::<S>(&policy, &name)?))
+}
+
+/// Notes a change for the audit log.
+pub fn audit_change<S: RecordType>(audit_event: &AuditEvent, verb: Verb, name: &str) {
+    audit_event.is_about(verb.as_str(), S::NOUN, name);
+}
+
+/// Notes a record that is written.
+pub fn audit_result<S: RecordType>(audit_event: &AuditEvent, verb: Verb, record: &S) {
+    audit_change::<S>(audit_event, verb, record.name());
+    audit_event.has_result(&record.clone().into().summary());
+}
+
+/// Lets the leader carry an edit out.
+pub async fn edit(daemon: &Daemon, steps: Vec<Step>, status: StatusCode) -> Reply {
+    daemon.cluster.edit_rbac(steps).await?;
+    stream::empty(status)
+}
+
+pub async fn create<S: ApiRecord>(daemon: Shared, audit_event: AuditEvent, Json(record): Json<S>) -> Reply {
+    audit_result(&audit_event, Verb::Create, &record);
+    edit(&daemon, vec![Step::Create(record.into())], StatusCode::CREATED).await
+}
+
+/// Replaces a record. With the parameter `version`, only if it still has that.
+pub async fn update<S: ApiRecord>(
+    daemon: Shared,
+    audit_event: AuditEvent,
+    Path(name): Path<String>,
+    call: RequestContext,
+    Json(mut record): Json<S>,
+) -> Reply {
+    audit_change::<S>(&audit_event, Verb::Update, &name);
+    if record.name() != name {
+        return Err(ApiError::bad_request(format!(
+            "the {} {name} can't be renamed to {:?}",
+            S::NOUN,
+            record.name()
+        )));
+    }
+    let policy = current(&daemon).await?;
+    let (entry, old) = find::<S>(&policy, &name)?;
+    record.keep(old);
+    audit_result(&audit_event, Verb::Update, &record);
+    let version = call.query.number("version")?.unwrap_or(entry.version);
+    edit(&daemon, vec![Step::Replace(record.into(), version)], StatusCode::NO_CONTENT).await
+}
+
+pub async fn remove<S: ApiRecord>(
+    daemon: Shared,
+    audit_event: AuditEvent,
+    Path(name): Path<String>,
+) -> Reply {
+    audit_change::<S>(&audit_event, Verb::Delete, &name);
+    find::<S>(&*current(&daemon).await?, &name)?;
+    edit(&daemon, vec![Step::Remove(S::key(&name))], StatusCode::NO_CONTENT).await
+}

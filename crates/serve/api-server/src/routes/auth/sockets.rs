@@ -1,0 +1,103 @@
+//! Scoped sockets. One that a user makes never has more rights than that user.
+
+use super::records::{self, audit_change, audit_result, current, edit, find, shown};
+use crate::daemon::Shared;
+use axum::extract::Path;
+use gantry_auth::Principal;
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_rbac::edit::Step;
+use gantry_rbac::record::{RecordType, Socket};
+use gantry_rbac::{Identity, Kind, Operation, Verb};
+use http::StatusCode;
+use std::time::Duration;
+
+/// How long the answer waits for the socket of this node.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn is_own(principal: &Principal, socket: &Socket) -> bool {
+    principal.permissions.user.as_deref() == Some(&socket.user) && !principal.permissions.are_narrowed()
+}
+
+fn is_seen(principal: &Principal, socket: &Socket) -> bool {
+    is_own(principal, socket)
+        || principal.identity == Identity::Socket(socket.name.clone())
+        || principal.may(&Operation::named(Verb::Read, Kind::Socket, &socket.name))
+}
+
+pub async fn list(daemon: Shared, principal: Principal) -> Reply {
+    let policy = current(&daemon).await?;
+    let seen = policy.all::<Socket>().filter(|(_, socket)| is_seen(&principal, socket));
+    stream::json(&seen.map(|found| shown(&daemon, &policy, found)).collect::<Vec<_>>())
+}
+
+pub async fn inspect(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+    let policy = current(&daemon).await?;
+    let found = find::<Socket>(&policy, &name)?;
+    if !is_seen(&principal, found.1) {
+        return Err(principal.refuse(&Operation::named(Verb::Read, Kind::Socket, &name)));
+    }
+    stream::json(&shown(&daemon, &policy, found))
+}
+
+/// A socket has the rights of its user and no end, whatever the token or socket has with which it was asked for.
+fn refuse_tokens(principal: &Principal) -> Result<(), ApiError> {
+    if !principal.is_interactive() && !principal.is_unlimited() {
+        let name = principal.name();
+        return Err(ApiError::forbidden(format!(
+            "permission denied: {name} may not make or change a socket with a token or through a socket. Log in for that"
+        )));
+    }
+    Ok(())
+}
+
+pub async fn create(daemon: Shared, principal: Principal, Json(mut socket): Json<Socket>) -> Reply {
+    if socket.name.is_empty() {
+        socket.name = crate::routes::services::made_up_name(1)?;
+    }
+    let name = socket.name.clone();
+    audit_result(&principal.audit_event, Verb::Create, &socket);
+    refuse_tokens(&principal)?;
+    principal.require(&Operation::named(Verb::Create, Kind::Socket, &name))?;
+    // The sockets of an administrator stay when that person leaves.
+    let user = principal
+        .permissions
+        .user
+        .as_deref()
+        .filter(|_| !principal.is_unlimited())
+        .unwrap_or_default()
+        .to_owned();
+    daemon.cluster.edit_rbac(vec![Step::Create(Socket { user, ..socket }.into())]).await?;
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, daemon.authorizer.sockets.opened(&name)).await;
+    if let Ok(Err(reason)) = opened {
+        return Err(ApiError::internal(format!(
+            "the socket {name} is stored, but this node can't {reason}. It tries again"
+        )));
+    }
+    let policy = current(&daemon).await?;
+    stream::with_status(StatusCode::CREATED, &shown(&daemon, &policy, find::<Socket>(&policy, &name)?))
+}
+
+pub async fn update(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    call: RequestContext,
+    socket: Json<Socket>,
+) -> Reply {
+    audit_change::<Socket>(&principal.audit_event, Verb::Update, &name);
+    refuse_tokens(&principal)?;
+    principal.require(&Operation::named(Verb::Update, Kind::Socket, &name))?;
+    // Whoever widens another's socket gives rights away that may not be the own ones.
+    if !is_own(&principal, find::<Socket>(&*current(&daemon).await?, &name)?.1) {
+        principal.require(&Operation::on_all(Verb::Update, Kind::Rights))?;
+    }
+    records::update(daemon, principal.audit_event, Path(name), call, socket).await
+}
+
+pub async fn remove(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+    audit_change::<Socket>(&principal.audit_event, Verb::Delete, &name);
+    if !is_own(&principal, find::<Socket>(&*current(&daemon).await?, &name)?.1) {
+        principal.require(&Operation::named(Verb::Delete, Kind::Socket, &name))?;
+    }
+    edit(&daemon, vec![Step::Remove(Socket::key(&name))], StatusCode::NO_CONTENT).await
+}

@@ -1,0 +1,101 @@
+//! Tokens and sessions. A user has its own ones in hand. Those of others need rights of the kind `rights`.
+
+use super::records::{audit_change, current, edit, find, shown};
+use crate::daemon::Shared;
+use axum::Extension;
+use axum::extract::Path;
+use gantry_auth::{AuditEvent, Principal, credentials};
+use gantry_http_server::body::SmallJson;
+use gantry_http_server::peer::Client;
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_rbac::api::{Login, NewToken};
+use gantry_rbac::edit::Step;
+use gantry_rbac::record::{Record, RecordType, Token, User};
+use gantry_rbac::{Identity, Kind, Operation, Verb};
+use http::StatusCode;
+use std::time::Duration;
+
+const SECS_PER_DAY: u64 = 24 * 60 * 60;
+/// The lifetime of a token in seconds: unless the client says otherwise, and at most.
+const TTL_LIMITS: (u64, u64) = (30 * SECS_PER_DAY, 5 * 366 * SECS_PER_DAY);
+
+fn is_own(principal: &Principal, token: &Token) -> bool {
+    principal.identity == Identity::Token(token.name.clone())
+        || principal.permissions.user.as_deref() == Some(&token.user) && !principal.permissions.are_narrowed()
+}
+
+pub async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let (policy, now) = (current(&daemon).await?, daemon.cluster.now());
+    let sees_all = principal.may(&Operation::on_all(Verb::Read, Kind::Rights));
+    let wanted = policy.all::<Token>().filter(|(_, token)| {
+        token.expires_at > now
+            && (sees_all || is_own(&principal, token))
+            && call.query.text("user").is_none_or(|user| user == token.user)
+    });
+    stream::json(&wanted.map(|found| shown(&daemon, &policy, found)).collect::<Vec<_>>())
+}
+
+pub async fn create(daemon: Shared, principal: Principal, Json(wanted): Json<NewToken>) -> Reply {
+    let own = principal.permissions.user.as_deref().unwrap_or_default();
+    let user = if wanted.user.is_empty() { own } else { &wanted.user };
+    audit_change::<Token>(&principal.audit_event, Verb::Create, user);
+    if user.is_empty() {
+        return Err(ApiError::bad_request(format!(
+            "a token needs a user, and {} is none: use --user",
+            principal.name()
+        )));
+    }
+    let any = Operation::on_all(Verb::Create, Kind::Rights);
+    if user != own {
+        principal.require(&any)?;
+    } else if !principal.is_interactive() && !principal.may(&any) {
+        return Err(ApiError::forbidden(
+            "permission denied: a token or a socket can't make a token. Log in for that: gantry login --cluster",
+        ));
+    }
+    // A provider does not tell when it disables a user.
+    let is_guest = find::<User>(&*current(&daemon).await?, user)?.1.origin.is_some();
+    let most = if is_guest { TTL_LIMITS.0 } else { TTL_LIMITS.1 };
+    let lifetime = if wanted.lifetime == 0 { TTL_LIMITS.0 } else { wanted.lifetime };
+    if lifetime > most {
+        return Err(ApiError::bad_request(format!(
+            "invalid lifetime: a token of {user} may last {} days",
+            most / SECS_PER_DAY
+        )));
+    }
+    let token = Token {
+        user: user.to_owned(),
+        description: wanted.description,
+        only: wanted.only,
+        ..Token::default()
+    };
+    let issued =
+        credentials::issue(&daemon.authorizer, token, Duration::from_secs(lifetime), Vec::new()).await?;
+    audit_change::<Token>(&principal.audit_event, Verb::Create, &format!("{} of {user}", issued.record.name));
+    principal.audit_event.has_result(&Record::from(issued.record.clone()).summary());
+    stream::with_status(StatusCode::CREATED, &issued)
+}
+
+pub async fn remove(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
+    audit_change::<Token>(&principal.audit_event, Verb::Delete, &id);
+    if !is_own(&principal, find::<Token>(&*current(&daemon).await?, &id)?.1) {
+        principal.require(&Operation::on_all(Verb::Delete, Kind::Rights))?;
+    }
+    edit(&daemon, vec![Step::Remove(Token::key(&id))], StatusCode::NO_CONTENT).await
+}
+
+/// Gives a session for a password.
+pub async fn login(
+    daemon: Shared,
+    audit_event: AuditEvent,
+    Extension(client): Extension<Client>,
+    SmallJson(login): SmallJson<Login>,
+) -> Reply {
+    audit_event.is_about("login", "", "");
+    client.may_log_in()?;
+    let unchanged =
+        credentials::check_password(&daemon.authorizer, &audit_event, &login.user, &login.password).await?;
+    stream::json(
+        &credentials::open_session(&daemon.authorizer, &audit_event, &login.user, vec![unchanged]).await?,
+    )
+}

@@ -1,0 +1,86 @@
+//! Users, their passwords, and their membership in groups.
+
+use super::records::{audit_change, audit_result, current, edit, find};
+use crate::daemon::Shared;
+use axum::extract::Path;
+use gantry_auth::{AuditEvent, Principal, credentials};
+use gantry_http_server::{ApiError, Json, Reply, RequestContext};
+use gantry_rbac::api::{NewPassword, NewUser};
+use gantry_rbac::edit::Step;
+use gantry_rbac::record::{Group, Password, RecordType, User};
+use gantry_rbac::{Kind, Operation, Verb};
+use http::StatusCode;
+
+pub async fn create(
+    daemon: Shared,
+    audit_event: AuditEvent,
+    Json(NewUser { user, password }): Json<NewUser>,
+) -> Reply {
+    audit_result(&audit_event, Verb::Create, &user);
+    let password = match password.is_empty() {
+        true => None,
+        false => Some(Step::Create(credentials::password(&user.name, password).await?.into())),
+    };
+    let steps = [Step::Create(User { origin: None, ..user }.into())].into_iter().chain(password);
+    edit(&daemon, steps.collect(), StatusCode::CREATED).await
+}
+
+/// With `force`, also the last one.
+pub async fn remove(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    call: RequestContext,
+) -> Reply {
+    audit_change::<User>(&principal.audit_event, Verb::Delete, &name);
+    find::<User>(&*current(&daemon).await?, &name)?;
+    let steps =
+        [Step::Remove(User::key(&name))].into_iter().chain(call.query.flag("force").then_some(Step::Reopen));
+    edit(&daemon, steps.collect(), StatusCode::NO_CONTENT).await
+}
+
+/// Its users leave it.
+pub async fn remove_group(daemon: Shared, audit_event: AuditEvent, Path(name): Path<String>) -> Reply {
+    audit_change::<Group>(&audit_event, Verb::Delete, &name);
+    let policy = current(&daemon).await?;
+    find::<Group>(&policy, &name)?;
+    let left = policy.all::<User>().filter_map(|(entry, user)| {
+        let mut user = user.clone();
+        user.groups.remove(&name).then(|| Step::Replace(user.into(), entry.version))
+    });
+    edit(&daemon, left.chain([Step::Remove(Group::key(&name))]).collect(), StatusCode::NO_CONTENT).await
+}
+
+/// A user may change its own password if it knows the present one. The user's sessions end.
+pub async fn set_password(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(wanted): Json<NewPassword>,
+) -> Reply {
+    audit_change::<Password>(&principal.audit_event, Verb::Update, &name);
+    let any = Operation::on_all(Verb::Update, Kind::Rights);
+    let is_own =
+        principal.permissions.user.as_deref() == Some(&name) && !principal.permissions.are_narrowed();
+    let mut steps = Vec::new();
+    if is_own && !principal.may(&any) {
+        steps.push(
+            credentials::check_password(&daemon.authorizer, &principal.audit_event, &name, &wanted.current)
+                .await?,
+        );
+    } else {
+        principal.require(&any)?;
+    }
+    let policy = current(&daemon).await?;
+    if let Some(origin) = &find::<User>(&policy, &name)?.1.origin {
+        return Err(ApiError::bad_request(format!(
+            "the user {name} logs in at the provider {}, and has no password here",
+            origin.provider
+        )));
+    }
+    steps.push(match wanted.password.is_empty() {
+        true => Step::Remove(Password::key(&name)),
+        false => Step::Set(credentials::password(&name, wanted.password).await?.into()),
+    });
+    edit(&daemon, steps, StatusCode::NO_CONTENT).await
+}

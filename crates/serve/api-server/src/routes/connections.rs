@@ -1,0 +1,143 @@
+//! `GET /gantry/connections`: with whom the containers of this node talk.
+//!
+//! The kernel's tables of sockets tell it. Connections that have just ended stay there for a minute.
+
+use crate::daemon::Shared;
+use crate::routing::{Routes, get};
+use gantry_http_server::{ApiError, Reply, stream};
+use gantry_model::container::ContainerStatus;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// The endpoint.
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/connections", get(connections))
+}
+
+/// Whom a container calls, and who calls it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ContainerConnections {
+    #[serde(rename = "ContainerID")]
+    container_id: String,
+    name: String,
+    /// Its service, if it belongs to one.
+    #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
+    service_id: Option<String>,
+    #[serde(flatten)]
+    talks: Connections,
+}
+
+/// The connections of a container. Of one that has ended, only the side that closed it first still knows.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Connections {
+    /// Those that it has opened: the others' addresses and ports.
+    calls: Vec<ConnectionCount>,
+    /// Those that others have opened: their addresses, and the container's ports.
+    called_by: Vec<ConnectionCount>,
+}
+
+/// Connections to one address and port.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ConnectionCount {
+    address: IpAddr,
+    port: u16,
+    count: usize,
+}
+
+async fn connections(daemon: Shared) -> Reply {
+    let running = daemon.engine.containers.list().into_iter();
+    let running: Vec<_> = running.filter(|view| view.state.status == ContainerStatus::Running).collect();
+    let read = gantry_task::spawn_blocking(move || {
+        let caller = |view: gantry_engine::ContainerView| {
+            let table = |name: &str| std::fs::read_to_string(format!("/proc/{}/net/{name}", view.state.pid));
+            let tables = ["tcp", "tcp6"].map(|name| table(name).unwrap_or_default()).concat();
+            ContainerConnections {
+                service_id: view.spec.program.labels.get("com.docker.swarm.service.id").cloned(),
+                container_id: view.id.to_string(),
+                name: view.name,
+                talks: parse_connections(&tables),
+            }
+        };
+        running.into_iter().map(caller).filter(|one| one.talks != Connections::default()).collect::<Vec<_>>()
+    });
+    let callers =
+        read.await.map_err(|error| ApiError::internal(format!("read the tables of sockets: {error}")))?;
+    stream::json(&callers)
+}
+
+/// The connections in the tables of sockets. Others have opened those at whose local port somebody listens.
+fn parse_connections(tables: &str) -> Connections {
+    const TCP_LISTEN: &str = "0A";
+    let mut listening = BTreeSet::new();
+    let mut open = Vec::new();
+    for line in tables.lines() {
+        let mut words = line.split_whitespace().skip(1);
+        let (Some(local), Some(remote), Some(state)) = (words.next(), words.next(), words.next()) else {
+            continue;
+        };
+        let (Some((_, local)), Some((address, port))) = (socket(local), socket(remote)) else { continue };
+        match state {
+            TCP_LISTEN => drop(listening.insert(local)),
+            _ if !address.is_loopback() => open.push((local, address, port)),
+            _ => {}
+        }
+    }
+    let (from_others, own): (Vec<_>, Vec<_>) =
+        open.into_iter().partition(|(local, ..)| listening.contains(local));
+    Connections {
+        calls: count(own.into_iter().map(|(_, address, port)| (address, port))),
+        called_by: count(from_others.into_iter().map(|(local, address, _)| (address, local))),
+    }
+}
+
+fn count(ends: impl Iterator<Item = (IpAddr, u16)>) -> Vec<ConnectionCount> {
+    let mut counts: BTreeMap<(IpAddr, u16), usize> = BTreeMap::new();
+    for end in ends {
+        *counts.entry(end).or_default() += 1;
+    }
+    counts.into_iter().map(|((address, port), count)| ConnectionCount { address, port, count }).collect()
+}
+
+/// `0100007F:1F90`: groups of four bytes in the machine's order, then the port.
+fn socket(text: &str) -> Option<(IpAddr, u16)> {
+    let (address, port) = text.split_once(':')?;
+    let port = u16::from_str_radix(port, 16).ok()?;
+    let group =
+        |place: usize| Some(u32::from_str_radix(address.get(place..place + 8)?, 16).ok()?.to_ne_bytes());
+    if address.len() == 8 {
+        return Some((Ipv4Addr::from(group(0)?).into(), port));
+    }
+    let groups = [group(0)?, group(8)?, group(16)?, group(24)?];
+    let address: [u8; 16] = groups.concat().try_into().ok()?;
+    Some((Ipv6Addr::from(address).to_canonical(), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_sides_of_a_connection_are_told() {
+        let tables = "  sl  local_address rem_address   st tx_queue
+   0: 00000000:1F90 00000000:0000 0A 0
+   1: 0500000A:1F90 0600000A:D431 01 0
+   2: 0500000A:D431 0700000A:1538 01 0
+   3: 0500000A:D432 0700000A:1538 06 0
+   4: 0100007F:D433 0100007F:1F90 01 0
+  sl  local_address                         remote_address                        st
+   0: 0000000000000000FFFF00000500000A:D434 0000000000000000FFFF00000800000A:0050 01 0
+";
+        let call = |last, port, count| ConnectionCount {
+            address: Ipv4Addr::new(10, 0, 0, last).into(),
+            port,
+            count,
+        };
+        let wanted =
+            Connections { calls: vec![call(7, 5432, 2), call(8, 80, 1)], called_by: vec![call(6, 8080, 1)] };
+        assert_eq!(parse_connections(tables), wanted);
+    }
+}

@@ -1,0 +1,260 @@
+//! The endpoints below `/containers`: list, inspect and create. The modules below contain the others.
+
+mod archive;
+mod attach;
+mod lifecycle;
+pub(super) mod logs;
+mod mesh;
+mod process;
+mod view;
+
+use crate::daemon::{Daemon, Shared};
+use crate::routing::{Routes, delete, get, post, put};
+use axum::extract::Path;
+use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
+use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
+use gantry_auth::{PinnedId, Principal, admission};
+use gantry_engine::{CreateRequest, UpdateRequest};
+use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
+use gantry_model::container::{ReadOnlyDepth, Resources, StopTimeout};
+use gantry_rbac::{Kind, Operation, Verb};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+
+pub(super) use lifecycle::size as lifecycle_size;
+pub(super) use view::{STORAGE_DRIVER, summary};
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/containers/json", get(list))
+        .route("/containers/create", post(create))
+        .route("/containers/prune", post(prune))
+        .route("/containers/{id}", delete(lifecycle::remove))
+        .route("/containers/{id}/{alias}", delete(lifecycle::remove_link))
+        .route("/containers/{id}/json", get(inspect))
+        .route("/containers/{id}/{alias}/json", get(inspect_link))
+        .route("/containers/{id}/update", post(update))
+        .route("/containers/{id}/rename", post(rename))
+        .route("/containers/{id}/start", post(lifecycle::start))
+        .route("/containers/{id}/stop", post(lifecycle::stop))
+        .route("/containers/{id}/restart", post(lifecycle::restart))
+        .route("/containers/{id}/kill", post(lifecycle::kill))
+        .route("/containers/{id}/pause", post(lifecycle::pause))
+        .route("/containers/{id}/unpause", post(lifecycle::unpause))
+        .route("/containers/{id}/wait", post(lifecycle::wait))
+        .route("/containers/{id}/resize", post(lifecycle::resize))
+        .route("/containers/{id}/attach", post(attach::attach))
+        .route("/containers/{id}/attach/ws", get(attach::websocket))
+        .route("/containers/{id}/logs", get(logs::logs))
+        .route("/containers/{id}/top", get(process::top))
+        .route("/containers/{id}/stats", get(process::stats))
+        .route("/containers/{id}/changes", get(archive::changes))
+        .route("/containers/{id}/export", get(archive::export))
+        .route("/containers/{id}/archive", put(archive::put).get(archive::get).head(archive::head))
+}
+
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let mut filters = call.query.filters()?;
+    // Old clients send these as parameters of their own.
+    for name in ["before", "since"] {
+        if let Some(value) = call.query.text(name) {
+            filters.add(name, value);
+        }
+    }
+    let limit =
+        call.query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|n| *n > 0);
+    let all = call.query.flag("all") || limit.is_some();
+    let mut found = daemon.engine.containers.list_filtered(&filters.to_lists(), all, None)?;
+    found
+        .retain(|container| principal.sees(Kind::Container, &container.name, &container.spec.program.labels));
+    found.truncate(limit.unwrap_or(usize::MAX));
+    let links =
+        daemon.engine.containers.link_names(|name, labels| principal.sees(Kind::Container, name, labels));
+    let mut answer = Vec::with_capacity(found.len());
+    for container in &found {
+        let mut item = summary(&daemon, container);
+        item.names.extend(links.get(&item.id).into_iter().flatten().map(|name| format!("/{name}")));
+        mesh::add_to_summary(&daemon, container, &mut item);
+        if !call.since(46) {
+            item.host_config.annotations.clear();
+        }
+        if call.query.flag("size") {
+            // One container that has gone, or whose files can't be counted, must not fail the list.
+            match daemon.engine.containers.size(container.id.as_str()).await {
+                Ok(size) => (item.size_rw, item.size_root_fs) = (Some(size.rw), Some(size.root_fs)),
+                Err(error) => {
+                    tracing::warn!(container = container.name, error = error.full_message(), "count its size")
+                }
+            }
+        }
+        answer.push(item);
+    }
+    stream::json(&answer)
+}
+
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let container = daemon.engine.containers.get(&id)?;
+    let mut answer = view::inspect(&container);
+    mesh::add_to_inspection(&daemon, &container, &mut answer);
+    if !call.since(45) {
+        view::add_old_aliases(&mut answer);
+    }
+    if call.query.flag("size") {
+        let size = daemon.engine.containers.size(container.id.as_str()).await?;
+        (answer.size_rw, answer.size_root_fs) = (Some(size.rw), Some(size.root_fs));
+    }
+    stream::json(&answer)
+}
+
+/// `docker inspect CONTAINER/ALIAS`: a link is one more name of the container to which it leads. It exists for those who see
+/// both. A refusal would stop the client, which also asks here before it looks for an image such as `team/app`.
+async fn inspect_link(
+    daemon: Shared,
+    principal: Principal,
+    Path((parent, alias)): Path<(String, String)>,
+    call: RequestContext,
+) -> Reply {
+    let containers = &daemon.engine.containers;
+    let seen = |reference: &str| {
+        let found = containers.get(reference).ok();
+        found
+            .filter(|it| principal.sees(Kind::Container, &it.name, &it.spec.program.labels))
+            .map(|it| it.id.to_string())
+    };
+    let linked = seen(&parent).and_then(|parent| seen(&containers.linked_as(&parent, &alias)?));
+    let linked = linked.ok_or_else(|| ApiError::not_found(format!("No such container: {parent}/{alias}")))?;
+    inspect(daemon, PinnedId(linked), call).await
+}
+
+async fn create(
+    daemon: Shared,
+    principal: Principal,
+    call: RequestContext,
+    JsonWithWarnings(mut body, ignored): JsonWithWarnings<CreateBody>,
+) -> Reply {
+    if body.config == Default::default() {
+        return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
+    }
+    for_older_clients(&daemon, &call, &mut body)?;
+    choose_network(&mut body);
+    let mut warnings = ignored;
+    if !body.host_config.cgroup.is_empty() {
+        warnings.push("Cgroup has no effect: use CgroupParent".to_owned());
+    }
+    // Since API 1.44, `ro` also applies to the mounts below.
+    let read_only = if call.since(44) { ReadOnlyDepth::All } else { ReadOnlyDepth::Top };
+    let endpoints = body.networking_config.endpoints_config.into_iter();
+    let read = |(network, settings): (String, Option<EndpointSettings>)| {
+        Ok((network, gantry_api::config::endpoint(settings.unwrap_or_default())?))
+    };
+    let request = CreateRequest {
+        name: call.query.text("name").map(str::to_owned),
+        image_id: None,
+        platform: call.query.text("platform").map(str::to_owned),
+        spec: gantry_api::config::spec(body.config, body.host_config, read_only)?,
+        networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
+        files: Vec::new(),
+    };
+    let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
+    let warnings = created.warnings.into_iter().chain(warnings).collect();
+    let answer = CreateResponse { id: created.id.to_string(), warnings };
+    stream::with_status(StatusCode::CREATED, &answer)
+}
+
+/// A container that names its networks only as endpoints is in these alone, unless it has links. The default network would lead out of an internal one.
+fn choose_network(body: &mut CreateBody) {
+    let (mode, endpoints) = (&mut body.host_config.network_mode, &body.networking_config.endpoints_config);
+    let is_mode =
+        |name: &String| matches!(name.as_str(), "default" | "bridge" | "host") || name.contains(':');
+    if matches!(mode.as_str(), "" | "default")
+        && body.host_config.links.is_empty()
+        && !endpoints.keys().any(is_mode)
+        && let Some(first) = endpoints.keys().next()
+    {
+        mode.clone_from(first);
+    }
+}
+
+/// Gives fields the meaning that they had in older versions of the API.
+fn for_older_clients(daemon: &Daemon, call: &RequestContext, body: &mut CreateBody) -> Result<(), ApiError> {
+    if !call.since(44) && body.networking_config.endpoints_config.len() > 1 {
+        return Err(ApiError::bad_request("Container cannot be created with multiple network endpoints"));
+    }
+    if !call.since(40) && body.host_config.ipc_mode.is_empty() {
+        "shareable".clone_into(&mut body.host_config.ipc_mode);
+    }
+    if !call.since(41) && body.host_config.cgroupns_mode.is_empty() && daemon.host.cgroup_version == 1 {
+        "host".clone_into(&mut body.host_config.cgroupns_mode);
+    }
+    Ok(())
+}
+
+async fn rename(daemon: Shared, principal: Principal, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let name = call
+        .query
+        .text("name")
+        .ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
+    if !principal.is_unlimited() {
+        let labels = &daemon.engine.containers.get(&id)?.spec.program.labels;
+        principal.require(&Operation::new(
+            Verb::Update,
+            Kind::Container,
+            name.trim_start_matches('/'),
+            labels,
+        ))?;
+    }
+    daemon.engine.containers.rename(&id, name).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// Body of an update: the limits and, if they should change, the restart policy and the time to end.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, remote = "Self")]
+pub(super) struct UpdateBody {
+    #[serde(flatten, skip_deserializing)]
+    resources: Resources,
+    #[serde(rename = "RestartPolicy")]
+    restart_policy: Option<RestartPolicy>,
+    /// Seconds. A negative number means that it is never killed.
+    #[serde(rename = "GantryStopTimeout")]
+    stop_timeout: Option<i64>,
+}
+
+gantry_model::flatten_fields!(UpdateBody: resources);
+
+async fn update(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+    JsonWithWarnings(mut body, ignored): JsonWithWarnings<UpdateBody>,
+) -> Reply {
+    if !call.since(40) {
+        // At that version, an update could not change this limit.
+        body.resources.pids_limit = None;
+    }
+    if admission::host::has_priority(&body.resources) {
+        principal.require(&Operation::named(Verb::Use, Kind::Privileged, "priority"))?;
+    }
+    let policy = body.restart_policy.filter(|policy| !policy.name.is_empty());
+    let restart = policy.as_ref().map(gantry_api::config::restart_policy).transpose()?;
+    let stop_timeout = body.stop_timeout.map(StopTimeout::from_seconds);
+    let update = UpdateRequest { resources: body.resources, restart, stop_timeout };
+    let mut warnings = daemon.engine.containers.update(&id, update).await?;
+    warnings.extend(ignored);
+    stream::json(&WarningsResponse { warnings })
+}
+
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
+    let pruned = daemon
+        .engine
+        .containers
+        .prune_among(&filters.to_lists(), |name, labels| {
+            principal.may(&Operation::new(Verb::Delete, Kind::Container, name, labels))
+        })
+        .await?;
+    let containers_deleted = (!pruned.removed.is_empty()).then_some(pruned.removed);
+    stream::json(&ContainersPruned { containers_deleted, space_reclaimed: pruned.space_reclaimed })
+}

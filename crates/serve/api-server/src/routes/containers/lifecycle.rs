@@ -1,0 +1,157 @@
+//! The life cycle of a container: start, stop, kill, pause, wait, remove.
+
+use crate::daemon::Shared;
+use axum::extract::Path;
+use bytes::Bytes;
+use futures_util::stream::once;
+use gantry_api::container::{WaitError, WaitResponse};
+use gantry_auth::PinnedId;
+use gantry_engine::{ErrorKind, RemoveOptions, WaitCondition};
+use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_model::container::StopTimeout;
+use http::{HeaderMap, StatusCode, header};
+use jiff::Timestamp;
+
+pub(super) async fn start(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+    headers: HeaderMap,
+) -> Reply {
+    if has_body(&headers) {
+        return Err(ApiError::bad_request(
+            "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
+        ));
+    }
+    if call.query.text("checkpoint").is_some() {
+        return Err(ApiError::not_implemented("checkpoints are not supported"));
+    }
+    daemon.engine.containers.start(&id).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn stop(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    daemon.engine.containers.stop(&id, call.query.text("signal"), timeout(&call)?).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn restart(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    daemon.engine.containers.restart(&id, call.query.text("signal"), timeout(&call)?).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// Old clients send a `HostConfig` here. Ignoring it would start the container with other settings than
+/// requested. `null` and `{}` request nothing.
+fn has_body(headers: &HeaderMap) -> bool {
+    let length =
+        headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    length.map_or(headers.contains_key(header::TRANSFER_ENCODING), |length| length > 7)
+}
+
+/// The parameter `t` in seconds. A negative value means no limit.
+fn timeout(call: &RequestContext) -> Result<Option<StopTimeout>, ApiError> {
+    Ok(call.query.number("t")?.map(StopTimeout::from_seconds))
+}
+
+pub(super) async fn kill(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    daemon.engine.containers.kill(&id, call.query.text("signal")).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn pause(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+    daemon.engine.containers.pause(&id).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn unpause(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+    daemon.engine.containers.unpause(&id).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn resize(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let (rows, columns) = size(&call)?;
+    daemon.engine.containers.resize(&id, rows, columns).await?;
+    stream::empty(StatusCode::OK)
+}
+
+/// The parameters `h` and `w`: rows and columns.
+pub(crate) fn size(call: &RequestContext) -> Result<(u16, u16), ApiError> {
+    Ok((side(call, "h", "height")?, side(call, "w", "width")?))
+}
+
+/// A whole number of 32 bits, with Docker's parsing rules and error messages. The kernel uses only 16 bits.
+fn side(call: &RequestContext, name: &str, means: &str) -> Result<u16, ApiError> {
+    use std::num::IntErrorKind::{NegOverflow, PosOverflow};
+    let text = call.query.get(name).unwrap_or_default();
+    let refused = |reason| ApiError::bad_request(format!("invalid resize {means} {text:?}: {reason}"));
+    let number: i64 = text.parse().map_err(|error: std::num::ParseIntError| match error.kind() {
+        PosOverflow | NegOverflow => refused("value out of range"),
+        _ => refused("invalid syntax"),
+    })?;
+    let number = u32::try_from(number).map_err(|_| refused("value out of range"))?;
+    Ok(u16::try_from(number).unwrap_or(u16::MAX))
+}
+
+pub(super) async fn remove(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let options = RemoveOptions {
+        force: call.query.flag("force"),
+        volumes: call.query.flag("v"),
+        link: call.query.flag("link"),
+    };
+    let found = daemon.engine.containers.get(&id)?;
+    match daemon.engine.containers.remove(found.id.as_str(), options).await {
+        // The container existed a moment ago. This request killed it, and then its own auto-remove was
+        // faster.
+        Err(error) if options.force && error.kind() == ErrorKind::NotFound => {}
+        result => result?,
+    }
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// `docker rm --link CONTAINER/ALIAS`.
+pub(super) async fn remove_link(
+    daemon: Shared,
+    Path((id, alias)): Path<(String, String)>,
+    call: RequestContext,
+) -> Reply {
+    let link = format!("{id}/{alias}");
+    if !call.query.flag("link") {
+        return Err(ApiError::not_found(format!("No such container: {link}")));
+    }
+    daemon.engine.containers.remove(&link, RemoveOptions { link: true, ..RemoveOptions::default() }).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// Sends the head of the answer at once, so that the client knows that it will miss nothing from now on, and
+/// the body at the end.
+pub(super) async fn wait(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let condition = match call.query.text("condition") {
+        None | Some("not-running") => WaitCondition::NotRunning,
+        Some("next-exit") => WaitCondition::NextExit,
+        Some("removed") => WaitCondition::Removed,
+        Some(other) => return Err(ApiError::bad_request(format!("invalid condition: {other:?}"))),
+    };
+    let wait = daemon.engine.containers.wait(&id, condition)?;
+    let id = daemon.engine.containers.get(&id).map_or(id, |view| view.id.to_string());
+    let answer = async move {
+        let ended = wait.done().await;
+        // The output of a container that is gone may still be on its way. One that never ran has none.
+        let end =
+            daemon.engine.containers.get(&id).map_or(Some(Timestamp::now()), |view| view.state.finished_at);
+        if let Some(end) = end {
+            daemon.state.relays.flushed(&id, end).await;
+        }
+        let response = match ended {
+            // The start request already reports why a start failed. Here the client would print it a second
+            // time.
+            Ok(exit) => WaitResponse { status_code: i64::from(exit.code), error: None },
+            Err(error) => {
+                WaitResponse { status_code: -1, error: Some(WaitError { message: error.full_message() }) }
+            }
+        };
+        let mut line = serde_json::to_vec(&response).map_err(std::io::Error::other)?;
+        line.push(b'\n');
+        Ok(Bytes::from(line))
+    };
+    Ok(stream::chunks("application/json", once(answer)))
+}

@@ -1,0 +1,189 @@
+//! What users ask of faults.
+
+use crate::daemon::Daemon;
+use gantry_cluster::ErrorKind;
+use gantry_executor::faults::injections::append_record;
+use gantry_executor::faults::mark_stopped;
+use gantry_executor::faults::nodes::{NodeRequest, query};
+use gantry_http_server::ApiError;
+use gantry_model::fault::{Entry, FaultEvent, FaultSpec, Injection, Outcome, Report, SchedulePhase};
+use gantry_model::id::ConfigId;
+use gantry_planner::State;
+use gantry_planner::fault::{self, StoredFault};
+use http::Method;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a node may take.
+const NODE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// All faults.
+pub async fn all(daemon: &Daemon) -> Result<Vec<StoredFault>, ApiError> {
+    if daemon.cluster.is_inactive() {
+        return Ok(Vec::new());
+    }
+    Ok(fault::all(&*daemon.cluster.state().await?))
+}
+
+/// A fault by its name or id.
+pub async fn find(daemon: &Daemon, name: &str) -> Result<(Arc<State>, StoredFault), ApiError> {
+    let found =
+        all(daemon).await?.into_iter().find(|fault| fault.spec.name == name || fault.id.as_str() == name);
+    let found = found.ok_or_else(|| no_such(name))?;
+    Ok((daemon.cluster.known_state().unwrap_or_default(), found))
+}
+
+fn no_such(name: &str) -> ApiError {
+    ApiError::not_found(format!("no such fault: {name}"))
+}
+
+/// What becomes of a fault with the same name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnNameConflict {
+    /// The new one is refused.
+    Stays,
+    /// It is removed with its record, if it is over.
+    Goes,
+}
+
+/// Checks a new fault. Returns the one that it replaces.
+pub async fn check(
+    daemon: &Daemon,
+    spec: &FaultSpec,
+    namesake: OnNameConflict,
+) -> Result<Option<StoredFault>, ApiError> {
+    let refused = |error| ApiError::bad_request(format!("invalid fault {}: {error}", spec.name));
+    let policy = spec.policy().map_err(refused)?;
+    let state = daemon.cluster.state().await?;
+    fault::check(&state, &policy).map_err(refused)?;
+    match fault::all(&state).into_iter().find(|old| old.spec.name == spec.name) {
+        Some(old) if old.at(daemon.cluster.now()).0 != SchedulePhase::Over => Err(ApiError::conflict(
+            format!("a fault named {} is running: stop it, or choose another name", spec.name),
+        )),
+        Some(_) if namesake == OnNameConflict::Stays => Err(ApiError::conflict(format!(
+            "a fault named {} is there with its record: remove it, or give --replace",
+            spec.name
+        ))),
+        old => Ok(old),
+    }
+}
+
+/// Creates a fault, whose schedule begins at once.
+pub async fn create(
+    daemon: &Daemon,
+    spec: &FaultSpec,
+    namesake: OnNameConflict,
+) -> Result<ConfigId, ApiError> {
+    if let Some(old) = check(daemon, spec, namesake).await? {
+        remove(daemon, old.id.as_str()).await?;
+    }
+    Ok(daemon.cluster.create_config(fault::config(spec)).await?)
+}
+
+/// Stops a fault, or all. This works on any node: its own injections end first, and the rest is done as far as it can be.
+pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiError> {
+    let (known, now) = (daemon.cluster.known_state(), daemon.cluster.now());
+    let stored = known.as_deref().map(fault::all).unwrap_or_default();
+    let mut faults = daemon.faults.injections.names();
+    faults.extend(stored.iter().map(|fault| (fault.id.clone(), fault.spec.name.clone())));
+    faults.retain(|id, own| name.is_none_or(|name| name == own || name == id.as_str()));
+    if let Some(name) = name.filter(|_| faults.is_empty()) {
+        return Err(no_such(name));
+    }
+    let lasting = daemon.faults.injections.active();
+    // A node that was cut off when a fault was stopped may still have it. So a fault that is named is stopped again.
+    let is_over =
+        |id: &ConfigId| stored.iter().any(|fault| fault.id == *id && fault.at(now).0 == SchedulePhase::Over);
+    faults.retain(|id, _| {
+        name.is_some() || !is_over(id) || lasting.iter().any(|injection| injection.fault == *id)
+    });
+    let running: Vec<&ConfigId> = faults.keys().filter(|id| !is_over(id)).collect();
+    running.iter().for_each(|id| append_record(&daemon.faults, id, FaultEvent::Stopped));
+    daemon.faults.injections.stop(&faults.keys().cloned().collect()).await;
+    let warnings = match known {
+        _ if faults.is_empty() => Vec::new(),
+        Some(state) => stop_elsewhere(daemon, &state, &faults, &running).await,
+        None => vec![format!("{} is no manager. {OTHER_NODES_NOTICE}", daemon.name)],
+    };
+    Ok(Outcome { faults: faults.into_values().collect(), warnings })
+}
+
+const OTHER_NODES_NOTICE: &str = "On other nodes the faults end as soon as the leader hears of this. Without a leader, those of containers end \
+    within 15 seconds, and those of whole nodes with their round, or with `gantry fault stop --all` there.";
+
+async fn stop_elsewhere(
+    daemon: &Daemon,
+    state: &State,
+    faults: &BTreeMap<ConfigId, String>,
+    running: &[&ConfigId],
+) -> Vec<String> {
+    let stored = async {
+        for id in running {
+            match mark_stopped(&daemon.cluster, id).await {
+                Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    };
+    let target = format!("/gantry/injections/stop?{}", query("fault", faults.keys().map(ConfigId::as_str)));
+    let question = NodeRequest { method: Method::POST, target: &target, timeout: NODE_TIMEOUT };
+    match tokio::join!(stored, question.ask_all::<()>(&daemon.cluster, state)) {
+        (Err(error), _) => vec![format!("the managers can't store the stop: {error}. {OTHER_NODES_NOTICE}")],
+        (Ok(()), (_, silent)) => {
+            let advice = "If a fault has cut it off, that ends with its round, or with `gantry fault stop --all` there.";
+            silent.into_iter().map(|reason| format!("{reason}. {advice}")).collect()
+        }
+    }
+}
+
+/// Removes a fault with its injections and its record.
+pub async fn remove(daemon: &Daemon, name: &str) -> Result<Outcome, ApiError> {
+    let (state, fault) = find(daemon, name).await?;
+    daemon.cluster.remove_config(fault.id.as_str()).await?;
+    let target = format!("/gantry/injections/records/{}", fault.id);
+    let question = NodeRequest { method: Method::DELETE, target: &target, timeout: NODE_TIMEOUT };
+    let (_, warnings) = question.ask_all::<()>(&daemon.cluster, &state).await;
+    Ok(Outcome { faults: vec![fault.spec.name], warnings })
+}
+
+/// Gathers a fault's record from all nodes.
+pub async fn report(daemon: &Daemon, name: &str) -> Result<Report, ApiError> {
+    let (state, fault) = find(daemon, name).await?;
+    let target = format!("/gantry/injections/records/{}", fault.id);
+    let question = NodeRequest { method: Method::GET, target: &target, timeout: NODE_TIMEOUT };
+    let (parts, silent) = question.ask_all::<(Vec<Entry>, bool)>(&daemon.cluster, &state).await;
+    let mut warnings: Vec<String> =
+        silent.into_iter().map(|reason| format!("{reason}: its part of the record is missing")).collect();
+    if parts.values().any(|(_, is_cut_off)| *is_cut_off) {
+        warnings.push("the record has reached its largest size, and its end is missing".to_owned());
+    }
+    let entries = parts.into_values().flat_map(|(entries, _)| entries).collect();
+    Ok(Report { warnings, ..fault::report(&fault, entries, daemon.cluster.now()) })
+}
+
+/// The injections that last: those of all nodes on a manager, else this node's. With a sentence for each node that is missing.
+pub async fn active_injections(daemon: &Daemon) -> (Vec<Injection>, Vec<String>) {
+    let Some(state) = daemon.cluster.known_state() else {
+        let warning = format!("{} is no manager, and knows only its own", daemon.name);
+        return (
+            daemon.faults.injections.active(),
+            Vec::from_iter((!daemon.cluster.is_inactive()).then_some(warning)),
+        );
+    };
+    let question =
+        NodeRequest { method: Method::GET, target: "/gantry/injections/survey", timeout: NODE_TIMEOUT / 2 };
+    let (mut surveys, warnings) =
+        question.ask_all::<gantry_model::fault::NodeInventory>(&daemon.cluster, &state).await;
+    // This node knows its own without a leader, too.
+    surveys.remove(&daemon.cluster.info().node_id);
+    (
+        surveys
+            .into_values()
+            .flat_map(|survey| survey.injections)
+            .chain(daemon.faults.injections.active())
+            .collect(),
+        warnings,
+    )
+}

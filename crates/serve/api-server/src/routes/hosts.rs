@@ -1,0 +1,76 @@
+//! `GET /gantry/hosts`: the host names for which the front door answers, as the managers know them.
+
+use crate::daemon::Shared;
+use crate::routing::{Routes, get};
+use gantry_auth::Principal;
+use gantry_auth::resource::sees_service;
+use gantry_controllers::acme::certificates;
+use gantry_http_server::{Reply, stream};
+use gantry_model::http_ingress::HttpIngressService;
+use gantry_planner::State;
+use gantry_planner::assignment::http_ingress_services;
+use gantry_router::labels::{self, NamedMiddlewares};
+use serde::Serialize;
+
+/// The endpoint.
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/hosts", get(list))
+}
+
+/// One route.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Row {
+    /// What it takes, in the words of the labels.
+    route: String,
+    service: String,
+    /// The port of the containers.
+    port: u16,
+    /// How many tasks accept requests.
+    tasks: usize,
+    /// The end of the certificate's time, in seconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_until: Option<i64>,
+    /// Why nobody gets an answer, or no certificate.
+    trouble: String,
+}
+
+/// What the last task of a service without tasks has complained about.
+fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
+    let all = state.tasks_of_service(&service.id).filter(|task| !task.status.err.is_empty());
+    let last = all.max_by_key(|task| task.created_at).filter(|_| service.tasks.is_empty())?;
+    Some(format!("no task runs: {}", last.status.err))
+}
+
+async fn list(daemon: Shared, principal: Principal) -> Reply {
+    let state = daemon.cluster.state().await?;
+    let services = http_ingress_services(&state);
+    let named = NamedMiddlewares::from_services(services.iter().map(|service| &**service));
+    let refused = daemon.monitor.certificates.all();
+    let certificates = certificates(&state);
+    let certified_until = |host: &&str| {
+        let of_host = certificates.iter().filter(|certificate| certificate.covers(host));
+        of_host.map(|certificate| certificate.until).max()
+    };
+    let mut rows = Vec::new();
+    for service in services.iter().filter(|http_ingress| {
+        state.service(&http_ingress.id).is_some_and(|it| sees_service(&principal, &it.spec))
+    }) {
+        for route in labels::read(service, &named).routes {
+            let hosts = route.rule.hosts().unwrap_or_default();
+            let no_certificate = refused.iter().find(|(host, _)| hosts.contains(&host.as_str()));
+            let trouble = route.closed.or_else(|| no_certificate.map(|(_, reason)| reason.clone()));
+            let trouble = trouble.or_else(|| why_no_task(&state, service));
+            rows.push(Row {
+                port: service.port(route.target.port),
+                service: service.name.clone(),
+                tasks: service.tasks.len(),
+                certificate_until: hosts.iter().filter_map(certified_until).min(),
+                trouble: trouble.unwrap_or_default(),
+                route: route.text,
+            });
+        }
+    }
+    rows.sort_by(|a, b| a.route.cmp(&b.route));
+    stream::json(&rows)
+}

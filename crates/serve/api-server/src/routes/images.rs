@@ -1,0 +1,445 @@
+//! The endpoints below `/images`: list, inspect, history, tag, delete, prune. A separate file contains the
+//! transfers.
+//!
+//! Image names contain slashes. So one route matches everything below `/images/`, and looks at the end of the
+//! path.
+
+mod artifact;
+pub(super) mod filter;
+mod manifests;
+mod search;
+pub(super) mod transfer;
+mod verify;
+
+use crate::daemon::{Daemon, Shared};
+use crate::routes::containers::STORAGE_DRIVER;
+use crate::routing::{Routes, any, get, post};
+use axum::extract::{Path, Request};
+use gantry_api::container::GraphDriver;
+use gantry_api::image::{
+    HistoryEntry, ImageDeleted, ImageInspect, ImageMetadata, ImageSummary, ImagesPruned, RootFs,
+};
+use gantry_api::time::{self, parse_bound};
+use gantry_auth::Principal;
+use gantry_auth::admission::image as admission;
+use gantry_engine::Event;
+use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_images::{ContainerUse, Image, PruneOptions, Removed, Store};
+use gantry_model::digest::ImageId;
+use gantry_model::reference::Reference;
+use gantry_rbac::{Kind, Verb};
+use http::{Method, StatusCode};
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/images/json", get(list))
+        .route("/images/search", get(search::search))
+        .route("/images/create", post(transfer::create))
+        .route("/images/load", post(transfer::load))
+        .route("/images/get", get(transfer::save_many))
+        .route("/images/prune", post(prune))
+        .route("/images/{*rest}", any(by_name))
+        .route("/distribution/{*rest}", get(transfer::distribution))
+        .route("/gantry/signatures", get(verify::verify))
+        .route("/gantry/artifacts", get(artifact::pull).post(artifact::push))
+        .route("/commit", post(transfer::commit))
+}
+
+/// Dispatches requests for one image by method and the last part of the path.
+async fn by_name(
+    daemon: Shared,
+    principal: Principal,
+    Path(rest): Path<String>,
+    call: RequestContext,
+    request: Request,
+) -> Reply {
+    let (name, verb) = rest.rsplit_once('/').unwrap_or((&rest, ""));
+    let admitted = |verb: Verb, name: &str| {
+        principal.audit_event.is_about(verb.as_str(), Kind::Image.as_str(), name);
+        admission::require(&daemon.authorizer, &principal, verb, name)
+    };
+    match (request.method(), verb) {
+        (&Method::GET, "json") => inspect(&daemon, &admitted(Verb::Read, name)?, &call).await,
+        (&Method::GET, "history") => history(&daemon, &admitted(Verb::Read, name)?, &call).await,
+        (&Method::GET, "get") => transfer::save(&daemon, &principal, vec![name.to_owned()], &call).await,
+        (&Method::POST, "push") => transfer::push(&daemon, &principal, name, &call).await,
+        (&Method::POST, "tag") => tag(&daemon, &principal, name, &call).await,
+        (&Method::DELETE, _) => remove(&daemon, &admitted(Verb::Delete, &rest)?, &call).await,
+        _ => Err(ApiError::not_found("page not found")),
+    }
+}
+
+/// Runs work on the image store in a thread that may block.
+async fn blocking<T: Send + 'static>(
+    daemon: &Daemon,
+    operation: impl FnOnce(&Arc<Store>) -> Result<T, gantry_images::Error> + Send + 'static,
+) -> Result<T, ApiError> {
+    let images = Arc::clone(&daemon.images);
+    match gantry_task::spawn_blocking(move || operation(&images)).await {
+        Ok(result) => Ok(result?),
+        Err(error) => Err(ApiError::internal(format!("work on the image store: {error}"))),
+    }
+}
+
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let mut filters = call.query.filters()?;
+    // Old clients send this parameter.
+    if let Some(pattern) = call.query.text("filter") {
+        filters.add("reference", pattern);
+    }
+    let all = call.query.flag("all");
+    let images = Arc::clone(&daemon.images);
+    let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &filters))).await??;
+    found.retain(|image| {
+        admission::may(&principal, Verb::Read, &image.id.to_string(), &image.repo_tags, &image.labels)
+    });
+    let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
+    // Intermediate images are listed only on request.
+    found.retain(|image| all || !image.repo_tags.is_empty() || !parents.contains(&image.id));
+    let has_manifests = call.since(47) && call.query.flag("manifests");
+    // One line stands for all platforms.
+    found.retain(|image| all && !has_manifests || !image.is_other);
+    let count = call.query.flag("shared-size") || call.query.flag("containers");
+    let mut answer: Vec<ImageSummary> =
+        found.iter().map(|image| summary(&daemon, image, &call, count)).collect();
+    if has_manifests {
+        let engine = daemon.engine.clone();
+        let all = move |images: &Arc<Store>| {
+            Ok(found.iter().map(|image| manifests::for_image(images, &engine, &image.id)).collect::<Vec<_>>())
+        };
+        for (entry, manifests) in answer.iter_mut().zip(blocking(&daemon, all).await?) {
+            entry.manifests = Some(manifests);
+        }
+    }
+    stream::json(&answer)
+}
+
+/// An entry of a list.
+fn summary(
+    daemon: &Daemon,
+    image: &gantry_images::Summary,
+    call: &RequestContext,
+    count: bool,
+) -> ImageSummary {
+    let size = i64::try_from(image.size).unwrap_or(i64::MAX);
+    let users =
+        || i64::try_from(daemon.engine.containers.users_of_image(&image.id.to_string()).len()).unwrap_or(-1);
+    ImageSummary {
+        containers: if count { users() } else { -1 },
+        created: image.created,
+        id: image.id.to_string(),
+        labels: (!image.labels.is_empty()).then(|| image.labels.clone()),
+        parent_id: image.parent.map(|id| id.to_string()).unwrap_or_default(),
+        repo_digests: image.repo_digests.clone(),
+        repo_tags: image.repo_tags.clone(),
+        shared_size: -1,
+        size,
+        virtual_size: (!call.since(44)).then_some(size),
+        manifests: None,
+    }
+}
+
+/// All images and the total size of their layers, for `/system/df`.
+pub(super) async fn usage(
+    daemon: &Daemon,
+    call: &RequestContext,
+) -> Result<(Vec<ImageSummary>, i64), ApiError> {
+    let (list, shared, size) =
+        blocking(daemon, |images| Ok((images.list(), images.shared_sizes(), images.layers_size()))).await?;
+    let images = list.iter().map(|image| {
+        let entry = summary(daemon, image, call, true);
+        let shared = shared.get(&image.id).copied().unwrap_or(0);
+        ImageSummary { shared_size: i64::try_from(shared).unwrap_or(i64::MAX), ..entry }
+    });
+    Ok((images.collect(), i64::try_from(size).unwrap_or(i64::MAX)))
+}
+
+async fn inspect(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
+    let name = transfer::meant(daemon, name, call).await?;
+    let (engine, all) = (daemon.engine.clone(), call.since(48) && call.query.flag("manifests"));
+    let (image, manifests) = blocking(daemon, move |images| {
+        let image = images.get(&name)?;
+        let manifests = all.then(|| manifests::for_image(images, &engine, &image.id));
+        Ok((image, manifests))
+    })
+    .await?;
+    stream::json(&ImageInspect { manifests, ..view(&image, call) })
+}
+
+fn view(image: &Image, call: &RequestContext) -> ImageInspect {
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    let size = i64::try_from(image.size).unwrap_or(i64::MAX);
+    let last = image.config.history.as_ref().and_then(|history| history.last()?.comment.clone());
+    let lower: Vec<_> = image.layer_dirs.iter().map(|path| path.to_string_lossy()).collect();
+    let dirs = BTreeMap::from([("LowerDir".to_owned(), lower.join(":"))]);
+    let diff_ids = image.record.layers.iter().map(|layer| layer.diff_id.to_string());
+    ImageInspect {
+        id: image.id.to_string(),
+        repo_tags: image.repo_tags.clone(),
+        repo_digests: image.repo_digests.clone(),
+        parent: image.record.parent.map(|id| id.to_string()).unwrap_or_default(),
+        comment: last.unwrap_or_default(),
+        created: image.config.created.clone(),
+        docker_version: text(&image.config.docker_version),
+        author: text(&image.config.author),
+        config: whole_config(image, call.since(50)),
+        architecture: image.config.architecture.clone(),
+        variant: text(&image.config.variant),
+        os: image.config.os.clone(),
+        size,
+        virtual_size: (!call.since(44)).then_some(size),
+        graph_driver: GraphDriver { data: Some(dirs), name: STORAGE_DRIVER.to_owned() },
+        root_fs: RootFs { r#type: "layers".to_owned(), layers: diff_ids.collect() },
+        metadata: ImageMetadata { last_tag_time: time::format_or_never(image.record.tagged) },
+        manifests: None,
+    }
+}
+
+/// A run configuration with the fields that clients expect, even if they are not set. Before API 1.50 these
+/// are all fields of a container.
+fn whole_config(image: &Image, portable: bool) -> serde_json::Value {
+    // Fields that the typed configuration does not know must be shown too. So this starts with the original
+    // document, without the known fields.
+    let document: serde_json::Value = serde_json::from_slice(&image.config_raw).unwrap_or_default();
+    let mut config =
+        document.get("config").and_then(|config| config.as_object()).cloned().unwrap_or_default();
+    let known = serde_json::to_value(image.config.config.clone().unwrap_or_default()).unwrap_or_default();
+    for (key, value) in known.as_object().into_iter().flatten() {
+        config.retain(|other, _| !other.eq_ignore_ascii_case(key));
+        config.insert(key.clone(), value.clone());
+    }
+    let mut fill = |keys: &[&str], value: serde_json::Value| {
+        for key in keys {
+            config.entry(*key).or_insert_with(|| value.clone());
+        }
+    };
+    fill(&["Cmd", "Entrypoint", "Env", "Labels", "OnBuild", "Volumes"], serde_json::Value::Null);
+    fill(&["User", "WorkingDir"], "".into());
+    if !portable {
+        fill(&["Hostname", "Domainname", "Image"], "".into());
+        let flags = ["AttachStdin", "AttachStdout", "AttachStderr", "Tty", "OpenStdin", "StdinOnce"];
+        fill(&flags, false.into());
+    }
+    config.into()
+}
+
+async fn history(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
+    let name = transfer::meant(daemon, name, call).await?;
+    let steps = blocking(daemon, move |images| images.history(&name)).await?;
+    let answer: Vec<HistoryEntry> = steps
+        .into_iter()
+        .map(|step| HistoryEntry {
+            comment: step.comment,
+            created: step.created,
+            created_by: step.created_by,
+            id: step.id,
+            size: i64::try_from(step.size).unwrap_or(i64::MAX),
+            tags: (!step.tags.is_empty()).then_some(step.tags),
+        })
+        .collect();
+    stream::json(&answer)
+}
+
+async fn tag(daemon: &Daemon, principal: &Principal, name: &str, call: &RequestContext) -> Reply {
+    let target = target(call.query.required("repo")?, call.query.text("tag"))?;
+    let (name, named) = (admission::tag(&daemon.authorizer, principal, name, &target)?, target.familiar());
+    let id = blocking(daemon, move |images| images.tag(&name, &target)).await?;
+    publish(daemon, "tag", &id.to_string(), &named);
+    stream::empty(StatusCode::CREATED)
+}
+
+/// A reference from the parameters `repo` and `tag`. The tag may be a part of `repo`.
+fn target(repo: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
+    let bad = |error: gantry_model::reference::InvalidReference| ApiError::bad_request(error.to_string());
+    let reference = Reference::parse(repo).map_err(bad)?;
+    // `sha256:NAME` would look like an image id.
+    if matches!(reference.familiar_name().as_str(), "sha256" | "sha384" | "sha512") {
+        return Err(ApiError::bad_request(
+            "refusing to create an ambiguous tag using digest algorithm as name",
+        ));
+    }
+    let reference = match tag {
+        Some(tag) => reference.with_tag(tag).map_err(bad)?,
+        None => reference,
+    };
+    Ok(reference.with_default_tag())
+}
+
+async fn remove(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
+    let (name, force) = (name.to_owned(), call.query.flag("force"));
+    let engine = daemon.engine.clone();
+    let known = ImageSnapshot::now(daemon);
+    let platforms =
+        call.query.all("platforms").map(transfer::read_platform).collect::<Result<Vec<_>, _>>()?;
+    let remove = move |images: &Arc<Store>| {
+        let users = |id: &ImageId| users(&engine, id);
+        if platforms.is_empty() {
+            return images.remove(&name, force, &users);
+        }
+        let of_one = |platform| images.remove_platform(&name, platform, force, &users);
+        Ok(platforms.iter().map(of_one).collect::<Result<Vec<_>, _>>()?.concat())
+    };
+    let removed = blocking(daemon, remove).await?;
+    known.publish(daemon, &removed);
+    stream::json(&removed.into_iter().map(deleted).collect::<Vec<_>>())
+}
+
+/// Containers that use an image.
+fn users(engine: &gantry_engine::Engine, id: &ImageId) -> Vec<ContainerUse> {
+    let ids = engine.containers.users_of_image(&id.to_string()).into_iter();
+    ids.map(|id| {
+        let running = engine.containers.get(id.as_str()).is_ok_and(|view| view.state.alive());
+        ContainerUse { id, running }
+    })
+    .collect()
+}
+
+fn deleted(removed: Removed) -> ImageDeleted {
+    match removed {
+        Removed::Untagged(name) => ImageDeleted { untagged: Some(name), deleted: None },
+        Removed::Deleted(id) => ImageDeleted { untagged: None, deleted: Some(id) },
+    }
+}
+
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let filters = call.query.filters()?.only(&["dangling", "label", "label!", "until"])?;
+    let dangling_only = filters.flag("dangling")?.unwrap_or(true);
+    let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
+    let engine = daemon.engine.clone();
+    let known = ImageSnapshot::now(&daemon);
+    let state = daemon.cluster.known_state().unwrap_or_default();
+    let pruned = blocking(&daemon, move |images| {
+        let of_jobs = images_of_jobs(images, &state);
+        let fits = |image: &Image| {
+            let labels = gantry_auth::lookup::image_labels(&image.config);
+            filters.labels(&labels)
+                && !of_jobs.contains(&image.id)
+                && admission::may_remove(&principal, image, &labels)
+        };
+        let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));
+        let wanted = |image: &Image| !dangling_only && fits(image) && old(image);
+        let untagged = untag_spare(images, &engine, &wanted)?;
+        let options = PruneOptions { dangling_only, until, filter: &fits };
+        let mut pruned = images.prune(options, &|id| users(&engine, id))?;
+        pruned.removed.splice(0..0, untagged);
+        Ok(pruned)
+    })
+    .await?;
+    known.publish(&daemon, &pruned.removed);
+    let gone: Vec<ImageDeleted> = pruned.removed.into_iter().map(deleted).collect();
+    stream::json(&ImagesPruned {
+        images_deleted: (!gone.is_empty()).then_some(gone),
+        space_reclaimed: pruned.reclaimed,
+    })
+}
+
+/// The images of jobs. Between two runs no container holds them, and they may exist nowhere else.
+fn images_of_jobs(images: &Store, state: &gantry_planner::State) -> BTreeSet<ImageId> {
+    let jobs = state
+        .jobs()
+        .iter()
+        .filter_map(|job| state.service(&job.id)?.spec.task_template.container_spec.as_ref());
+    let names: BTreeSet<&str> = jobs
+        .flat_map(|job| {
+            job.mounted_images().chain([if job.image_id.is_empty() { &*job.image } else { &job.image_id }])
+        })
+        .collect();
+    names.into_iter().filter_map(|name| images.resolve(name).ok()).collect()
+}
+
+/// Removes names of images that containers use, unless a container was created by that name.
+fn untag_spare(
+    images: &Arc<Store>,
+    engine: &gantry_engine::Engine,
+    wanted: &dyn Fn(&Image) -> bool,
+) -> Result<Vec<Removed>, gantry_images::Error> {
+    let mut removed = Vec::new();
+    for image in images.list().into_iter().filter(|image| image.repo_tags.len() > 1) {
+        let users = engine.containers.users_of_image(&image.id.to_string());
+        if users.is_empty() || !images.get(&image.id.to_string()).is_ok_and(|image| wanted(&image)) {
+            continue;
+        }
+        let made_by: BTreeSet<String> = users
+            .iter()
+            .filter_map(|id| Reference::parse(&engine.containers.get(id.as_str()).ok()?.spec.image).ok())
+            .map(|name| name.with_default_tag().familiar())
+            .collect();
+        for name in spare(image.repo_tags, &made_by) {
+            removed.extend(images.remove(&name, false, &|id| self::users(engine, id))?);
+        }
+    }
+    Ok(removed)
+}
+
+/// The names that no container needs. One name always stays: if containers were created by the image's id, it
+/// is the last one.
+fn spare(mut names: Vec<String>, needed: &BTreeSet<String>) -> Vec<String> {
+    names.sort_unstable();
+    let last = names.last().cloned();
+    let all = !names.iter().any(|name| needed.contains(name));
+    names.retain(|name| !(needed.contains(name) || all && Some(name) == last.as_ref()));
+    names
+}
+
+/// The images before a removal. Events identify an image by its id, which cannot be looked up afterwards.
+/// Layers have none.
+struct ImageSnapshot {
+    ids: BTreeSet<String>,
+    names: BTreeMap<String, String>,
+}
+
+impl ImageSnapshot {
+    fn now(daemon: &Daemon) -> Self {
+        let mut known = Self { ids: BTreeSet::new(), names: BTreeMap::new() };
+        for image in daemon.images.list() {
+            let id = image.id.to_string();
+            let names = image.repo_tags.into_iter().chain(image.repo_digests);
+            known.names.extend(names.map(|name| (name, id.clone())));
+            known.ids.insert(id);
+        }
+        known
+    }
+
+    fn publish(&self, daemon: &Daemon, removed: &[Removed]) {
+        for item in removed {
+            match item {
+                // If the name is newer than this list, it stands for the id.
+                Removed::Untagged(name) => {
+                    publish(daemon, "untag", self.names.get(name).unwrap_or(name), name)
+                }
+                Removed::Deleted(id) if self.ids.contains(id) => publish(daemon, "delete", id, id),
+                Removed::Deleted(_) => {}
+            }
+        }
+    }
+}
+
+fn publish(daemon: &Daemon, action: &str, id: &str, name: &str) {
+    // Subscribers may ask for images with a label. One that was removed has none any more.
+    let labels = daemon
+        .images
+        .get(id)
+        .map(|image| gantry_auth::lookup::image_labels(&image.config))
+        .unwrap_or_default();
+    let event =
+        labels.iter().fold(Event::local("image", action, id), |event, (key, value)| event.with(key, value));
+    daemon.engine.publish(event.with("name", name));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prune_leaves_an_image_in_use_the_names_that_containers_were_made_by() {
+        let names = || ["web:1", "web:latest", "old:1"].map(str::to_owned).to_vec();
+        let needed = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect::<BTreeSet<_>>();
+        assert_eq!(spare(names(), &needed(&["web:1"])), ["old:1", "web:latest"]);
+        assert_eq!(spare(names(), &needed(&[])), ["old:1", "web:1"]);
+        assert!(spare(names(), &needed(&["old:1", "web:1", "web:latest"])).is_empty());
+    }
+}

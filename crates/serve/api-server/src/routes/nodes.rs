@@ -1,0 +1,131 @@
+//! The endpoints below `/nodes`.
+
+use super::swarm::version;
+use crate::daemon::Shared;
+use crate::routing::{Routes, get, post};
+use axum::extract::Path;
+use gantry_api::filters::Filters;
+use gantry_auth::resource::sees_task;
+use gantry_auth::{Principal, forwarded_identity};
+use gantry_http_server::{ApiError, Hijack, Json, Reply, RequestContext, stream};
+use gantry_model::node::{Availability, Node, NodeSpec};
+use gantry_model::task::Task;
+use gantry_rbac::{Kind, Operation, Verb};
+use http::StatusCode;
+use serde_json::json;
+use std::sync::Arc;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/nodes", get(list))
+        .route("/nodes/{id}", get(inspect).delete(remove))
+        .route("/nodes/{id}/update", post(update))
+        .route("/gantry/nodes/{id}/connect", post(connect))
+}
+
+/// The filters for lists of nodes.
+const FILTERS: [&str; 6] = ["id", "label", "membership", "name", "node.label", "role"];
+
+async fn list(daemon: Shared, call: RequestContext) -> Reply {
+    let filters = call.query.filters()?.only(&FILTERS)?;
+    for (name, words) in [("role", ["manager", "worker"]), ("membership", ["accepted", "pending"])] {
+        if let Some(other) = filters.values(name).find(|value| !words.contains(value)) {
+            return Err(ApiError::bad_request(format!("Invalid {name} filter: '{other}'")));
+        }
+    }
+    let found = daemon.cluster.nodes().await?;
+    let wanted: Vec<Node> = found.into_iter().filter(|node| matches(&filters, node)).map(shown).collect();
+    stream::json(&wanted)
+}
+
+fn matches(filters: &Filters, node: &Node) -> bool {
+    let labels = |name: &str, labels: &std::collections::BTreeMap<String, String>| {
+        filters.values(name).all(|wanted| match wanted.split_once('=') {
+            Some((key, value)) => labels.get(key).is_some_and(|have| have == value),
+            None => labels.contains_key(wanted),
+        })
+    };
+    filters.prefix("id", node.id.as_str())
+        && (filters.prefix("name", &node.description.hostname) || (!node.spec.name.is_empty() && filters.prefix("name", &node.spec.name)))
+        && filters.exact("role", node.spec.role.as_str())
+        // Nodes are accepted into the cluster at once, so there are no pending ones.
+        && filters.exact("membership", "accepted")
+        && labels("label", &node.description.engine.labels)
+        && labels("node.label", &node.spec.labels)
+}
+
+/// Docker's client does not show unknown fields. So the status message also mentions maintenance and broken paths.
+fn shown(mut node: Node) -> Node {
+    if node.status.message.is_empty() {
+        let paths = node.paths.iter().map(|path| path.detail.clone());
+        let details: Vec<String> = node.maintenance.iter().map(ToString::to_string).chain(paths).collect();
+        node.status.message = details.join("; ");
+    }
+    node
+}
+
+async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
+    let node = shown(daemon.cluster.node(&id).await?);
+    if node.description.resources.generic_resources.is_empty() {
+        return stream::json(&node);
+    }
+    let state = daemon.cluster.state().await?;
+    let holds = |task: &&Arc<Task>| {
+        task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&principal, &state, task)
+    };
+    let holders = state.tasks().sorted().into_iter().filter(holds).flat_map(|task| {
+        task.assigned_generic_resources.iter().map(|one| {
+            json!({"Kind": one.kind(), "Value": one.value(), "TaskID": task.id, "Task": task.container_name()})
+        })
+    });
+    let mut shown = json!(node);
+    shown["GantryHolders"] = holders.collect();
+    stream::json(&shown)
+}
+
+async fn update(
+    daemon: Shared,
+    principal: Principal,
+    Path(id): Path<String>,
+    call: RequestContext,
+    Json(spec): Json<NodeSpec>,
+) -> Reply {
+    principal.audit_event.is_about(Verb::Update.as_str(), Kind::Node.as_str(), &id);
+    if !principal.is_unlimited() {
+        let old = daemon.cluster.node(&id).await?;
+        let is_operated = NodeSpec { availability: old.spec.availability, ..spec.clone() } == old.spec;
+        let update = Operation::on_all(Verb::Update, Kind::Node);
+        principal.require(&if is_operated && !principal.may(&update) {
+            Operation { verb: Verb::Operate, ..update }
+        } else {
+            update
+        })?;
+        // A manager has all secrets.
+        if spec.role != old.spec.role {
+            principal.require(&Operation::on_all(Verb::Update, Kind::Swarm))?;
+        }
+        if old.version != version(&call)? {
+            return Err(gantry_cluster::Error::out_of_sequence().into());
+        }
+    }
+    let drained = spec.availability == Availability::Drain;
+    daemon.cluster.update_node(&id, version(&call)?, spec).await?;
+    tracing::debug!(node = id, drained, "node was updated");
+    stream::empty(StatusCode::OK)
+}
+
+/// `POST /gantry/nodes/NODE/connect`: the connection becomes one to that node's API.
+async fn connect(daemon: Shared, principal: Principal, Path(id): Path<String>, hijack: Hijack) -> Reply {
+    let mut node = daemon.cluster.connect(&id).await?;
+    forwarded_identity::forward_identity(&daemon.authorizer, &principal, &mut node).await?;
+    hijack.upgrade("tcp", async move |mut client| {
+        // Either side may go at any time.
+        drop(tokio::io::copy_bidirectional(&mut client, &mut node).await);
+    })
+}
+
+async fn remove(daemon: Shared, Path(id): Path<String>, call: RequestContext) -> Reply {
+    daemon.cluster.remove_node(&id, call.query.flag("force")).await?;
+    stream::empty(StatusCode::OK)
+}

@@ -1,0 +1,96 @@
+//! The endpoints below `/secrets`.
+
+use super::swarm::version;
+use crate::daemon::Shared;
+use crate::routing::{Routes, get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use gantry_api::filters::Filters;
+use gantry_auth::resource::Resource;
+use gantry_auth::{PinnedId, Principal, admission};
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_model::http_ingress::CERTIFICATE_LABEL;
+use gantry_model::secret::{DataSpec, Secret};
+use gantry_rbac::{Kind, Verb};
+use http::StatusCode;
+use serde_json::json;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/secrets", get(list))
+        .route("/secrets/create", post(create))
+        .route("/secrets/{id}", get(inspect).delete(remove))
+        .route("/secrets/{id}/update", post(update))
+}
+
+/// The filters for lists of secrets.
+const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
+
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let filters = call.query.filters()?.only(&FILTERS)?;
+    let found = daemon.cluster.secrets().await?;
+    let wanted = found.iter().filter(|secret| {
+        matches(&filters, secret)
+            && principal.may(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Read))
+    });
+    stream::json(&wanted.map(public).collect::<Vec<_>>())
+}
+
+fn matches(filters: &Filters, secret: &Secret) -> bool {
+    filters.prefix("id", secret.id.as_str())
+        && filters.prefix("name", &secret.spec.name)
+        && filters.exact("names", &secret.spec.name)
+        && filters.labels(&secret.spec.labels)
+}
+
+/// A secret for the API, which never shows its data.
+fn public(secret: &Secret) -> Secret {
+    let mut secret = secret.clone();
+    secret.spec.data.clear();
+    secret
+}
+
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+    stream::json(&public(&daemon.cluster.secret(&id).await?))
+}
+
+async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {
+    admission::data(&principal, Kind::Secret, &mut spec, None)?;
+    check_certificate(&spec)?;
+    let id = daemon.cluster.create_secret(spec).await?;
+    stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
+}
+
+/// Refuses a secret that is labelled as a certificate, and is none.
+pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
+    if spec.labels.contains_key(CERTIFICATE_LABEL) {
+        let pem = STANDARD.decode(&spec.data).unwrap_or_default();
+        gantry_router::check_certificate(&pem).map_err(|reason| {
+            ApiError::bad_request(format!(
+                "secret {} can't be a certificate of the front door: {reason}",
+                spec.name
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+async fn update(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    call: RequestContext,
+    Json(mut spec): Json<DataSpec>,
+) -> Reply {
+    if !principal.is_unlimited() {
+        admission::data(&principal, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
+    }
+    daemon.cluster.update_secret(&id, version(&call)?, spec).await?;
+    stream::empty(StatusCode::OK)
+}
+
+async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+    daemon.cluster.remove_secret(&id).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,287 @@
+//! The endpoints below `/services`.
+
+mod conflicts;
+mod dry_run;
+mod extensions;
+mod ports;
+mod preflight;
+
+use super::swarm::version;
+use super::tasks::log_stream;
+use crate::daemon::{Daemon, Shared};
+use crate::routing::{Routes, get, post};
+use gantry_api::config::host_options;
+use gantry_api::filters::Filters;
+use gantry_auth::resource::sees_service;
+use gantry_auth::{PinnedId, Principal, admission};
+use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
+use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
+use gantry_model::container::Log;
+use gantry_model::http_ingress::{self, HttpIngressService};
+use gantry_model::service::LogDriver;
+use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
+use gantry_model::{function, job, team};
+use gantry_planner::status::service_status;
+use gantry_rbac::{Kind, Verb};
+use gantry_telemetry::span;
+use http::StatusCode;
+use serde_json::json;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/services", get(list))
+        .route("/services/create", post(create))
+        .route("/services/{id}", get(inspect).delete(remove))
+        .route("/services/{id}/update", post(update))
+        .route("/services/{id}/logs", get(logs))
+        .route("/gantry/services/check", post(dry_run::check))
+        .route("/gantry/tasks/check", post(preflight::answer))
+        .route("/gantry/settled", post(settled))
+}
+
+/// How many random names are tried for a service before the last error is returned.
+const NAME_ATTEMPTS: u32 = 200;
+/// The filters for lists of services.
+const FILTERS: [&str; 5] = ["id", "label", "mode", "name", "runtime"];
+
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let filters = call.query.filters()?.only(&FILTERS)?;
+    let mut found = daemon.cluster.services().await?;
+    found.retain(|service| matches(&filters, service) && sees_service(&principal, &service.spec));
+    if call.query.strict_flag("status")? {
+        let state = daemon.cluster.state().await?;
+        for service in &mut found {
+            service.service_status = Some(service_status(&state, service));
+        }
+    }
+    stream::json(&found)
+}
+
+fn matches(filters: &Filters, service: &Service) -> bool {
+    filters.prefix("id", service.id.as_str())
+        && filters.prefix("name", &service.spec.name)
+        && filters.exact("mode", service.spec.mode.as_str())
+        && filters.exact("runtime", "container")
+        && filters.labels(&service.spec.labels)
+}
+
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let mut service = daemon.cluster.service(&id).await?;
+    if call.query.strict_flag("insertDefaults")? {
+        insert_defaults(&mut service.spec);
+    } else if !call.is_own_client {
+        extensions::show_scale(&mut service);
+    }
+    stream::json(&service)
+}
+
+/// Fills in the managers' defaults where the specification has no value.
+fn insert_defaults(spec: &mut ServiceSpec) {
+    if !spec.mode.is_job() {
+        spec.update_config.get_or_insert_with(UpdateConfig::standard);
+        spec.rollback_config.get_or_insert_with(UpdateConfig::standard);
+    }
+    spec.task_template.restart_policy.get_or_insert_with(TaskRestartPolicy::standard);
+    if let Some(container) = &mut spec.task_template.container_spec {
+        container.stop_grace_period.get_or_insert(10_000_000_000);
+    }
+}
+
+/// Copies the client's registry credentials to the place where the nodes look for them.
+fn take_auth(spec: &mut ServiceSpec, call: &RequestContext) {
+    if let (Some(container), Some(auth)) = (&mut spec.task_template.container_spec, call.raw_auth()) {
+        container.pull_auth = Some(auth);
+    }
+}
+
+/// Makes a client's specification of a new service ready for the leader.
+pub(super) async fn prepare(
+    daemon: &Daemon,
+    call: &RequestContext,
+    spec: &mut ServiceSpec,
+) -> Result<(), ApiError> {
+    clean(spec);
+    check_host(daemon, spec)?;
+    ports::settle(daemon, spec, None).await?;
+    take_auth(spec, call);
+    Ok(())
+}
+
+async fn create(
+    daemon: Shared,
+    principal: Principal,
+    call: RequestContext,
+    JsonWithWarnings(mut spec, mut ignored): JsonWithWarnings<ServiceSpec>,
+) -> Reply {
+    admission::service::write(&daemon.authorizer, &principal, &mut spec, None).await?;
+    prepare(&daemon, &call, &mut spec).await?;
+    ignored.extend(without_effect(&spec));
+    ignored.extend(http_ingress_warnings(&daemon, &spec));
+    let named = !spec.name.is_empty();
+    let mut attempt = 0;
+    let cluster = daemon.cluster.on_behalf_of(span::current());
+    let (id, warnings) = loop {
+        if !named {
+            spec.name = made_up_name(attempt)?;
+        }
+        match cluster.create_service(spec.clone()).await {
+            // Another service already has this random name.
+            Err(error) if !named && error.kind == ErrorKind::AlreadyExists && attempt < NAME_ATTEMPTS => {
+                attempt += 1;
+            }
+            other => break other?,
+        }
+    };
+    ignored.extend(warnings);
+    let warnings = (!ignored.is_empty()).then_some(ignored);
+    stream::with_status(StatusCode::CREATED, &json!({ "ID": id, "Warnings": warnings }))
+}
+
+/// Settings that the nodes accept but that have no effect.
+fn without_effect(spec: &ServiceSpec) -> Vec<String> {
+    let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
+    let privileges = container.privileges.as_ref();
+    let given = [
+        ("Isolation", !matches!(container.isolation.as_str(), "" | "default")),
+        (
+            "CredentialSpec",
+            privileges.is_some_and(|p| p.credential_spec.as_ref().is_some_and(|c| *c != Default::default())),
+        ),
+    ];
+    let given =
+        given.iter().filter(|(_, given)| *given).map(|(name, _)| format!("{name} has no effect here"));
+    given.collect()
+}
+
+/// What the routers can't do of a service's labels.
+fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
+    let wanted = HttpIngressService {
+        name: spec.name.clone(),
+        labels: http_ingress::labels(spec),
+        ..HttpIngressService::default()
+    };
+    let state = daemon.cluster.known_state();
+    let known = state
+        .iter()
+        .flat_map(|state| state.persistent_services())
+        .filter(|other| other.spec.name != spec.name);
+    let others: Vec<HttpIngressService> = known
+        .map(|other| HttpIngressService {
+            labels: http_ingress::labels(&other.spec),
+            ..HttpIngressService::default()
+        })
+        .filter(|other| !other.labels.is_empty())
+        .collect();
+    let is_unknown = |key: &&String| {
+        key.starts_with("gantry.")
+            && !key.starts_with("gantry.http.")
+            && !key.starts_with(http_ingress::SCALE_PREFIX)
+            && *key != gantry_compose::application::LABEL_SCALE
+            && !function::is_label(key)
+            && !gantry_model::handover::is_label(key)
+            && !key.starts_with(job::PREFIX)
+            && ![team::OWNER_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
+            && ![job::SINGLETON_LABEL, gantry_model::qos_class::LABEL, gantry_model::fault::EXEMPT_LABEL]
+                .contains(&key.as_str())
+    };
+    let unknown =
+        spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} has no meaning for Gantry"));
+    unknown.chain(gantry_router::labels::warnings(&wanted, &others)).collect()
+}
+
+/// A name for a service or a socket whose client gave none.
+pub(super) fn made_up_name(attempt: u32) -> Result<String, ApiError> {
+    let mut random = [0u8; 2];
+    getrandom::fill(&mut random).map_err(|error| ApiError::internal(format!("draw a name: {error}")))?;
+    Ok(gantry_model::names::pick(random, attempt))
+}
+
+/// Reports mistakes in the general options now. Otherwise the user would only see a task that can never start.
+fn check_host(daemon: &Daemon, spec: &ServiceSpec) -> Result<(), ApiError> {
+    let container = spec.task_template.container_spec.as_ref();
+    container.and_then(|container| container.host.as_deref()).map(host_options).transpose()?;
+    if let Some(LogDriver { name, options }) = spec.task_template.log_driver.clone() {
+        gantry_engine::check_log_options(&Log { driver: name, options }, daemon.engine.config())?;
+    }
+    Ok(())
+}
+
+/// Removes fields that only the managers may write.
+fn clean(spec: &mut ServiceSpec) {
+    if let Some(container) = &mut spec.task_template.container_spec {
+        container.pull_auth = None;
+    }
+}
+
+async fn update(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(mut id): PinnedId,
+    call: RequestContext,
+    JsonWithWarnings(mut spec, mut ignored): JsonWithWarnings<ServiceSpec>,
+) -> Reply {
+    clean(&mut spec);
+    check_host(&daemon, &spec)?;
+    // This tries ports of the host. Who may not update gets no further than scaling.
+    if [Kind::Service, Kind::Job].into_iter().any(|kind| principal.permissions.reach(Verb::Update, kind)) {
+        ports::settle(&daemon, &mut spec, Some(&id)).await?;
+    }
+    let rollback = match call.query.text("rollback") {
+        // Newer clients always say something.
+        None | Some("none") => Rollback::No,
+        Some("previous") => Rollback::Previous,
+        Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
+    };
+    if !call.is_own_client || !principal.policy.entries().is_empty() {
+        let old = daemon.cluster.service(&id).await?;
+        if !call.is_own_client {
+            extensions::complete(&mut spec, &old);
+        }
+        match rollback {
+            Rollback::No => {
+                admission::service::write(&daemon.authorizer, &principal, &mut spec, Some(&old)).await?
+            }
+            Rollback::Previous => admission::service::roll_back(&daemon.authorizer, &principal, &old).await?,
+        }
+        // The decision is about this version of this service.
+        if !principal.is_unlimited() && !old.was_read_at(version(&call)?) {
+            return Err(gantry_cluster::Error::out_of_sequence().into());
+        }
+        id = old.id.to_string();
+    }
+    take_auth(&mut spec, &call);
+    ignored.extend(without_effect(&spec));
+    ignored.extend(http_ingress_warnings(&daemon, &spec));
+    let from = match call.query.text("registryAuthFrom") {
+        None | Some("spec") => RegistryAuthFrom::Spec,
+        Some("previous-spec") => RegistryAuthFrom::PreviousSpec,
+        Some(other) => {
+            return Err(ApiError::bad_request(format!("unsupported registryAuthFrom value: {other}")));
+        }
+    };
+    let cluster = daemon.cluster.on_behalf_of(span::current());
+    let warnings = cluster.update_service(&id, version(&call)?, spec, from, rollback).await?;
+    ignored.extend(warnings);
+    let warnings = (!ignored.is_empty()).then_some(ignored);
+    stream::json(&json!({ "Warnings": warnings }))
+}
+
+/// `POST /gantry/settled`: answers when published ports and names lead to the tasks that run now.
+async fn settled(daemon: Shared) -> Reply {
+    daemon.cluster.settle().await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+    daemon.cluster.remove_service(&id).await?;
+    stream::empty(StatusCode::OK)
+}
+
+async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+    let service = daemon.cluster.service(&id).await?;
+    let tty = service.spec.task_template.container_spec.as_ref().is_some_and(|container| container.tty);
+    let (options, shape) = log_stream(&call, tty)?;
+    let messages = daemon.cluster.service_logs(service.id.as_str(), options).await?;
+    Ok(shape.respond(messages, &call))
+}

@@ -1,0 +1,91 @@
+//! The ports that a service asks for. A range becomes its first free port, and no port is taken away from somebody.
+
+use crate::daemon::Daemon;
+use gantry_http_server::ApiError;
+use gantry_model::overlay::Transport;
+use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
+use gantry_planner::State;
+use std::collections::BTreeSet;
+
+/// Where a port answers.
+fn key(port: &PortConfig) -> (Transport, u16) {
+    (port.protocol, port.published_port)
+}
+
+/// Chooses the ports of ranges, and checks those of the routing mesh. `old` is the service that is changed.
+pub async fn settle(daemon: &Daemon, spec: &mut ServiceSpec, old: Option<&str>) -> Result<(), ApiError> {
+    if spec.ports().iter().any(|port| port.last_port.is_some()) {
+        let services = daemon.cluster.services().await?;
+        let old = match old {
+            Some(reference) => Some(daemon.cluster.service(reference).await?),
+            None => None,
+        };
+        choose(daemon, spec, services.iter(), old.as_ref())?;
+    }
+    check(daemon, spec, &[])
+}
+
+/// The same among the services of this state. For the ports `of_tasks`, the state decides alone: their containers may be gone by then.
+pub fn settle_in(
+    daemon: &Daemon,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+    of_tasks: &[PortConfig],
+) -> Result<(), ApiError> {
+    if spec.ports().iter().any(|port| port.last_port.is_some()) {
+        choose(daemon, spec, state.services().iter().map(|service| &**service), old)?;
+    }
+    check(daemon, spec, of_tasks)
+}
+
+/// A service keeps the port that it got from a range earlier.
+fn choose<'a>(
+    daemon: &Daemon,
+    spec: &mut ServiceSpec,
+    services: impl Iterator<Item = &'a Service>,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
+    let others = services.filter(|other| old.is_none_or(|old| old.id != other.id));
+    // A service that was just written has its ports only in its specification.
+    let of_others = others.flat_map(|other| other.endpoint.ports.iter().chain(other.spec.ports()));
+    let mut taken: BTreeSet<_> = of_others.map(key).collect();
+    taken.extend(spec.ports().iter().filter(|port| port.last_port.is_none()).map(key));
+    let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+    for port in ports {
+        let Some(last) = port.last_port.take() else { continue };
+        let (protocol, host_ip) = (port.protocol, port.host_ip);
+        let mut range = port.published_port..=last;
+        let had = old.into_iter().flat_map(|old| &old.endpoint.ports).find(|had| {
+            (had.target_port, had.protocol) == (port.target_port, protocol)
+                && range.contains(&had.published_port)
+                && !taken.contains(&key(had))
+        });
+        let is_free = |number: &u16| {
+            !taken.contains(&(protocol, *number))
+                && daemon.networks.check_mesh_port(protocol, *number, host_ip).is_ok()
+        };
+        let none = || {
+            ApiError::bad_request(format!(
+                "no {protocol} port from {} to {last} is free",
+                port.published_port
+            ))
+        };
+        port.published_port =
+            had.map(|had| had.published_port).or_else(|| range.find(is_free)).ok_or_else(none)?;
+        taken.insert(key(port));
+    }
+    Ok(())
+}
+
+/// A port of the routing mesh is answered before the processes of a node see it. So none is given away that somebody uses
+/// here, such as that of SSH.
+fn check(daemon: &Daemon, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(), ApiError> {
+    let meshed = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Ingress);
+    for port in
+        meshed.filter(|port| port.published_port != 0 && !except.iter().any(|other| key(other) == key(port)))
+    {
+        daemon.networks.check_mesh_port(port.protocol, port.published_port, port.host_ip)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! The endpoints below `/swarm`: create, join, leave, inspect and change the cluster.
+
+use crate::daemon::{Daemon, Shared};
+use crate::routing::{Routes, get, post};
+use gantry_auth::Principal;
+use gantry_cluster::{ClusterMode, InitRequest, JoinRequest, Rotate, StoreSpec};
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_model::node::Availability;
+use gantry_model::nullable;
+use gantry_model::service::Version;
+use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
+use gantry_rbac::{Kind, Operation, Verb};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/swarm", get(inspect))
+        .route("/swarm/init", post(init))
+        .route("/swarm/join", post(join))
+        .route("/swarm/leave", post(leave))
+        .route("/swarm/update", post(update))
+        .route("/swarm/unlockkey", get(unlock_key))
+        .route("/swarm/unlock", post(unlock))
+}
+
+/// Body of `init`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct InitBody {
+    #[serde(deserialize_with = "nullable")]
+    listen_addr: String,
+    #[serde(deserialize_with = "nullable")]
+    advertise_addr: String,
+    #[serde(deserialize_with = "nullable")]
+    data_path_addr: String,
+    #[serde(deserialize_with = "nullable")]
+    data_path_port: u32,
+    #[serde(deserialize_with = "nullable")]
+    force_new_cluster: bool,
+    #[serde(deserialize_with = "nullable")]
+    spec: SwarmSpec,
+    #[serde(deserialize_with = "nullable")]
+    auto_lock_managers: bool,
+    availability: Option<AvailabilityParam>,
+    #[serde(deserialize_with = "nullable")]
+    default_addr_pool: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    subnet_size: u32,
+    /// Whether this node alone is the cluster, without a port.
+    #[serde(rename = "GantryAlone", deserialize_with = "nullable")]
+    alone: bool,
+    /// Where the state is kept.
+    #[serde(rename = "GantryStore", deserialize_with = "nullable")]
+    store: StoreSpec,
+}
+
+/// Body of `join`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct JoinBody {
+    #[serde(deserialize_with = "nullable")]
+    listen_addr: String,
+    #[serde(deserialize_with = "nullable")]
+    advertise_addr: String,
+    #[serde(deserialize_with = "nullable")]
+    data_path_addr: String,
+    #[serde(deserialize_with = "nullable")]
+    remote_addrs: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    join_token: String,
+    availability: Option<AvailabilityParam>,
+}
+
+/// An availability. Clients may also send an empty one.
+#[derive(Debug, Serialize, Deserialize)]
+struct AvailabilityParam(String);
+
+fn availability(word: Option<AvailabilityParam>) -> Result<Availability, ApiError> {
+    match word.as_ref().map_or("", |word| word.0.as_str()) {
+        "" | "active" => Ok(Availability::Active),
+        "pause" => Ok(Availability::Pause),
+        "drain" => Ok(Availability::Drain),
+        other => Err(ApiError::bad_request(format!("invalid Availability: {other:?}"))),
+    }
+}
+
+/// Replaces the name of an interface with its address: `eth0`, `eth0:2377`.
+pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
+    let (name, port) = match text.rsplit_once(':') {
+        Some((name, port))
+            if !name.contains(':')
+                && let Ok(port) = port.parse() =>
+        {
+            (name, Some(port))
+        }
+        _ => (text, None),
+    };
+    if name.is_empty() || name.parse::<IpAddr>().is_ok() || text.starts_with('[') {
+        return Ok(text.to_owned());
+    }
+    let address = gantry_linux::host::interface_address(name).ok_or_else(|| {
+        ApiError::bad_request(format!("{text:?} is neither an IP address nor an interface with one"))
+    })?;
+    Ok(port.map_or_else(|| address.to_string(), |port| SocketAddr::new(address, port).to_string()))
+}
+
+/// The address that the client names, else the daemon's default.
+pub(super) fn advertised(daemon: &Daemon, text: &str) -> Result<String, ApiError> {
+    match daemon.settings.default_addr {
+        Some(address) if text.is_empty() => Ok(address.to_string()),
+        _ => resolve(text),
+    }
+}
+
+/// Refuses a cluster with other nodes if their packets could not get here.
+pub(super) fn need_root(daemon: &Daemon, operation: &str) -> Result<(), ApiError> {
+    let reason =
+        "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
+    if daemon.settings.is_rootless {
+        Err(ApiError::bad_request(format!("{operation}: {reason}")))
+    } else {
+        Ok(())
+    }
+}
+
+async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) -> Reply {
+    let operation = Operation::on_all(Verb::Update, Kind::Swarm);
+    // Gantry's client asks for that before each deployment. Whoever has limited rights is in a cluster.
+    if body.alone && !principal.may(&operation) {
+        return Err(gantry_cluster::Error::already_in_swarm().into());
+    }
+    principal.require(&operation)?;
+    if !body.alone {
+        principal.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), "");
+        principal.record()?;
+        need_root(&daemon, "make a swarm")?;
+    }
+    let request = InitRequest {
+        listen_addr: resolve(&body.listen_addr)?,
+        advertise_addr: advertised(&daemon, &body.advertise_addr)?,
+        data_path_addr: resolve(&body.data_path_addr)?,
+        default_addr_pool: if body.default_addr_pool.is_empty() {
+            vec!["10.0.0.0/8".to_owned()]
+        } else {
+            body.default_addr_pool
+        },
+        subnet_size: match body.subnet_size {
+            // One machine may run hundreds of services in one network, and has room for few networks more.
+            0 if body.alone => 20,
+            0 => 24,
+            size => size,
+        },
+        data_path_port: body.data_path_port,
+        force_new_cluster: body.force_new_cluster,
+        auto_lock_managers: body.auto_lock_managers || body.spec.encryption_config.auto_lock_managers,
+        spec: with_defaults(body.spec),
+        availability: availability(body.availability)?,
+        reach: if body.alone { ClusterMode::SingleNode } else { ClusterMode::MultiNode },
+        store: body.store,
+    };
+    let node = daemon.cluster.init(request).await?;
+    stream::json(&node)
+}
+
+/// Fills in Docker's defaults.
+fn with_defaults(mut spec: SwarmSpec) -> SwarmSpec {
+    fn set<T: PartialEq + Default>(field: &mut T, value: T) {
+        if *field == T::default() {
+            *field = value;
+        }
+    }
+    set(&mut spec.name, "default".to_owned());
+    spec.orchestration.task_history_retention_limit.get_or_insert(5);
+    set(&mut spec.raft.snapshot_interval, 10_000);
+    spec.raft.keep_old_snapshots.get_or_insert(0);
+    set(&mut spec.raft.log_entries_for_slow_followers, 500);
+    set(&mut spec.raft.election_tick, 10);
+    set(&mut spec.raft.heartbeat_tick, 1);
+    set(&mut spec.dispatcher.heartbeat_period, 5_000_000_000);
+    // 90 days.
+    set(&mut spec.ca_config.node_cert_expiry, 90 * 24 * 3_600_000_000_000);
+    spec
+}
+
+async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
+    need_root(&daemon, "join a swarm")?;
+    let request = JoinRequest {
+        remote_addrs: body.remote_addrs,
+        token: body.join_token,
+        listen_addr: resolve(&body.listen_addr)?,
+        advertise_addr: advertised(&daemon, &body.advertise_addr)?,
+        data_path_addr: resolve(&body.data_path_addr)?,
+        availability: availability(body.availability)?,
+    };
+    daemon.cluster.join(request).await?;
+    stream::empty(StatusCode::OK)
+}
+
+async fn leave(daemon: Shared, call: RequestContext) -> Reply {
+    daemon.cluster.leave(call.query.flag("force")).await?;
+    stream::empty(StatusCode::OK)
+}
+
+/// The cluster with its tokens.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SwarmView {
+    #[serde(flatten)]
+    cluster: ClusterObject,
+    join_tokens: JoinTokens,
+}
+
+async fn inspect(daemon: Shared) -> Reply {
+    let info = daemon.cluster.swarm().await?;
+    stream::json(&SwarmView { cluster: info.cluster, join_tokens: info.join_tokens })
+}
+
+async fn update(daemon: Shared, call: RequestContext, Json(spec): Json<SwarmSpec>) -> Reply {
+    let version = version(&call)?;
+    let rotate = Rotate {
+        worker_token: call.query.strict_flag("rotateWorkerToken")?,
+        manager_token: call.query.strict_flag("rotateManagerToken")?,
+        manager_unlock_key: call.query.strict_flag("rotateManagerUnlockKey")?,
+    };
+    daemon.cluster.update_swarm(version, spec, rotate).await?;
+    stream::empty(StatusCode::OK)
+}
+
+/// The parameter `version`: the version that the client read.
+pub(super) fn version(call: &RequestContext) -> Result<Version, ApiError> {
+    let text = call.query.get("version").unwrap_or("");
+    let index =
+        text.parse().map_err(|_| ApiError::bad_request(format!("invalid swarm object version '{text}'")))?;
+    Ok(Version { index })
+}
+
+async fn unlock_key(daemon: Shared) -> Reply {
+    let key = daemon.cluster.unlock_key().await?;
+    stream::json(&serde_json::json!({ "UnlockKey": key }))
+}
+
+/// Body of `unlock`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct UnlockBody {
+    #[serde(deserialize_with = "nullable")]
+    unlock_key: String,
+}
+
+async fn unlock(daemon: Shared, Json(body): Json<UnlockBody>) -> Reply {
+    daemon.cluster.unlock(&body.unlock_key).await?;
+    stream::empty(StatusCode::OK)
+}

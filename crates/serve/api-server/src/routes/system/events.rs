@@ -1,0 +1,96 @@
+//! Which events a client sees: those of the things that it may read.
+
+use crate::daemon::Daemon;
+use gantry_auth::Principal;
+use gantry_auth::admission::network::is_predefined;
+use gantry_auth::resource::Resource;
+use gantry_engine::Event;
+use gantry_rbac::{Identity, Kind, Operation, Verb};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// The sight of one client that follows events.
+pub struct EventVisibility {
+    daemon: Arc<Daemon>,
+    principal: Principal,
+    /// The things that it has seen. When one is removed, its labels can't be looked up any more.
+    known: HashSet<String>,
+}
+
+/// So many things are remembered.
+const CACHE_CAPACITY: usize = 100_000;
+
+impl EventVisibility {
+    pub fn new(daemon: Arc<Daemon>, principal: Principal) -> Self {
+        let mut sight = Self { daemon, principal, known: HashSet::new() };
+        if !sight.principal.is_unlimited() {
+            let state = sight.daemon.cluster.known_state().unwrap_or_default();
+            let local = sight.daemon.networks.list();
+            let networks = local
+                .iter()
+                .chain(state.networks().iter().map(|known| &known.network))
+                .map(Resource::network);
+            let resources =
+                state.persistent_services().map(|service| Resource::service(service)).chain(networks);
+            sight.known = resources
+                .filter(|resource| sight.principal.may(&resource.operation(Verb::Read)))
+                .map(|resource| resource.id)
+                .collect();
+        }
+        sight
+    }
+
+    /// Decides by the rights that the client has now.
+    pub fn has(&mut self, event: &Event) -> bool {
+        if self.principal.identity == Identity::Root {
+            return true;
+        }
+        let Ok(actor) = self.principal.by_now(&self.daemon.authorizer) else { return false };
+        let (id, attributes) = (&event.actor.id, &event.actor.attributes);
+        let name = attributes.get("name").unwrap_or(id);
+        let kind = event.r#type.parse().unwrap_or(Kind::System);
+        let has_container = |id: &String| match self.daemon.engine.containers.get(id) {
+            Ok(view) => actor.may(&Resource::container(&view).operation(Verb::Read)),
+            Err(_) => actor.may(&Operation::on_all(Verb::Read, Kind::Container)),
+        };
+        match kind {
+            _ if actor.is_unlimited() => true,
+            // Their events have their labels.
+            Kind::Container => actor.sees(kind, name, attributes),
+            Kind::Image if self.daemon.images.resolve(id).is_ok() => actor.sees(
+                kind,
+                name,
+                &gantry_auth::admission::image::labels(&self.daemon.authorizer, id).unwrap_or_default(),
+            ),
+            Kind::Node => actor.permissions.reach(Verb::Read, kind),
+            Kind::Network if is_predefined(name) => attributes.get("container").is_some_and(has_container),
+            _ => match self.find(kind, id) {
+                Some(resource) if actor.may(&resource.operation(Verb::Read)) => {
+                    if self.known.len() < CACHE_CAPACITY {
+                        self.known.insert(id.clone());
+                    }
+                    true
+                }
+                Some(_) => (self.known.remove(id), false).1,
+                None => self.known.remove(id) || actor.may(&Operation::on_all(Verb::Read, kind)),
+            },
+        }
+    }
+
+    fn find(&self, kind: Kind, id: &str) -> Option<Resource> {
+        let state = self.daemon.cluster.known_state().unwrap_or_default();
+        match kind {
+            Kind::Volume => self.daemon.engine.volumes.get(id).ok().map(|volume| Resource::volume(&volume)),
+            Kind::Network => {
+                let of_cluster = state.networks().get(id).map(|known| Resource::network(&known.network));
+                of_cluster.or_else(|| {
+                    self.daemon.networks.inspect(id).ok().map(|network| Resource::network(&network))
+                })
+            }
+            Kind::Service | Kind::Job => state.services().get(id).map(|service| Resource::service(service)),
+            Kind::Secret => state.secrets().get(id).map(|secret| Resource::data(kind, id, &secret.spec)),
+            Kind::Config => state.configs().get(id).map(|config| Resource::data(kind, id, &config.spec)),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The endpoints below `/volumes`, and those for backups.
+//!
+//! `GET /gantry/volumes/backup?name=` streams one. `POST /gantry/volumes/restore?name=&force=` takes one; with `check=1` it only
+//! says whether it would.
+
+use crate::daemon::Shared;
+use crate::routing::{Routes, get, post};
+use axum::body::Body;
+use axum::extract::Path;
+use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
+use gantry_auth::resource::ResourceParam;
+use gantry_auth::{Principal, admission};
+use gantry_engine::{OverwritePolicy, VolumeRequest, VolumeView};
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
+use gantry_rbac::{Kind, Operation, Verb};
+use http::StatusCode;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/volumes", get(list))
+        .route("/volumes/create", post(create))
+        .route("/volumes/prune", post(prune))
+        .route("/gantry/volumes/backup", get(backup))
+        .route("/gantry/volumes/restore", post(restore))
+        // The volumes of plug-ins may have slashes in their names.
+        .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
+}
+
+async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let filters = call.query.filters()?.only(&["dangling", "driver", "label", "name"])?;
+    let (mut found, warnings) = daemon.engine.volumes.list_all(&filters.to_lists()).await?;
+    found.retain(|volume| principal.sees(Kind::Volume, &volume.name, &volume.labels));
+    let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
+    stream::json(&VolumeList { volumes: found.iter().map(info).collect(), warnings })
+}
+
+async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCreateBody>) -> Reply {
+    if body.cluster_volume_spec.is_some() {
+        return Err(ApiError::not_implemented("cluster volumes are not supported"));
+    }
+    let mut request = VolumeRequest {
+        name: Some(body.name).filter(|name| !name.is_empty()),
+        driver: body.driver,
+        options: body.driver_opts,
+        labels: body.labels,
+    };
+    admission::volume::create(&daemon.authorizer, &principal, &mut request)?;
+    let made = daemon.engine.volumes.create(request).await?;
+    stream::with_status(StatusCode::CREATED, &info(&made))
+}
+
+async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
+    stream::json(&info(&daemon.engine.volumes.inspect(&name).await?))
+}
+
+/// Only cluster volumes can be changed.
+async fn update() -> ApiError {
+    ApiError::not_implemented("cluster volumes are not supported")
+}
+
+async fn remove(daemon: Shared, Path(name): Path<String>, call: RequestContext) -> Reply {
+    daemon.engine.volumes.remove(&name, call.query.flag("force")).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let mut filters = call.query.filters()?.only(&["all", "label", "label!"])?;
+    // Before API 1.42, named volumes were removed too.
+    if !call.since(42) && !filters.has("all") {
+        filters.add("all", "true");
+    }
+    let pruned = daemon
+        .engine
+        .volumes
+        .prune_among(&filters.to_lists(), |name, labels| {
+            principal.may(&Operation::new(Verb::Delete, Kind::Volume, name, labels))
+        })
+        .await?;
+    // Of all prune requests, only this one answers with an empty list instead of null.
+    stream::json(&VolumesPruned {
+        volumes_deleted: Some(pruned.removed),
+        space_reclaimed: pruned.space_reclaimed,
+    })
+}
+
+fn name(call: &RequestContext) -> Result<&str, ApiError> {
+    call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))
+}
+
+async fn backup(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), name(&call)?);
+    principal.require(
+        &ResourceParam::Volume
+            .find(&daemon.authorizer, name(&call)?, None, &principal)
+            .await?
+            .operation(Verb::Use),
+    )?;
+    let backup = daemon.engine.volumes.backup(name(&call)?).await?;
+    Ok(stream::chunks("application/zstd", tokio_util::io::ReaderStream::with_capacity(backup, 128 << 10)))
+}
+
+async fn restore(daemon: Shared, call: RequestContext, backup: Body) -> Reply {
+    let occupied = if call.query.flag("force") { OverwritePolicy::Replace } else { OverwritePolicy::Refuse };
+    let (volumes, name) = (&daemon.engine.volumes, name(&call)?);
+    if call.query.flag("check") {
+        volumes.check_restore(name, occupied)?;
+        return stream::empty(StatusCode::NO_CONTENT);
+    }
+    stream::json(&info(&volumes.restore(name, body::blocking(body::reader(backup)), occupied).await?))
+}
+
+/// A volume in Docker's form.
+pub(super) fn info(volume: &VolumeView) -> VolumeInfo {
+    let some = |map: &std::collections::BTreeMap<String, String>| (!map.is_empty()).then(|| map.clone());
+    let mut labels = some(&volume.labels);
+    if volume.anonymous {
+        labels.get_or_insert_default().insert("com.docker.volume.anonymous".to_owned(), String::new());
+    }
+    VolumeInfo {
+        created_at: gantry_api::time::format(jiff_seconds(volume.created)),
+        driver: volume.driver.clone(),
+        labels,
+        mountpoint: volume.mountpoint.to_string_lossy().into_owned(),
+        name: volume.name.clone(),
+        options: some(&volume.options),
+        scope: if volume.is_global { "global" } else { "local" }.to_owned(),
+        status: volume.status.clone(),
+        usage_data: None,
+    }
+}
+
+/// Docker shows whole seconds here.
+fn jiff_seconds(time: jiff::Timestamp) -> jiff::Timestamp {
+    jiff::Timestamp::from_second(time.as_second()).unwrap_or(time)
+}

@@ -1,0 +1,29 @@
+//! The sessions of external schedulers at this manager.
+
+use gantry_http_server::ApiError;
+use gantry_planner::offer::Session;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::Mutex as Lock;
+
+/// The sessions at this manager, by the names of their schedulers.
+#[derive(Debug, Default)]
+pub struct Subscriptions(Mutex<HashMap<String, Weak<Lock<Session>>>>);
+
+impl Subscriptions {
+    /// The session of a scheduler.
+    pub fn get(&self, scheduler: &str) -> Result<Arc<Lock<Session>>, ApiError> {
+        let session = self.0.lock().get(scheduler).and_then(Weak::upgrade);
+        session.ok_or_else(|| {
+            ApiError::conflict(format!("scheduler {scheduler} has no subscription at this manager"))
+        })
+    }
+
+    /// A new session ends the old one, whose connection may be dead without anybody knowing.
+    pub fn replace(&self, scheduler: &str, session: &Arc<Lock<Session>>) {
+        let mut all = self.0.lock();
+        all.retain(|_, session| session.strong_count() > 0);
+        all.insert(scheduler.to_owned(), Arc::downgrade(session));
+    }
+}

@@ -1,0 +1,245 @@
+//! The admission of builds. What a Dockerfile needs shows only while it is built, so the builder asks step by step, and each
+//! answer follows the rights of that moment.
+
+use super::host::HostAdmission;
+use super::{container, image, network};
+use crate::Authorizer;
+use crate::{AuditEvent, Principal, Source};
+use gantry_builder::error::Cause;
+use gantry_builder::{BuildPolicy, BuiltImage, Error, Tenant};
+use gantry_engine::BoxFuture;
+use gantry_http_server::ApiError;
+use gantry_images::Image;
+use gantry_model::container::{NetworkMode, Spec};
+use gantry_model::reference::Reference;
+use gantry_model::team::OWNER_LABEL;
+use gantry_rbac::record::{Socket, User};
+use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
+use http::StatusCode;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// With whom an actor's builds share what is kept: with those who always have the same rights.
+pub fn tenant(principal: &Principal) -> Tenant {
+    let (name, entry) = match (&principal.identity, &principal.permissions.user) {
+        _ if principal.is_unlimited() => return Tenant::default(),
+        (Identity::Socket(name), _) => {
+            (principal.name(), principal.policy.entry::<Socket>(name).map(|it| it.0))
+        }
+        (Identity::Token(id), _) if principal.permissions.are_narrowed() => (format!("token:{id}"), None),
+        (_, user) => {
+            (principal.name(), user.as_ref().and_then(|user| Some(principal.policy.entry::<User>(user)?.0)))
+        }
+    };
+    // Somebody else may get the name later.
+    Tenant::named(&entry.map_or(name.clone(), |entry| format!("{name} since {}", entry.created_at)))
+}
+
+/// Decides with the rights that a client has by now. A refusal gets a line of its own in the audit log.
+pub fn decide<T>(
+    authorizer: &Authorizer,
+    client: &Principal,
+    decision: impl FnOnce(&Principal) -> Result<T, ApiError>,
+) -> Result<T, ApiError> {
+    let audit_event = client.audit_event.part();
+    let principal = Principal::new(authorizer, client.identity.clone(), &client.by, audit_event.clone());
+    principal.and_then(|principal| decision(&principal)).inspect_err(|error| audit_event.end(error.status))
+}
+
+/// One admitted build.
+pub struct AdmittedBuild {
+    authorizer: Arc<Authorizer>,
+    client: Principal,
+    tenant: Tenant,
+    /// The labels that its client has asked for. They are those of its processes, too.
+    labels: Labels,
+    /// Its lines in the audit log: for each name that it gives, and each image that it uses. None if the log is not in use.
+    visits: Option<Mutex<BTreeMap<(&'static str, String), AuditEvent>>>,
+    is_refused: AtomicBool,
+}
+
+impl AdmittedBuild {
+    /// Admits a build whose image is to get these names and labels, and writes its beginning into the audit log.
+    pub fn begin(
+        authorizer: &Arc<Authorizer>,
+        client: &Principal,
+        names: &[Reference],
+        labels: &Labels,
+    ) -> Result<Arc<Self>, ApiError> {
+        let (labels, is_noted) = decide(authorizer, client, |principal| {
+            // The client's sessions are those of the tenant that it had when it connected.
+            if tenant(principal) != tenant(client) {
+                return Err(ApiError::forbidden(
+                    "permission denied: the client's rights have changed. Build again",
+                ));
+            }
+            let labels = match own(authorizer, principal, names, labels.clone()) {
+                // Perhaps no image comes of it.
+                Err(_) if names.is_empty() => {
+                    principal.require_some(Verb::Create, Kind::Image).map(|()| Labels::new())
+                }
+                labels => labels,
+            };
+            Ok((
+                labels?,
+                !principal.policy.entries().is_empty() && principal.audit_event.source != Source::Cluster,
+            ))
+        })?;
+        let (authorizer, tenant, client) = (Arc::clone(authorizer), tenant(client), client.clone());
+        let visits = is_noted.then(Mutex::default);
+        let pass = Self { authorizer, client, tenant, labels, visits, is_refused: AtomicBool::new(false) };
+        if names.is_empty() {
+            pass.audit_begin(Verb::Create, String::new())?;
+        }
+        names.iter().try_for_each(|name| pass.audit_begin(Verb::Create, name.familiar()))?;
+        Ok(Arc::new(pass))
+    }
+
+    /// Writes into the audit log that the build begins to do something with an image.
+    fn audit_begin(&self, verb: Verb, name: String) -> Result<(), ApiError> {
+        let Some(visits) = &self.visits else { return Ok(()) };
+        let mut visits = visits.lock();
+        let audit_event =
+            visits.entry((verb.as_str(), name.clone())).or_insert_with(|| self.client.audit_event.part());
+        audit_event.is_about(verb.as_str(), Kind::Image.as_str(), &name);
+        audit_event.begin().or_else(|error| if self.client.is_unlimited() { Ok(()) } else { Err(error) })
+    }
+
+    /// Writes the build's outcome into the audit log.
+    pub fn end(&self, is_done: bool) {
+        let status = match is_done {
+            true => StatusCode::OK,
+            false if self.is_refused.load(Ordering::Relaxed) => StatusCode::FORBIDDEN,
+            false => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        if let Some(visits) = &self.visits {
+            visits.lock().values().for_each(|audit_event| audit_event.end(status));
+        }
+    }
+
+    /// Admits a finished image under these names. Returns it with the labels that make it the client's.
+    pub fn image(&self, built: &Arc<BuiltImage>, names: &[Reference]) -> Result<Arc<BuiltImage>, Error> {
+        let found = crate::lookup::image_labels(&built.config);
+        let labels = self.decide(|principal| {
+            own(&self.authorizer, principal, names, found.clone()).or_else(|_| {
+                // The Dockerfile or its base has named another team. The grant counts.
+                let (keys, mut labels) = (principal.permissions.deciding_keys(), found.clone());
+                labels.retain(|key, _| key != OWNER_LABEL && !keys.contains(key.as_str()));
+                labels.extend(built.request.options.labels.clone());
+                own(&self.authorizer, principal, names, labels)
+            })
+        })?;
+        if labels == found {
+            return Ok(Arc::clone(built));
+        }
+        let mut built = BuiltImage::clone(built);
+        built.config.config.get_or_insert_default().labels = Some(labels);
+        Ok(Arc::new(built))
+    }
+
+    /// Admits the push of an image that was just built.
+    pub fn push(&self, name: &Reference) -> Result<(), Error> {
+        self.decide(|principal| {
+            image::require(&self.authorizer, principal, Verb::Use, &name.familiar()).map(drop)
+        })
+    }
+
+    fn decide<T>(&self, decision: impl FnOnce(&Principal) -> Result<T, ApiError>) -> Result<T, Error> {
+        decide(&self.authorizer, &self.client, decision).map_err(|error| self.refusal(error))
+    }
+
+    fn refusal(&self, error: ApiError) -> Error {
+        if !matches!(error.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            return Cause::Client(error.message).into();
+        }
+        self.is_refused.store(true, Ordering::Relaxed);
+        Cause::Refused(error.message).into()
+    }
+
+    /// A step needs what a container needs that is like it.
+    async fn admit(&self, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
+        if principal.is_unlimited() {
+            return Ok(());
+        }
+        let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
+        host.confinement(spec)?;
+        match &mut spec.network {
+            NetworkMode::Named(name) => *name = network::join(host, name).await?,
+            NetworkMode::Container(other) => {
+                *other = container::enter(&self.authorizer, principal, other)?.id.to_string()
+            }
+            NetworkMode::Host | NetworkMode::Sandbox(_) | NetworkMode::None => {}
+        }
+        Ok(())
+    }
+}
+
+/// Demands the right to make an image with all of these names. Returns its labels with those that the grants ask for.
+fn own(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    names: &[Reference],
+    mut labels: Labels,
+) -> Result<Labels, ApiError> {
+    if names.is_empty() {
+        image::create(authorizer, principal, None, &mut labels)?;
+    }
+    for name in names {
+        image::create(authorizer, principal, Some(name), &mut labels)?;
+        // Others trust that only a registry says what a digest means.
+        if name.digest().is_some() && !principal.is_unlimited() {
+            return Err(ApiError::forbidden(format!(
+                "permission denied: a build can't give an image the digest in {name}"
+            )));
+        }
+    }
+    Ok(labels)
+}
+
+impl BuildPolicy for AdmittedBuild {
+    fn tenant(&self) -> &Tenant {
+        &self.tenant
+    }
+
+    fn use_image(&self, name: &Reference, image: &Image) -> Result<(), Error> {
+        let labels = crate::lookup::image_labels(&image.config);
+        let (id, shown) = (image.id.to_string(), name.clone().with_default_tag().familiar());
+        self.decide(|principal| {
+            let operation = Operation::new(Verb::Use, Kind::Image, &shown, &labels);
+            match self.authorizer.node.images.resolve(&name.to_string()) {
+                Ok(_) => principal.require(&operation),
+                // The name is the beginning of its id.
+                Err(_) if image::may(principal, Verb::Use, &id, &image.repo_tags, &labels) => Ok(()),
+                Err(_) => Err(principal.refuse(&operation)),
+            }
+        })?;
+        self.audit_begin(Verb::Use, shown).map_err(|error| self.refusal(error))
+    }
+
+    fn pull(&self, name: &Reference) -> Result<(), Error> {
+        self.decide(|principal| image::pull(&self.authorizer, principal, name))
+    }
+
+    fn run<'a>(&'a self, spec: &'a mut Spec) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let principal = self.decide(|principal| Ok(principal.clone()))?;
+            let admitted = self.admit(&principal, spec).await;
+            admitted
+                .inspect_err(|error| principal.audit_event.end(error.status))
+                .map_err(|error| self.refusal(error))
+        })
+    }
+
+    fn reach(&self, what: &str) -> Result<(), Error> {
+        self.decide(|principal| {
+            let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
+            host.part(Kind::HostNetwork, "download").map_err(|mut refusal| {
+                refusal.message +=
+                    &format!(". The daemon would fetch from {what}, with all that the host can reach");
+                refusal
+            })
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! The admission of containers.
+
+use super::host::HostAdmission;
+use super::{image, network, volume};
+use crate::Authorizer;
+use crate::Principal;
+use crate::resource::Resource;
+use gantry_engine::{ContainerView, CreateRequest, CreateResult};
+use gantry_http_server::ApiError;
+use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+use gantry_rbac::{Kind, Labels, Verb};
+
+/// Admits a new container, and creates it.
+pub async fn create(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    mut request: CreateRequest,
+) -> Result<CreateResult, ApiError> {
+    admit(authorizer, principal, &mut request).await?;
+    let is_unnamed = request.name.is_none();
+    let created = authorizer.node.engine.containers.create(request).await?;
+    // The audit log shall have the name that the engine has made up.
+    if let Some(view) = (is_unnamed && !principal.policy.entries().is_empty())
+        .then(|| authorizer.node.engine.containers.get(created.id.as_str()).ok())
+        .flatten()
+    {
+        principal.audit_event.is_about(Verb::Create.as_str(), Kind::Container.as_str(), &view.name);
+    }
+    Ok(created)
+}
+
+async fn admit(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    request: &mut CreateRequest,
+) -> Result<(), ApiError> {
+    let name = request.name.as_deref().unwrap_or_default().trim_start_matches('/');
+    principal.own(Kind::Container, name, &mut request.spec.program.labels, None)?;
+    if principal.is_unlimited() {
+        return Ok(());
+    }
+    let labels = request.spec.program.labels.clone();
+    check_labels(&labels)?;
+    let (host, spec) = (HostAdmission { authorizer, principal, labels: &labels }, &mut request.spec);
+    host.confinement(spec)?;
+    host.log(&spec.log)?;
+    volume::driver(host, &spec.volume_driver, &Labels::new())?;
+    for mount in &mut spec.mounts {
+        host.mount(mount)?;
+        match &mut mount.source {
+            MountSource::Volume { name, driver, options, labels, .. } => {
+                volume::driver(host, driver, options)?;
+                volume::mount(authorizer, principal, name, labels)?;
+            }
+            MountSource::Image { name, .. } => {
+                *name = image::require(authorizer, principal, Verb::Use, name)?
+            }
+            MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
+        }
+    }
+    neighbours(authorizer, principal, spec)?;
+    if let NetworkMode::Named(name) = &mut spec.network {
+        *name = network::join(host, name).await?;
+    }
+    for (name, endpoint) in std::mem::take(&mut request.networks) {
+        request.networks.insert(network::join(host, &name).await?, endpoint);
+    }
+    request.image_id = Some(image::require(
+        authorizer,
+        principal,
+        Verb::Use,
+        request.image_id.as_ref().unwrap_or(&request.spec.image),
+    )?);
+    Ok(())
+}
+
+/// A container with these labels would pass for a task, or get the state of one.
+pub fn check_labels(labels: &Labels) -> Result<(), ApiError> {
+    match labels.keys().find(|key| gantry_engine::is_own_label(key)) {
+        Some(key) => Err(ApiError::forbidden(format!(
+            "permission denied: the label {key} is for the containers of tasks"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Demands the containers with which a new one shares something.
+fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
+    // After "not found", clients would pull the image.
+    let invalid = |error: ApiError| {
+        if error.status == http::StatusCode::NOT_FOUND { ApiError::bad_request(error.message) } else { error }
+    };
+    let joined = [
+        if let NetworkMode::Container(other) = &mut spec.network { Some(other) } else { None },
+        if let PidMode::Container(other) = &mut spec.pid { Some(other) } else { None },
+        if let Some(IpcMode::Container(other)) = &mut spec.ipc { Some(other) } else { None },
+    ];
+    for other in
+        joined.into_iter().flatten().chain(spec.volumes_from.iter_mut().map(|from| &mut from.container))
+    {
+        *other = enter(authorizer, principal, other).map_err(invalid)?.id.to_string();
+    }
+    // On the default bridge, a link shows the other's environment. On other networks it is only a name.
+    let is_bridge = |name: &String| {
+        authorizer.node.networks.inspect(name).is_ok_and(|network| network.spec.name == NetworkMode::BRIDGE)
+    };
+    let is_on_bridge =
+        matches!(&spec.network, NetworkMode::Named(name) if name == NetworkMode::BRIDGE || is_bridge(name));
+    for link in spec.links.iter_mut().filter(|_| is_on_bridge) {
+        let other = Resource::container(
+            &authorizer.node.engine.containers.get(&link.container).map_err(|error| invalid(error.into()))?,
+        );
+        principal.require(&other.operation(Verb::Read))?;
+        link.container = other.id;
+    }
+    Ok(())
+}
+
+/// Demands the right to get into a container. Whoever is inside has all that the container has of the host.
+pub fn enter(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    reference: &str,
+) -> Result<ContainerView, ApiError> {
+    let view = authorizer.node.engine.containers.get(reference)?;
+    principal.require(&Resource::container(&view).operation(Verb::Exec))?;
+    if principal.is_unlimited() {
+        return Ok(view);
+    }
+    let host = HostAdmission { authorizer, principal, labels: &view.spec.program.labels };
+    let inherits = |mut refusal: ApiError| {
+        refusal.message += &format!(". Container {} has that, and so would whoever gets into it", view.name);
+        refusal
+    };
+    host.confinement(&view.spec).map_err(inherits)?;
+    for mount in view.mounts.iter().filter(|mount| mount.r#type == "bind") {
+        host.path(&mount.source, mount.rw).map_err(inherits)?;
+    }
+    if let NetworkMode::Container(other) = &view.spec.network
+        && authorizer
+            .node
+            .engine
+            .containers
+            .get(other)
+            .is_ok_and(|other| other.spec.network == NetworkMode::Host)
+    {
+        host.part(Kind::HostNetwork, "host").map_err(inherits)?;
+    }
+    // A container can only share the processes of an older one, so this ends.
+    if let PidMode::Container(other) = &view.spec.pid {
+        enter(authorizer, principal, other)?;
+    }
+    Ok(view)
+}

@@ -1,0 +1,181 @@
+//! The parts of the host that a container may ask for. Each needs a right of its own, because most of them give the machine away.
+
+use crate::Authorizer;
+use crate::Principal;
+use crate::sockets::SocketPathKind;
+use gantry_http_server::ApiError;
+use gantry_model::container::{
+    CgroupNamespace, ContainerMount, IpcMode, LabelOptions, Log, MountSource, NetworkMode, PidMode,
+    Propagation, Resources, Seccomp, Security, SecurityOptions, Spec, UserNamespace, clean_path,
+};
+use gantry_rbac::record::Socket;
+use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
+
+/// The options of log drivers that name no address and no file.
+const LOG_OPTIONS: [&str; 10] = [
+    "max-size",
+    "max-file",
+    "compress",
+    "mode",
+    "max-buffer-size",
+    "tag",
+    "labels",
+    "labels-regex",
+    "env",
+    "env-regex",
+];
+
+/// Demands rights for one container or service.
+#[derive(Clone, Copy)]
+pub struct HostAdmission<'a> {
+    /// This node.
+    pub authorizer: &'a Authorizer,
+    /// Who asks.
+    pub principal: &'a Principal,
+    /// The labels of the container or service.
+    pub labels: &'a Labels,
+}
+
+impl HostAdmission<'_> {
+    /// Demands the use of one part.
+    pub fn part(&self, kind: Kind, name: &str) -> Result<(), ApiError> {
+        self.principal.require(&Operation::new(Verb::Use, kind, name, self.labels))
+    }
+
+    /// Demands all that loosens a container's confinement, apart from its mounts.
+    pub fn confinement(&self, spec: &Spec) -> Result<(), ApiError> {
+        let config = self.authorizer.node.engine.config();
+        // All fields are named, so that a new one can't be forgotten.
+        let Security {
+            privileged,
+            cap_add,
+            cap_drop: _,
+            options,
+            readonly_rootfs: _,
+            masked_paths,
+            readonly_paths,
+        } = &spec.security;
+        let SecurityOptions { no_new_privileges, writable_cgroups, seccomp, apparmor, label } = options;
+        let Resources { cgroup_parent, devices, device_cgroup_rules, device_requests, .. } = &spec.resources;
+        // With version 1, a container sees only its own ones in any case.
+        let sees_all_cgroups = self.authorizer.node.cgroup_version == 2
+            && spec.cgroup_namespace == Some(CgroupNamespace::Host)
+            && config.default_cgroup_namespace != spec.cgroup_namespace;
+        let loosened = [
+            ("mode", *privileged),
+            ("pid", spec.pid == PidMode::Host),
+            ("ipc", spec.ipc == Some(IpcMode::Host)),
+            ("uts", spec.host_uts),
+            ("userns", spec.users == UserNamespace::Host),
+            ("seccomp", !matches!(seccomp, None | Some(Seccomp::Default))),
+            ("apparmor", apparmor.as_deref().is_some_and(|profile| profile != "docker-default")),
+            ("selinux", *label != LabelOptions::default()),
+            (
+                "new-privileges",
+                *no_new_privileges == Some(false) && config.default_security.no_new_privileges == Some(true),
+            ),
+            (
+                "system-paths",
+                !gantry_engine::has_default_paths(masked_paths.as_deref(), readonly_paths.as_deref()),
+            ),
+            ("cgroups", *writable_cgroups == Some(true) || !cgroup_parent.is_empty() || sees_all_cgroups),
+            ("device-rules", !device_cgroup_rules.is_empty()),
+            // Runtimes take orders by annotations, and the default one may be a sandbox.
+            (
+                "runtime",
+                !spec.annotations.is_empty()
+                    || !["", &config.default_runtime].contains(&spec.runtime.as_str()),
+            ),
+            ("priority", spec.oom_score_adj < 0 || has_priority(&spec.resources)),
+            (
+                "shared-mounts",
+                spec.mounts
+                    .iter()
+                    .any(|mount| matches!(mount.propagation, Propagation::Shared | Propagation::Rshared)),
+            ),
+        ];
+        loosened.iter().filter(|(_, is)| *is).try_for_each(|(name, _)| self.part(Kind::Privileged, name))?;
+        for name in cap_add.iter().map(|name| name.to_ascii_uppercase()) {
+            let name = name.strip_prefix("CAP_").unwrap_or(&name);
+            if !gantry_engine::is_default_capability(name) {
+                self.part(Kind::Capability, name)?;
+            }
+        }
+        devices.iter().try_for_each(|device| self.part(Kind::Device, &clean(&device.path_on_host)))?;
+        for request in device_requests {
+            match request.driver.as_str() {
+                "cdi" => request.device_ids.iter().try_for_each(|name| self.part(Kind::Device, name))?,
+                _ if request.capabilities.iter().all(|all| all.iter().any(|one| one == "gpu")) => {
+                    self.part(Kind::Device, "gpu")?
+                }
+                _ => self.part(Kind::Device, "")?,
+            }
+        }
+        match spec.network {
+            NetworkMode::Host | NetworkMode::Sandbox(_) => self.part(Kind::HostNetwork, "host"),
+            _ => Ok(()),
+        }
+    }
+
+    /// The daemon sends the lines, from the host, and reads the files that the options name.
+    pub fn log(&self, log: &Log) -> Result<(), ApiError> {
+        if log.options.keys().all(|key| LOG_OPTIONS.contains(&key.as_str())) {
+            return Ok(());
+        }
+        self.part(Kind::HostNetwork, "log-driver")
+    }
+
+    /// Demands the path of a new mount, if it has one.
+    pub fn mount(&self, mount: &ContainerMount) -> Result<(), ApiError> {
+        let MountSource::Bind { path, .. } = &mount.source else { return Ok(()) };
+        self.path(path, mount.rw)?;
+        match self.authorizer.sockets.at(path) {
+            Some((name, SocketPathKind::Dir)) if mount.rw => Err(ApiError::forbidden(format!(
+                "the folder of socket {name} must be mounted read-only, or the container could put another socket there"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Demands a path of the host.
+    pub fn path(&self, path: &str, is_writable: bool) -> Result<(), ApiError> {
+        let socket =
+            self.authorizer.sockets.at(path).and_then(|(name, _)| self.principal.policy.get::<Socket>(name));
+        if let Some(socket) = socket {
+            // These give nothing that the actor does not have.
+            let is_own = self.principal.identity == Identity::Socket(socket.name.clone())
+                || !self.principal.permissions.are_narrowed()
+                    && self.principal.permissions.user.as_deref() == Some(&socket.user);
+            return if is_own { Ok(()) } else { self.part(Kind::Socket, &socket.name) };
+        }
+        let path = clean(path);
+        let read = Operation::new(Verb::Read, Kind::HostMount, &path, self.labels);
+        if !is_writable && !self.principal.may(&Operation { verb: Verb::Use, ..read }) {
+            return self.principal.require(&read);
+        }
+        self.part(Kind::HostMount, &path).map_err(|mut refusal| {
+            refusal.message += &match &self.principal.identity {
+                _ if !path.ends_with(".sock") => String::new(),
+                Identity::Socket(name) => format!(
+                    ". A container may have this client's own socket: {}",
+                    self.authorizer.sockets.path(name).display()
+                ),
+                _ => ". For the daemon's API there are scoped sockets: gantry socket create".to_owned(),
+            };
+            refusal
+        })
+    }
+}
+
+/// Whether a container would go before the host's own processes.
+pub fn has_priority(resources: &Resources) -> bool {
+    resources.cpu_realtime_runtime != 0
+        || resources.oom_kill_disable == Some(true)
+        || resources.ulimits.iter().any(|limit| matches!(limit.name.as_str(), "rtprio" | "nice"))
+}
+
+/// A path with `..` stays as it is: after a link, that leads elsewhere than it seems.
+fn clean(path: &str) -> String {
+    let is_plain = path.starts_with('/') && path.split('/').all(|part| part != "..");
+    if is_plain { clean_path(path).to_string_lossy().into_owned() } else { path.to_owned() }
+}

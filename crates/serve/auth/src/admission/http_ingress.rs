@@ -1,0 +1,135 @@
+//! The admission of host names at the front door: a service must not take the requests for another team's,
+//! nor decide who may come in there.
+
+use super::host::HostAdmission;
+use crate::Principal;
+use crate::resource::Resource;
+use gantry_http_server::ApiError;
+use gantry_model::http_ingress::{self, HttpIngressService};
+use gantry_model::service::{Service, ServiceSpec, UpdateState};
+use gantry_planner::State;
+use gantry_rbac::{Kind, Operation, Verb};
+use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
+use std::collections::BTreeSet;
+
+fn ingress_service(spec: &ServiceSpec) -> HttpIngressService {
+    HttpIngressService {
+        name: spec.name.clone(),
+        labels: http_ingress::labels(spec),
+        ..HttpIngressService::default()
+    }
+}
+
+fn ingress_options(spec: &ServiceSpec) -> ServiceRoutes {
+    let service = ingress_service(spec);
+    if service.labels.is_empty() {
+        return ServiceRoutes::default();
+    }
+    labels::read(&service, &NamedMiddlewares::from_services([&service].into_iter()))
+}
+
+/// The names of the routes for TCP. They may begin with a star.
+fn tcp_names(options: &ServiceRoutes) -> impl Iterator<Item = String> {
+    options.tcp.iter().flat_map(|route| &route.names).map(|name| name.to_ascii_lowercase())
+}
+
+/// The host names of a service. A route without any counts as a star with all that decides which requests it takes.
+fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
+    let options = ingress_options(spec);
+    let of_route = |route: &Route| match route.rule.hosts() {
+        Some(hosts) => hosts.into_iter().map(str::to_ascii_lowercase).collect(),
+        None => vec![format!("* {} {}", route.priority, route.text)],
+    };
+    options.routes.iter().flat_map(of_route).chain(tcp_names(&options)).collect()
+}
+
+/// Whether a service answers for a host now. One that takes all hosts only gets what nobody else wants.
+fn has(options: &ServiceRoutes, host: &str) -> bool {
+    let is_below =
+        |own: &str| own.strip_prefix('*').is_some_and(|end| !end.is_empty() && host.ends_with(end));
+    options.routes.iter().any(|route| route.rule.names(host))
+        || tcp_names(options).any(|own| own == host || is_below(&own))
+}
+
+/// Admits what the labels of a service did not ask for before.
+pub fn admit(
+    host: HostAdmission<'_>,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    admit_hosts(host.principal, state, spec, old)?;
+    admit_links(host, state, spec, old)
+}
+
+fn admit_links(
+    host: HostAdmission<'_>,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let (now, before) = (
+        Links::from_service(&ingress_service(spec)),
+        old.map(|old| Links::from_service(&ingress_service(old))).unwrap_or_default(),
+    );
+    if !now.called.is_subset(&before.called) {
+        host.part(Kind::HostNetwork, "download")?;
+    }
+    let (defined, asked) = (&now.defined - &before.defined, &now.asked - &before.asked);
+    if old.is_some() && defined.is_empty() && asked.is_empty() {
+        return Ok(());
+    }
+    for (other, labelled) in others(state, spec) {
+        let theirs = Links::from_service(&ingress_service(labelled));
+        let reason =
+            match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
+                Some(name) => format!("has the middleware {name}"),
+                None if asked.contains(&other.spec.name) => "would be asked by forwardauth".to_owned(),
+                None if old.is_none() && theirs.asked.contains(&spec.name) => {
+                    format!("would ask {} by forwardauth", spec.name)
+                }
+                None => continue,
+            };
+        require_service(host.principal, other, &reason)?;
+    }
+    Ok(())
+}
+
+/// The other services, each with its specification, and with the one that a failed update would bring back.
+fn others<'s>(
+    state: &'s State,
+    spec: &'s ServiceSpec,
+) -> impl Iterator<Item = (&'s Service, &'s ServiceSpec)> {
+    state.persistent_services().filter(|other| other.spec.name != spec.name).flat_map(|other| {
+        let is_updating =
+            other.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
+        let previous = other.previous_spec.as_deref().filter(|_| is_updating);
+        [&other.spec].into_iter().chain(previous).map(move |spec| (&**other, spec))
+    })
+}
+
+fn require_service(principal: &Principal, other: &Service, reason: &str) -> Result<(), ApiError> {
+    principal.require(&Resource::service(other).operation(Verb::Update)).map_err(|mut refusal| {
+        refusal.message += &format!(". That service {reason}");
+        refusal
+    })
+}
+
+fn admit_hosts(
+    principal: &Principal,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let new = &hosts_of(spec) - &old.map(hosts_of).unwrap_or_default();
+    if new.iter().any(|host| host.contains('*')) {
+        return principal.require(&Operation::on_all(Verb::Update, Kind::Service));
+    }
+    for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
+        let theirs = ingress_options(labelled);
+        if let Some(host) = new.iter().find(|host| has(&theirs, host)) {
+            require_service(principal, other, &format!("has the host name {host}"))?;
+        }
+    }
+    Ok(())
+}

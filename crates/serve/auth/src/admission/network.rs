@@ -1,0 +1,77 @@
+//! The admission of networks.
+
+use super::host::HostAdmission;
+use crate::Authorizer;
+use crate::Principal;
+use crate::resource::Resource;
+use gantry_http_server::ApiError;
+use gantry_model::network::NetworkSpec;
+use gantry_rbac::{Kind, Operation, Verb};
+use http::StatusCode;
+
+/// The options that concern a network alone.
+const OPTIONS: [&str; 6] = [
+    "com.docker.network.bridge.enable_icc",
+    "com.docker.network.bridge.enable_ip_masquerade",
+    "com.docker.network.bridge.host_binding_ipv4",
+    "com.docker.network.driver.mtu",
+    "com.docker.network.enable_ipv4",
+    "com.docker.network.enable_ipv6",
+];
+
+/// Whether every node has a network of this name. It belongs to no team.
+pub fn is_predefined(name: &str) -> bool {
+    matches!(name, "bridge" | "host" | "none")
+}
+
+/// Whether a network is in an actor's lists.
+pub fn is_seen(principal: &Principal, spec: &NetworkSpec) -> bool {
+    is_predefined(&spec.name) || principal.sees(Kind::Network, &spec.name, &spec.labels)
+}
+
+/// Admits a new network.
+pub fn create(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    spec: &mut NetworkSpec,
+) -> Result<(), ApiError> {
+    principal.own(Kind::Network, &spec.name, &mut spec.labels, None)?;
+    let host = HostAdmission { authorizer, principal, labels: &spec.labels };
+    let reaching = [
+        (
+            "driver",
+            !matches!(spec.driver.as_str(), "" | "bridge" | "overlay")
+                || !matches!(spec.ipam.driver.as_str(), "" | "default"),
+        ),
+        (
+            "options",
+            spec.options.keys().any(|key| !OPTIONS.contains(&key.as_str()))
+                || spec.config_from.as_ref().is_some_and(|from| !from.network.is_empty()),
+        ),
+        ("ingress", spec.ingress),
+        // A subnet becomes a route of the host, so it could take the traffic to other machines.
+        ("subnet", spec.ipam.config.iter().any(|config| !config.subnet.is_empty())),
+    ];
+    reaching.iter().filter(|(_, is)| *is).try_for_each(|(name, _)| host.part(Kind::HostNetwork, name))
+}
+
+/// Demands a network for a container. Returns a reference that can't come to mean another one by the beginning of its id.
+pub async fn join(host: HostAdmission<'_>, reference: &str) -> Result<String, ApiError> {
+    let name = if reference == "default" { "bridge" } else { reference };
+    let network = match crate::lookup::network(host.authorizer, name, None).await {
+        // A worker learns of a network of the cluster when a container joins it.
+        Err(error)
+            if error.status == StatusCode::NOT_FOUND
+                && host.principal.may(&Operation::on_all(Verb::Use, Kind::Network)) =>
+        {
+            return Ok(reference.to_owned());
+        }
+        found => found?,
+    };
+    match network.spec.name.as_str() {
+        "host" => host.part(Kind::HostNetwork, "host")?,
+        "bridge" | "none" => {}
+        _ => host.principal.require(&Resource::network(&network).operation(Verb::Use))?,
+    }
+    Ok(if reference.bytes().all(|byte| byte.is_ascii_hexdigit()) { network.id } else { reference.to_owned() })
+}

@@ -1,0 +1,369 @@
+//! The admission of services and jobs. Their tasks run later and elsewhere, without a client. So all is demanded now.
+
+use super::host::HostAdmission;
+use super::{container, http_ingress, image, volume};
+use crate::Authorizer;
+use crate::Principal;
+use crate::resource::{Resource, kind_of_service};
+use gantry_engine::{LABEL_SAME, LABEL_SAME_IMAGE};
+use gantry_http_server::ApiError;
+use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+use gantry_model::http_ingress::all_labels;
+use gantry_model::job::JobSpec;
+use gantry_model::service::{
+    ContainerSpec, GenericResource, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec,
+};
+use gantry_model::team::{SCHEDULER_LABEL, named_owner};
+use gantry_planner::autoscaler;
+use gantry_planner::validate::ValidationError;
+use gantry_planner::{State, find};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
+
+fn refused(error: ValidationError) -> ApiError {
+    gantry_cluster::Error::from(error).into()
+}
+
+/// Admits a new service, or the new specification of one.
+pub async fn write(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
+    if own(principal, spec, old)? == RemainingChecks::Nothing {
+        return Ok(());
+    }
+    contents(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
+}
+
+/// The same in a state that is not the cluster's present one.
+pub fn write_in(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
+    match own(principal, spec, old)? {
+        RemainingChecks::Nothing => Ok(()),
+        RemainingChecks::Contents => contents(authorizer, principal, state, spec, old),
+    }
+}
+
+/// What is left to admit of a service.
+#[derive(PartialEq, Eq)]
+enum RemainingChecks {
+    Nothing,
+    Contents,
+}
+
+/// Demands the right for the service itself.
+fn own(
+    principal: &Principal,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<RemainingChecks, ApiError> {
+    let old = old.map(|old| (Resource::service(old), &old.spec));
+    if let Some((resource, before)) = &old {
+        let verb = if is_only_operated(before, spec) { Verb::Operate } else { Verb::Update };
+        principal.audit_event.is_about(verb.as_str(), resource.kind.as_str(), &resource.name);
+        if !principal.may(&resource.operation(Verb::Update)) {
+            principal.require(&resource.operation(verb))?;
+        }
+        if verb == Verb::Operate {
+            return Ok(RemainingChecks::Nothing);
+        }
+    }
+    let before = old.as_ref().map(|(resource, _)| &resource.labels);
+    principal.own(kind_of_service(spec), &spec.name, &mut spec.labels, before)?;
+    propagate_labels(principal, spec, before);
+    Ok(if principal.is_unlimited() { RemainingChecks::Nothing } else { RemainingChecks::Contents })
+}
+
+/// Demands all that a specification asks for.
+fn contents(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
+    let old = old.map(|old| &old.spec);
+    let host = HostAdmission { authorizer, principal, labels: &spec.labels };
+    http_ingress::admit(host, state, spec, old)?;
+    admit_directives(host, state, spec, old)?;
+    template(authorizer, principal, state, spec)
+}
+
+/// Demands what the labels of a service, or those of its containers, tell the managers to do.
+fn admit_directives(
+    host: HostAdmission<'_>,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let principal = host.principal;
+    if all_labels(spec).any(|(key, _)| key == SCHEDULER_LABEL) {
+        principal.require_all()?;
+    }
+    let owner = named_owner(spec).map_err(ApiError::bad_request)?;
+    if !owner.is_empty() && old.is_none_or(|old| old.task_template.owner != owner) {
+        principal.require_owner(
+            &Operation::named(
+                if old.is_some() { Verb::Update } else { Verb::Create },
+                kind_of_service(spec),
+                &spec.name,
+            ),
+            &owner,
+        )?;
+    }
+    let job = JobSpec::from_service(spec).map_err(ApiError::bad_request)?;
+    for followed in job.iter().flat_map(|job| &job.after) {
+        let unknown = || principal.require(&Operation::on_all(Verb::Read, Kind::Job));
+        state.service_named(&followed.job).map_or_else(unknown, |other| {
+            principal.require(&Resource::service(other).operation(Verb::Read))
+        })?;
+    }
+    // The leader calls these from its host.
+    let new = addresses(spec);
+    if new.iter().any(|address| old.is_none_or(|old| !addresses(old).contains(address))) {
+        host.part(Kind::HostNetwork, "download")?;
+    }
+    Ok(())
+}
+
+/// The address of a job's web hook, and that of the figure by which a service is scaled.
+fn addresses(spec: &ServiceSpec) -> Vec<String> {
+    let webhook = JobSpec::from_service(spec)
+        .ok()
+        .flatten()
+        .map(|job| job.webhook)
+        .filter(|address| !address.is_empty());
+    webhook
+        .into_iter()
+        .chain(autoscaler::Policy::from_spec(spec).ok().flatten().and_then(|policy| policy.metric))
+        .collect()
+}
+
+/// Admits the return to the previous specification. It is taken as it is.
+pub async fn roll_back(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    service: &Service,
+) -> Result<(), ApiError> {
+    let resource = Resource::service(service);
+    principal.audit_event.is_about(Verb::Update.as_str(), resource.kind.as_str(), &resource.name);
+    principal.require(&resource.operation(Verb::Update))?;
+    let Some(previous) = service.previous_spec.as_deref().filter(|_| !principal.is_unlimited()) else {
+        return Ok(());
+    };
+    principal.require(&Operation::new(
+        Verb::Update,
+        kind_of_service(previous),
+        &previous.name,
+        &previous.labels,
+    ))?;
+    // What it was allowed then may be more than this actor may have.
+    let mut admitted = previous.clone();
+    write(authorizer, principal, &mut admitted, Some(service)).await?;
+    let mounts = |spec: &ServiceSpec| {
+        spec.task_template.container_spec.as_ref().map(|container| container.mounts.clone())
+    };
+    if mounts(&admitted) == mounts(previous) {
+        return Ok(());
+    }
+    Err(ApiError::forbidden(format!(
+        "permission denied: the previous specification of {} has volumes without the labels of {}: update the service in place of a rollback",
+        resource.name,
+        principal.name()
+    )))
+}
+
+/// Whether an update only scales a service, or replaces its tasks by equal ones.
+fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mut new = new.clone();
+    new.task_template.force_update = old.task_template.force_update;
+    // The leader writes these, and clients never see the credentials.
+    new.task_template.class.clone_from(&old.task_template.class);
+    new.task_template.owner.clone_from(&old.task_template.owner);
+    new.task_template.calls = old.task_template.calls;
+    if let (ServiceMode::Replicated { .. }, ServiceMode::Replicated { .. }) = (old.mode, new.mode) {
+        new.mode = old.mode;
+    }
+    new == *old
+}
+
+/// The rights for a task's container go by the container's labels. So it gets those of its service that decide anything.
+fn propagate_labels(principal: &Principal, spec: &mut ServiceSpec, before: Option<&Labels>) {
+    let Some(container) = &mut spec.task_template.container_spec else { return };
+    let own = principal.permissions.deciding_keys();
+    for key in principal.policy.deciding_keys() {
+        let (old, new) = (before.and_then(|before| before.get(key)), spec.labels.get(key));
+        let has_followed = old != new && container.labels.get(key).is_none_or(|value| Some(value) == old);
+        match new {
+            _ if !has_followed && (principal.is_unlimited() || !own.contains(key.as_str())) => {}
+            Some(value) => drop(container.labels.insert(key.clone(), value.clone())),
+            None if has_followed => drop(container.labels.remove(key)),
+            None => {}
+        }
+    }
+}
+
+/// Demands what the tasks of a service get.
+pub fn template(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    state: &State,
+    spec: &mut ServiceSpec,
+) -> Result<(), ApiError> {
+    parts_of_host(authorizer, principal, spec)?;
+    let host = HostAdmission { authorizer, principal, labels: &spec.labels };
+    for network in spec.task_template.networks.iter_mut().chain(spec.networks.iter_mut().flatten()) {
+        join(host, state, network)?;
+    }
+    let Some(container) = &mut spec.task_template.container_spec else { return Ok(()) };
+    container.labels.retain(|key, _| !key.starts_with(LABEL_SAME));
+    container::check_labels(&container.labels)?;
+    add_label_guards(principal, container)?;
+    for name in [&container.image, &container.image_id].into_iter().filter(|name| !name.is_empty()) {
+        image::require(authorizer, principal, Verb::Use, name)?;
+    }
+    for mount in &mut container.mounts {
+        match gantry_executor::outline_of_mount(mount)?.source {
+            MountSource::Volume { driver, options, mut labels, .. } => {
+                volume::driver(host, &driver, &options)?;
+                volume::mount(authorizer, principal, &mount.source, &mut labels)?;
+                if !labels.is_empty() {
+                    mount.volume_options.get_or_insert_default().labels = labels;
+                }
+            }
+            // A template could name any image.
+            MountSource::Image { name, .. } if name.contains("{{") => {
+                principal.require(&Operation::on_all(Verb::Use, Kind::Image))?
+            }
+            MountSource::Image { name, .. } => drop(image::require(authorizer, principal, Verb::Use, &name)?),
+            MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
+        }
+    }
+    data(principal, state, container)?;
+    for name in container.host.iter().flat_map(|options| options.companions()) {
+        // Whoever may change the other service could run the same program there.
+        let other = state
+            .service_named(name)
+            .ok_or_else(|| ApiError::not_found(format!("service {name} not found")))?;
+        principal.require(&Resource::service(other).operation(Verb::Update))?;
+        parts_of_host(authorizer, principal, &other.spec)?;
+    }
+    Ok(())
+}
+
+/// Lets the task's node refuse images and containers of others. Only that node knows what their names mean.
+fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Result<(), ApiError> {
+    let keys: Vec<&str> = principal
+        .permissions
+        .deciding_keys()
+        .into_iter()
+        .filter(|key| container.labels.contains_key(*key))
+        .collect();
+    // No grant has this value, so only one without labels allows these.
+    let foreign: Labels = keys.iter().map(|key| ((*key).to_owned(), "\0".to_owned())).collect();
+    let mounted = container.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| &mount.source);
+    let is_free = |name: &String| principal.may(&Operation::new(Verb::Use, Kind::Image, name, &foreign));
+    let has_any_image =
+        mounted.chain([&container.image, &container.image_id]).filter(|name| !name.is_empty()).all(is_free);
+    // A link shows the environment of a container.
+    for link in container.host.iter().flat_map(|options| &options.links) {
+        let name = link.split(':').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
+        principal.require(&Operation::new(Verb::Read, Kind::Container, name, &container.labels))?;
+    }
+    container.labels.insert(LABEL_SAME.to_owned(), keys.join(","));
+    container.labels.extend((!has_any_image).then(|| (LABEL_SAME_IMAGE.to_owned(), keys.join(","))));
+    Ok(())
+}
+
+/// Demands what the containers of a service would have of their hosts.
+fn parts_of_host(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    service: &ServiceSpec,
+) -> Result<(), ApiError> {
+    let host = HostAdmission { authorizer, principal, labels: &service.labels };
+    let Some(container) = &service.task_template.container_spec else { return Ok(()) };
+    let spec = gantry_executor::outline(&service.task_template, container)
+        .map_err(|error| ApiError::bad_request(gantry_model::error::chain(&error)))?;
+    host.confinement(&spec)?;
+    host.log(&spec.log)?;
+    spec.mounts.iter().try_for_each(|mount| host.mount(mount))?;
+    let reserved =
+        service.task_template.resources.reservations.iter().flat_map(|wanted| &wanted.generic_resources);
+    reserved
+        .map(GenericResource::kind)
+        .try_for_each(|kind| host.part(Kind::Device, &kind.to_ascii_lowercase()))?;
+    if container
+        .hooks
+        .iter()
+        .flat_map(|hooks| hooks.post_start.iter().chain(&hooks.pre_stop))
+        .any(|hook| hook.privileged)
+    {
+        host.part(Kind::Privileged, "mode")?;
+    }
+    if container.host.as_ref().is_some_and(|options| !options.api_sockets.is_empty()) {
+        host.part(Kind::Privileged, "api-socket")?;
+    }
+    let mut networks = service.task_template.networks.iter().chain(service.networks.iter().flatten());
+    if networks.any(|network| network.target == "host") {
+        host.part(Kind::HostNetwork, "host")?;
+    }
+    // Nobody knows here what a name means on the task's node. It may be a privileged container.
+    if names_containers(&spec) { principal.require_all() } else { Ok(()) }
+}
+
+/// Whether an outline names a container that is not of a service.
+fn names_containers(spec: &Spec) -> bool {
+    let joined = [
+        if let NetworkMode::Container(other) = &spec.network { Some(other) } else { None },
+        if let PidMode::Container(other) = &spec.pid { Some(other) } else { None },
+        if let Some(IpcMode::Container(other)) = &spec.ipc { Some(other) } else { None },
+    ];
+    let mut named = joined.into_iter().flatten().chain(spec.volumes_from.iter().map(|from| &from.container));
+    named.any(|name| name != gantry_executor::COMPANION)
+}
+
+fn join(
+    host: HostAdmission<'_>,
+    state: &State,
+    config: &mut NetworkAttachmentConfig,
+) -> Result<(), ApiError> {
+    match config.target.as_str() {
+        "bridge" | "none" => Ok(()),
+        "host" => host.part(Kind::HostNetwork, "host"),
+        // On another node, that name may be anybody's network, or the id of the host's.
+        own if own.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX) => {
+            host.part(Kind::HostNetwork, "host")
+        }
+        reference => {
+            let resource = Resource::network(&find::network(state, reference).map_err(refused)?.network);
+            host.principal.require(&resource.operation(Verb::Use))?;
+            config.target = resource.id;
+            Ok(())
+        }
+    }
+}
+
+/// Demands the secrets and configs, and writes their ids in.
+fn data(principal: &Principal, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
+    let either = |id: &str, name: &str| if id.is_empty() { name.to_owned() } else { id.to_owned() };
+    for reference in &mut container.secrets {
+        let secret = find::secret(state, &either(reference.secret_id.as_str(), &reference.secret_name))
+            .map_err(refused)?;
+        principal.require(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Use))?;
+        reference.secret_id = secret.id.clone();
+    }
+    for reference in &mut container.configs {
+        let config = find::config(state, &either(reference.config_id.as_str(), &reference.config_name))
+            .map_err(refused)?;
+        principal.require(&Resource::data(Kind::Config, "", &config.spec).operation(Verb::Use))?;
+        reference.config_id = config.id.clone();
+    }
+    Ok(())
+}

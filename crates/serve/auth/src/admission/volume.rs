@@ -1,0 +1,90 @@
+//! The admission of volumes. They are on single nodes and come into being when they are named, so the last word is the
+//! engine's: [`LABEL_SAME`] tells it which labels a volume must have.
+
+use super::container::check_labels;
+use super::host::HostAdmission;
+use crate::Authorizer;
+use crate::Principal;
+use gantry_engine::{LABEL_SAME, VolumeRequest};
+use gantry_http_server::ApiError;
+use gantry_rbac::{Kind, Labels, Operation, Verb};
+
+/// Admits `volume create`, which also answers with a volume that exists.
+pub fn create(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    request: &mut VolumeRequest,
+) -> Result<(), ApiError> {
+    let name = request.name.as_deref().unwrap_or_default();
+    principal.own(Kind::Volume, name, &mut request.labels, None)?;
+    if principal.is_unlimited() {
+        return Ok(());
+    }
+    check_labels(&request.labels)?;
+    driver(
+        HostAdmission { authorizer, principal, labels: &request.labels },
+        &request.driver,
+        &request.options,
+    )?;
+    if let Ok(known) = authorizer.node.engine.volumes.get(name) {
+        principal.require(&Operation::new(Verb::Create, Kind::Volume, name, &known.labels))?;
+    }
+    add_label_guard(principal, Verb::Create, name, &mut request.labels);
+    Ok(())
+}
+
+/// Admits the mount of a volume. `labels` are those with which it is made if it does not exist.
+pub fn mount(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    name: &str,
+    labels: &mut Labels,
+) -> Result<(), ApiError> {
+    labels.remove(LABEL_SAME);
+    check_labels(labels)?;
+    if let Ok(known) = authorizer.node.engine.volumes.get(name) {
+        principal.require(&Operation::new(Verb::Use, Kind::Volume, name, &known.labels))?;
+        let keys = principal.permissions.deciding_keys();
+        labels.retain(|key, _| !keys.contains(key.as_str()));
+        labels.extend(known.labels.into_iter().filter(|(key, _)| keys.contains(key.as_str())));
+    }
+    match principal.claim(Verb::Use, Kind::Volume, name, labels) {
+        // A volume without a name is the container's own.
+        Err(_) if name.is_empty() => {}
+        claimed => claimed?,
+    }
+    add_label_guard(principal, Verb::Use, name, labels);
+    Ok(())
+}
+
+/// Lets the engine refuse an existing volume that lacks the labels on which the right depends.
+fn add_label_guard(principal: &Principal, verb: Verb, name: &str, labels: &mut Labels) {
+    let keys: Vec<&str> =
+        principal.permissions.deciding_keys().into_iter().filter(|key| labels.contains_key(*key)).collect();
+    if !name.is_empty() && !keys.is_empty() && !principal.may(&Operation::named(verb, Kind::Volume, name)) {
+        labels.insert(LABEL_SAME.to_owned(), keys.join(","));
+    }
+}
+
+/// Demands a plug-in, or what the options of the local driver would mount.
+pub fn driver(host: HostAdmission<'_>, driver: &str, options: &Labels) -> Result<(), ApiError> {
+    if !matches!(driver, "" | "local") {
+        return host.part(Kind::Plugin, driver);
+    }
+    let option = |key: &str| options.get(key).map_or("", String::as_str);
+    let all_are = |keys: &[&str]| {
+        option("o").split(',').all(|word| keys.contains(&word.split('=').next().unwrap_or_default()))
+    };
+    match (option("type"), option("device")) {
+        _ if options.values().any(|value| value.contains("{{")) => host.part(Kind::HostMount, ""),
+        ("", "") if option("o").is_empty() => Ok(()),
+        ("tmpfs", "tmpfs") if all_are(&["", "size", "uid", "gid", "mode", "noexec", "nosuid", "nodev"]) => {
+            Ok(())
+        }
+        ("" | "none", path) if matches!(option("o"), "bind" | "rbind") && path.starts_with('/') => {
+            host.part(Kind::HostMount, path)
+        }
+        // The options of other file systems can name further paths.
+        _ => host.part(Kind::HostMount, ""),
+    }
+}

@@ -1,0 +1,230 @@
+//! Authorization plug-ins: each is asked about every request before it is served, and about every answer before it is sent.
+//! A plug-in that cannot be asked denies.
+
+use crate::Authorizer;
+use crate::Principal;
+use axum::body::{Body, HttpBody};
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use gantry_http_server::ApiError;
+use gantry_http_server::VersionPrefix;
+use gantry_http_server::peer::Client;
+use gantry_model::error::chain;
+use gantry_plugin::Kind;
+use gantry_rbac::Identity;
+use http::{HeaderMap, Method, StatusCode, header};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The longest body that a plug-in is shown. A longer request is refused, because nobody could decide about it.
+const MAX_BODY_SIZE: usize = 4 << 20;
+/// Headers with credentials, which plug-ins do not see.
+const SECRET_HEADERS: [&str; 4] = ["authorization", "cookie", "x-registry-auth", "x-registry-config"];
+/// The user of requests that come through a manager or the panel. Without a name they would pass for the socket's.
+const CLUSTER_USER: &str = "gantry-cluster";
+
+/// What a plug-in is told. Bodies and certificates are in base64.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AuthzRequest {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    user: String,
+    #[serde(rename = "UserAuthNMethod", skip_serializing_if = "str::is_empty")]
+    authentication: &'static str,
+    request_method: String,
+    request_uri: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    request_body: String,
+    request_headers: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    request_peer_certificates: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_status_code: Option<u16>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    response_body: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    response_headers: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct AuthzResponse {
+    allow: bool,
+    msg: String,
+}
+
+/// Serves a request if all plug-ins allow it and its answer.
+pub async fn guard(State(authorizer): State<Arc<Authorizer>>, request: Request, next: Next) -> Response {
+    // This is the daemon's own look at its health. A plug-in that is gone must not get it restarted.
+    if matches!(request.extensions().get(), Some(Client::Cluster)) && request.uri().path() == "/_ping" {
+        return next.run(request).await;
+    }
+    guarded(&authorizer, request, next).await.unwrap_or_else(IntoResponse::into_response)
+}
+
+async fn guarded(authorizer: &Authorizer, request: Request, next: Next) -> Result<Response, ApiError> {
+    let (head, mut body) = request.into_parts();
+    let mut question = AuthzRequest::from_parts(&head);
+    let has_credentials = has_credentials(head.uri.path());
+    if !takes_archive(&head.method, head.uri.path()) && !has_credentials {
+        let whole = read(body).await?;
+        question.request_body = STANDARD.encode(&whole);
+        body = whole.into();
+    }
+    if !question.request_body.is_empty() {
+        // The handlers read a body without a type as JSON. Plug-ins do so only if they are told.
+        let kind = question.request_headers.entry("Content-Type".to_owned()).or_default();
+        if kind
+            .split(';')
+            .next()
+            .is_some_and(|it| it.trim().is_empty() || it.trim().eq_ignore_ascii_case(JSON))
+        {
+            JSON.clone_into(kind);
+        }
+    }
+    ask(authorizer, "AuthZPlugin.AuthZReq", &question).await?;
+
+    let (head, mut body) = next.run(Request::from_parts(head, body)).await.into_parts();
+    question.response_status_code = Some(head.status.as_u16());
+    question.response_headers = shown(&head.headers);
+    let is_json = head.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == JSON);
+    // A stream has no end to wait for.
+    if is_json
+        && !has_credentials
+        && body.size_hint().exact().is_some_and(|size| size <= MAX_BODY_SIZE as u64)
+    {
+        let whole = read(body).await?;
+        question.response_body = STANDARD.encode(&whole);
+        body = whole.into();
+    }
+    ask(authorizer, "AuthZPlugin.AuthZRes", &question).await?;
+    Ok(Response::from_parts(head, body))
+}
+
+const JSON: &str = "application/json";
+
+/// Whether a password or a token is in an endpoint's request or answer.
+fn has_credentials(path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    matches!(
+        parts.as_slice(),
+        ["auth"]
+            | ["gantry", "login" | "providers", ..]
+            | ["gantry", "users" | "tokens"]
+            | ["gantry", "users", _, "password"]
+    )
+}
+
+/// Whether an endpoint's body is an archive. The endpoint decides that, never a header that the client chooses.
+fn takes_archive(method: &Method, path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    matches!(
+        (method, parts.as_slice()),
+        (
+            &Method::POST,
+            ["build"]
+                | ["gantry", "build", "archive"]
+                | ["images", "create" | "load"]
+                | ["plugins", "create"]
+                | ["gantry", "store", "restore"]
+        ) | (&Method::PUT, ["containers", _, "archive"])
+    )
+}
+
+async fn read(body: Body) -> Result<Bytes, ApiError> {
+    match Limited::new(body, MAX_BODY_SIZE).collect().await {
+        Ok(whole) => Ok(whole.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!(
+                "request body too large for authorization plugin: it has more than {MAX_BODY_SIZE} bytes"
+            ),
+        )),
+        Err(error) => Err(ApiError::bad_request(format!("read the request body: {error}"))),
+    }
+}
+
+async fn ask(authorizer: &Authorizer, method: &str, question: &AuthzRequest) -> Result<(), ApiError> {
+    for name in &authorizer.node.plugins {
+        let call = async {
+            let plugin = authorizer.node.engine.config().plugins.find(Kind::Authorization, name).await?;
+            plugin.call::<AuthzResponse>(method, question).await
+        };
+        let failed = |error| {
+            ApiError::internal(format!(
+                "the request is refused, because its authorization failed: {}",
+                chain(&error)
+            ))
+        };
+        let verdict = call.await.map_err(failed)?;
+        if !verdict.allow {
+            let reason: String = verdict.msg.chars().take(1000).collect();
+            return Err(ApiError::forbidden(format!("authorization denied by plugin {name}: {reason}")));
+        }
+    }
+    Ok(())
+}
+
+impl AuthzRequest {
+    /// The path is the one that chooses the handler, without the double slashes that it may have had.
+    fn from_parts(head: &http::request::Parts) -> Self {
+        let prefix = head.extensions.get::<VersionPrefix>().map_or("", |prefix| &prefix.0);
+        let mut question = Self {
+            request_method: head.method.to_string(),
+            request_uri: format!("{prefix}{}", head.uri),
+            request_headers: shown(&head.headers),
+            ..Self::default()
+        };
+        match head.extensions.get() {
+            Some(Client::Tls(chain, _)) if !chain.is_empty() => {
+                question.user =
+                    chain.first().and_then(|own| common_name(own)).unwrap_or_else(|| "unnamed".to_owned());
+                question.authentication = "TLS";
+                question.request_peer_certificates =
+                    chain.iter().map(|der| STANDARD.encode(pem(der))).collect();
+            }
+            Some(Client::Cluster | Client::Forwarded(_)) => {
+                (question.user, question.authentication) = (CLUSTER_USER.to_owned(), "cluster")
+            }
+            _ => {}
+        }
+        // A user of the cluster goes by its name there, whichever way it has come.
+        if let Some(principal) =
+            head.extensions.get::<Principal>().filter(|principal| principal.identity != Identity::Root)
+        {
+            question.user = principal.name();
+            question.authentication =
+                if question.authentication.is_empty() { "gantry" } else { question.authentication };
+        }
+        question
+    }
+}
+
+pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
+    Some(name.to_owned()).filter(|name| !name.is_empty())
+}
+
+fn pem(certificate: &[u8]) -> String {
+    let lines: Vec<String> = certificate.chunks(48).map(|line| STANDARD.encode(line)).collect();
+    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+}
+
+/// Headers in Go's spelling. Of several with one name, handlers read the first, so that one is shown.
+fn shown(headers: &HeaderMap) -> BTreeMap<String, String> {
+    let capital =
+        |word: &str| word.get(..1).map(|first| first.to_ascii_uppercase() + &word[1..]).unwrap_or_default();
+    let names = headers.keys().filter(|name| !SECRET_HEADERS.contains(&name.as_str()));
+    let one = |name: &http::HeaderName| {
+        let words: Vec<String> = name.as_str().split('-').map(capital).collect();
+        (words.join("-"), String::from_utf8_lossy(headers[name].as_bytes()).into_owned())
+    };
+    names.map(one).collect()
+}

@@ -1,0 +1,262 @@
+//! The right that each endpoint needs. An endpoint that is missing here is for administrators.
+
+use crate::resource::ResourceParam;
+use gantry_rbac::Verb::{Create, Delete, Exec, Logs, Operate, Read, Update, Use};
+use gantry_rbac::{Kind, Verb};
+use http::Method;
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+/// What the guard demands before a handler runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requirement {
+    /// Nothing: every known client may look.
+    Nothing,
+    /// Nothing, because the handler demands what the request needs.
+    Handler,
+    /// The verb for the thing that the path names.
+    On(Verb, ResourceParam),
+    /// The verb for some things of a kind. The handler filters its list, or demands more.
+    Any(Verb, Kind),
+    /// The verb for all things of a kind.
+    All(Verb, Kind),
+    /// All rights.
+    Everything,
+}
+
+use Requirement::{All, Any, Everything, Handler, Nothing, On};
+
+/// A method or `*`, and paths as the router has them.
+const TABLE: &[(&str, Requirement)] = &[
+    ("GET /_ping /version /info /gantry/schedule /gantry/whoami /gantry/can-i", Nothing),
+    // Each event is filtered, and the node that is reached decides for itself.
+    ("GET /events", Nothing),
+    ("POST /gantry/nodes/{id}/connect /gantry/login /gantry/login/begin /gantry/login/finish", Nothing),
+    ("GET /containers/json", Any(Read, Kind::Container)),
+    ("POST /containers/create /gantry/services/containers", Any(Create, Kind::Container)),
+    ("POST /containers/prune", Any(Delete, Kind::Container)),
+    (
+        "GET /containers/{id}/json /containers/{id}/top /containers/{id}/stats /containers/{id}/changes",
+        On(Read, ResourceParam::Container),
+    ),
+    ("GET /containers/{id}/{alias}/json", Nothing),
+    ("POST /containers/{id}/wait", On(Read, ResourceParam::Container)),
+    // With input, the guard demands `exec`.
+    ("* /containers/{id}/logs /containers/{id}/attach", On(Logs, ResourceParam::Container)),
+    (
+        "POST /containers/{id}/start /containers/{id}/stop /containers/{id}/restart /containers/{id}/kill",
+        On(Operate, ResourceParam::Container),
+    ),
+    (
+        "POST /containers/{id}/pause /containers/{id}/unpause /containers/{id}/resize",
+        On(Operate, ResourceParam::Container),
+    ),
+    (
+        "* /containers/{id}/exec /containers/{id}/export /containers/{id}/archive /containers/{id}/attach/ws",
+        On(Exec, ResourceParam::Container),
+    ),
+    (
+        "* /exec/{id}/start /exec/{id}/resize /gantry/exec/{id}/terminal /exec/{id}/json",
+        On(Exec, ResourceParam::Exec),
+    ),
+    (
+        "* /containers/{id}/update /containers/{id}/rename /containers/{id}/{alias}",
+        On(Update, ResourceParam::Container),
+    ),
+    ("DELETE /containers/{id}", On(Delete, ResourceParam::Container)),
+    (
+        "GET /images/json /images/search /distribution/{*rest} /gantry/signatures /gantry/artifacts",
+        Any(Read, Kind::Image),
+    ),
+    ("POST /auth", Any(Read, Kind::Image)),
+    ("GET /images/get", Any(Use, Kind::Image)),
+    ("POST /gantry/artifacts", Any(Use, Kind::Image)),
+    ("GET /images/{*rest}", Nothing),
+    ("POST /images/{*rest}", Any(Use, Kind::Image)),
+    ("DELETE /images/{*rest}", Any(Delete, Kind::Image)),
+    ("POST /images/prune", Any(Delete, Kind::Image)),
+    ("POST /images/create /commit", Any(Create, Kind::Image)),
+    // An archive brings its own names and labels.
+    ("POST /images/load", All(Create, Kind::Image)),
+    // Each build is admitted by itself, and has its own line. buildx does not show why a connection is refused.
+    ("POST /build /build/cancel /grpc /session /gantry/build /gantry/build/archive", Nothing),
+    ("POST /build/prune", All(Delete, Kind::System)),
+    ("GET /volumes", Any(Read, Kind::Volume)),
+    ("POST /volumes/create", Any(Create, Kind::Volume)),
+    ("POST /volumes/prune", Any(Delete, Kind::Volume)),
+    ("GET /volumes/{*name}", On(Read, ResourceParam::Volume)),
+    ("DELETE /volumes/{*name}", On(Delete, ResourceParam::Volume)),
+    ("GET /gantry/volumes/backup", Any(Use, Kind::Volume)),
+    // A backup brings its own labels and options.
+    ("POST /gantry/volumes/restore", Everything),
+    ("GET /networks", Any(Read, Kind::Network)),
+    ("POST /networks/create", Any(Create, Kind::Network)),
+    ("POST /networks/prune", Any(Delete, Kind::Network)),
+    ("GET /networks/{id}", On(Read, ResourceParam::Network)),
+    ("DELETE /networks/{id}", On(Delete, ResourceParam::Network)),
+    ("POST /networks/{id}/connect /networks/{id}/disconnect", Any(Update, Kind::Container)),
+    // Jobs are services, too.
+    ("GET /services /tasks /gantry/hosts", Nothing),
+    ("POST /services/create /services/{id}/update", Handler),
+    ("GET /services/{id}", On(Read, ResourceParam::Service)),
+    ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
+    ("DELETE /services/{id}", On(Delete, ResourceParam::Service)),
+    ("GET /tasks/{id}", On(Read, ResourceParam::Task)),
+    ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
+    ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),
+    // It changes nothing. The handler demands what each of the real writes needs.
+    ("POST /gantry/services/check", Any(Read, Kind::Service)),
+    // It tells which files and devices the host has.
+    ("POST /gantry/tasks/check", Everything),
+    ("POST /gantry/settled", Any(Read, Kind::Service)),
+    ("POST /gantry/applications/{name}/lock", Any(Operate, Kind::Service)),
+    ("GET /gantry/jobs", Any(Read, Kind::Job)),
+    ("GET /gantry/jobs/{id} /gantry/jobs/{id}/next /gantry/jobs/{id}/runs", On(Read, ResourceParam::Job)),
+    ("GET /gantry/jobs/{id}/runs/{run} /gantry/jobs/{id}/runs/{run}/graph", On(Read, ResourceParam::Job)),
+    ("GET /gantry/jobs/{id}/runs/{run}/logs", On(Logs, ResourceParam::Job)),
+    ("POST /gantry/jobs/{id}/{action}", On(Operate, ResourceParam::Job)),
+    ("DELETE /gantry/jobs/{id}", On(Delete, ResourceParam::Job)),
+    ("GET /secrets", Any(Read, Kind::Secret)),
+    ("POST /secrets/create /configs/create", Handler),
+    ("GET /secrets/{id}", On(Read, ResourceParam::Secret)),
+    ("POST /secrets/{id}/update", On(Update, ResourceParam::Secret)),
+    ("DELETE /secrets/{id}", On(Delete, ResourceParam::Secret)),
+    ("GET /configs", Any(Read, Kind::Config)),
+    ("GET /configs/{id}", On(Read, ResourceParam::Config)),
+    ("POST /configs/{id}/update", On(Update, ResourceParam::Config)),
+    ("DELETE /configs/{id}", On(Delete, ResourceParam::Config)),
+    // Clients of services need all nodes, so names and labels do not limit this.
+    ("GET /nodes /nodes/{id}", Any(Read, Kind::Node)),
+    ("POST /nodes/{id}/update", Handler),
+    ("DELETE /nodes/{id}", All(Delete, Kind::Node)),
+    (
+        "GET /gantry/classes /gantry/classes/{name} /gantry/quotas /gantry/quotas/{owner}",
+        Any(Read, Kind::Setting),
+    ),
+    ("GET /gantry/maintenance /gantry/maintenance/{name}", Any(Read, Kind::Setting)),
+    ("POST /gantry/classes /gantry/quotas /gantry/maintenance", All(Create, Kind::Setting)),
+    (
+        "PUT /gantry/classes/{name} /gantry/quotas/{owner} /gantry/maintenance/{name}",
+        All(Update, Kind::Setting),
+    ),
+    (
+        "DELETE /gantry/classes/{name} /gantry/quotas/{owner} /gantry/maintenance/{name}",
+        All(Delete, Kind::Setting),
+    ),
+    // Their tasks may be anything.
+    (
+        "* /gantry/schedulers/{name}/subscribe /gantry/schedulers/{name}/accept /gantry/schedulers/{name}/decline",
+        Everything,
+    ),
+    (
+        "* /gantry/schedulers/{name}/tasks /gantry/schedulers/{name}/tasks/{task} /gantry/schedulers/{name}/tasks/{task}/kill",
+        Everything,
+    ),
+    (
+        "GET /metrics /system/df /gantry/alerts /gantry/history /gantry/connections /gantry/gc",
+        All(Read, Kind::System),
+    ),
+    ("POST /gantry/gc", All(Delete, Kind::System)),
+    ("GET /gantry/registry", All(Read, Kind::Repository)),
+    ("POST /gantry/registry/prune", All(Delete, Kind::Repository)),
+    ("GET /gantry/faults/{name} /gantry/faults/{name}/report /gantry/injections", All(Read, Kind::Fault)),
+    // `gantry up` looks for those of its application. For most clients the list is empty.
+    ("GET /gantry/faults", Nothing),
+    ("POST /gantry/faults", All(Create, Kind::Fault)),
+    ("POST /gantry/faults/{name}/stop /gantry/injections/stop", All(Operate, Kind::Fault)),
+    ("DELETE /gantry/faults/{name}", All(Delete, Kind::Fault)),
+    // Managers ask nodes for these.
+    ("PUT /gantry/injections", Everything),
+    ("* /gantry/injections/survey /gantry/injections/records/{id} /gantry/moves/{container}", Everything),
+    ("GET /plugins /plugins/privileges", All(Read, Kind::Plugin)),
+    // `docker inspect` asks here for any name, and needs "not found".
+    ("GET /plugins/{*rest}", Nothing),
+    ("POST /plugins/pull /plugins/create", All(Create, Kind::Plugin)),
+    ("POST /plugins/{*rest}", All(Update, Kind::Plugin)),
+    ("DELETE /plugins/{*rest}", All(Delete, Kind::Plugin)),
+    (
+        "GET /swarm /swarm/unlockkey /gantry/store /gantry/store/key /gantry/store/backup /gantry/migration",
+        All(Read, Kind::Swarm),
+    ),
+    ("POST /swarm/init", Nothing),
+    ("POST /swarm/join /swarm/leave /swarm/update /swarm/unlock", All(Update, Kind::Swarm)),
+    ("POST /gantry/store/move /gantry/store/restore /gantry/store/repair", All(Update, Kind::Swarm)),
+    (
+        "POST /gantry/migration /gantry/migration/plan /gantry/migration/back /gantry/migration/finish",
+        All(Update, Kind::Swarm),
+    ),
+    ("POST /gantry/panel/link", Handler),
+    ("POST /gantry/panel/connect", Nothing),
+    // Managers tell each other.
+    ("POST /gantry/panel/end", Everything),
+    ("* /containers/{id}/checkpoints /containers/{id}/checkpoints/{name}", Nothing),
+    ("GET /gantry/audit", All(Read, Kind::Audit)),
+    ("GET /gantry/users /gantry/groups /gantry/providers", All(Read, Kind::Rights)),
+    ("GET /gantry/users/{name} /gantry/groups/{name} /gantry/providers/{name}", All(Read, Kind::Rights)),
+    ("GET /gantry/roles /gantry/roles/{name} /gantry/tokens /gantry/sockets /gantry/sockets/{name}", Nothing),
+    ("POST /gantry/users /gantry/groups /gantry/roles /gantry/providers", All(Create, Kind::Rights)),
+    (
+        "PUT /gantry/users/{name} /gantry/groups/{name} /gantry/roles/{name} /gantry/providers/{name}",
+        All(Update, Kind::Rights),
+    ),
+    (
+        "DELETE /gantry/users/{name} /gantry/groups/{name} /gantry/roles/{name} /gantry/providers/{name}",
+        All(Delete, Kind::Rights),
+    ),
+    (
+        "* /gantry/users/{name}/password /gantry/tokens /gantry/tokens/{name} /gantry/sockets /gantry/sockets/{name}",
+        Handler,
+    ),
+];
+
+/// For each path: methods, and what they need.
+static REQUIREMENTS: LazyLock<HashMap<&str, Vec<(&str, Requirement)>>> = LazyLock::new(|| {
+    let mut needs: HashMap<_, Vec<_>> = HashMap::new();
+    for (text, need) in TABLE {
+        let (method, paths) = text.split_once(' ').unwrap_or_default();
+        paths.split(' ').for_each(|path| needs.entry(path).or_default().push((method, *need)));
+    }
+    needs
+});
+
+/// What a request needs that the router has led to this path.
+pub fn requirement(method: &Method, route: &str) -> Requirement {
+    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+    let of_route = REQUIREMENTS.get(route).map(Vec::as_slice).unwrap_or_default();
+    of_route.iter().find(|(known, _)| [method, "*"].contains(known)).map_or(Everything, |(_, need)| *need)
+}
+
+/// Whether a path is for clients that nobody knows yet.
+pub fn is_public(path: &str) -> bool {
+    path == "/_ping" || path == "/gantry/login" || path.starts_with("/gantry/login/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    /// axum does not list its routes, so the sources are read.
+    #[test]
+    fn the_table_and_the_router_have_the_same_paths() {
+        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../api-server/src");
+        let files = std::fs::read_dir(sources.join("routes")).unwrap().map(|entry| entry.unwrap().path());
+        let files = files.filter(|path| path.is_file()).chain([sources.join("routes.rs")]);
+        let text: String = files.map(|path| std::fs::read_to_string(path).unwrap()).collect();
+        let routed: BTreeSet<&str> =
+            text.split(".route(").skip(1).filter_map(|rest| rest.split('"').nth(1)).collect();
+        let listed: BTreeSet<&str> = REQUIREMENTS.keys().copied().collect();
+        assert_eq!(routed.symmetric_difference(&listed).collect::<Vec<_>>(), Vec::<&&str>::new());
+    }
+
+    #[test]
+    fn endpoints_ask_only_for_rights_that_the_documents_list() {
+        for (text, need) in TABLE {
+            if let Any(verb, kind) | All(verb, kind) = need {
+                assert!(kind.verbs().contains(verb), "{text}");
+            }
+        }
+        assert_eq!(requirement(&Method::PATCH, "/containers/json"), Everything);
+        assert_eq!(requirement(&Method::GET, "/new"), Everything);
+    }
+}

@@ -1,0 +1,206 @@
+//! The subject of a request: the thing that its path names, with the name and the labels by which rights are decided.
+
+use crate::Authorizer;
+use crate::Principal;
+use axum::extract::{FromRequestParts, RawPathParams};
+use gantry_engine::{ContainerView, VolumeView};
+use gantry_http_server::ApiError;
+use gantry_model::network::Network;
+use gantry_model::secret::DataSpec;
+use gantry_model::service::{Service, ServiceSpec};
+use gantry_model::task::Task;
+use gantry_model::{fault, job, team};
+use gantry_planner::{State, find};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
+use http::request::Parts;
+
+/// The label with the number of a release.
+pub const LABEL_RELEASE: &str = "gantry.release";
+
+/// What the first parameter of a path names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum ResourceParam {
+    Container,
+    /// Its container decides.
+    Exec,
+    Volume,
+    Network,
+    Service,
+    /// Its service decides.
+    Task,
+    Job,
+    Secret,
+    Config,
+}
+
+/// A thing, as rights see it.
+#[derive(Debug, Clone)]
+pub struct Resource {
+    /// Its kind.
+    pub kind: Kind,
+    /// What leads to it, and to nothing else.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Its labels.
+    pub labels: Labels,
+}
+
+impl Resource {
+    fn new(kind: Kind, id: &str, name: &str, labels: &Labels) -> Self {
+        Self { kind, id: id.to_owned(), name: name.to_owned(), labels: labels.clone() }
+    }
+
+    /// An act on it.
+    pub fn operation(&self, verb: Verb) -> Operation<'_> {
+        Operation::new(verb, self.kind, &self.name, &self.labels)
+    }
+
+    /// A container.
+    pub fn container(view: &ContainerView) -> Self {
+        Self::new(Kind::Container, view.id.as_str(), &view.name, &view.spec.program.labels)
+    }
+
+    /// A volume.
+    pub fn volume(volume: &VolumeView) -> Self {
+        Self::new(Kind::Volume, &volume.name, &volume.name, &volume.labels)
+    }
+
+    /// A network.
+    pub fn network(network: &Network) -> Self {
+        Self::new(Kind::Network, &network.id, &network.spec.name, &network.spec.labels)
+    }
+
+    /// A service or a job.
+    pub fn service(service: &Service) -> Self {
+        Self::new(
+            kind_of_service(&service.spec),
+            service.id.as_str(),
+            &service.spec.name,
+            &service.spec.labels,
+        )
+    }
+
+    /// A secret or a config.
+    pub fn data(kind: Kind, id: &str, spec: &DataSpec) -> Self {
+        Self::new(kind_of_data(kind, spec), id, &spec.name, &spec.labels)
+    }
+}
+
+/// A job is a service with labels.
+pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
+    if job::is_job(spec) { Kind::Job } else { Kind::Service }
+}
+
+/// Faults, classes, quotas and certificates are configs and secrets with names and labels of Gantry's.
+pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
+    let is_setting = |key: &String| {
+        key.starts_with("gantry.") && ![LABEL_RELEASE, team::OWNER_LABEL].contains(&key.as_str())
+    };
+    match spec.labels.keys().find(|key| is_setting(key)) {
+        Some(_)
+            if spec.labels.keys().filter(|key| is_setting(key)).all(|key| key.starts_with(fault::LABEL)) =>
+        {
+            Kind::Fault
+        }
+        None if !spec.name.starts_with("gantry.") => kind,
+        _ => Kind::Setting,
+    }
+}
+
+/// Whether a task is in an actor's lists.
+pub fn sees_task(principal: &Principal, state: &State, task: &Task) -> bool {
+    match state.service(&task.service_id) {
+        Some(service) => sees_service(principal, &service.spec),
+        None => principal.sees(Kind::Service, &task.service_name, &task.service_labels),
+    }
+}
+
+/// Whether a service or a job is in an actor's lists.
+pub fn sees_service(principal: &Principal, spec: &ServiceSpec) -> bool {
+    principal.is_unlimited() || principal.sees(kind_of_service(spec), &spec.name, &spec.labels)
+}
+
+impl ResourceParam {
+    /// The usual kind of its things.
+    pub fn kind(self) -> Kind {
+        match self {
+            Self::Container | Self::Exec => Kind::Container,
+            Self::Volume => Kind::Volume,
+            Self::Network => Kind::Network,
+            Self::Service | Self::Task => Kind::Service,
+            Self::Job => Kind::Job,
+            Self::Secret => Kind::Secret,
+            Self::Config => Kind::Config,
+        }
+    }
+
+    /// Finds a thing as its handlers do. `scope` is the parameter of networks.
+    pub async fn find(
+        self,
+        authorizer: &Authorizer,
+        reference: &str,
+        scope: Option<&str>,
+        principal: &Principal,
+    ) -> Result<Resource, ApiError> {
+        // For an administrator only the audit log wants the name, and nobody waits for a leader for that.
+        let state = async || match authorizer.node.cluster.known_state() {
+            Some(state) if principal.is_unlimited() => Ok(state),
+            _ => authorizer.node.cluster.state().await,
+        };
+        let refused = |error| ApiError::from(gantry_cluster::Error::from(error));
+        Ok(match self {
+            Self::Container => Resource::container(&authorizer.node.engine.containers.get(reference)?),
+            Self::Exec => Resource::container(
+                &authorizer
+                    .node
+                    .engine
+                    .containers
+                    .get(authorizer.node.engine.processes.get(reference)?.container.as_str())?,
+            ),
+            Self::Volume => Resource::volume(&authorizer.node.engine.volumes.inspect(reference).await?),
+            Self::Network => Resource::network(&crate::lookup::network(authorizer, reference, scope).await?),
+            Self::Service => {
+                Resource::service(&*find::service(&*state().await?, reference).map_err(refused)?)
+            }
+            Self::Job => Resource::service(&find::job(&*state().await?, reference).map_err(refused)?.0),
+            Self::Task => {
+                let state = state().await?;
+                let task = find::task(&state, reference).map_err(refused)?;
+                let of_past = || Resource::new(Kind::Service, "", &task.service_name, &task.service_labels);
+                let service = state
+                    .service(&task.service_id)
+                    .map_or_else(of_past, |service| Resource::service(service));
+                Resource { id: task.id.to_string(), ..service }
+            }
+            Self::Secret => {
+                let secret = find::secret(&*state().await?, reference).map_err(refused)?;
+                Resource::data(Kind::Secret, secret.id.as_str(), &secret.spec)
+            }
+            Self::Config => {
+                let config = find::config(&*state().await?, reference).map_err(refused)?;
+                Resource::data(Kind::Config, config.id.as_str(), &config.spec)
+            }
+        })
+    }
+}
+
+/// The first parameter of a path. If the guard has decided about a thing, it is that thing's id: the same name may mean
+/// another one a moment later.
+#[derive(Debug, Clone)]
+pub struct PinnedId(pub String);
+
+impl<S: Send + Sync> FromRequestParts<S> for PinnedId {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        if let Some(pinned) = parts.extensions.get::<Self>() {
+            return Ok(pinned.clone());
+        }
+        let params = RawPathParams::from_request_parts(parts, state)
+            .await
+            .map_err(|error| ApiError::bad_request(error.body_text()))?;
+        Ok(Self(params.iter().next().map(|(_, value)| value.to_owned()).unwrap_or_default()))
+    }
+}

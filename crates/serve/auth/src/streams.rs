@@ -1,0 +1,57 @@
+//! Streams: answers that go on, such as logs and terminals. Their connection is cut when their client loses the right to them.
+
+use crate::Principal;
+use crate::audit_event::AllowedOperation;
+use gantry_http_server::abortable::{AbortHandle, WeakAbortHandle};
+use gantry_rbac::{Identity, Permissions, Policy};
+use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
+
+/// The streams of all clients but root. Who is root only because there are no users loses them with the first one.
+#[derive(Default)]
+pub struct Streams(Mutex<Vec<Stream>>);
+
+struct Stream {
+    abort_handle: WeakAbortHandle,
+    identity: Identity,
+    allowed: Vec<AllowedOperation>,
+}
+
+impl Streams {
+    fn all(&self) -> MutexGuard<'_, Vec<Stream>> {
+        self.0.lock()
+    }
+
+    /// Watches a connection until it ends, or has another request.
+    pub fn watch(&self, abort_handle: &AbortHandle, principal: &Principal) {
+        let mut all = self.all();
+        // Nothing is checked while the cluster has no rules.
+        if all.len() == all.capacity() {
+            all.retain(|stream| stream.abort_handle.upgrade().is_some());
+        }
+        all.push(Stream {
+            abort_handle: abort_handle.for_this_request(),
+            identity: principal.identity.clone(),
+            allowed: principal.audit_event.allowed(),
+        });
+    }
+
+    /// Cuts the streams that the rules do not allow any more.
+    pub fn check(&self, policy: Option<&Policy>, now: Timestamp) {
+        self.all().retain(|stream| {
+            let Some(abort_handle) = stream.abort_handle.upgrade() else { return false };
+            let allows =
+                |rights: Permissions| stream.allowed.iter().all(|one| rights.allow(&one.operation()));
+            let goes_on = match &stream.identity {
+                Identity::Root => policy.is_none_or(|policy| !policy.has_users()),
+                identity => {
+                    policy.and_then(|policy| policy.permissions(identity, now).ok()).is_some_and(allows)
+                }
+            };
+            if !goes_on {
+                abort_handle.abort();
+            }
+            goes_on
+        });
+    }
+}

@@ -1,0 +1,141 @@
+//! Answers questions about a Dockerfile: `docker build --check` and `--call`. The documents are those of BuildKit's
+//! Dockerfile front end (`frontend/subrequests`), and clients print from their JSON.
+
+use crate::dockerfile::DockerfileSource;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use gantry_builder::{Analysis, Result};
+use gantry_buildkit::options::Subrequest;
+use gantry_dockerfile::instruction::{Command, Instruction};
+use gantry_dockerfile::{Lines, MountKind, Operation, excerpt};
+use gantry_model::build::Report;
+use serde_json::{Value, json};
+use std::fmt::Write;
+
+/// The answer to a question. `examined` reads base images, so it is awaited only if the answer depends on them.
+pub(crate) async fn answer(
+    question: Subrequest,
+    recipe: &DockerfileSource,
+    examined: impl Future<Output = Result<Analysis>>,
+) -> Result<Report> {
+    let (document, text, status) = match question {
+        Subrequest::Lint => lint(recipe, &examined.await?),
+        Subrequest::Targets => targets(recipe),
+        Subrequest::Outline => outline(recipe, &examined.await?),
+        Subrequest::Describe => questions(),
+    };
+    Ok(Report { json: document.to_string(), text, status })
+}
+
+fn location(lines: Lines) -> Value {
+    let line = |line: u32| json!({ "line": line });
+    json!({ "ranges": [{ "start": line(lines.first), "end": line(lines.last) }] })
+}
+
+fn lint(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
+    let mut text = String::new();
+    let mut warnings = Vec::new();
+    for warning in &examined.warnings {
+        let _ = writeln!(text, "{}\n{}\n", warning.short(), warning.rule.url());
+        text += &excerpt(&recipe.name, &recipe.text, warning.lines);
+        warnings.push(json!({
+            "ruleName": warning.rule.name(),
+            "description": warning.rule.description(),
+            "url": warning.rule.url(),
+            "detail": warning.message,
+            "location": location(warning.lines),
+        }));
+    }
+    let status = u8::from(!warnings.is_empty());
+    let source =
+        json!({ "fileName": recipe.name, "language": "Dockerfile", "data": STANDARD.encode(&recipe.text) });
+    (json!({ "warnings": warnings, "sources": [source] }), text, status)
+}
+
+fn targets(recipe: &DockerfileSource) -> (Value, String, u8) {
+    let mut text = String::new();
+    let mut targets = Vec::new();
+    for (index, stage) in recipe.file.stages.iter().enumerate() {
+        let (name, is_default) = (stage.name().unwrap_or_default(), index + 1 == recipe.file.stages.len());
+        let description = stage.description().unwrap_or_default();
+        let _ = writeln!(text, "{name}{}\t{description}", if is_default { " (default)" } else { "" });
+        targets.push(json!({
+            "name": name,
+            "default": is_default,
+            "description": description,
+            "base": stage.from.base,
+            "platform": stage.from.platform.clone().unwrap_or_default(),
+            "location": location(stage.written.lines),
+        }));
+    }
+    (json!({ "targets": targets, "sources": [STANDARD.encode(&recipe.text)] }), text, 0)
+}
+
+/// The arguments, secrets and caches that the target takes, with those of the stages that it needs.
+fn outline(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
+    let stage = &recipe.file.stages[examined.target.index()];
+    let (mut arguments, mut secrets, mut agents, mut caches) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for instruction in &recipe.file.globals {
+        arguments.extend(arguments_of(instruction));
+    }
+    for evaluated in &examined.stages {
+        for instruction in &recipe.file.stages[evaluated.stage.index()].instructions {
+            arguments.extend(arguments_of(instruction));
+        }
+        for step in &evaluated.steps {
+            let Operation::Run(run) = &step.operation else { continue };
+            for mount in &run.mounts {
+                let location = location(step.lines);
+                match &mount.kind {
+                    MountKind::Secret { id, required, .. } => {
+                        secrets.push(json!({ "name": id, "required": required, "location": location }));
+                    }
+                    MountKind::Ssh { id, required } => {
+                        agents.push(json!({ "name": id, "required": required, "location": location }));
+                    }
+                    MountKind::Cache { id, .. } => caches.push(json!({ "ID": id, "location": location })),
+                    MountKind::Bind { .. } | MountKind::Tmpfs { .. } => {}
+                }
+            }
+        }
+    }
+    let document = json!({
+        "name": stage.name().unwrap_or_default(),
+        "description": stage.description().unwrap_or_default(),
+        "args": arguments,
+        "secrets": secrets,
+        "ssh": agents,
+        "cache": caches,
+        "sources": [STANDARD.encode(&recipe.text)],
+    });
+    let text = format!("{document:#}\n");
+    (document, text, 0)
+}
+
+fn arguments_of(instruction: &Instruction) -> Vec<Value> {
+    let Command::Arg(arguments) = &instruction.command else { return Vec::new() };
+    let argument = |(name, value): &(String, Option<String>)| {
+        json!({
+            "name": name,
+            "description": instruction.written.description_of(name).unwrap_or_default(),
+            "value": value.clone().unwrap_or_default(),
+            "location": location(instruction.written.lines),
+        })
+    };
+    arguments.iter().map(argument).collect()
+}
+
+fn questions() -> (Value, String, u8) {
+    let known = [
+        ("frontend.outline", "List all parameters current build target supports"),
+        ("frontend.targets", "List all targets current build supports"),
+        ("frontend.lint", "Lint a Dockerfile"),
+        ("frontend.subrequests.describe", "List available subrequest types"),
+    ];
+    let text = known
+        .iter()
+        .fold(String::new(), |text, (name, description)| format!("{text}{name}\t{description}\n"));
+    let one = |(name, description): &(&str, &str)| json!({ "name": name, "version": "1.0.0", "type": "rpc", "description": description });
+    (known.iter().map(one).collect(), text, 0)
+}

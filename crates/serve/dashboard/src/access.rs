@@ -1,0 +1,391 @@
+//! Who is at the panel: the one place that decides. What that actor may do is decided by the node that it asks.
+//!
+//! A user of the cluster gets a session with a record, as from `gantry login --cluster`. Root, the bearer of a token, and everybody
+//! in a cluster without users get a signed text. That is good at every manager, because its key follows from that of the cluster's
+//! CA. The page keeps its session itself and sends it with each request. A cookie would also go to whatever else listens on the same
+//! machine.
+
+use crate::Dashboard;
+use crate::signed_token::{Holder, Purpose, SignedToken, sign, verify};
+use crate::{AccessMode, DashboardError, DashboardSettings};
+use gantry_auth::{AuditEvent, Principal, credentials};
+use gantry_http_server::ApiError;
+use gantry_http_server::peer::Client;
+use gantry_rbac::Identity;
+use gantry_rbac::api::TOKEN_PREFIX;
+use gantry_rbac::edit::Step;
+use gantry_rbac::record::{Password, RecordType, Token, User};
+use gantry_registry::Users;
+use http::{HeaderMap, StatusCode, header};
+use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
+use ring::hmac;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a link is good for one log-in, in seconds.
+const LINK_TTL_SECS: i64 = 10 * 60;
+/// How often a stream looks whether the time of its session is over.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The protocol of WebSockets. Browsers can send a session with it, but no headers.
+pub const WEBSOCKET_PROTOCOL: &str = "gantry";
+
+/// Links, sessions and passwords of the panel.
+pub struct Access {
+    own: hmac::Key,
+    users: Option<Users>,
+    /// Used links and ended sessions, until they would have expired. They are in a file, too.
+    spent: Mutex<HashMap<String, i64>>,
+    file: PathBuf,
+    /// Changes when a session ends early.
+    ended: watch::Sender<()>,
+}
+
+/// Somebody who is logged in, for one request.
+#[derive(Clone)]
+pub struct Session {
+    /// Who it is.
+    pub principal: Principal,
+    /// Its text, unless it has a record.
+    pub signed: Option<SignedToken>,
+}
+
+impl Access {
+    /// Reads the node's own key, or makes it. Reads the users.
+    pub fn open(data_root: &Path, settings: &DashboardSettings) -> Result<Access, DashboardError> {
+        let path = data_root.join("panel.key");
+        let failed = |operation| {
+            let path = path.clone();
+            move |source| DashboardError::Key { operation, path, source }
+        };
+        let secret = match std::fs::read(&path) {
+            Ok(secret) if secret.len() == 32 => secret,
+            Ok(_) => new_key(&path).map_err(failed("make the panel's key"))?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                new_key(&path).map_err(failed("make the panel's key"))?
+            }
+            Err(error) => return Err(failed("read the panel's key")(error)),
+        };
+        let file = data_root.join("panel.ended");
+        let spent = std::fs::read_to_string(&file).unwrap_or_default();
+        let spent = spent.lines().filter_map(|line| line.split_once(' '));
+        Ok(Access {
+            own: hmac::Key::new(hmac::HMAC_SHA256, &secret),
+            users: crate::users(settings)?,
+            spent: Mutex::new(
+                spent.filter_map(|(id, until)| Some((id.to_owned(), until.parse().ok()?))).collect(),
+            ),
+            file,
+            ended: watch::Sender::default(),
+        })
+    }
+
+    /// The keys of sessions. The first one signs.
+    fn keys(&self, dashboard: &Dashboard) -> Vec<hmac::Key> {
+        // The text is an input of the key derivation, so all managers must use the same one.
+        let shared = credentials::managers_key(&dashboard.authorizer, "gantry panel");
+        // Those who were logged in before the node had a cluster stay so.
+        shared.into_iter().chain([self.own.clone()]).collect()
+    }
+
+    /// A token for one log-in at this node, as this actor.
+    pub fn link(&self, principal: &Principal, client: &Client) -> Result<String, ApiError> {
+        let is_root =
+            principal.policy.has_users() || matches!(client, Client::Local(process) if process.uid == 0);
+        let holder = match &principal.identity {
+            Identity::Root if is_root => Holder::Root,
+            Identity::Root => Holder::Anybody(String::new()),
+            Identity::User(name) => Holder::User(name.clone()),
+            Identity::Token(id) => Holder::Token(id.clone()),
+            Identity::Socket(_) => return Err(crate::closed_to_sockets()),
+        };
+        sign(&self.own, Purpose::Link, Timestamp::now().as_second() + LINK_TTL_SECS, &holder)
+    }
+
+    /// A new session for somebody who has a link.
+    pub async fn enter_with_link(
+        &self,
+        dashboard: &Dashboard,
+        audit_event: &AuditEvent,
+        token: &str,
+    ) -> Result<String, ApiError> {
+        audit_event.is_of("", "link");
+        let link = verify(&self.own, Purpose::Link, token, Timestamp::now().as_second());
+        let link = link.filter(|link| self.stands(dashboard, link) && self.spend(&link.id, link.until));
+        let Some(link) = link else {
+            credentials::count_unauthenticated(&dashboard.authorizer, audit_event);
+            return Err(ApiError::forbidden(
+                "this link was used or is too old: run `gantry dashboard` again",
+            ));
+        };
+        Principal::new(&dashboard.authorizer, identity(&link.holder), "link", audit_event.clone())?;
+        if let Holder::User(name) = &link.holder {
+            return Ok(credentials::open_session(&dashboard.authorizer, audit_event, name, Vec::new())
+                .await?
+                .token);
+        }
+        if gantry_auth::has_users(&dashboard.authorizer) {
+            // Root must get in to make room on a full disk.
+            drop(audit_event.begin());
+        }
+        self.signed_session(dashboard, &link.holder)
+    }
+
+    /// A new session for somebody who knows a password. The htpasswd file counts for those who have none in the cluster.
+    pub async fn enter_with_password(
+        &self,
+        dashboard: &Dashboard,
+        audit_event: &AuditEvent,
+        user: &str,
+        password: &str,
+    ) -> Result<String, ApiError> {
+        let policy = gantry_auth::policy(&dashboard.authorizer)?;
+        if !policy.has_users() {
+            self.check_file(dashboard, audit_event, user, password).await?;
+            return self.signed_session(dashboard, &Holder::Anybody(user.to_owned()));
+        }
+        // The users of providers choose their names themselves.
+        let of_file = policy.entry::<User>(user).filter(|(_, own)| {
+            own.origin.is_none()
+                && policy.get::<Password>(user).is_none()
+                && self.users.as_ref().is_some_and(|users| users.knows(user))
+        });
+        let unchanged = match of_file {
+            Some((entry, _)) => {
+                audit_event.is_of(user, "htpasswd");
+                let checked = self.check_file(dashboard, audit_event, user, password).await;
+                // The answer does not tell who is in the file.
+                checked.map_err(|error| match error.status {
+                    StatusCode::FORBIDDEN => ApiError::unauthorized(error.message),
+                    _ => error,
+                })?;
+                policy
+                    .permissions(&Identity::User(user.to_owned()), dashboard.cluster.now())
+                    .map_err(ApiError::unauthorized)?;
+                Step::Rely(User::key(user), entry.version)
+            }
+            None => credentials::check_password(&dashboard.authorizer, audit_event, user, password).await?,
+        };
+        Ok(credentials::open_session(&dashboard.authorizer, audit_event, user, vec![unchanged]).await?.token)
+    }
+
+    async fn check_file(
+        &self,
+        dashboard: &Dashboard,
+        audit_event: &AuditEvent,
+        user: &str,
+        password: &str,
+    ) -> Result<(), ApiError> {
+        let Some(users) = &self.users else {
+            return Err(ApiError::forbidden(
+                "this node has no passwords for the panel: run `gantry dashboard`, which prints a link",
+            ));
+        };
+        if credentials::guess(&dashboard.authorizer, audit_event, user, async {
+            Ok(users.verify(user, password).await)
+        })
+        .await?
+        {
+            return Ok(());
+        }
+        tracing::warn!(from = %audit_event.source, "wrong user or password for the panel");
+        Err(ApiError::forbidden("wrong user or password"))
+    }
+
+    fn signed_session(&self, dashboard: &Dashboard, holder: &Holder) -> Result<String, ApiError> {
+        let until = Timestamp::now().as_second() + credentials::SESSION_TTL.as_secs().cast_signed();
+        sign(&self.keys(dashboard)[0], Purpose::Session, until, holder)
+    }
+
+    /// Finds out who has sent a request.
+    pub async fn allow(
+        &self,
+        dashboard: &Dashboard,
+        audit_event: AuditEvent,
+        headers: &HeaderMap,
+    ) -> Result<Session, ApiError> {
+        let refused = || ApiError::new(StatusCode::UNAUTHORIZED, "log in first");
+        let Some(token) = token(headers) else {
+            // Each page that is opened begins so.
+            audit_event.keep_quiet();
+            return Err(refused());
+        };
+        audit_event.is_of("", "panel");
+        if token.starts_with(TOKEN_PREFIX) {
+            let (identity, by) = credentials::bearer(&dashboard.authorizer, token).await?;
+            let principal =
+                Principal::new(&dashboard.authorizer, identity, &format!("panel, {by}"), audit_event)?;
+            // Logging out removes the record, and a program may need its token.
+            let is_session = |id: &str| principal.policy.get::<Token>(id).is_some_and(|token| token.session);
+            return match &principal.identity {
+                Identity::Token(id) if is_session(id) => Ok(Session { principal, signed: None }),
+                _ => Err(ApiError::unauthorized(
+                    "the panel takes sessions, and no other tokens: run `gantry dashboard`",
+                )),
+            };
+        }
+        let now = Timestamp::now().as_second();
+        let signed = self.keys(dashboard).iter().find_map(|key| verify(key, Purpose::Session, token, now));
+        let signed = signed.filter(|signed| self.stands(dashboard, signed)).ok_or_else(refused)?;
+        let by = match &signed.holder {
+            Holder::Token(id) => format!("panel, token {id}"),
+            _ => "panel".to_owned(),
+        };
+        Ok(Session {
+            principal: Principal::new(&dashboard.authorizer, identity(&signed.holder), &by, audit_event)?,
+            signed: Some(signed),
+        })
+    }
+
+    /// Whether a signed text is still good.
+    fn stands(&self, dashboard: &Dashboard, signed: &SignedToken) -> bool {
+        let is_known =
+            |name: &str| name.is_empty() || self.users.as_ref().is_none_or(|users| users.knows(name));
+        let is_held = match &signed.holder {
+            Holder::Anybody(name) => !gantry_auth::has_users(&dashboard.authorizer) && is_known(name),
+            Holder::Root | Holder::Token(_) | Holder::User(_) => true,
+        };
+        is_held && signed.until > Timestamp::now().as_second() && !self.spent().contains_key(&signed.id)
+    }
+
+    /// Ends a session.
+    pub fn end(&self, id: &str, until: i64) {
+        self.spend(id, until);
+        self.ended.send_replace(());
+    }
+
+    /// Returns when the session is over.
+    pub async fn over(&self, dashboard: &Dashboard, session: &Session) {
+        let mut ended = self.ended.subscribe();
+        loop {
+            let policy = dashboard.cluster.policy();
+            let identity = &session.principal.identity;
+            let has_rights = *identity == Identity::Root
+                || policy
+                    .as_ref()
+                    .is_some_and(|policy| policy.permissions(identity, dashboard.cluster.now()).is_ok());
+            if !has_rights || session.signed.as_ref().is_some_and(|signed| !self.stands(dashboard, signed)) {
+                return;
+            }
+            tokio::select! {
+                _ = dashboard.cluster.next_policy(policy.as_ref()) => {}
+                _ = ended.changed() => {}
+                () = tokio::time::sleep(EXPIRY_POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Remembers that something can't be used again. Returns false if that was so before.
+    fn spend(&self, id: &str, until: i64) -> bool {
+        let mut spent = self.spent();
+        let now = Timestamp::now().as_second();
+        spent.retain(|_, until| *until > now);
+        let is_new = spent.insert(id.to_owned(), until).is_none();
+        let lines: String = spent.iter().map(|(id, until)| format!("{id} {until}\n")).collect();
+        let fresh = self.file.with_extension("new");
+        if let Err(error) = std::fs::write(&fresh, lines).and_then(|()| std::fs::rename(&fresh, &self.file)) {
+            tracing::warn!(%error, "keep the ended sessions of the panel; they end again with the next one");
+        }
+        is_new
+    }
+
+    fn spent(&self) -> MutexGuard<'_, HashMap<String, i64>> {
+        self.spent.lock()
+    }
+}
+
+fn identity(holder: &Holder) -> Identity {
+    match holder {
+        Holder::Root | Holder::Anybody(_) => Identity::Root,
+        Holder::Token(id) => Identity::Token(id.clone()),
+        Holder::User(name) => Identity::User(name.clone()),
+    }
+}
+
+/// The session that a request brings along.
+fn token(headers: &HeaderMap) -> Option<&str> {
+    let text = |name| headers.get(name).and_then(|value: &http::HeaderValue| value.to_str().ok());
+    let bearer = text(header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
+    let protocols = || {
+        text(header::SEC_WEBSOCKET_PROTOCOL)?
+            .split(',')
+            .map(str::trim)
+            .find(|word| *word != WEBSOCKET_PROTOCOL)
+    };
+    bearer.or_else(protocols)
+}
+
+fn new_key(path: &Path) -> std::io::Result<Vec<u8>> {
+    use std::io::Write;
+    let mut secret = vec![0; 32];
+    getrandom::fill(&mut secret).map_err(std::io::Error::other)?;
+    let mut file =
+        std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(&secret)?;
+    Ok(secret)
+}
+
+/// Refuses what pages of other sites send. A name that leads to this machine only by a trick of its owner's DNS is another
+/// site, too.
+pub fn same_site(way: AccessMode, headers: &HeaderMap) -> Result<(), ApiError> {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let refused = || ApiError::forbidden("this request comes from another site");
+    let host = text(header::HOST).unwrap_or_default();
+    if way == AccessMode::Loopback && !is_loopback(host) {
+        return Err(refused());
+    }
+    if text(header::HeaderName::from_static("sec-fetch-site"))
+        .is_some_and(|site| !matches!(site, "same-origin" | "none"))
+    {
+        return Err(refused());
+    }
+    match text(header::ORIGIN) {
+        Some(origin) if origin.split_once("://").is_none_or(|(_, site)| site != host) => Err(refused()),
+        _ => Ok(()),
+    }
+}
+
+/// Whether `HOST[:PORT]` is this machine.
+pub fn is_loopback(host: &str) -> bool {
+    let name = match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => host.split(':').next(),
+    };
+    let name = name.unwrap_or_default();
+    name == "localhost" || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_sites_are_refused() {
+        let check = |way, pairs: &[(&'static str, &'static str)]| {
+            let mut headers = HeaderMap::new();
+            for (name, value) in pairs {
+                headers.insert(*name, value.parse().unwrap());
+            }
+            same_site(way, &headers).is_ok()
+        };
+        let host = ("host", "localhost:9321");
+        assert!(check(AccessMode::Loopback, &[host]));
+        assert!(check(AccessMode::Loopback, &[("host", "[::1]:9321"), ("origin", "http://[::1]:9321")]));
+        assert!(check(
+            AccessMode::Loopback,
+            &[host, ("origin", "http://localhost:9321"), ("sec-fetch-site", "same-origin")]
+        ));
+        assert!(!check(AccessMode::Loopback, &[host, ("origin", "http://localhost:80")]));
+        assert!(!check(AccessMode::Loopback, &[host, ("origin", "null")]));
+        assert!(!check(AccessMode::Loopback, &[host, ("sec-fetch-site", "cross-site")]));
+        assert!(!check(
+            AccessMode::Loopback,
+            &[("host", "evil.example:9321"), ("origin", "http://evil.example:9321")]
+        ));
+        assert!(check(AccessMode::Address, &[("host", "node1:9321"), ("origin", "https://node1:9321")]));
+    }
+}

@@ -1,0 +1,202 @@
+//! From the browser to the API of a node, this one or another.
+
+use crate::Dashboard;
+use crate::access::WEBSOCKET_PROTOCOL;
+use crate::signed_token::SignedToken;
+use crate::{Session, Site};
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, future, stream};
+use gantry_auth::{Principal, forwarded_identity};
+use gantry_http_server::websocket::{self, Handshake, Payload};
+use gantry_http_server::{ApiError, Hijack, Reply};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::upgrade;
+use hyper_util::rt::TokioIo;
+use std::sync::Arc;
+use tokio::net::UnixStream;
+use tokio_tungstenite::tungstenite::protocol::Message;
+
+/// The name of the node that answers.
+pub const LOCAL_NODE: &str = "here";
+/// What the panel has no use for: keys of the cluster, and more ways into the panel.
+const BLOCKED_PATHS: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/panel"];
+
+/// Passes a request on, and the connection if it becomes a stream.
+pub async fn pass(
+    State(site): State<Site>,
+    Path((node, _)): Path<(String, String)>,
+    axum::Extension(session): axum::Extension<Session>,
+    mut request: Request,
+) -> Reply {
+    let browser = upgrade::on(&mut request);
+    *request.uri_mut() = target(request.uri(), "/api/")?;
+    let mut response = ask_as(&site.dashboard, &node, &session.principal, request).await?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let node = upgrade::on(&mut response);
+        gantry_task::spawn(carry(site.dashboard, session, browser, node));
+        let protocol = HeaderValue::from_static(WEBSOCKET_PROTOCOL);
+        response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
+        return Ok(response.map(Body::new));
+    }
+    Ok(response.map(|body| Body::from_stream(while_logged_in(site.dashboard, session, body))))
+}
+
+/// The pieces of an answer until the session ends.
+fn while_logged_in(
+    dashboard: Arc<Dashboard>,
+    session: Session,
+    body: Incoming,
+) -> impl Stream<Item = Result<Bytes, hyper::Error>> + Send {
+    body.into_data_stream()
+        .take_until(Box::pin(async move { dashboard.access.over(&dashboard, &session).await }))
+}
+
+/// Sends an answer that doesn't end as messages of a WebSocket. The first one is its content type.
+pub async fn follow(
+    State(site): State<Site>,
+    Path((node, _)): Path<(String, String)>,
+    axum::Extension(session): axum::Extension<Session>,
+    headers: HeaderMap,
+    uri: Uri,
+    hijack: Hijack,
+) -> Reply {
+    let handshake = Handshake::read(&headers, Payload::Binary)?;
+    let mut request = Request::new(Body::empty());
+    *request.uri_mut() = target(&uri, "/follow/")?;
+    let answer = ask_as(&site.dashboard, &node, &session.principal, request).await?;
+    if !answer.status().is_success() {
+        return Ok(answer.map(Body::new));
+    }
+    let kind = answer.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let kind = stream::iter([Message::text(kind.unwrap_or_default())]);
+    let pieces = while_logged_in(site.dashboard, session, answer.into_body());
+    let pieces = pieces.scan((), |(), piece| future::ready(piece.ok().map(Message::binary)));
+    let mut response = hijack.upgrade("websocket", async move |connection| {
+        websocket::send_messages(connection, Box::pin(kind.chain(pieces))).await;
+    })?;
+    handshake.accept_as(WEBSOCKET_PROTOCOL, &mut response);
+    Ok(response)
+}
+
+/// Sends a request of the daemon's own to a node, this one or another.
+pub async fn ask(
+    dashboard: &Dashboard,
+    node: &str,
+    request: Request,
+) -> Result<http::Response<Incoming>, ApiError> {
+    send(connect(dashboard, node).await?, node, request).await
+}
+
+/// Sends an actor's request. The node decides about it, and notes it.
+async fn ask_as(
+    dashboard: &Dashboard,
+    node: &str,
+    principal: &Principal,
+    request: Request,
+) -> Result<http::Response<Incoming>, ApiError> {
+    principal.audit_event.keep_quiet();
+    send(connect_as(dashboard, node, principal).await?, node, request).await
+}
+
+/// A connection to a node's API on which all requests are the actor's.
+pub async fn connect_as(
+    dashboard: &Dashboard,
+    node: &str,
+    principal: &Principal,
+) -> Result<UnixStream, ApiError> {
+    let mut stream = connect(dashboard, node).await?;
+    forwarded_identity::forward_identity(&dashboard.authorizer, principal, &mut stream).await?;
+    Ok(stream)
+}
+
+async fn send(
+    stream: UnixStream,
+    node: &str,
+    mut request: Request,
+) -> Result<http::Response<Incoming>, ApiError> {
+    let failed = |error| ApiError::unavailable(format!("ask node {node}: {error}"));
+    let headers = request.headers_mut();
+    for own in [header::AUTHORIZATION, header::SEC_WEBSOCKET_PROTOCOL, header::COOKIE] {
+        headers.remove(own);
+    }
+    headers.insert(header::HOST, HeaderValue::from_static("gantry"));
+    gantry_http_client::send_over(stream, request).await.map_err(failed)
+}
+
+/// Ends a session at another manager, if that answers.
+pub async fn end_at(dashboard: Arc<Dashboard>, node: String, SignedToken { id, until, .. }: SignedToken) {
+    let request = Request::post(format!("/gantry/panel/end?id={id}&until={until}")).body(Body::empty());
+    let Ok(request) = request else { return };
+    if let Err(error) = ask(&dashboard, &node, request).await {
+        tracing::debug!(node, error = error.message, "end a session of the panel at another manager");
+    }
+}
+
+/// The request's target without the beginning and the node.
+fn target(uri: &Uri, beginning: &str) -> Result<Uri, ApiError> {
+    let whole = uri.path_and_query().map_or("", |target| target.as_str());
+    let rest = whole.strip_prefix(beginning).and_then(|rest| rest.find('/').map(|start| &rest[start..]));
+    let rest = rest.unwrap_or("/");
+    let path = rest.split('?').next().unwrap_or_default();
+    let plain = percent_encoding::percent_decode_str(path).decode_utf8_lossy().to_ascii_lowercase();
+    let words: Vec<&str> = plain.split('/').filter(|word| !word.is_empty()).collect();
+    let is_closed = |closed: &&str| {
+        let closed: Vec<&str> = closed.split('/').skip(1).collect();
+        words.windows(closed.len()).any(|part| part == closed)
+    };
+    if BLOCKED_PATHS.iter().any(is_closed) {
+        return Err(ApiError::forbidden("the panel doesn't show this: use the command line"));
+    }
+    rest.parse().map_err(|error| ApiError::bad_request(format!("invalid request path: {error}")))
+}
+
+async fn connect(dashboard: &Dashboard, node: &str) -> Result<UnixStream, ApiError> {
+    if node != LOCAL_NODE {
+        return Ok(dashboard.cluster.connect(node).await?);
+    }
+    let failed = |error: &dyn std::fmt::Display| ApiError::unavailable(format!("reach the own API: {error}"));
+    let (near, far) = UnixStream::pair().map_err(|error| failed(&error))?;
+    dashboard.clients.send(far).await.map_err(|error| failed(&error))?;
+    Ok(near)
+}
+
+/// Copies until one side ends, or the session does.
+async fn carry(
+    dashboard: Arc<Dashboard>,
+    session: Session,
+    browser: upgrade::OnUpgrade,
+    node: upgrade::OnUpgrade,
+) {
+    let (Ok(browser), Ok(node)) = tokio::join!(browser, node) else { return };
+    let (mut browser, mut node) = (TokioIo::new(browser), TokioIo::new(node));
+    tokio::select! {
+        _ = tokio::io::copy_bidirectional(&mut browser, &mut node) => {}
+        () = dashboard.access.over(&dashboard, &session) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_goes_on_as_it_is_written() {
+        let target = |text: &str| target(&text.parse().unwrap(), "/api/").map(|uri| uri.to_string());
+        assert_eq!(target("/api/here/images/a%2Fb/json?x=1"), Ok("/images/a%2Fb/json?x=1".into()));
+        let archive = "/containers/x/archive?path=/gantry/panel";
+        assert_eq!(target(&format!("/api/here{archive}")).unwrap(), archive);
+        for closed in [
+            "swarm/unlockkey",
+            "v1.44/swarm//unlockkey",
+            "swarm/%75nlockkey?x",
+            "gantry/panel/link",
+            "gantry/store/key",
+        ] {
+            assert!(target(&format!("/api/here/{closed}")).is_err(), "{closed}");
+        }
+    }
+}

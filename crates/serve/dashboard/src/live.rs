@@ -1,0 +1,342 @@
+//! `GET /live`: what this manager knows and the actor may read, and then every change of it, as messages of a WebSocket.
+//!
+//! Each message has the objects that are new or have changed, in rows that are as short as pictures of thousands of tasks
+//! need, and the ids of those that are gone. The first one has everything.
+
+use crate::Dashboard;
+use crate::access::WEBSOCKET_PROTOCOL;
+use crate::{Session, Site};
+use axum::extract::State;
+use futures_util::stream;
+use gantry_auth::Principal;
+use gantry_auth::resource::{sees_service, sees_task};
+use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK};
+use gantry_http_server::{Hijack, Reply, websocket};
+use gantry_model::job;
+use gantry_model::node::Node;
+use gantry_model::service::{Service, ServiceMode};
+use gantry_model::task::{Task, TaskState};
+use gantry_planner::status::is_up_to_date;
+use gantry_rbac::{Kind, Operation, Verb};
+use http::HeaderMap;
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_tungstenite::tungstenite::protocol::Message;
+
+/// The shortest time between two messages.
+const MIN_SEND_INTERVAL: Duration = Duration::from_millis(250);
+/// An unchanged picture is sent again after so many looks, so that both sides notice a dead connection.
+const KEEPALIVE_TICKS: u32 = 40;
+/// Labels of services by which they belong to an application.
+const APPLICATION_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_STACK];
+
+/// Answers the handshake, and tells until the browser or the session is gone.
+pub async fn live(
+    State(site): State<Site>,
+    axum::Extension(session): axum::Extension<Session>,
+    headers: HeaderMap,
+    hijack: Hijack,
+) -> Reply {
+    let handshake = websocket::Handshake::read(&headers, websocket::Payload::Text)?;
+    let dashboard = site.dashboard;
+    let mut response = hijack.upgrade("websocket", async move |connection| {
+        let changes = stream::unfold(
+            (Arc::clone(&dashboard), session.principal.clone(), SentState::default()),
+            async |(dashboard, principal, mut picture)| {
+                let text = picture.next(&dashboard, &principal).await?;
+                Some((Message::text(text), (dashboard, principal, picture)))
+            },
+        );
+        tokio::select! {
+            () = websocket::send_messages(connection, Box::pin(changes)) => {}
+            () = dashboard.access.over(&dashboard, &session) => {}
+        }
+    })?;
+    handshake.accept_as(WEBSOCKET_PROTOCOL, &mut response);
+    Ok(response)
+}
+
+/// What the browser has been told.
+#[derive(Debug, Default)]
+struct SentState {
+    is_begun: bool,
+    /// The object's id, and a hash of its row.
+    rows: HashMap<String, u64>,
+    here: u64,
+    alerts: u64,
+}
+
+/// One message.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Change {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    here: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alerts: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    services: Vec<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tasks: Vec<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gone: Vec<String>,
+}
+
+impl Change {
+    fn is_empty(&self) -> bool {
+        let lists = [&self.nodes, &self.services, &self.tasks];
+        self.here.is_none()
+            && self.alerts.is_none()
+            && self.gone.is_empty()
+            && lists.iter().all(|list| list.is_empty())
+    }
+}
+
+impl SentState {
+    /// Waits for a change, and returns the message about it. Each look is with the rights of that moment.
+    async fn next(&mut self, dashboard: &Dashboard, principal: &Principal) -> Option<String> {
+        for look in 0.. {
+            if std::mem::replace(&mut self.is_begun, true) {
+                tokio::time::sleep(MIN_SEND_INTERVAL).await;
+            }
+            let change = self.change(dashboard, &principal.by_now(&dashboard.authorizer).ok()?);
+            if !change.is_empty() || look == KEEPALIVE_TICKS {
+                return serde_json::to_string(&change).ok();
+            }
+        }
+        None
+    }
+
+    fn change(&mut self, dashboard: &Dashboard, principal: &Principal) -> Change {
+        let mut change = Change::default();
+        let here = raw(&here(dashboard, principal));
+        let mark = hash(&here);
+        if std::mem::replace(&mut self.here, mark) != mark {
+            change.here = Some(here);
+        }
+        // Nothing is known before the first look.
+        let alerts =
+            if principal.may(&system()) { dashboard.monitor.alerts.known() } else { Some(Vec::new()) };
+        if let Some(alerts) = alerts {
+            let alerts = raw(&alerts);
+            let mark = hash(&alerts);
+            if std::mem::replace(&mut self.alerts, mark) != mark {
+                change.alerts = Some(alerts);
+            }
+        }
+        let mut seen = HashMap::with_capacity(self.rows.len());
+        let mut tell = |id: &str, row: Box<RawValue>, list: &mut Vec<Box<RawValue>>| {
+            let mark = hash(&row);
+            if self.rows.get(id) != Some(&mark) {
+                list.push(row);
+            }
+            seen.insert(id.to_owned(), mark);
+        };
+        let sees_nodes = principal.permissions.reach(Verb::Read, Kind::Node);
+        for node in dashboard.cluster.known_nodes().into_iter().filter(|_| sees_nodes) {
+            tell(node.id.as_str(), raw(&node_row(&node)), &mut change.nodes);
+        }
+        if let Some(state) = dashboard.cluster.known_state() {
+            for service in state.services().iter().filter(|service| sees_service(principal, &service.spec)) {
+                tell(service.id.as_str(), raw(&service_row(service)), &mut change.services);
+            }
+            // A task that is to go is shown until it has stopped, one that has done its work as long as it counts.
+            let has_done = |task: &Task| {
+                task.status.state == TaskState::Complete
+                    && state.service(&task.service_id).is_some_and(|service| is_up_to_date(service, task))
+            };
+            let is_shown = |task: &&Arc<Task>| {
+                task.desired_state <= TaskState::Complete
+                    || !task.status.state.is_terminal()
+                    || has_done(task)
+            };
+            for task in
+                state.tasks().iter().filter(is_shown).filter(|task| sees_task(principal, &state, task))
+            {
+                tell(task.id.as_str(), raw(&task_row(task)), &mut change.tasks);
+            }
+        }
+        change.gone = self.rows.keys().filter(|id| !seen.contains_key(*id)).cloned().collect();
+        self.rows = seen;
+        change
+    }
+}
+
+fn raw(row: &impl Serialize) -> Box<RawValue> {
+    to_raw_value(row).unwrap_or_default()
+}
+
+fn hash(row: &RawValue) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    row.get().hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The node that answers.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct LocalNode<'a> {
+    name: &'a str,
+    #[serde(rename = "NodeID")]
+    node_id: String,
+    version: &'static str,
+    /// As in the header `Swarm`.
+    swarm: &'static str,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    error: String,
+    /// Who is logged in, if the cluster has users.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    /// Why there are no alerts and figures. The pages then don't ask for them, which would fill the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_system: Option<String>,
+}
+
+/// The right to see what is about all teams at once.
+fn system() -> Operation<'static> {
+    Operation::on_all(Verb::Read, Kind::System)
+}
+
+fn here<'d>(dashboard: &'d Dashboard, principal: &Principal) -> LocalNode<'d> {
+    let info = dashboard.cluster.info();
+    LocalNode {
+        name: &dashboard.name,
+        node_id: info.node_id.to_string(),
+        version: env!("CARGO_PKG_VERSION"),
+        swarm: dashboard.cluster.info().swarm_header(),
+        error: info.error,
+        user: principal.policy.has_users().then(|| principal.name()),
+        no_system: (!principal.may(&system())).then(|| principal.explain(&system()).message),
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeRow<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    addr: &'a str,
+    role: &'static str,
+    availability: &'static str,
+    state: String,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    message: &'a str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    leader: bool,
+    /// Whether the other managers reach this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reachability: Option<String>,
+    #[serde(rename = "NanoCPUs")]
+    nano_cpus: i64,
+    memory_bytes: i64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    paths: &'a [gantry_model::node::PathProblem],
+    /// Where a manager serves the panel itself.
+    #[serde(rename = "Panel", skip_serializing_if = "Option::is_none")]
+    dashboard: Option<String>,
+}
+
+fn node_row(node: &Node) -> NodeRow<'_> {
+    let manager = node.manager_status.as_ref();
+    NodeRow {
+        id: node.id.as_str(),
+        name: &node.description.hostname,
+        addr: &node.status.addr,
+        role: node.spec.role.as_str(),
+        availability: node.spec.availability.as_str(),
+        state: node.status.state.to_string(),
+        message: &node.status.message,
+        leader: manager.is_some_and(|manager| manager.leader),
+        reachability: manager.and_then(|manager| manager.reachability).map(|word| word.to_string()),
+        nano_cpus: node.description.resources.nano_cpus,
+        memory_bytes: node.description.resources.memory_bytes,
+        paths: &node.paths,
+        dashboard: manager.and_then(|_| node.addresses().find(|address| address.starts_with("https://"))),
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceRow<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    application: &'a str,
+    image: &'a str,
+    mode: &'static str,
+    /// Whether it is a job with runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_runs: bool,
+    /// How many tasks it shall have, or complete; none if the nodes decide.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wanted: Option<u64>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    ports: &'a [gantry_model::service::PortConfig],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    update: Option<&'a gantry_model::service::UpdateStatus>,
+}
+
+fn service_row(service: &Service) -> ServiceRow<'_> {
+    let spec = &service.spec;
+    let label = |name: &&str| spec.labels.get(*name).map(String::as_str);
+    let wanted = match spec.mode {
+        _ if job::is_transient(spec) => Some(0),
+        ServiceMode::Replicated { .. } => service.replicas(),
+        ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
+        ServiceMode::Global | ServiceMode::GlobalJob => None,
+    };
+    ServiceRow {
+        id: service.id.as_str(),
+        name: &spec.name,
+        application: APPLICATION_LABELS.iter().find_map(label).unwrap_or_default(),
+        image: spec.task_template.container_spec.as_ref().map_or("", |container| &container.image),
+        mode: spec.mode.as_str(),
+        has_runs: job::is_job(spec),
+        wanted,
+        ports: &service.endpoint.ports,
+        update: service.update_status.as_ref(),
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TaskRow<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    #[serde(rename = "ServiceID", skip_serializing_if = "str::is_empty")]
+    service_id: &'a str,
+    #[serde(rename = "NodeID", skip_serializing_if = "str::is_empty")]
+    node_id: &'a str,
+    slot: u64,
+    state: &'static str,
+    desired: &'static str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    error: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<String>,
+    #[serde(rename = "ContainerID", skip_serializing_if = "Option::is_none")]
+    container_id: Option<&'a str>,
+}
+
+fn task_row(task: &Task) -> TaskRow<'_> {
+    let container = task.status.container_status.as_ref();
+    TaskRow {
+        id: task.id.as_str(),
+        service_id: task.service_id.as_str(),
+        node_id: task.node_id.as_str(),
+        slot: task.slot,
+        state: task.status.state.as_str(),
+        desired: task.desired_state.as_str(),
+        error: &task.status.err,
+        since: task.status.timestamp.map(|time| time.to_string()),
+        container_id: container.map(|container| container.container_id.as_str()),
+    }
+}

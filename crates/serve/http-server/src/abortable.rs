@@ -1,0 +1,150 @@
+//! A connection that somebody else can cut, whichever task has it by then.
+
+use crate::peer::{Client, Peer};
+use futures_util::task::AtomicWaker;
+use std::io;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// What cuts a connection. Handlers find it among the request's extensions.
+#[derive(Debug, Clone, Default)]
+pub struct AbortHandle(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    is_cut: AtomicBool,
+    requests: AtomicU64,
+    reader: AtomicWaker,
+    writer: AtomicWaker,
+    is_watched: AtomicBool,
+    /// The socket of a watched connection. A session whose program is silent neither reads nor writes.
+    socket: OnceLock<Option<OwnedFd>>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// A cord that is lost with the end of its connection, and with the next request on it.
+#[derive(Debug)]
+pub struct WeakAbortHandle(Weak<Shared>, u64);
+
+impl AbortHandle {
+    /// The cord of a new connection. A client that is not trusted needs one of the places for as long as that lasts.
+    pub fn for_client(client: &Client, places: &Arc<Semaphore>) -> Option<Self> {
+        let is_counted = matches!(client, Client::Scoped(..))
+            || matches!(client, Client::Tls(chain, _) if chain.is_empty());
+        let place = is_counted.then(|| Arc::clone(places).try_acquire_owned()).transpose().ok()?;
+        Some(Self(Arc::new(Shared { _permit: place, ..Shared::default() })))
+    }
+
+    /// Lets all reads and writes fail.
+    pub fn abort(&self) {
+        self.0.is_cut.store(true, Ordering::SeqCst);
+        self.0.reader.wake();
+        self.0.writer.wake();
+        if let Some(Some(socket)) = self.0.socket.get() {
+            let _closed = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
+        }
+    }
+
+    /// Gives a new request the cord.
+    pub fn mark<B>(&self, request: &mut http::Request<B>) {
+        self.0.requests.fetch_add(1, Ordering::Relaxed);
+        request.extensions_mut().insert(self.clone());
+    }
+
+    /// The cord, for as long as the present request lasts.
+    pub fn for_this_request(&self) -> WeakAbortHandle {
+        self.0.is_watched.store(true, Ordering::Relaxed);
+        WeakAbortHandle(Arc::downgrade(&self.0), self.0.requests.load(Ordering::Relaxed))
+    }
+
+    /// Ties the cord to a connection.
+    pub(crate) fn wrap<C>(&self, inner: C) -> Abortable<C> {
+        Abortable { handle: self.clone(), inner }
+    }
+
+    fn check(&self, waker: impl Fn(&Shared) -> &AtomicWaker, context: &Context<'_>) -> io::Result<()> {
+        waker(&self.0).register(context.waker());
+        if self.0.is_cut.load(Ordering::SeqCst) {
+            Err(io::ErrorKind::ConnectionAborted.into())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl WeakAbortHandle {
+    /// The cord, unless it is lost.
+    pub fn upgrade(&self) -> Option<AbortHandle> {
+        self.0.upgrade().filter(|shared| shared.requests.load(Ordering::Relaxed) == self.1).map(AbortHandle)
+    }
+}
+
+/// A connection with its cord.
+#[derive(Debug)]
+pub(crate) struct Abortable<C> {
+    handle: AbortHandle,
+    inner: C,
+}
+
+impl<C: Peer> Peer for Abortable<C> {
+    fn unread(&self) -> Option<usize> {
+        self.inner.unread()
+    }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.inner.socket()
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for Abortable<C> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.handle.check(|shared| &shared.reader, cx)?;
+        Pin::new(&mut self.inner).poll_read(cx, buf)
+    }
+}
+
+impl<C: Peer> Abortable<C> {
+    fn check_write(&self, context: &Context<'_>) -> io::Result<()> {
+        if self.handle.0.is_watched.load(Ordering::Relaxed) {
+            self.handle.0.socket.get_or_init(|| self.inner.socket().try_clone_to_owned().ok());
+        }
+        self.handle.check(|shared| &shared.writer, context)
+    }
+}
+
+impl<C: AsyncWrite + Peer + Unpin> AsyncWrite for Abortable<C> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_write(cx)?;
+        Pin::new(&mut self.inner).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.check_write(cx)?;
+        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}

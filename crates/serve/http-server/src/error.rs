@@ -1,0 +1,212 @@
+//! HTTP errors: this file alone decides which status each kind of error of the lower crates gets.
+
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use gantry_api::error::{ErrorBody, ErrorKind};
+use gantry_api::filters::FilterError;
+use gantry_api::query::QueryError;
+use gantry_api::time::InvalidTime;
+use gantry_model::error::chain;
+use gantry_rbac::policy::AuthnError;
+use http::{HeaderValue, StatusCode, header};
+
+/// The result of a handler.
+pub type Reply = Result<Response, ApiError>;
+
+/// The refusal of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ApiError {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// The complete message.
+    pub message: String,
+    /// The kind of error, if clients act on it.
+    pub kind: Option<ErrorKind>,
+}
+
+impl ApiError {
+    /// An error with any status.
+    pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, message: gantry_model::error::plain(message.into()), kind: None }
+    }
+
+    /// Adds the kind for clients.
+    pub fn of_kind(self, kind: Option<ErrorKind>) -> Self {
+        Self { kind, ..self }
+    }
+
+    /// Status 400.
+    pub fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// Status 401.
+    pub fn unauthorized(reason: impl std::fmt::Display) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, format!("authentication required: {reason}"))
+    }
+
+    /// Status 404.
+    pub fn not_found(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, message)
+    }
+
+    /// Status 403.
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    /// Status 409.
+    pub fn conflict(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, message)
+    }
+
+    /// Status 500.
+    pub fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
+    }
+
+    /// Status 501.
+    pub fn not_implemented(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_IMPLEMENTED, message)
+    }
+
+    /// Status 503.
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+}
+
+impl std::error::Error for ApiError {}
+
+impl std::fmt::Display for ApiError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        // An answer with status 304 cannot have a body.
+        if self.status == StatusCode::NOT_MODIFIED {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = self.status;
+            return response;
+        }
+        tracing::debug!(status = self.status.as_u16(), message = %self.message, "refused");
+        let text =
+            serde_json::to_vec(&ErrorBody { message: self.message, kind: self.kind }).unwrap_or_default();
+        let mut response = Response::new(Body::from(text));
+        *response.status_mut() = self.status;
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response
+    }
+}
+
+impl From<gantry_engine::Error> for ApiError {
+    fn from(error: gantry_engine::Error) -> Self {
+        use gantry_engine::ErrorKind as Kind;
+        let status = match error.kind() {
+            Kind::NotFound => StatusCode::NOT_FOUND,
+            Kind::Conflict => StatusCode::CONFLICT,
+            Kind::InvalidParameter => StatusCode::BAD_REQUEST,
+            Kind::Forbidden => StatusCode::FORBIDDEN,
+            Kind::NotModified => StatusCode::NOT_MODIFIED,
+            Kind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Kind::NotImplemented => StatusCode::NOT_IMPLEMENTED,
+            Kind::System => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        use gantry_engine::Error;
+        let kind = match &error {
+            Error::NoSuchContainer(_) => Some(ErrorKind::NoSuchContainer),
+            Error::NoSuchImage(_) => Some(ErrorKind::NoSuchImage),
+            _ if error.is_port_allocated() => Some(ErrorKind::PortAllocated),
+            _ if error.exit_code() == Some(127) => Some(ErrorKind::ProgramNotFound),
+            _ if error.exit_code() == Some(126) => Some(ErrorKind::ProgramNotExecutable),
+            _ if status == StatusCode::NOT_FOUND => Some(ErrorKind::NotFound),
+            _ => None,
+        };
+        Self::new(status, error.full_message()).of_kind(kind)
+    }
+}
+
+impl From<gantry_images::Error> for ApiError {
+    fn from(error: gantry_images::Error) -> Self {
+        use gantry_images::ErrorKind as Kind;
+        let status = match error.kind() {
+            Kind::NotFound => StatusCode::NOT_FOUND,
+            Kind::Conflict => StatusCode::CONFLICT,
+            Kind::Invalid => StatusCode::BAD_REQUEST,
+            // The 401 of a registry must not look like a 401 of this API.
+            Kind::Unauthorized | Kind::Unavailable | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, chain(&error))
+    }
+}
+
+impl From<gantry_network::NetworkError> for ApiError {
+    fn from(error: gantry_network::NetworkError) -> Self {
+        use gantry_network::ErrorKind as Kind;
+        let status = match error.kind() {
+            Kind::NotFound => StatusCode::NOT_FOUND,
+            Kind::Invalid => StatusCode::BAD_REQUEST,
+            Kind::Conflict => StatusCode::CONFLICT,
+            Kind::Forbidden => StatusCode::FORBIDDEN,
+            Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, chain(&error))
+    }
+}
+
+impl From<gantry_cluster::Error> for ApiError {
+    fn from(error: gantry_cluster::Error) -> Self {
+        use gantry_cluster::ErrorKind as Kind;
+        let status = match error.kind {
+            Kind::NotFound => StatusCode::NOT_FOUND,
+            Kind::InvalidArgument | Kind::FailedPrecondition => StatusCode::BAD_REQUEST,
+            Kind::AlreadyExists => StatusCode::CONFLICT,
+            Kind::PermissionDenied => StatusCode::FORBIDDEN,
+            Kind::Unavailable | Kind::NotManager | Kind::NotInSwarm | Kind::AlreadyInSwarm => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Kind::Unsupported => StatusCode::NOT_IMPLEMENTED,
+            Kind::OutOfSequence | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        let kind = match error.kind {
+            Kind::NotManager | Kind::NotInSwarm => Some(ErrorKind::NotManager),
+            _ if error == gantry_cluster::Error::no_leader() => Some(ErrorKind::NoLeader),
+            _ => None,
+        };
+        Self::new(status, error.message).of_kind(kind)
+    }
+}
+
+impl From<gantry_api::config::Invalid> for ApiError {
+    fn from(error: gantry_api::config::Invalid) -> Self {
+        Self::bad_request(error.to_string())
+    }
+}
+
+impl From<QueryError> for ApiError {
+    fn from(error: QueryError) -> Self {
+        Self::bad_request(error.to_string())
+    }
+}
+
+impl From<FilterError> for ApiError {
+    fn from(error: FilterError) -> Self {
+        Self::bad_request(error.to_string())
+    }
+}
+
+impl From<InvalidTime> for ApiError {
+    fn from(error: InvalidTime) -> Self {
+        Self::bad_request(error.to_string())
+    }
+}
+
+impl From<AuthnError> for ApiError {
+    fn from(error: AuthnError) -> Self {
+        let is_token = matches!(error, AuthnError::NoToken | AuthnError::Expired(_));
+        Self::unauthorized(error).of_kind(is_token.then_some(ErrorKind::InvalidToken))
+    }
+}

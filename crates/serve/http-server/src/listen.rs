@@ -1,0 +1,311 @@
+//! The sockets on which the API is served: unix sockets with Docker's permissions, TCP behind mutual TLS.
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+
+/// Why the API cannot be served on an address.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// A socket or its file could not be used.
+    #[error("{operation} {address}")]
+    Socket {
+        /// The failed action.
+        operation: &'static str,
+        /// The address.
+        address: String,
+        /// The cause.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The group for the socket does not exist, so nobody could use the socket as intended.
+    #[error("give the socket to group {0:?}: there is no such group")]
+    NoGroup(String),
+    /// Another daemon already answers at this address.
+    #[error("listen on {}: another process serves this socket", .0.display())]
+    Taken(PathBuf),
+    /// A certificate or key cannot be read.
+    #[error("read {what} from {}", path.display())]
+    Pem {
+        /// Whether it is the certificate, the key or the CA.
+        what: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: rustls::pki_types::pem::Error,
+    },
+    /// The certificate and the key do not belong together.
+    #[error("set up TLS with {}", path.display())]
+    Tls {
+        /// The daemon's certificate.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: rustls::Error,
+    },
+    /// The CA's certificates are unusable.
+    #[error("trust the clients' CA {}", path.display())]
+    Verifier {
+        /// The CA's file.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: rustls::server::VerifierBuilderError,
+    },
+}
+
+/// A socket that accepts connections.
+pub enum Listener {
+    /// A unix socket. Its file is removed at the end, unless it is systemd's.
+    Unix(UnixListener, Option<SocketFile>),
+    /// A scoped socket, with its name.
+    Scoped(UnixListener, Arc<str>),
+    /// TCP with TLS.
+    Tls(TcpListener, Acceptors),
+    /// Clients that come through the cluster.
+    Cluster(mpsc::Receiver<UnixStream>),
+}
+
+/// The two ways to answer a handshake.
+pub struct Acceptors {
+    /// For clients with a certificate of the CA.
+    pub certified: TlsAcceptor,
+    /// Also for clients without any. They can bring a token, once the cluster has users.
+    pub any: TlsAcceptor,
+}
+
+/// The file of a unix socket.
+#[derive(Debug)]
+pub struct SocketFile(PathBuf);
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        // It does not matter if the file is already gone.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// The sockets that systemd has opened, and the addresses of the settings that are not among them.
+pub async fn all(
+    hosts: &[Host],
+    tls: Option<&TlsFiles>,
+    group: Option<&str>,
+    activated: Vec<OwnedFd>,
+) -> Result<Vec<Listener>, ListenError> {
+    let adopted = activated.into_iter().map(|socket| adopt(socket, tls, group));
+    let (served, mut listeners): (Vec<Host>, Vec<Listener>) = adopted.collect::<Result<_, _>>()?;
+    for host in hosts.iter().filter(|host| !served.iter().any(|served| is_same(served, host))) {
+        listeners.push(open(host, tls, group).await?);
+    }
+    Ok(listeners)
+}
+
+/// /var/run and /run are one folder.
+fn is_same(one: &Host, other: &Host) -> bool {
+    match (one, other) {
+        (Host::Unix(one), Host::Unix(other)) => {
+            one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+        }
+        _ => one == other,
+    }
+}
+
+/// Takes a socket that listens already. The rules are those of [`open`]: no TCP without TLS, and no socket without a file,
+/// which every user could reach.
+fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Host, Listener), ListenError> {
+    let failed = || socket("take", "a socket of systemd");
+    let refused =
+        |operation| socket(operation, "a socket of systemd")(std::io::ErrorKind::PermissionDenied.into());
+    rustix::io::ioctl_fionbio(&fd, true).map_err(|errno| failed()(errno.into()))?;
+    let unix = std::os::unix::net::UnixListener::from(fd);
+    let Ok(address) = unix.local_addr() else {
+        let acceptor = acceptor(tls.ok_or_else(|| refused("listen without TLS on"))?)?;
+        let listener = TcpListener::from_std(OwnedFd::from(unix).into()).map_err(failed())?;
+        let address = listener.local_addr().map_err(failed())?;
+        return Ok((Host::Tcp(address.to_string()), Listener::Tls(listener, acceptor)));
+    };
+    let path = address.as_pathname().ok_or_else(|| refused("listen without a file on"))?;
+    if let Some(name) = group {
+        let id = group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?;
+        std::os::unix::fs::chown(path, None, Some(id)).map_err(socket("set the group of", path.display()))?;
+    }
+    Ok((Host::Unix(path.to_owned()), Listener::Unix(UnixListener::from_std(unix).map_err(failed())?, None)))
+}
+
+/// Opens an address. A unix socket is for root and one group: the named one, which must exist, or `docker`.
+pub async fn open(host: &Host, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<Listener, ListenError> {
+    match (host, tls) {
+        (Host::Unix(path), _) => unix(path, group).await,
+        (Host::Tcp(address), Some(files)) => {
+            let acceptor = acceptor(files)?;
+            let listener = TcpListener::bind(address).await.map_err(socket("listen on", address))?;
+            Ok(Listener::Tls(listener, acceptor))
+        }
+        // The settings already refuse this case. Without certificates nothing is opened.
+        (Host::Tcp(address), None) => {
+            let source = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
+            Err(socket("listen without TLS on", address)(source))
+        }
+    }
+}
+
+/// Opens an address without TLS, for what everybody may read.
+pub async fn plain(address: SocketAddr) -> Result<TcpListener, ListenError> {
+    TcpListener::bind(address).await.map_err(socket("listen on", address))
+}
+
+fn socket(
+    operation: &'static str,
+    address: impl std::fmt::Display,
+) -> impl FnOnce(std::io::Error) -> ListenError {
+    let address = address.to_string();
+    move |source| ListenError::Socket { operation, address, source }
+}
+
+/// Binds a unix socket. It gets another name first, and then replaces the old one by a rename, so that no
+/// client sees it with the wrong permissions.
+async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError> {
+    if UnixStream::connect(path).await.is_ok() {
+        return Err(ListenError::Taken(path.to_owned()));
+    }
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir).map_err(socket("make the folder of", path.display()))?;
+    }
+    let fresh = path.with_extension(format!("new-{}", std::process::id()));
+    let _ = std::fs::remove_file(&fresh);
+    let listener = UnixListener::bind(&fresh).map_err(socket("listen on", path.display()))?;
+    let group = match group {
+        Some(name) => Some(group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?),
+        // In a user namespace, its number would mean another group.
+        None => group_id("docker").filter(|_| gantry_linux::userns::is_initial()),
+    };
+    let mode = if group.is_some() { 0o660 } else { 0o600 };
+    std::os::unix::fs::chown(&fresh, None, group).map_err(socket("set the group of", path.display()))?;
+    std::fs::set_permissions(&fresh, std::fs::Permissions::from_mode(mode))
+        .map_err(socket("set the permissions of", path.display()))?;
+    std::fs::rename(&fresh, path).map_err(socket("rename into place", path.display()))?;
+    Ok(Listener::Unix(listener, Some(SocketFile(path.to_owned()))))
+}
+
+/// Finds a group by its name or number.
+fn group_id(name: &str) -> Option<u32> {
+    if let Ok(number) = name.parse() {
+        return Some(number);
+    }
+    let groups = std::fs::read_to_string("/etc/group").ok()?;
+    let line = groups.lines().find(|line| line.split(':').next() == Some(name))?;
+    line.split(':').nth(2)?.parse().ok()
+}
+
+/// TLS that accepts no certificate but those of the CA.
+fn acceptor(files: &TlsFiles) -> Result<Acceptors, ListenError> {
+    let pem = |what: &'static str, path: &Path| {
+        let path = path.to_owned();
+        move |source| ListenError::Pem { what, path, source }
+    };
+    let certs = |what: &'static str, path: &Path| -> Result<Vec<CertificateDer<'static>>, ListenError> {
+        CertificateDer::pem_file_iter(path)
+            .map_err(pem(what, path))?
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(pem(what, path))
+    };
+    let tls = |source| ListenError::Tls { path: files.cert.clone(), source };
+    let mut roots = RootCertStore::empty();
+    for cert in certs("the CA of clients", &files.ca)? {
+        roots.add(cert).map_err(tls)?;
+    }
+    let chain = certs("the certificate", &files.cert)?;
+    let key = PrivateKeyDer::from_pem_file(&files.key).map_err(pem("the key", &files.key))?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+    let with = |clients: rustls::server::ClientCertVerifierBuilder| {
+        let verifier =
+            clients.build().map_err(|source| ListenError::Verifier { path: files.ca.clone(), source })?;
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .map_err(tls)?
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(tls)?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok::<_, ListenError>(TlsAcceptor::from(Arc::new(config)))
+    };
+    Ok(Acceptors { certified: with(clients.clone())?, any: with(clients.allow_unauthenticated())? })
+}
+
+/// An address on which the API is served.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Host {
+    /// A unix socket.
+    Unix(PathBuf),
+    /// TCP, with TLS.
+    Tcp(String),
+}
+
+impl std::fmt::Display for Host {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::Tcp(address) => write!(f, "tcp://{address}"),
+        }
+    }
+}
+
+/// Certificates for the API on TCP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The CA. Clients must present a certificate that it has signed.
+    pub ca: PathBuf,
+    /// The daemon's certificate.
+    pub cert: PathBuf,
+    /// Its key.
+    pub key: PathBuf,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stale_socket_is_replaced_and_a_live_one_respected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.sock");
+        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+        let host = Host::Unix(path.clone());
+        assert!(matches!(open(&host, None, Some("no such")).await, Err(ListenError::NoGroup(_))));
+        let first = open(&host, None, None).await.unwrap();
+        let mode = std::fs::metadata(&path).unwrap().permissions().mode();
+        assert!(mode & 0o007 == 0, "{mode:o}");
+        assert!(matches!(open(&host, None, None).await, Err(ListenError::Taken(_))));
+        drop(first);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn a_socket_of_systemd_stands_for_its_address_and_keeps_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.sock");
+        let given = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        let hosts = [Host::Unix(path.clone())];
+        assert_eq!(all(&hosts, None, None, vec![given.into()]).await.unwrap().len(), 1);
+        assert!(path.exists());
+        let plain = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let refusal = all(&hosts, None, None, vec![plain.into()]).await.err().unwrap();
+        assert_eq!(refusal.to_string(), "listen without TLS on a socket of systemd");
+    }
+
+    #[tokio::test]
+    async fn tcp_without_certificates_is_refused() {
+        assert!(open(&Host::Tcp("127.0.0.1:0".into()), None, None).await.is_err());
+    }
+}

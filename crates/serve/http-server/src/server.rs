@@ -1,0 +1,205 @@
+//! The HTTP server: accepts connections, and reads the first head of each. Then hyper handles the connection,
+//! or this server does for a raw hijack.
+
+use crate::abortable::AbortHandle;
+use crate::head::{self, Peeked};
+use crate::linger::Lingering;
+use crate::listen::Listener;
+use crate::peer::{Client, ForwardedIdentity, Peer, PeerProcess};
+use crate::prefixed::Prefixed;
+use crate::raw;
+use crate::service::handle;
+use axum::Router;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How long a client may take for the first head. This is long, because clients keep spare connections open.
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a TLS client may take for its handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most connections of one scoped socket, and of one address without a certificate. Such clients must not take all
+/// descriptors.
+const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
+
+/// What all listeners of a daemon share.
+#[derive(Clone)]
+pub struct Server {
+    /// The handlers.
+    pub router: Router,
+    /// Returns whether TLS clients may connect without a certificate, because they can authenticate otherwise.
+    pub accepts_tokens: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Tracks the connections, so that a shutdown can wait for them.
+    pub tasks: TaskTracker,
+}
+
+/// Serves one listener until `stop`.
+pub async fn serve(server: Server, mut listener: Listener, stop: CancellationToken) {
+    let Server { router, accepts_tokens, tasks } = server;
+    let places = Arc::new(Semaphore::new(MAX_UNTRUSTED_CONNECTIONS));
+    loop {
+        let accepted = tokio::select! {
+            () = stop.cancelled() => return,
+            accepted = accept(&*accepts_tokens, &mut listener) => accepted,
+        };
+        match accepted {
+            Ok(Accepted::Unix(stream, scope)) => {
+                let process = PeerProcess::from_stream(&stream);
+                let client = scope.map_or(Client::Local(process), |name| Client::Scoped(name, process));
+                if let Some(abort_handle) = AbortHandle::for_client(&client, &places) {
+                    tasks.spawn(gantry_task::boxed(connection(
+                        stream,
+                        client,
+                        abort_handle,
+                        router.clone(),
+                        stop.clone(),
+                    )));
+                }
+            }
+            Ok(Accepted::Cluster(stream)) => {
+                tasks.spawn(gantry_task::boxed(from_cluster(stream, router.clone(), stop.clone())));
+            }
+            Ok(Accepted::Nobody) => return,
+            Ok(Accepted::Tls(handshake, address)) => {
+                let (router, stop, places) = (router.clone(), stop.clone(), Arc::clone(&places));
+                tasks.spawn(gantry_task::boxed(async move {
+                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, *handshake).await {
+                        Ok(Ok(stream)) => {
+                            let client = Client::of_tls(&stream, address);
+                            if let Some(abort_handle) = AbortHandle::for_client(&client, &places) {
+                                connection(stream, client, abort_handle, router, stop).await;
+                            }
+                        }
+                        Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
+                        Err(_) => tracing::debug!("TLS handshake took too long"),
+                    }
+                }));
+            }
+            Err(error) => {
+                // Usually there are no free descriptors. This gives other connections time to end.
+                tracing::warn!(%error, "accept a connection of the API");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+enum Accepted {
+    /// With the name of its socket, if that is a scoped one.
+    Unix(tokio::net::UnixStream, Option<Arc<str>>),
+    Tls(Box<tokio_rustls::Accept<tokio::net::TcpStream>>, std::net::IpAddr),
+    Cluster(tokio::net::UnixStream),
+    /// Nobody comes any more.
+    Nobody,
+}
+
+async fn accept(
+    accepts_tokens: &(dyn Fn() -> bool + Sync),
+    listener: &mut Listener,
+) -> std::io::Result<Accepted> {
+    match listener {
+        Listener::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0, None)),
+        Listener::Scoped(listener, name) => {
+            Ok(Accepted::Unix(listener.accept().await?.0, Some(Arc::clone(name))))
+        }
+        Listener::Tls(listener, acceptors) => {
+            let (stream, address) = listener.accept().await?;
+            let acceptor = if accepts_tokens() { &acceptors.any } else { &acceptors.certified };
+            stream.set_nodelay(true)?;
+            keep_alive(&stream)?;
+            Ok(Accepted::Tls(Box::new(acceptor.accept(stream)), address.ip()))
+        }
+        Listener::Cluster(clients) => Ok(clients.recv().await.map_or(Accepted::Nobody, Accepted::Cluster)),
+    }
+}
+
+/// A program waits for the client that reads its output, so a client whose machine is gone must be noticed.
+/// The times are the same as Go's.
+fn keep_alive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
+    use rustix::net::sockopt;
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, Duration::from_secs(15))?;
+    sockopt::set_tcp_keepintvl(stream, Duration::from_secs(15))?;
+    Ok(sockopt::set_tcp_keepcnt(stream, 9)?)
+}
+
+/// Serves a connection that comes from a manager, or from the daemon itself.
+async fn from_cluster(mut stream: tokio::net::UnixStream, router: Router, stop: CancellationToken) {
+    let read = stop
+        .run_until_cancelled(tokio::time::timeout(HEADER_READ_TIMEOUT, ForwardedIdentity::read(&mut stream)))
+        .await;
+    let Some(Ok(Ok(introduction))) = read else { return };
+    let client = introduction.map_or(Client::Cluster, |it| Client::Forwarded(Arc::new(it)));
+    connection(stream, client, AbortHandle::default(), router, stop).await;
+}
+
+/// Serves one connection.
+async fn connection<C>(
+    stream: C,
+    client: Client,
+    abort_handle: AbortHandle,
+    router: Router,
+    stop: CancellationToken,
+) where
+    C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
+{
+    let mut stream = abort_handle.wrap(stream);
+    let peeked = tokio::select! {
+        () = stop.cancelled() => return,
+        peeked = tokio::time::timeout(HEADER_READ_TIMEOUT, head::peek(&mut stream)) => peeked,
+    };
+    match peeked {
+        Ok(Ok(Peeked::Ordinary(bytes))) => {
+            ordinary(Prefixed::new(bytes, stream), client, abort_handle, router, stop).await
+        }
+        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, &abort_handle, router).await,
+        Ok(Ok(Peeked::Closed)) => {}
+        Ok(Err(error)) => tracing::debug!(%error, "read a request head"),
+        Err(_) => tracing::debug!("client sent no request"),
+    }
+    gantry_task::idle::work_ended();
+}
+
+async fn ordinary<C>(
+    stream: Prefixed<C>,
+    client: Client,
+    abort_handle: AbortHandle,
+    router: Router,
+    stop: CancellationToken,
+) where
+    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
+        let router = router.clone();
+        let mut request = request.map(axum::body::Body::new);
+        client.mark(&mut request);
+        abort_handle.mark(&mut request);
+        async move { Ok::<_, std::convert::Infallible>(handle(router, request).await) }
+    });
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    // If a client closes its side, it is gone (hyper no longer handles hijacked connections). Otherwise,
+    // requests that follow logs and events would stay until there is something to write.
+    builder.half_close(false).timer(TokioTimer::new());
+    let connection = builder.serve_connection(TokioIo::new(Lingering::new(stream)), service).with_upgrades();
+    tokio::pin!(connection);
+    let mut stopping = false;
+    loop {
+        tokio::select! {
+            result = connection.as_mut() => {
+                if let Err(error) = result {
+                    tracing::debug!(%error, "API connection ended");
+                }
+                return;
+            }
+            () = stop.cancelled(), if !stopping => {
+                stopping = true;
+                connection.as_mut().graceful_shutdown();
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Passes one request through the router. Removes the version prefix, and adds server and API version to
+//! every answer, and a warning about parameters that had no effect.
+
+use crate::ApiError;
+use axum::Router;
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use gantry_api::query::Query;
+use gantry_api::version::{self, MAX};
+use http::{HeaderValue, Request, Uri, header};
+use tower::ServiceExt;
+
+/// So many unread parameters are named, with so many characters each.
+const MAX_REPORTED_PARAMS: usize = 32;
+
+/// The prefix with the API's version that a request had, such as `/v1.51`. Plug-ins match paths with it.
+#[derive(Debug, Clone)]
+pub struct VersionPrefix(pub String);
+
+/// Serves one request.
+pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
+    let (named, path) = version::split_path(request.uri().path());
+    let checked = named.map_or(Ok(MAX), version::ApiVersion::check);
+    let prefix = VersionPrefix(named.map(|version| format!("/v{version}")).unwrap_or_default());
+    let path = path.to_owned();
+    tracing::debug!(method = %request.method(), path = %request.uri().path(), "request");
+    let query = Query::parse(request.uri().query().unwrap_or(""));
+    request.extensions_mut().insert(query.clone());
+    let mut response = match checked {
+        Ok(_) if percent_encoding::percent_decode_str(&path).decode_utf8().is_err() => {
+            ApiError::bad_request("invalid request path: it is not UTF-8").into_response()
+        }
+        Ok(spoken) => {
+            request.extensions_mut().insert(spoken);
+            request.extensions_mut().insert(prefix);
+            match rewrite(request.uri(), &path) {
+                Ok(uri) => {
+                    *request.uri_mut() = uri;
+                    router.oneshot(request).await.unwrap_or_else(|never| match never {})
+                }
+                Err(error) => ApiError::bad_request(format!("invalid request path: {error}")).into_response(),
+            }
+        }
+        Err(error) => ApiError::bad_request(error.to_string()).into_response(),
+    };
+    warn_of_unread(&query, &mut response);
+    let headers = response.headers_mut();
+    let api = HeaderValue::from_str(&MAX.to_string()).unwrap_or(HeaderValue::from_static("1.51"));
+    headers.insert("api-version", api);
+    headers.insert("ostype", HeaderValue::from_static("linux"));
+    headers.insert("docker-experimental", HeaderValue::from_static("false"));
+    headers.insert(
+        header::SERVER,
+        HeaderValue::from_static(concat!("Gantry/", env!("CARGO_PKG_VERSION"), " (linux)")),
+    );
+    response
+}
+
+/// Most answers have no place for warnings, so this one is a header, as in Kubernetes (RFC 7234, 5.5).
+fn warn_of_unread(query: &Query, response: &mut Response) {
+    let plain =
+        |letter: char| if letter.is_ascii_alphanumeric() || "-_.".contains(letter) { letter } else { '?' };
+    let names: Vec<String> = query
+        .unread()
+        .take(MAX_REPORTED_PARAMS)
+        .map(|name| name.chars().take(MAX_REPORTED_PARAMS).map(plain).collect())
+        .collect();
+    if names.is_empty() {
+        return;
+    }
+    let text = format!("parameters without effect: {}", names.join(" "));
+    tracing::debug!("{text}");
+    if response.status().is_success()
+        && let Ok(warning) = format!("299 - \"{text}\"").parse()
+    {
+        response.headers_mut().append(header::WARNING, warning);
+    }
+}
+
+/// The same address with another path. As in Docker's router, double slashes become one.
+fn rewrite(uri: &Uri, path: &str) -> Result<Uri, http::uri::InvalidUri> {
+    let mut text = String::with_capacity(path.len() + 64);
+    text.push('/');
+    for part in path.split('/').filter(|part| !part.is_empty()) {
+        if text.len() > 1 {
+            text.push('/');
+        }
+        text.push_str(part);
+    }
+    if let Some(query) = uri.query() {
+        text.push('?');
+        text.push_str(query);
+    }
+    text.parse()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_path_changes() {
+        let uri: Uri = "/v1.40//images/a%2Fb/json?x=%20y".parse().unwrap();
+        assert_eq!(rewrite(&uri, "//images/a%2Fb/json").unwrap(), "/images/a%2Fb/json?x=%20y");
+        assert_eq!(rewrite(&uri, "/").unwrap().path(), "/");
+    }
+}

@@ -1,0 +1,245 @@
+//! What a manager sees: lost nodes and managers, broken paths, services that lack containers, jobs in trouble.
+
+use super::rules::Rules;
+use super::{Alert, Severity};
+use crate::Monitor;
+use gantry_model::duration;
+use gantry_model::job::{JobProblem, JobProblemKind};
+use gantry_model::node::{Node, NodeState, Reachability};
+use gantry_model::service::{Service, UpdateState};
+use gantry_model::task::{Task, TaskState};
+use gantry_planner::State;
+use gantry_planner::assignment::serves;
+use gantry_planner::job::problems;
+use gantry_planner::status::is_up_to_date;
+use jiff::Timestamp;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Failures of tasks count for so many seconds.
+const FAILURE_WINDOW_SECS: i64 = 600;
+/// An update that was taken back is told for so many seconds.
+const ROLLBACK_WINDOW_SECS: i64 = 3600;
+/// So many jobs are named. A cluster without room may have thousands that are late.
+const MAX_JOB_ALERTS: usize = 100;
+
+/// All alerts of the cluster; none on other nodes.
+pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
+    let nodes = monitor.cluster.known_nodes();
+    let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
+    let now = Timestamp::now();
+    let mut alerts = managers(&nodes, monitor.cluster.majority(), &monitor.cluster.info().error);
+    // A manager without a leader knows nothing new about the others.
+    if alerts.iter().all(|alert| alert.rule != "NoLeader") {
+        alerts.extend(nodes.iter().filter_map(lost));
+        alerts.extend(nodes.iter().flat_map(paths));
+        alerts.extend(nodes.iter().filter_map(clock));
+        alerts.extend(jobs(&state, monitor.cluster.now()));
+        alerts.extend(
+            state.persistent_services().filter_map(|service| service_alert(&state, service, rules, now)),
+        );
+    }
+    alerts.retain(|alert| rules.has(&alert.rule));
+    alerts.iter_mut().for_each(|alert| alert.is_of_cluster = true);
+    alerts
+}
+
+/// How many tasks of each service have failed lately; empty on nodes that are no managers.
+pub fn failures(monitor: &Monitor, now: Timestamp) -> Vec<(String, usize)> {
+    let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
+    let count = |service: &Arc<Service>| {
+        let tasks = state.tasks_of_service(&service.id);
+        (service.spec.name.clone(), tasks.filter(|task| has_failed(task, now)).count())
+    };
+    state.persistent_services().map(count).collect()
+}
+
+fn has_failed(task: &Task, now: Timestamp) -> bool {
+    let ended = task.status.timestamp.map_or(0, |time| time.timestamp().as_second());
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+        && now.as_second() - ended < FAILURE_WINDOW_SECS
+}
+
+fn name(node: &Node) -> &str {
+    &node.description.hostname
+}
+
+/// Without a `majority` the store is an etcd. `trouble` is what the store waits for.
+fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert> {
+    let all: Vec<&Node> = nodes.iter().filter(|node| node.manager_status.is_some()).collect();
+    let status = |node: &Node| node.manager_status.clone().unwrap_or_default();
+    let silent: Vec<&str> = all
+        .iter()
+        .filter(|node| status(node).reachability == Some(Reachability::Unreachable))
+        .map(|node| name(node))
+        .collect();
+    if !all.is_empty() && !all.iter().any(|node| status(node).leader) {
+        let (reason, remedy) = match majority {
+            Some(majority) => (
+                format!("of {} at least {majority} must reach one another", all.len()),
+                "Start the other managers again. If they are lost for ever: `gantry swarm repair`",
+            ),
+            None => (
+                format!(
+                    "none holds the lease in etcd{}{trouble}",
+                    if trouble.is_empty() { "" } else { ": " }
+                ),
+                "Look at etcd, and at what each manager says of it: `gantry swarm store inspect`",
+            ),
+        };
+        let reason = reason.trim_end_matches('.');
+        let summary =
+            format!("The managers have no leader: {reason}. Containers run on, but nothing can be changed.");
+        return vec![
+            Alert::new("NoLeader", Severity::Critical, "managers").summary(summary).advice(remedy).after(10),
+        ];
+    }
+    if silent.is_empty() {
+        return Vec::new();
+    }
+    let left = all.len() - silent.len();
+    let more = match left.saturating_sub(majority.unwrap_or(1)) {
+        0 => "If one more is lost, nothing can be changed".to_owned(),
+        more => format!("{more} more may be lost until nothing can be changed"),
+    };
+    let summary = format!("The other managers do not reach {}. {more}.", silent.join(", "));
+    let advice = "Start it again, or put another node in its place: `gantry node promote NODE`";
+    vec![
+        Alert::new("ManagerLost", Severity::Critical, silent.join(", "))
+            .summary(summary)
+            .advice(advice)
+            .after(10),
+    ]
+}
+
+fn lost(node: &Node) -> Option<Alert> {
+    if node.status.state != NodeState::Down {
+        return None;
+    }
+    let reason =
+        if node.status.message.is_empty() { String::new() } else { format!(" ({})", node.status.message) };
+    let summary = format!("Node {} does not answer{reason}.", name(node));
+    let advice =
+        "Its tasks are started elsewhere. Look at the machine and at its daemon: `systemctl status gantry`";
+    Some(Alert::new("NodeDown", Severity::Critical, name(node)).summary(summary).advice(advice))
+}
+
+fn paths(node: &Node) -> impl Iterator<Item = Alert> {
+    node.paths.iter().map(|path| {
+        let about = format!("{} – {}", name(node), path.peer);
+        let advice = "Containers of the two nodes don't reach one another. On both, check firewall and route: `gantry doctor`";
+        Alert::new("PathBroken", Severity::Critical, about).summary(&path.detail).advice(advice).after(10)
+    })
+}
+
+fn clock(node: &Node) -> Option<Alert> {
+    let span = duration::format(Duration::from_secs((node.clock_skew.unsigned_abs() + 500) / 1000));
+    let side = if node.clock_skew > 0 { "ahead of" } else { "behind" };
+    let summary = format!("The clock of node {} is {span} {side} that of the cluster.", name(node));
+    let advice = "Jobs start in time, but logs and programs there have the wrong one. Let it follow a time server: `timedatectl set-ntp true`";
+    (node.clock_skew != 0).then(|| {
+        Alert::new("ClockOff", Severity::Warning, name(node)).summary(summary).advice(advice).after(10)
+    })
+}
+
+fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
+    let mut found = problems(state, now);
+    found.sort_by_key(|(_, trouble)| trouble.kind);
+    let alert = |(name, JobProblem { kind, detail }): (String, JobProblem)| {
+        let (rule, severity, advice) = match kind {
+            JobProblemKind::Failing => {
+                ("JobFails", Severity::Critical, "Its log may say more: `gantry job logs")
+            }
+            JobProblemKind::Stuck => (
+                "JobStuck",
+                Severity::Warning,
+                "Its runs and settings may say why: `gantry job inspect --pretty",
+            ),
+            JobProblemKind::Late => {
+                ("JobLate", Severity::Warning, "See what it waits for: `gantry job history")
+            }
+        };
+        Alert::new(rule, severity, &name)
+            .summary(format!("Job {name} is {kind}: {detail}."))
+            .advice(format!("{advice} {name}`"))
+    };
+    found.into_iter().take(MAX_JOB_ALERTS).map(alert).collect()
+}
+
+/// The worst that is wrong with a service.
+fn service_alert(state: &State, service: &Service, rules: &Rules, now: Timestamp) -> Option<Alert> {
+    // Nobody knows about a container whose node does not answer.
+    let is_known = |task: &&Arc<Task>| task.status.state != TaskState::Running || serves(state, task);
+    let tasks: Vec<&Arc<Task>> = state.tasks_of_service(&service.id).filter(is_known).collect();
+    let reason = reason(&tasks);
+    let found = [
+        update(service, &reason, now),
+        failing(service, &tasks, &reason, rules.limits.task_fails, now),
+        missing(service, &tasks, &reason, rules.limits.tasks_missing),
+    ];
+    found.into_iter().flatten().find(|alert| rules.has(&alert.rule))
+}
+
+fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
+    let name = &service.spec.name;
+    let update = service.update_status.as_ref()?;
+    let seconds = |at: gantry_model::time::Time| now.as_second() - at.timestamp().as_second();
+    match update.state {
+        UpdateState::Paused | UpdateState::RollbackPaused => {
+            let summary = format!("The update of {name} stands still: {}.{reason}", update.message);
+            let advice =
+                format!("Return to the version before, or update it again: `gantry service rollback {name}`");
+            Some(Alert::new("UpdateFailed", Severity::Critical, name).summary(summary).advice(advice))
+        }
+        UpdateState::RollbackCompleted
+            if update.completed_at.is_some_and(|at| seconds(at) < ROLLBACK_WINDOW_SECS) =>
+        {
+            let summary = format!("The last update of {name} failed, and the old version is back.{reason}");
+            let advice = format!("See why the new one did not run: `gantry service ps --no-trunc {name}`");
+            Some(Alert::new("UpdateTakenBack", Severity::Warning, name).summary(summary).advice(advice))
+        }
+        _ => None,
+    }
+}
+
+fn failing(
+    service: &Service,
+    tasks: &[&Arc<Task>],
+    reason: &str,
+    limit: usize,
+    now: Timestamp,
+) -> Option<Alert> {
+    let name = &service.spec.name;
+    if tasks.iter().filter(|task| has_failed(task, now)).count() < limit {
+        return None;
+    }
+    let summary = format!("{name} fails again and again.{reason}");
+    let advice = format!("Its log may say more: `gantry service logs --tail 50 {name}`");
+    Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice))
+}
+
+fn missing(service: &Service, tasks: &[&Arc<Task>], reason: &str, timeout: u64) -> Option<Alert> {
+    let name = &service.spec.name;
+    let replicas = service.replicas()?;
+    let is_fine = |task: &&&Arc<Task>| match task.status.state {
+        TaskState::Running => task.desired_state == TaskState::Running,
+        // It has done its work.
+        TaskState::Complete => is_up_to_date(service, task),
+        _ => false,
+    };
+    let running = tasks.iter().filter(is_fine).count();
+    if u64::try_from(running).unwrap_or(u64::MAX) >= replicas {
+        return None;
+    }
+    let severity = if running == 0 { Severity::Critical } else { Severity::Warning };
+    let summary = format!("Of {name} {running} of {replicas} containers run.{reason}");
+    let advice = format!("See what the others wait for: `gantry service ps --no-trunc {name}`");
+    Some(Alert::new("TasksMissing", severity, name).summary(summary).advice(advice).after(timeout))
+}
+
+/// What the newest task with an error says.
+fn reason(tasks: &[&Arc<Task>]) -> String {
+    let told = tasks.iter().filter(|task| !task.status.err.is_empty());
+    let newest = told.max_by_key(|task| task.status.timestamp);
+    newest.map(|task| format!(" The reason: {}", task.status.err.trim_end_matches('.'))).unwrap_or_default()
+}

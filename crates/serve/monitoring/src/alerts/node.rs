@@ -1,0 +1,165 @@
+//! What a node sees of itself: its disk, its certificates, its own containers.
+
+use super::rules::{Limits, Rules};
+use super::{Alert, Severity};
+use crate::Monitor;
+use gantry_engine::{ContainerView, HealthStatus};
+use gantry_linux::host::Disk;
+use gantry_model::container::ContainerStatus;
+use jiff::Timestamp;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::path::Path;
+
+/// With less free space than this, in percent, hardly anything works.
+const CRITICAL_FREE_PERCENT: u64 = 3;
+/// All alerts of this node.
+pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
+    let limits = &rules.limits;
+    let mut alerts: Vec<Alert> = disk(monitor, limits).into_iter().chain(filling(monitor)).collect();
+    alerts.extend(certificates(monitor, limits));
+    alerts.extend(http_ingress(monitor));
+    alerts.extend(refused(monitor));
+    alerts.extend(job_trace(monitor));
+    alerts.extend(faults(monitor));
+    alerts.extend(monitor.engine.containers.each().filter_map(|view| container(&view, limits)));
+    alerts.retain(|alert| rules.has(&alert.rule));
+    alerts
+}
+
+/// Whoever looks for the cause of trouble has to know that it is meant.
+fn faults(monitor: &Monitor) -> impl Iterator<Item = Alert> {
+    monitor.faults.injections.active().into_iter().map(|injection| {
+        let (name, victim) = (injection.name, injection.victim.name);
+        let summary = format!("{victim} has the fault {name} on purpose.");
+        let advice = format!("It ends by itself. To end it now: `gantry fault stop {name}`");
+        Alert::new("FaultInjected", Severity::Warning, victim).summary(summary).advice(advice)
+    })
+}
+
+fn job_trace(monitor: &Monitor) -> Option<Alert> {
+    let summary = format!("{} can't write the trace of jobs: {}.", monitor.name, monitor.job_trace.get()?);
+    let advice = "It is tried again, and catches up as far as the history of the jobs goes back.";
+    Some(Alert::new("JobTraceFails", Severity::Warning, &monitor.name).summary(summary).advice(advice))
+}
+
+fn filling(monitor: &Monitor) -> Option<Alert> {
+    let summary = format!("{} on {}.", gantry_gc::warning(&monitor.collector)?, monitor.name);
+    let advice = "See what stays, and why: `gantry system df`";
+    Some(Alert::new("DiskFilling", Severity::Warning, &monitor.name).summary(summary).advice(advice))
+}
+
+fn disk(monitor: &Monitor, limits: &Limits) -> Option<Alert> {
+    let disk = Disk::for_path(&monitor.settings.data_root)?;
+    let free = disk.free_percent();
+    if free >= limits.disk_full {
+        return None;
+    }
+    let severity = if free < CRITICAL_FREE_PERCENT { Severity::Critical } else { Severity::Warning };
+    let gigabytes = disk.free / 1_000_000_000;
+    let summary = format!(
+        "The disk with {} on {} is nearly full: {gigabytes} GB are left, {free} %.",
+        monitor.settings.data_root.display(),
+        monitor.name
+    );
+    // Alerts are read on other nodes, too.
+    let advice = format!("Remove what nothing uses. On {}, run `gantry system prune --all`", monitor.name);
+    Some(Alert::new("DiskFull", severity, &monitor.name).summary(summary).advice(advice))
+}
+
+fn certificates(monitor: &Monitor, limits: &Limits) -> Vec<Alert> {
+    let files = monitor.settings.certificates.iter();
+    files.filter_map(|(of, path)| certificate(of, path, &monitor.name, limits.certificate_expires)).collect()
+}
+
+fn certificate(of: &str, path: &Path, node: &str, most: i64) -> Option<Alert> {
+    let certificate = CertificateDer::from_pem_file(path).ok()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
+    let days =
+        (certificate.validity().not_after.timestamp() - Timestamp::now().as_second()).div_euclid(86_400);
+    let when = match days {
+        days if days >= most => return None,
+        ..0 => "has expired".to_owned(),
+        0 => "expires today".to_owned(),
+        days => format!("expires in {days} days"),
+    };
+    let severity = if days < 1 { Severity::Critical } else { Severity::Warning };
+    let summary = format!("The certificate of {of} on {node} {when}: {}.", path.display());
+    let advice = "Put a new one in its place. The daemon takes that of the registry and the panel by itself, for that of the API it must be restarted.";
+    Some(
+        Alert::new("CertificateExpires", severity, format!("{of} on {node}")).summary(summary).advice(advice),
+    )
+}
+
+/// Services have host names, but the router can't listen for them.
+fn http_ingress(monitor: &Monitor) -> Option<Alert> {
+    let reason = monitor.http_ingress.problems();
+    if reason.is_empty() {
+        return None;
+    }
+    let summary =
+        format!("Services can't be reached by their host names on {}: {}.", monitor.name, reason.join("; "));
+    let advice = "`ss -ltnp` names the program that has the port. End it, or give the router another address (--http-ingress-listen, --http-ingress-tls-listen)";
+    Some(Alert::new("FrontDoorClosed", Severity::Critical, &monitor.name).summary(summary).advice(advice))
+}
+
+/// The ACME server gives no certificate for these hosts. The leading manager asks it.
+fn refused(monitor: &Monitor) -> impl Iterator<Item = Alert> {
+    monitor.certificates.all().into_iter().map(|(host, reason)| {
+        let summary = format!("There is no new certificate for {host}: {reason}.");
+        let advice = format!("{host} must lead to a node of this cluster, and ports 80 or 443 must be open. It is tried again later");
+        Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
+    })
+}
+
+/// Containers of services are their managers' matter.
+fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
+    if view.spec.program.labels.contains_key("com.docker.swarm.task.id") {
+        return None;
+    }
+    let name = &view.name;
+    if view.state.status == ContainerStatus::Restarting
+        && u64::from(view.restart_count) >= limits.container_fails
+    {
+        let summary =
+            format!("Container {name} ends again and again, with exit code {}.", view.state.exit_code);
+        let advice = format!("Its log may say why: `gantry logs --tail 50 {name}`");
+        return Some(Alert::new("ContainerFails", Severity::Critical, name).summary(summary).advice(advice));
+    }
+    if !is_unhealthy(&view.state) {
+        return None;
+    }
+    let summary = format!("Container {name} is unhealthy.");
+    let advice = format!(
+        "See what its health check says: `gantry inspect --format '{{{{json .State.Health}}}}' {name}`"
+    );
+    Some(Alert::new("ContainerUnhealthy", Severity::Warning, name).summary(summary).advice(advice))
+}
+
+/// Whether the last checks of a running container failed. One that has ended is told as unhealthy, too, because Docker
+/// does so.
+fn is_unhealthy(state: &gantry_engine::StateView) -> bool {
+    let health = state.health.as_ref().map(|health| health.status);
+    state.status == ContainerStatus::Running && health == Some(HealthStatus::Unhealthy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_engine::{Health, StateView};
+
+    #[test]
+    fn only_a_container_that_runs_is_unhealthy() {
+        for (status, expected) in [
+            (ContainerStatus::Running, true),
+            (ContainerStatus::Exited, false),
+            (ContainerStatus::Paused, false),
+        ] {
+            let health = Some(Health { status: HealthStatus::Unhealthy, ..Health::default() });
+            let state = StateView { status, health, ..StateView::default() };
+            assert_eq!(is_unhealthy(&state), expected, "{}", status.as_str());
+        }
+        let unchecked = StateView { status: ContainerStatus::Running, ..StateView::default() };
+        assert!(!is_unhealthy(&unchecked));
+    }
+}

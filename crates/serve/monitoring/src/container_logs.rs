@@ -1,0 +1,91 @@
+//! The output of all containers. It is followed from the start of the daemon on.
+
+use crate::EXPORTED_LABELS;
+use crate::Monitor;
+use futures_util::StreamExt;
+use gantry_engine::{ContainerView, LogOptions, StdStream};
+use gantry_model::container::ContainerStatus;
+use gantry_telemetry::message::{Log, Source};
+use jiff::Timestamp;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// How often new containers are looked for.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Follows each running container.
+pub async fn follow_all(monitor: Arc<Monitor>, stop: CancellationToken) {
+    let first = Timestamp::now();
+    let mut since = first;
+    let mut followed: HashMap<String, JoinHandle<()>> = HashMap::new();
+    let mut known: HashSet<String> = HashSet::new();
+    loop {
+        let now = Timestamp::now();
+        followed.retain(|_, task| !task.is_finished());
+        let all = monitor.engine.containers.list();
+        let here: HashSet<&str> = all.iter().map(|view| view.id.as_str()).collect();
+        known.retain(|id| here.contains(id.as_str()));
+        for view in &all {
+            let id = view.id.to_string();
+            if view.state.status == ContainerStatus::Running && !followed.contains_key(&id) {
+                // What was written before the daemon's start has been told by the one before. A new container is told from
+                // the beginning: its first words may be older than the moment that counts as its start.
+                let begun = if known.insert(id.clone()) { view.created.max(first) } else { since };
+                let (monitor, attributes) = (Arc::clone(&monitor), attributes(&monitor, view));
+                followed.insert(id.clone(), gantry_task::spawn(follow(monitor, id, begun, attributes)));
+            }
+        }
+        since = since.max(now - POLL_INTERVAL);
+        if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
+            return followed.into_values().for_each(|task| task.abort());
+        }
+    }
+}
+
+fn attributes(monitor: &Monitor, view: &ContainerView) -> Arc<[(&'static str, String)]> {
+    let labels = &view.spec.program.labels;
+    let service = labels.get("com.docker.swarm.service.name").unwrap_or(&view.name);
+    let mut all = vec![
+        ("service.name", service.clone()),
+        ("container.id", view.id.to_string()),
+        ("container.name", view.name.clone()),
+        ("container.image.name", monitor.engine.image_name(view)),
+        ("host.name", monitor.name.clone()),
+    ];
+    all.extend(
+        EXPORTED_LABELS.iter().filter_map(|(label, _, name)| Some((*name, labels.get(*label)?.clone()))),
+    );
+    all.into()
+}
+
+async fn follow(
+    monitor: Arc<Monitor>,
+    id: String,
+    since: Timestamp,
+    attributes: Arc<[(&'static str, String)]>,
+) {
+    let options =
+        LogOptions { stdout: true, stderr: true, since: Some(since), follow: true, ..LogOptions::default() };
+    // It may be gone already, or have no log that can be read.
+    let Ok(mut lines) = monitor.engine.processes.logs(&id, options).await else { return };
+    while let Some(Ok(line)) = lines.next().await {
+        let text = String::from_utf8_lossy(&line.bytes).trim_end_matches('\n').to_owned();
+        let stream = if line.stream == StdStream::Stderr { "stderr" } else { "stdout" };
+        let fields = vec![("log.iostream", stream.to_owned())];
+        let log = Log {
+            time: line.time,
+            level: "",
+            text,
+            fields,
+            source: Source::Container(Arc::clone(&attributes)),
+            span_context: None,
+        };
+        // The log is on the disk, so it can wait for its turn.
+        if !gantry_telemetry::log(log).await {
+            return;
+        }
+    }
+}

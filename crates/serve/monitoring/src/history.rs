@@ -1,0 +1,435 @@
+//! What this node and its containers have used in the last hour and the last day.
+//!
+//! A reading each ten seconds makes the last hour, the means of five minutes make the last day. That is 21 KB for each
+//! container. The figures are kept in a file, so that they survive the daemon.
+//!
+//! An update replaces the containers of a service. So a service has a history of its own: the sum over its containers of
+//! this node, for a day after the last one. A volume has the history of its size, while running containers mount it.
+
+mod file;
+
+mod machine;
+mod volumes;
+
+pub use volumes::measure_volumes;
+
+use crate::Monitor;
+use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
+use gantry_engine::ContainerView;
+use gantry_engine::stats::Stats;
+use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
+use serde::Serialize;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// Time between two readings.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// Readings in the last hour.
+const SAMPLES_PER_HOUR: usize = 360;
+/// Readings of which a point of the last day is the mean.
+const SAMPLES_PER_POINT: u16 = 30;
+/// Points in the last day.
+const POINTS_PER_DAY: usize = 288;
+/// Readings take at most one part in so many of the daemon's time.
+const DUTY_CYCLE_DIVISOR: u32 = 50;
+/// Longer names of services are no names. They are what an image's labels say.
+const MAX_NAME_LEN: usize = 256;
+/// Labels with the service of a container, by its id or by its application and name.
+const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
+const COMPOSE_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_SERVICE];
+
+/// The figures of a moment: processor in percent of one, memory in bytes, received, sent, read and written bytes in a
+/// second, processes.
+pub type Values = [f32; 7];
+
+/// A moment on the clock that only goes forward, and in seconds since 1970.
+type SampleTime = (Instant, u32);
+
+/// The figures at a time, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Point {
+    time: u32,
+    values: Values,
+}
+
+/// What somebody has used since the start, and what is in use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Reading {
+    /// Processor time in nanoseconds, then received, sent, read and written bytes.
+    totals: [u64; 5],
+    memory: u64,
+    processes: u64,
+}
+
+impl From<&Stats> for Reading {
+    fn from(stats: &Stats) -> Reading {
+        let network =
+            |read: fn(&gantry_engine::stats::InterfaceStats) -> u64| stats.networks.values().map(read).sum();
+        let disk = |read: fn(&gantry_engine::stats::BlkioEntry) -> u64| stats.blkio.iter().map(read).sum();
+        Reading {
+            totals: [
+                stats.cpu.total,
+                network(|all| all.rx_bytes),
+                network(|all| all.tx_bytes),
+                disk(|all| all.read_bytes),
+                disk(|all| all.write_bytes),
+            ],
+            memory: stats.memory.in_use(),
+            processes: stats.pids,
+        }
+    }
+}
+
+/// Who has a history.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Subject {
+    /// This node.
+    Node,
+    /// A container, by its whole id.
+    Container(String),
+    /// All containers that a service has had here, by its id, or by `APPLICATION/NAME` for those of docker compose.
+    Service(String),
+    /// A volume, by its name. Its only figure is its size, which has the first place.
+    Volume(String),
+}
+
+impl Subject {
+    /// The service to which a container belongs.
+    fn service_of(view: &ContainerView) -> Option<Subject> {
+        let labels = &view.spec.program.labels;
+        let named = || Some(format!("{}/{}", labels.get(COMPOSE_LABELS[0])?, labels.get(COMPOSE_LABELS[1])?));
+        labels
+            .get(LABEL_SERVICE_ID)
+            .cloned()
+            .or_else(named)
+            .filter(|name| name.len() <= MAX_NAME_LEN)
+            .map(Subject::Service)
+    }
+}
+
+/// The history of a subject.
+#[derive(Debug, Default)]
+struct Series {
+    last: Option<(Instant, Reading)>,
+    hour: VecDeque<Point>,
+    day: VecDeque<Point>,
+    /// The sum of the readings for the next point of the day, and their number.
+    sum: Values,
+    count: u16,
+}
+
+impl Series {
+    /// Takes a reading. Returns what was used since the last one.
+    fn read(&mut self, (at, time): SampleTime, reading: Reading) -> Option<Values> {
+        let (before, old) = self.last.replace((at, reading))?;
+        let values = rates(&old, &reading, at.duration_since(before).as_secs_f64());
+        self.add(time, values);
+        Some(values)
+    }
+
+    fn add(&mut self, time: u32, values: Values) {
+        push(&mut self.hour, Point { time, values }, SAMPLES_PER_HOUR);
+        self.sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+        self.count += 1;
+        if self.count == SAMPLES_PER_POINT {
+            let values = self.sum.map(|sum| sum / f32::from(SAMPLES_PER_POINT));
+            push(&mut self.day, Point { time, values }, POINTS_PER_DAY);
+            (self.sum, self.count) = (Values::default(), 0);
+        }
+    }
+
+    /// The mean of the readings since the day's last point. Without it, the day of something new would be empty.
+    fn unfinished(&self) -> Option<Point> {
+        let time = self.hour.back().filter(|_| self.count > 0)?.time;
+        Some(Point { time, values: self.sum.map(|sum| sum / f32::from(self.count)) })
+    }
+
+    /// Forgets what is older than an hour and a day. Returns whether anything is left.
+    fn age(&mut self, now: u32) -> bool {
+        for (points, seconds) in [(&mut self.hour, 3_600), (&mut self.day, 86_400)] {
+            while points.front().is_some_and(|point| point.time.saturating_add(seconds) < now) {
+                points.pop_front();
+            }
+        }
+        !self.hour.is_empty() || !self.day.is_empty()
+    }
+}
+
+fn push(points: &mut VecDeque<Point>, point: Point, limit: usize) {
+    if points.len() >= limit {
+        points.pop_front();
+    } else if points.len() == points.capacity() {
+        // By itself the list would double beyond its limit.
+        points.reserve_exact(points.len().clamp(1, limit - points.len()));
+    }
+    points.push_back(point);
+}
+
+/// Curves need no more digits than these numbers have.
+#[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation)]
+fn rates(old: &Reading, new: &Reading, seconds: f64) -> Values {
+    // After a restart, the sums begin again.
+    let rate = |place: usize| new.totals[place].saturating_sub(old.totals[place]) as f64 / seconds.max(0.001);
+    [
+        (rate(0) / 1e7) as f32,
+        new.memory as f32,
+        rate(1) as f32,
+        rate(2) as f32,
+        rate(3) as f32,
+        rate(4) as f32,
+        new.processes as f32,
+    ]
+}
+
+/// The figures as clients get them: one list for each, with the same length.
+#[derive(Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Charts {
+    times: Vec<u32>,
+    #[serde(rename = "CPU")]
+    cpu: Vec<f32>,
+    memory: Vec<f32>,
+    received: Vec<f32>,
+    sent: Vec<f32>,
+    read: Vec<f32>,
+    written: Vec<f32>,
+    processes: Vec<f32>,
+    /// Only volumes have it, and they have nothing else.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    size: Vec<f32>,
+}
+
+/// Which part of the history is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeRange {
+    /// Readings of the last hour.
+    Hour,
+    /// Means over the last day.
+    Day,
+    /// The last reading alone.
+    Now,
+}
+
+/// The histories of a node.
+#[derive(Debug)]
+pub struct History {
+    path: PathBuf,
+    tracks: Mutex<HashMap<Subject, Series>>,
+    /// The volumes in use, with the sizes that were measured last.
+    volumes: Mutex<HashMap<String, u64>>,
+}
+
+impl History {
+    /// Reads what an earlier daemon has kept. A file that can't be used is begun anew: it holds nothing but curves.
+    pub fn open(path: PathBuf) -> History {
+        let tracks = file::read(&path).unwrap_or_else(|error| {
+            tracing::warn!(%error, path = %path.display(), "read the history of this node; it begins anew");
+            HashMap::new()
+        });
+        History { path, tracks: Mutex::new(tracks), volumes: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Subject, Series>> {
+        self.tracks.lock()
+    }
+
+    /// The curves of a subject; empty ones if it has no history.
+    pub fn charts(&self, subject: &Subject, span: TimeRange) -> Charts {
+        let tracks = self.lock();
+        let mut charts = Charts::default();
+        let Some(track) = tracks.get(subject) else { return charts };
+        let (points, first) = match span {
+            TimeRange::Hour => (&track.hour, 0),
+            TimeRange::Day => (&track.day, 0),
+            TimeRange::Now => (&track.hour, track.hour.len().saturating_sub(1)),
+        };
+        let unfinished = track.unfinished().filter(|_| span == TimeRange::Day);
+        let points = points.iter().skip(first).chain(&unfinished);
+        if matches!(subject, Subject::Volume(_)) {
+            (charts.times, charts.size) = points.map(|point| (point.time, point.values[0])).unzip();
+            return charts;
+        }
+        for Point { time, values: [cpu, memory, received, sent, read, written, processes] } in points {
+            charts.times.push(*time);
+            charts.cpu.push(*cpu);
+            charts.memory.push(*memory);
+            charts.received.push(*received);
+            charts.sent.push(*sent);
+            charts.read.push(*read);
+            charts.written.push(*written);
+            charts.processes.push(*processes);
+        }
+        charts
+    }
+
+    /// The figures of the last minute's last reading.
+    pub fn latest(&self, subject: &Subject) -> Option<Values> {
+        let now = Timestamp::now().as_second();
+        let point = *self.lock().get(subject)?.hour.back()?;
+        (i64::from(point.time) + 60 > now).then_some(point.values)
+    }
+
+    fn keep(&self) {
+        let bytes = file::write(&self.lock());
+        if let Err(error) = gantry_linux::file::replace(&self.path, &bytes) {
+            tracing::warn!(%error, path = %self.path.display(), "keep the history of this node");
+        }
+    }
+}
+
+/// Takes the readings until the daemon stops.
+pub async fn record(monitor: Arc<Monitor>, stop: CancellationToken) {
+    let mut readings: u16 = 0;
+    let mut pause = Duration::ZERO;
+    while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+        let begun = Instant::now();
+        read_all(&monitor).await;
+        readings += 1;
+        if readings == SAMPLES_PER_POINT {
+            readings = 0;
+            let monitor = Arc::clone(&monitor);
+            drop(gantry_task::spawn_blocking(move || monitor.history.keep()).await);
+        }
+        let taken = begun.elapsed();
+        pause = SAMPLE_INTERVAL.saturating_sub(taken).max(taken * DUTY_CYCLE_DIVISOR);
+    }
+    monitor.history.keep();
+}
+
+async fn read_all(monitor: &Monitor) {
+    let running = monitor.running(|view| (view.id.to_string(), Subject::service_of(&view))).await;
+    let machine = machine::read();
+    let running = running.into_iter().map(|((id, service), stats)| (id, service, (&stats).into()));
+    let known = monitor.engine.containers.each().map(|view| view.id.to_string()).collect();
+    let now = (Instant::now(), u32::try_from(Timestamp::now().as_second()).unwrap_or_default());
+    let mut volumes = monitor.history.volumes.lock().clone();
+    let exists = |name: &str| monitor.engine.volumes.get(name).is_ok();
+    volumes.retain(|name, _| exists(name));
+    let mut tracks = monitor.history.lock();
+    take(&mut tracks, now, running, &known);
+    tracks.retain(|subject, _| !matches!(subject, Subject::Volume(name) if !exists(name)));
+    for (name, size) in volumes {
+        tracks.entry(Subject::Volume(name)).or_default().add(now.1, of_size(size));
+    }
+    if let Some(reading) = machine {
+        tracks.entry(Subject::Node).or_default().read(now, reading);
+    }
+}
+
+/// Curves need no more digits than these numbers have.
+#[allow(clippy::cast_precision_loss)]
+fn of_size(size: u64) -> Values {
+    [size as f32, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0]
+}
+
+/// Adds the readings of running containers to their histories and those of their services. Forgets containers that are gone.
+fn take(
+    tracks: &mut HashMap<Subject, Series>,
+    now: SampleTime,
+    running: impl Iterator<Item = (String, Option<Subject>, Reading)>,
+    known: &HashSet<String>,
+) {
+    tracks.retain(|subject, track| match subject {
+        Subject::Node => true,
+        Subject::Container(id) => {
+            // With thousands of containers, readings are rarer, and a full list would be many hours.
+            track.age(now.1);
+            known.contains(id)
+        }
+        Subject::Service(_) | Subject::Volume(_) => track.age(now.1),
+    });
+    let mut services: HashMap<Subject, Values> = HashMap::new();
+    for (id, service, reading) in running {
+        let values = tracks.entry(Subject::Container(id)).or_default().read(now, reading);
+        if let (Some(values), Some(service)) = (values, service) {
+            let sum = services.entry(service).or_default();
+            sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+        }
+    }
+    for (service, values) in services {
+        tracks.entry(service).or_default().add(now.1, values);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(count: u64) -> Reading {
+        Reading { totals: [count * 1_000_000_000, count * 1000, 0, 0, 0], memory: 5, processes: 2 }
+    }
+
+    #[test]
+    fn the_day_is_made_of_means_and_nothing_grows_for_ever() {
+        let mut track = Series::default();
+        let start = Instant::now();
+        for count in 0..20_000u32 {
+            track.read((start + SAMPLE_INTERVAL * count, count), reading(u64::from(count)));
+        }
+        assert_eq!((track.hour.len(), track.day.len()), (SAMPLES_PER_HOUR, POINTS_PER_DAY));
+        assert_eq!((track.hour.capacity(), track.day.capacity()), (SAMPLES_PER_HOUR, POINTS_PER_DAY));
+        // One second of processor time in ten seconds.
+        let wanted = [10.0, 5.0, 100.0, 0.0, 0.0, 0.0, 2.0];
+        assert_eq!(track.hour.back().unwrap().values, wanted);
+        assert_eq!(track.day.back().unwrap().values, wanted);
+    }
+
+    #[test]
+    fn a_restart_is_no_peak() {
+        assert_eq!(rates(&reading(1000), &reading(0), 10.0)[0], 0.0);
+    }
+
+    #[test]
+    fn a_service_keeps_what_its_former_containers_used() {
+        let mut tracks = HashMap::new();
+        let service = Subject::Service("web".into());
+        let start = Instant::now();
+        let mut look = |count: u32, running: &[&str]| {
+            let now = (start + SAMPLE_INTERVAL * count, 1_000_000 + 10 * count);
+            let readings =
+                running.iter().map(|id| ((*id).to_owned(), Some(service.clone()), reading(u64::from(count))));
+            take(&mut tracks, now, readings, &running.iter().map(|id| (*id).to_owned()).collect());
+            let used =
+                tracks.get(&service).map(|track| track.hour.iter().map(|point| point.values[0]).collect());
+            (used.unwrap_or_else(Vec::new), tracks.len())
+        };
+        assert_eq!(look(0, &["a", "b"]), (vec![], 2));
+        assert_eq!(look(1, &["a", "b"]), (vec![20.0], 3));
+        // An update replaces one after the other.
+        assert_eq!(look(2, &["b", "c"]), (vec![20.0, 10.0], 3));
+        assert_eq!(look(3, &["c", "d"]), (vec![20.0, 10.0, 10.0], 3));
+        assert_eq!(look(4, &[]).0.len(), 3);
+        assert_eq!(look(10_000, &[]), (vec![], 0), "a day later nothing is left");
+    }
+
+    #[test]
+    fn the_history_survives_the_daemon() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("history");
+        let history = History::open(path.clone());
+        let a = Subject::Container("a".into());
+        assert_eq!(history.charts(&a, TimeRange::Hour), Charts::default());
+        let start = Instant::now();
+        for count in 0..70 {
+            let mut tracks = history.lock();
+            let now = (start + SAMPLE_INTERVAL * count, count);
+            for subject in [&a, &Subject::Service("b".into()), &Subject::Node] {
+                tracks.entry(subject.clone()).or_default().read(now, reading(u64::from(count)));
+            }
+        }
+        history.keep();
+        let again = History::open(path.clone());
+        for subject in [&a, &Subject::Service("b".into()), &Subject::Node] {
+            assert_eq!(again.charts(subject, TimeRange::Hour), history.charts(subject, TimeRange::Hour));
+            assert_eq!(again.charts(subject, TimeRange::Day).times.len(), 2);
+            assert_eq!(again.charts(subject, TimeRange::Now).times.len(), 1);
+        }
+        let whole = std::fs::read(&path).unwrap();
+        std::fs::write(&path, &whole[..whole.len() / 2]).unwrap();
+        assert_eq!(History::open(path).charts(&a, TimeRange::Hour), Charts::default());
+    }
+}

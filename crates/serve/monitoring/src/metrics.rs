@@ -1,0 +1,162 @@
+//! `GET /metrics`: the figures of this node, in the text that Prometheus reads (OpenMetrics 1.0). They are taken when
+//! somebody asks.
+//!
+//! Figures of containers have cAdvisor's names and labels, those of the process the names of Prometheus' own clients. So
+//! existing dashboards fit. All others begin with `gantry_`. There are a few for each running container, each service and
+//! each network. Of each kind only [`MAX_LABELED_OBJECTS`] are named, and a figure tells how many are left out.
+
+mod containers;
+mod http_ingress;
+mod jobs;
+mod networks;
+mod node;
+pub mod plugins;
+mod swarm;
+
+use crate::Monitor;
+use axum::Router;
+use axum::body::Body;
+use axum::response::Response;
+use gantry_http_server::{ApiError, Reply};
+use http::{HeaderValue, header};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use std::fmt;
+use std::sync::Arc;
+
+const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// So many containers, services, networks and jobs are named at most.
+const MAX_LABELED_OBJECTS: usize = 1000;
+
+/// Keeps the first of a list. Returns the figure that tells how many were left out.
+fn bound<T>(all: &mut Vec<T>, name: &'static str) -> Metric {
+    let left_out = all.len().saturating_sub(MAX_LABELED_OBJECTS);
+    all.truncate(MAX_LABELED_OBJECTS);
+    Metric::gauge(name, "So many have no figures of their own, because there are too many")
+        .with_value(number(left_out))
+}
+
+/// Names of labels with their values.
+type Labels = Vec<(&'static str, String)>;
+
+/// One figure.
+#[derive(Debug)]
+struct Metric {
+    /// Its name, without `_total`.
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    values: Vec<(Labels, f64)>,
+}
+
+impl Metric {
+    /// Something that only grows until the daemon, the container or the machine starts again.
+    fn counter(name: &'static str, help: &'static str) -> Metric {
+        Metric { name, help, kind: MetricType::Counter, values: Vec::new() }
+    }
+
+    /// Something that goes up and down.
+    fn gauge(name: &'static str, help: &'static str) -> Metric {
+        Metric { kind: MetricType::Gauge, ..Metric::counter(name, help) }
+    }
+
+    /// The same with its only value.
+    fn with_value(mut self, value: f64) -> Metric {
+        self.values.push((Labels::new(), value));
+        self
+    }
+
+    /// The same with a value for each state, size or whatever a label tells.
+    fn by<'a>(mut self, label: &'static str, values: impl IntoIterator<Item = (&'a str, f64)>) -> Metric {
+        self.values.extend(values.into_iter().map(|(name, value)| (vec![(label, name.to_owned())], value)));
+        self
+    }
+}
+
+/// Counts fit into the numbers of figures.
+#[allow(clippy::cast_precision_loss)]
+pub(crate) fn number(count: impl TryInto<u64>) -> f64 {
+    count.try_into().unwrap_or_default() as f64
+}
+
+/// The figures of one moment.
+#[derive(Debug)]
+struct Snapshot(Vec<Metric>);
+
+impl Collector for Snapshot {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        for figure in self.0.iter().filter(|figure| !figure.values.is_empty()) {
+            let mut all = encoder.encode_descriptor(figure.name, figure.help, None, figure.kind)?;
+            for (labels, value) in &figure.values {
+                let one = all.encode_family(labels)?;
+                match figure.kind {
+                    MetricType::Counter => ConstCounter::new(*value).encode(one)?,
+                    _ => ConstGauge::new(*value).encode(one)?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The endpoint alone, for an address that everybody may reach.
+pub fn router(monitor: Arc<Monitor>) -> Router {
+    Router::new().route("/metrics", axum::routing::get(async move || render(&monitor).await))
+}
+
+/// Collects all metrics, and returns them as an OpenMetrics response.
+pub async fn render(monitor: &Monitor) -> Reply {
+    let mut metrics = node::metrics(monitor);
+    metrics.extend(containers::metrics(monitor).await);
+    metrics.extend(networks::metrics(monitor));
+    metrics.extend(swarm::metrics(monitor));
+    metrics.extend(jobs::metrics(monitor));
+    metrics.extend(node::registry(monitor).await);
+    metrics.extend(http_ingress::metrics(monitor).await);
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(Snapshot(metrics)));
+    let mut text = String::new();
+    text::encode(&mut text, &registry)
+        .map_err(|error| ApiError::internal(format!("write the figures: {error}")))?;
+    let mut answer = Response::new(Body::from(text));
+    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
+    Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_left_out_is_counted() {
+        for (count, kept, left_out) in [
+            (3, 3, 0.0),
+            (MAX_LABELED_OBJECTS, MAX_LABELED_OBJECTS, 0.0),
+            (MAX_LABELED_OBJECTS + 7, MAX_LABELED_OBJECTS, 7.0),
+        ] {
+            let mut all: Vec<usize> = (0..count).collect();
+            assert_eq!(bound(&mut all, "a").values, [(Labels::new(), left_out)]);
+            assert_eq!(all, (0..kept).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn metrics_are_written_as_openmetrics() {
+        let metrics = vec![
+            Metric::gauge("a", "A").with_value(1.5),
+            Metric::counter("b", "B").by("state", [("x\"y", 2.0)]),
+            Metric::gauge("c", "C"),
+        ];
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(Snapshot(metrics)));
+        let mut text = String::new();
+        text::encode(&mut text, &registry).unwrap();
+        let wanted = "# HELP a A\n# TYPE a gauge\na 1.5\n# HELP b B\n# TYPE b counter\nb_total{state=\"x\\\"y\"} 2.0\n# EOF\n";
+        assert_eq!(text, wanted);
+    }
+}

@@ -1,0 +1,30 @@
+//! Figures of the front door: requests that this node's router has passed on, for each service.
+
+use super::{Metric, number};
+use crate::Monitor;
+use gantry_router::protocol::Metrics;
+use std::sync::Arc;
+
+/// All of them.
+pub async fn metrics(monitor: &Monitor) -> Vec<Metric> {
+    let http_ingress = Arc::clone(&monitor.http_ingress);
+    let all = gantry_task::spawn_blocking(move || http_ingress.metrics()).await.unwrap_or_default();
+    // The agent knows the names, also on a worker.
+    let name =
+        |one: &Metrics| monitor.http_ingress.name_of(&one.service).unwrap_or_else(|| one.service.to_string());
+    let mut answers =
+        Metric::counter("gantry_front_requests", "Requests by host name, by the first digit of their status");
+    let mut seconds =
+        Metric::counter("gantry_front_request_seconds", "Time until these requests were answered");
+    let mut at_once = Metric::gauge("gantry_front_requests_at_once", "Requests that are being answered");
+    for one in &all {
+        let name = name(one);
+        for (digit, count) in (1..).zip(one.answers) {
+            let labels = vec![("service", name.clone()), ("code", format!("{digit}xx"))];
+            answers.values.push((labels, number(count)));
+        }
+        seconds.values.push((vec![("service", name.clone())], one.seconds));
+        at_once.values.push((vec![("service", name)], number(one.at_once)));
+    }
+    vec![answers, seconds, at_once]
+}

@@ -1,0 +1,80 @@
+//! Figures of networks: who is in them, and how full they are.
+
+use super::{Metric, bound, number};
+use crate::Monitor;
+use gantry_model::network::Network;
+use gantry_model::subnet::IpFamily;
+use gantry_planner::State;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// All of them.
+pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
+    let mut metrics = of_node(monitor);
+    metrics.extend(monitor.cluster.known_state().iter().flat_map(|state| of_swarm(state)));
+    metrics
+}
+
+fn of_node(monitor: &Monitor) -> Vec<Metric> {
+    // Overlay networks are not in the node's list. They are known by the containers in them.
+    let mut sizes: BTreeMap<String, f64> =
+        monitor.networks.list().iter().map(|network| (network.spec.name.clone(), size(network))).collect();
+    let mut members: BTreeMap<String, f64> = sizes.keys().map(|name| (name.clone(), 0.0)).collect();
+    let mut interfaces = Metric::gauge(
+        "gantry_network_interface_info",
+        "The network to which an interface of a container leads",
+    );
+    let mut containers = monitor.engine.containers.list();
+    containers.sort_by_key(|view| view.created);
+    for id in containers.iter().map(|view| view.id.as_str()) {
+        for endpoint in monitor.networks.sandbox(id).into_iter().flat_map(|sandbox| sandbox.endpoints) {
+            *members.entry(endpoint.network_name.clone()).or_default() += 1.0;
+            let labels = vec![
+                ("id", id.to_owned()),
+                ("interface", endpoint.interface),
+                ("network", endpoint.network_name),
+            ];
+            interfaces.values.push((labels, 1.0));
+        }
+    }
+    let mut members: Vec<(String, f64)> = members.into_iter().collect();
+    let left_out = bound(&mut members, "gantry_networks_left_out");
+    let sizes = members.iter().filter_map(|(name, _)| Some((name.as_str(), sizes.remove(name)?)));
+    vec![
+        Metric::gauge("gantry_network_containers", "Running containers of this node in a network")
+            .by("network", members.iter().map(|(name, count)| (name.as_str(), *count))),
+        Metric::gauge("gantry_network_addresses", "IPv4 addresses that the subnets of a local network have")
+            .by("network", sizes),
+        left_out,
+        bound(&mut interfaces.values, "gantry_network_interfaces_left_out"),
+        interfaces,
+    ]
+}
+
+/// The managers give out the addresses of overlay networks, so only they know how many are left.
+fn of_swarm(state: &State) -> [Metric; 3] {
+    let tasks = state.tasks().iter().filter(|task| !task.status.state.is_terminal());
+    let of_tasks = tasks.flat_map(|task| &task.networks_attachments);
+    let of_tasks = of_tasks.flat_map(|own| own.addresses.iter().map(|address| (&own.network_id, address)));
+    let of_services = state.services().iter().flat_map(|service| &service.endpoint.virtual_ips);
+    let mut used: HashMap<&String, HashSet<&String>> = HashMap::new();
+    for (network, address) in of_tasks.chain(of_services.map(|own| (&own.network_id, &own.addr))) {
+        if !address.contains(':') {
+            used.entry(network).or_default().insert(address);
+        }
+    }
+    let mut all: Vec<&Network> = state.networks().iter().map(|known| &known.network).collect();
+    all.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    let used = |network: &Network| number(used.get(&network.id).map_or(0, HashSet::len));
+    [
+        bound(&mut all, "gantry_swarm_networks_left_out"),
+        Metric::gauge("gantry_swarm_network_addresses", "IPv4 addresses that the subnets of a network have")
+            .by("network", all.iter().map(|network| (network.spec.name.as_str(), size(network)))),
+        Metric::gauge("gantry_swarm_network_used_addresses", "Those of them that tasks and services have")
+            .by("network", all.iter().map(|network| (network.spec.name.as_str(), used(network)))),
+    ]
+}
+
+fn size(network: &Network) -> f64 {
+    let subnets = network.spec.subnets().filter(|(subnet, _)| subnet.family() == IpFamily::V4);
+    subnets.map(|(subnet, _)| number(subnet.size())).fold(0.0, |sum, size| sum + size)
+}

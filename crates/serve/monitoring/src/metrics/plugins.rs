@@ -1,0 +1,59 @@
+//! Metrics plug-ins: each gets the node's figures at its `/run/docker/metrics.sock`, and is told so.
+
+use crate::Monitor;
+use gantry_model::error::chain;
+use gantry_plugin::{EmptyResponse, Kind, Managed};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Serves each process of such a plug-in, until `stop`.
+pub async fn serve(monitor: Arc<Monitor>, stop: CancellationToken) {
+    let plugins = &monitor.engine.config().plugins;
+    let (mut changes, mut served) = (plugins.changes(), BTreeMap::new());
+    loop {
+        let running = plugins.enabled(Kind::Metrics).into_iter().filter(|it| it.pid != Some(0));
+        let mut before = std::mem::take(&mut served);
+        for plugin in running {
+            let key = (plugin.name.clone(), plugin.pid);
+            let begin =
+                || AbortOnDropHandle::new(gantry_task::spawn(serve_one(Arc::clone(&monitor), plugin)));
+            let task = before.remove(&key).unwrap_or_else(begin);
+            served.insert(key, task);
+        }
+        drop(before);
+        if !matches!(stop.run_until_cancelled(changes.changed()).await, Some(Ok(()))) {
+            return;
+        }
+    }
+}
+
+async fn serve_one(monitor: Arc<Monitor>, plugin: Managed) {
+    let start = async {
+        let found = monitor.engine.config().plugins.find(Kind::Metrics, &plugin.name).await?;
+        found.call::<EmptyResponse>("MetricsCollector.StartMetrics", &()).await
+    };
+    let start = async {
+        if let Err(error) = start.await {
+            tracing::warn!(error = chain(&error), "tell a plugin to read the figures");
+        }
+    };
+    let serve = async {
+        if let Err(error) =
+            async { axum::serve(listen(&plugin)?, super::router(Arc::clone(&monitor))).await }.await
+        {
+            tracing::warn!(plugin = plugin.name, %error, "serve the figures to a plugin");
+        }
+    };
+    // The first one listens before the second one asks.
+    tokio::join!(biased; serve, start);
+}
+
+fn listen(plugin: &Managed) -> std::io::Result<tokio::net::UnixListener> {
+    let path = plugin.shared.join("metrics.sock");
+    let _of_the_last_daemon = std::fs::remove_file(&path);
+    let listener = tokio::net::UnixListener::bind(&path)?;
+    std::os::unix::fs::lchown(&path, Some(plugin.user), None)?;
+    Ok(listener)
+}
