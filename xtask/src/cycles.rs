@@ -1,94 +1,213 @@
-//! The rule that the modules of a crate do not depend on each other in a circle.
+//! The rule that the top-level modules of a crate do not import each other in a cycle.
+//!
+//! A module imports another if it names it in a path that starts with `crate::` or with enough `super::`. A name
+//! that the crate root re-exports counts as the module that it comes from. Test code is exempt.
 
 use crate::root;
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-/// The crates to which the rule applies, relative to `crates/`.
-const CRATES: &[&str] = &["node/engine", "image/registry"];
+/// For each top-level module, the modules that it imports.
+type Graph = BTreeMap<String, BTreeSet<String>>;
 
-/// For each module of a crate, the modules that it uses.
-type ModuleGraph = BTreeMap<String, BTreeSet<String>>;
-
-/// Reports the circles among the modules of these crates.
+/// Reports the import cycles of all crates in `crates/`.
 pub fn check(sources: &[(PathBuf, String)], broken: &mut Vec<String>) {
-    for name in CRATES {
-        let directory = root().join("crates").join(name).join("src");
-        if !directory.is_dir() {
-            broken.push(format!("crates/{name} does not exist (CRATES in xtask/src/cycles.rs)"));
-        }
-        let files = sources.iter().filter_map(|(path, text)| {
-            let inside = path.strip_prefix(&directory).ok()?;
-            let module = inside.iter().next()?.to_str()?;
-            Some((module.trim_end_matches(".rs").to_owned(), text.as_str()))
-        });
-        let circle = find_cycle(module_graph(files));
-        if !circle.is_empty() {
-            let arrows: Vec<String> =
-                circle.iter().map(|(from, to)| format!("{from} needs {}", join(to))).collect();
-            broken.push(format!("crates/{name}: modules in a circle: {}", arrows.join("; ")));
+    let crates = root().join("crates");
+    let roots = sources.iter().map(|(path, _)| path).filter(|path| path.ends_with("src/lib.rs"));
+    for directory in roots.filter_map(|path| path.parent()).filter(|path| path.starts_with(&crates)) {
+        let files =
+            sources.iter().filter_map(|(path, text)| Some((path.strip_prefix(directory).ok()?, &**text)));
+        let graph = import_graph(&files.collect());
+        for cycle in cycles(&graph) {
+            let edges = cycle.iter().map(|module| {
+                let targets: Vec<&str> = graph[module].intersection(&cycle).map(String::as_str).collect();
+                format!("{module} -> {}", targets.join(", "))
+            });
+            let shown = directory.strip_prefix(root()).unwrap_or(directory).display();
+            broken.push(format!("{shown}: import cycle: {}", edges.collect::<Vec<_>>().join("; ")));
         }
     }
 }
 
-fn module_graph<'a>(files: impl Iterator<Item = (String, &'a str)>) -> ModuleGraph {
-    let mut needs = ModuleGraph::new();
-    for (module, text) in files.filter(|(module, _)| module != "lib") {
-        let named = needs.entry(module).or_default();
-        for line in text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")) {
-            let code = line.split("//").next().unwrap_or_default();
-            named.extend(code.split("crate::").skip(1).map(|rest| {
-                rest.chars().take_while(|c| c.is_ascii_lowercase() || *c == '_').collect::<String>()
-            }));
+/// Builds the graph of one crate. The keys of `files` are relative to its `src` directory.
+fn import_graph(files: &BTreeMap<&Path, &str>) -> Graph {
+    let root = files.get(Path::new("lib.rs")).map(|text| product_tokens(text.parse().unwrap_or_default()));
+    let root = root.unwrap_or_default();
+    let modules: BTreeSet<String> = keyword_operands(&root, "mod").map(|rest| rest[0].to_string()).collect();
+    let mut origins: BTreeMap<String, &String> =
+        modules.iter().map(|module| (module.clone(), module)).collect();
+    for rest in keyword_operands(&root, "use") {
+        let names = identifiers(rest.iter().take_while(|token| !is_punct(token, ';')).cloned());
+        let mut names = names.into_iter().skip_while(|name| name == "crate" || name == "self");
+        if let Some(module) = names.next().and_then(|first| modules.get(&first)) {
+            origins.extend(names.filter(|name| !modules.contains(name)).map(|name| (name, module)));
         }
     }
-    let modules: BTreeSet<String> = needs.keys().cloned().collect();
-    for (module, named) in &mut needs {
-        named.retain(|other| other != module && modules.contains(other));
-    }
-    needs
+    let imports = |module: &String| {
+        let mut names = BTreeSet::new();
+        visit_file(files, Path::new(module), &mut names);
+        let targets = names.iter().filter_map(|name| origins.get(name).copied());
+        (module.clone(), targets.filter(|target| *target != module).cloned().collect())
+    };
+    modules.iter().map(imports).collect()
 }
 
-/// Repeatedly removes modules that use no other module or that no other module uses. Only circles, and
-/// modules between two circles, remain.
-fn find_cycle(mut needs: ModuleGraph) -> ModuleGraph {
-    loop {
-        let needed: BTreeSet<String> = needs.values().flatten().cloned().collect();
-        let before = needs.len();
-        needs.retain(|module, named| !named.is_empty() && needed.contains(module));
-        if needs.len() == before {
-            return needs;
-        }
-        let left: BTreeSet<String> = needs.keys().cloned().collect();
-        for named in needs.values_mut() {
-            named.retain(|other| left.contains(other));
-        }
+fn visit_file(files: &BTreeMap<&Path, &str>, module: &Path, names: &mut BTreeSet<String>) {
+    let text =
+        [module.with_extension("rs"), module.join("mod.rs")].iter().find_map(|file| files.get(&**file));
+    // The check of retired names reports files that do not parse.
+    visit(files, module, text.and_then(|text| text.parse().ok()).unwrap_or_default(), names);
+}
+
+/// Collects the names that `module` and its submodules take from the crate root.
+fn visit(files: &BTreeMap<&Path, &str>, module: &Path, tokens: TokenStream, names: &mut BTreeSet<String>) {
+    let tokens = product_tokens(tokens);
+    let mut rest = tokens.as_slice();
+    while let [first, tail @ ..] = rest {
+        rest = match (first, tail) {
+            (TokenTree::Ident(keyword), [TokenTree::Ident(name), body, tail @ ..]) if keyword == "mod" => {
+                let inner = module.join(name.to_string());
+                match body {
+                    TokenTree::Group(body) => visit(files, &inner, body.stream(), names),
+                    _ => visit_file(files, &inner, names),
+                }
+                tail
+            }
+            (TokenTree::Group(group), _) => {
+                visit(files, module, group.stream(), names);
+                tail
+            }
+            _ => {
+                names.extend(after_root(rest, module.iter().count()).map(first_segments).unwrap_or_default());
+                tail
+            }
+        };
     }
 }
 
-fn join(modules: &BTreeSet<String>) -> String {
-    modules.iter().map(String::as_str).collect::<Vec<_>>().join(" and ")
+/// If `path` starts at the crate root, returns the token after that prefix. `depth` is 1 in a top-level module.
+fn after_root(mut path: &[TokenTree], mut depth: usize) -> Option<&TokenTree> {
+    while depth > 0 {
+        let [TokenTree::Ident(segment), colon, _, rest @ ..] = path else { return None };
+        depth = match segment.to_string().as_str() {
+            "crate" if is_punct(colon, ':') => 0,
+            "super" if is_punct(colon, ':') => depth - 1,
+            _ => return None,
+        };
+        path = rest;
+    }
+    path.first()
+}
+
+/// Returns `a` for `a`, and `a` and `c` for `{a::b, c}`.
+fn first_segments(token: &TokenTree) -> Vec<String> {
+    let TokenTree::Group(group) = token else { return vec![token.to_string()] };
+    let tokens: Vec<TokenTree> = group.stream().into_iter().collect();
+    tokens.split(|token| is_punct(token, ',')).filter_map(<[_]>::first).flat_map(first_segments).collect()
+}
+
+/// Returns the tokens without the items that have `#[cfg(test)]`.
+fn product_tokens(tokens: TokenStream) -> Vec<TokenTree> {
+    let (mut kept, mut is_test_item) = (Vec::new(), false);
+    for token in tokens {
+        let delimiter = if let TokenTree::Group(group) = &token { Some(group.delimiter()) } else { None };
+        if is_test_item {
+            is_test_item = !is_punct(&token, ';') && delimiter != Some(Delimiter::Brace);
+        } else if delimiter == Some(Delimiter::Bracket) && identifiers([token.clone()]) == ["cfg", "test"] {
+            is_test_item = true;
+        } else {
+            kept.push(token);
+        }
+    }
+    kept
+}
+
+/// Returns the tokens that follow each occurrence of a keyword.
+fn keyword_operands<'t>(tokens: &'t [TokenTree], keyword: &'t str) -> impl Iterator<Item = &'t [TokenTree]> {
+    let is_keyword = move |token: &TokenTree| matches!(token, TokenTree::Ident(name) if name == keyword);
+    (1..tokens.len()).filter(move |at| is_keyword(&tokens[at - 1])).map(|at| &tokens[at..])
+}
+
+fn identifiers(tokens: impl IntoIterator<Item = TokenTree>) -> Vec<String> {
+    let flatten = |token| match token {
+        TokenTree::Ident(name) => vec![name.to_string()],
+        TokenTree::Group(group) => identifiers(group.stream()),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => Vec::new(),
+    };
+    tokens.into_iter().flat_map(flatten).collect()
+}
+
+fn is_punct(token: &TokenTree, character: char) -> bool {
+    matches!(token, TokenTree::Punct(punct) if punct.as_char() == character)
+}
+
+/// Returns the strongly connected components that have more than one module.
+fn cycles(graph: &Graph) -> BTreeSet<BTreeSet<String>> {
+    let closure: BTreeMap<&String, BTreeSet<&String>> =
+        graph.keys().map(|key| (key, reachable(graph, key))).collect();
+    let component = |(module, targets): (&&String, &BTreeSet<&String>)| -> BTreeSet<String> {
+        targets
+            .iter()
+            .filter(|target| closure[**target].contains(module))
+            .map(|name| (*name).clone())
+            .collect()
+    };
+    closure.iter().map(component).filter(|component| !component.is_empty()).collect()
+}
+
+fn reachable<'g>(graph: &'g Graph, start: &'g String) -> BTreeSet<&'g String> {
+    let (mut seen, mut queue) = (BTreeSet::new(), vec![start]);
+    while let Some(module) = queue.pop() {
+        queue.extend(graph[module].iter().filter(|next| seen.insert(*next)));
+    }
+    seen
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn files(files: &[(&str, &'static str)]) -> ModuleGraph {
-        module_graph(files.iter().map(|(module, text)| ((*module).to_owned(), *text)))
+    /// The cycles of a crate in which `a` imports `b`, and `b` has these files.
+    fn cycles_with(files: &[(&'static str, &'static str)]) -> Vec<Vec<String>> {
+        let base = [
+            ("lib.rs", "mod a; pub mod b; mod c; pub use a::{Exported, inner::Other as Renamed};"),
+            ("a.rs", "use crate::b::B;"),
+            ("c.rs", "use crate::a::A;"),
+        ];
+        let files = base.iter().chain(files).map(|(path, text)| (Path::new(*path), *text));
+        cycles(&import_graph(&files.collect())).into_iter().map(Vec::from_iter).collect()
     }
 
     #[test]
-    fn a_circle_is_found_with_its_members_only() {
-        let mut all = vec![
-            ("engine", "use crate::containers::X;"),
-            ("containers", "use crate::volumes::V;"),
-            ("volumes", "crate::context::open()"),
-            ("context", "// crate::engine\nuse crate::Error;\n#[cfg(test)]\nuse crate::engine::E;"),
-        ];
-        assert!(find_cycle(files(&all)).is_empty());
-        all.push(("context", "use crate::containers::Y;"));
-        let found: Vec<String> = find_cycle(files(&all)).into_keys().collect();
-        assert_eq!(found, ["containers", "context", "volumes"]);
+    fn every_form_of_import_closes_a_cycle() {
+        for text in [
+            "use crate::a::A;",
+            "use super::a::A;",
+            "use crate::{Unknown, a::{A, B}};",
+            "use crate::Exported;",
+            "fn f() { g(crate::Renamed::new()) }",
+            "mod inline { use super::super::a::A; }",
+            "#[cfg(test)] use x::Y; use crate::a::A;",
+        ] {
+            assert_eq!(cycles_with(&[("b.rs", text)]), [["a", "b"]], "{text}");
+        }
+        assert_eq!(
+            cycles_with(&[("b.rs", "mod sub;"), ("b/sub.rs", "use super::super::c::C;")]),
+            [["a", "b", "c"]]
+        );
+    }
+
+    #[test]
+    fn comments_tests_and_sibling_submodules_are_not_imports() {
+        for text in [
+            "/// [`crate::a`]\nconst S: &str = \"crate::a\"; // crate::a",
+            "#[cfg(test)] mod tests { use crate::a::A; }",
+            "#[cfg(test)] mod sub;",
+            "mod inline { use super::a::A; }",
+            "use crate::{Unknown::a};",
+        ] {
+            assert!(cycles_with(&[("b.rs", text), ("b/sub.rs", "use crate::a::A;")]).is_empty(), "{text}");
+        }
     }
 }
