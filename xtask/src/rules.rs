@@ -18,6 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-task", &[]),
     ("gantry-credentials", &["task"]),
     ("gantry-http-client", &["model", "task"]),
+    ("gantry-resources", &["model", "rbac"]),
     ("gantry-rbac", &["model"]),
     ("gantry-plugin", &["model", "http-client", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
@@ -27,7 +28,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-images", &["model", "http-client", "linux", "database", "task"]),
     ("gantry-s3", &["model", "http-client"]),
     ("gantry-api", &["model"]),
-    ("gantry-planner", &["model", "rbac"]),
+    ("gantry-planner", &["model", "rbac", "resources"]),
     ("gantry-dockerfile", &["model"]),
     ("gantry-compose", &["model"]),
     ("gantry-buildkit", &["model", "task"]),
@@ -50,7 +51,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("gantry-builder", &["model", "http-client", "dockerfile", "linux", "images", "engine", "task"]),
     ("gantry-registry", &["model", "http-client", "credentials", "images", "s3", "task"]),
-    ("gantry-cluster", &["model", "http-client", "planner", "rbac", "task"]),
+    ("gantry-cluster", &["model", "http-client", "planner", "rbac", "task", "resources"]),
     (
         "gantry-migration",
         &[
@@ -90,7 +91,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "gantry-controllers",
-        &["model", "planner", "task", "router", "cluster", "http-client", "telemetry", "executor"],
+        &[
+            "model",
+            "planner",
+            "task",
+            "router",
+            "cluster",
+            "http-client",
+            "telemetry",
+            "executor",
+            "resources",
+        ],
     ),
     (
         "gantry-gc",
@@ -121,6 +132,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "http-client",
             "executor",
             "http-server",
+            "resources",
         ],
     ),
     (
@@ -163,9 +175,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "http-client",
             "telemetry",
             "executor",
-            "controllers",
             "gc",
             "http-server",
+            "resources",
         ],
     ),
     (
@@ -210,12 +222,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "http-client",
             "telemetry",
             "executor",
-            "controllers",
             "gc",
             "http-server",
             "auth",
             "build-service",
             "monitoring",
+            "resources",
         ],
     ),
     (
@@ -251,12 +263,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.
-    ("gantry-cli", &["model", "http-client", "api", "linux", "dockerfile", "compose", "s3", "rbac", "task"]),
+    (
+        "gantry-cli",
+        &["model", "http-client", "api", "linux", "dockerfile", "compose", "s3", "rbac", "task", "resources"],
+    ),
     ("gantry", &["cli", "daemon", "network"]),
 ];
 
 /// Crates without a clock, I/O or async code. None of [`IMPURE_WORDS`] may appear in their sources.
-const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rbac"];
+const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rbac", "resources"];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net::Tcp",

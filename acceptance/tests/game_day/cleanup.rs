@@ -172,7 +172,7 @@ fn injectors(nodes: &Nodes) {
 
 fn config(nodes: &Nodes) {
     let victims = Victims::new(nodes);
-    NAMES.iter().for_each(|name| drop(nodes.docker(1).ok(&format!("config rm gantry.fault.{name}"))));
+    NAMES.iter().for_each(|name| drop(nodes.cli(1).ok(&format!("resource rm fault {name}"))));
     victims.are_free();
     assert_eq!(fault(nodes, "ls -q"), "");
 }

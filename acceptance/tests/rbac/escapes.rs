@@ -374,7 +374,7 @@ fn labels(site: &Fixture) {
     ] {
         refused(&a, &format!("{line} /etc/passwd"), "create,kind=setting");
     }
-    refused(&a, "config create -l gantry.fault=1 f /etc/passwd", "create,kind=fault");
+    refused(&a, "config create -l gantry.fault=1 f /etc/passwd", "create,kind=setting");
     for label in ["com.docker.swarm.task.id=x", "gantry.task.folder=store"] {
         has(&a.fails(&format!("create -l {label} {IMAGE}")).err, &["is for the containers of tasks"]);
         Image::new(&image::server_rootfs()).change(&format!("LABEL {label}")).import(&a, "sly");

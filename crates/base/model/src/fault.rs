@@ -18,23 +18,17 @@ pub use record::{Entry, FaultEvent, HealthRow, Report, RequestCounts, RequestRow
 pub use selector::Selector;
 pub use settings::{InvalidFault, KEYS, Key, Settings};
 
-use crate::id::ConfigId;
+use crate::id::ResourceId;
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The label with the fault's name, on the config that holds it.
-pub const LABEL: &str = "gantry.fault";
-/// The label with the time at which the fault was stopped.
-pub const STOPPED_LABEL: &str = "gantry.fault.stopped";
-/// The label with the last round that was begun, for effects that can't be taken back.
-pub const ROUND_LABEL: &str = "gantry.fault.round";
 /// Containers, services and nodes with this label are never chosen.
 pub const EXEMPT_LABEL: &str = "gantry.fault.exempt";
 /// The label of faults that a Compose file has made, with the name of its project.
 pub const APPLICATION_LABEL: &str = "gantry.fault.application";
-/// The longest name. With its prefix it is the name of a config.
+/// The longest name.
 pub const MAX_NAME_LEN: usize = 50;
 
 /// A fault as users give it.
@@ -91,9 +85,9 @@ impl Default for FaultState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Fault {
-    /// Id, which is that of its config.
+    /// Id.
     #[serde(rename = "ID")]
-    pub id: ConfigId,
+    pub id: ResourceId,
     /// What was asked for.
     pub spec: FaultSpec,
     /// Its schedule counts from here.

@@ -266,6 +266,11 @@ cluster_id!(
     "secret"
 );
 cluster_id!(
+    /// The id of one of Gantry's own resources, such as a quota. Unlike the name, it is never reused.
+    ResourceId,
+    "resource"
+);
+cluster_id!(
     /// A config's id.
     ConfigId,
     "config"

@@ -217,10 +217,13 @@ pub struct EngineDescription {
     /// The devices that its containers can have, by their whole names: `nvidia.com/gpu=0`.
     #[serde(rename = "GantryDevices", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
-    /// Whether its release knows jobs and singletons.
+    /// The highest cluster feature version that its release supports.
+    #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "crate::is_zero")]
+    pub feature_version: u32,
+    /// Always true. Managers of feature version 0 refuse jobs unless every node reports it.
     #[serde(rename = "GantryJobs", skip_serializing_if = "crate::is_zero")]
     pub knows_jobs: bool,
-    /// Whether its release can hand over sockets and state.
+    /// Always true. Managers of feature version 0 refuse handovers unless every node reports it.
     #[serde(rename = "GantryHandover", skip_serializing_if = "crate::is_zero")]
     pub knows_handover: bool,
     /// Where it serves its API (`unix://PATH`, `tcp://HOST:PORT`) and its panel (`https://HOST:PORT`).

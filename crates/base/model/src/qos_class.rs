@@ -108,9 +108,12 @@ pub struct QosClassSpec {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid class {name}: {key}: {reason}")]
 pub struct InvalidQosClass {
-    name: String,
-    key: String,
-    reason: String,
+    /// The class.
+    pub name: String,
+    /// The setting, or `name`.
+    pub key: String,
+    /// What is wrong with it.
+    pub reason: String,
 }
 
 impl QosClassSpec {

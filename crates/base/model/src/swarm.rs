@@ -8,6 +8,17 @@ use crate::{empty_as_none, is_zero, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The highest cluster feature version that this release supports, and the version of new clusters.
+///
+/// An upgraded cluster keeps its version, and writes only what the previous release can read, until an operator
+/// raises it.
+///
+/// | version | adds |
+/// |---|---|
+/// | 0 | the formats of commit 1108bca9 |
+/// | 1 | resources as objects of the store |
+pub const FEATURE_VERSION: u32 = 1;
+
 /// The cluster (Docker API: `ClusterInfo`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -36,6 +47,9 @@ pub struct Cluster {
     pub subnet_size: u32,
     /// VXLAN port.
     pub data_path_port: u32,
+    /// The formats that the store may contain, and that every node must support. See [`FEATURE_VERSION`].
+    #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "is_zero")]
+    pub feature_version: u32,
 }
 
 /// The operator's specification of the cluster.

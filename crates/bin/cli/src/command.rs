@@ -28,6 +28,7 @@ pub mod prune;
 pub mod qos_class;
 pub mod quota;
 pub mod rbac;
+pub mod resource;
 pub mod service;
 pub mod settings;
 pub mod swarm;
@@ -150,6 +151,9 @@ pub enum Command {
     /// Manage quotas: what the services of each owner may take, and their shares of a full cluster
     #[command(subcommand)]
     Quota(quota::Quota),
+    /// List, inspect and remove Gantry's own cluster objects, of any kind
+    #[command(subcommand)]
+    Resource(resource::Resource),
     /// Manage maintenance windows: times in which nodes are drained
     #[command(subcommand)]
     Maintenance(maintenance::Maintenance),
@@ -280,6 +284,7 @@ impl Command {
             Command::Provider(command) => command.run(context).await,
             Command::Token(command) => command.run(context).await,
             Command::Socket(command) => command.run(context).await,
+            Command::Resource(command) => command.run(context).await,
             Command::Quota(command) => command.run(context).await,
             Command::Maintenance(command) => command.run(context).await,
             Command::Fault(command) => command.run(context).await,

@@ -239,7 +239,7 @@ pub struct Settings {
     /// File with changes of the rules of alerts.
     pub alert_rules: Option<PathBuf>,
     /// Where a manager writes the events of jobs.
-    pub job_trace: Option<gantry_controllers::job_trace::Target>,
+    pub job_trace: Option<gantry_monitoring::job_trace::Target>,
     /// The panel's address, and who may log in there.
     pub dashboard: DashboardSettings,
     /// The front door.

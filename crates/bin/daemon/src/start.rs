@@ -23,6 +23,9 @@ use crate::systemd::{self, HelperCgroup, ServiceManager};
 use futures_util::future::BoxFuture;
 use gantry_api_server::Daemon;
 use gantry_auth::registry::RegistryAuthorizer;
+use gantry_controllers::acme::{Acme, AcmeController};
+use gantry_controllers::faults::FaultController;
+use gantry_controllers::update_spans::UpdateSpans;
 use gantry_dashboard::DashboardError;
 use gantry_engine::Event;
 use gantry_http_server::Server;
@@ -285,6 +288,7 @@ async fn serve_until_shutdown(
         signal(SignalKind::hangup()).map_err(|source| StartError::System { operation, source })?;
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
+    register_controllers(settings, daemon);
     for task in background_tasks(settings, daemon, &stop) {
         tasks.spawn(task);
     }
@@ -339,15 +343,10 @@ fn background_tasks(
     let (monitor, cluster, stop) =
         (|| Arc::clone(&daemon.monitor), || daemon.cluster.clone(), || stop.clone());
     let http = &daemon.puller.registries().http;
-    let faults = Arc::clone(&daemon.faults);
-    let until_stop = stop();
     let mut tasks = vec![
         boxed(forward_events(Arc::clone(daemon), stop())),
         boxed(gantry_executor::attachments::release_unused(cluster(), daemon.engine.clone(), stop())),
         boxed(gantry_executor::faults::run(Arc::clone(&daemon.faults), stop())),
-        boxed(async move {
-            until_stop.run_until_cancelled(gantry_controllers::faults::run(&faults)).await.unwrap_or(())
-        }),
         boxed(history::record(monitor(), stop())),
         boxed(history::measure_volumes(monitor(), stop())),
         boxed(metrics::plugins::serve(monitor(), stop())),
@@ -363,24 +362,30 @@ fn background_tasks(
         let exporter = gantry_telemetry::Exporter { endpoint, instance_id, host_name, http: http.clone() };
         tasks.push(boxed(gantry_telemetry::export(exporter, stop())));
         tasks.push(boxed(container_logs::follow_all(monitor(), stop())));
-        tasks.push(boxed(gantry_controllers::update_spans::follow_all(cluster(), stop())));
     }
     if let Some(target) = settings.job_trace.clone() {
-        let (data_root, error) = (settings.data_root.clone(), Arc::clone(&daemon.monitor.job_trace));
-        tasks.push(boxed(gantry_controllers::job_trace::write(cluster(), target, data_root, error, stop())));
+        tasks.push(boxed(gantry_monitoring::job_trace::write(monitor(), target, stop())));
+    }
+    tasks
+}
+
+/// Adds the controllers that need more than the `cluster` crate has.
+fn register_controllers(settings: &Settings, daemon: &Daemon) {
+    let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
+    controllers.register(move |_| FaultController::new(Arc::clone(&faults)));
+    if settings.otlp_endpoint.is_some() {
+        controllers.register(|_| UpdateSpans::default());
     }
     if let Some(email) = settings.http_ingress.acme_email.clone() {
-        let acme = gantry_controllers::acme::Acme {
-            cluster: cluster(),
+        let acme = Arc::new(Acme {
+            cluster: daemon.cluster.clone(),
             server: settings.http_ingress.acme_server.clone(),
             email,
             is_http_off: settings.http_ingress.listen.is_none(),
-            http: Arc::new(http.clone()),
-            certificates: Arc::clone(&daemon.monitor.certificates),
-        };
-        tasks.push(boxed(gantry_controllers::acme::keep(Arc::new(acme), stop())));
+            http: Arc::new(daemon.puller.registries().http.clone()),
+        });
+        controllers.register(move |_| AcmeController::new(Arc::clone(&acme)));
     }
-    tasks
 }
 
 /// Adds the cluster's events to those of the node.

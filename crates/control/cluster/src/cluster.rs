@@ -4,6 +4,7 @@ pub mod lifecycle;
 mod rbac;
 pub mod read;
 pub mod recovery;
+mod resources;
 mod single_node;
 pub mod stores;
 pub mod write;
@@ -128,6 +129,16 @@ impl Cluster {
     /// Whether this node is the leader of the managers.
     pub fn is_leader(&self) -> bool {
         self.log_state().is_some_and(|log| log.leads)
+    }
+
+    /// Whether this node is a manager, and knows of a leader.
+    pub fn has_leader(&self) -> bool {
+        self.manager().is_ok_and(|manager| manager.store.leader().is_some())
+    }
+
+    /// The controllers that run while this node is the leader.
+    pub fn controllers(&self) -> &crate::controller::Controllers {
+        &self.shared.config.controllers
     }
 
     /// Whether this node is in no cluster, not even one of its own.

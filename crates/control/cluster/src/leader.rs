@@ -1,63 +1,33 @@
-//! The leader's own work, from the start of its leadership to the end: make plans, scale services, watch
-//! the nodes' heartbeats, and keep the store's membership as the operator wants it. No loop takes data from what woke it;
-//! each one reads the store.
+//! Leadership: the one place that decides when a term begins and ends, and the controllers that every cluster has.
 
 mod autoscaler;
 mod members;
 mod nodes;
 mod notify;
-mod plan;
+mod placement;
+mod resources;
 mod webhooks;
 
+use crate::controller::{Controllers, Term};
 use crate::manager::Manager;
-use gantry_model::id::NodeId;
-use jiff::SignedDuration;
-use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
+use std::time::Duration;
 
 /// How often to check who leads. Leadership ends when a time has passed, so there is no event to wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a new leader waits for the first heartbeats of the other managers.
-const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One term of leadership, for the loops in it.
-#[derive(Clone)]
-struct Term {
-    manager: Manager,
-    /// When the term began.
-    since: Instant,
-    /// Cancelled when the term ends.
-    end: CancellationToken,
+/// Adds the controllers of this crate.
+pub fn register(controllers: &Controllers) {
+    controllers.register(|_| placement::Placement::default());
+    controllers.register(nodes::NodeHealth::new);
+    controllers.register(notify::Notifier::new);
+    controllers.register(autoscaler::Autoscalers::new);
+    controllers.register(|_| webhooks::JobWebhooks::default());
+    controllers.register(members::Membership::new);
+    controllers.register(|_| resources::ResourceCollector::default());
 }
 
-impl Term {
-    /// Waits for the clocks of the other managers, if there are jobs. This one's may have changed since it was recorded, in a
-    /// reboot for example. Those that are not heard go on from their records, whatever happens to this clock later.
-    async fn learn_time(&self) {
-        let store = &self.manager.store;
-        let is_unheard = |id: &NodeId| id != store.id() && store.clocks().ahead(id).is_none();
-        let has_to_wait = || !store.read().jobs().is_empty() && store.reachable().iter().any(is_unheard);
-        while has_to_wait() && self.since.elapsed() < CLOCK_SYNC_TIMEOUT && self.pause(POLL_INTERVAL).await {}
-        let (state, now) = (store.read(), store.now());
-        for node in store.voters().into_iter().filter(is_unheard).filter_map(|id| state.node(&id)) {
-            store.clocks().record(
-                &node.id,
-                now.checked_add(SignedDuration::from_millis(node.clock_skew)).unwrap_or(now),
-            );
-        }
-    }
-
-    /// Waits. Returns false if the term ended meanwhile.
-    async fn pause(&self, span: Duration) -> bool {
-        tokio::select! {
-            () = tokio::time::sleep(span) => true,
-            () = self.end.cancelled() => false,
-        }
-    }
-}
-
-/// Waits for leadership, then runs the leader's loops, until the manager stops.
-pub async fn run(manager: Manager) {
+/// Waits for leadership, then runs the controllers, until the manager stops.
+pub async fn run(manager: Manager, controllers: Controllers) {
     let stopped = manager.stopped();
     loop {
         while !manager.store.leads() {
@@ -76,7 +46,7 @@ pub async fn run(manager: Manager) {
             }
         }
         tracing::info!(node = %manager.store.id(), "this manager leads the swarm");
-        lead(&manager, &stopped).await;
+        controllers.run(Term::new(manager.clone()), term_end(&manager)).await;
         manager.sessions.close_all();
         manager.assignments.clear();
         manager.store.clocks().clear();
@@ -87,24 +57,14 @@ pub async fn run(manager: Manager) {
     }
 }
 
-async fn lead(manager: &Manager, stopped: &CancellationToken) {
-    let term = Term { manager: manager.clone(), since: Instant::now(), end: stopped.child_token() };
-    // Another manager may have led between two looks, and given out leases.
+/// Returns when the current term is over, or the manager stops.
+async fn term_end(manager: &Manager) {
+    // Another manager may have led between two polls, and given out leases.
     let election = manager.store.log_state().term;
-    let watcher = async {
-        let goes_on = || manager.store.leads() && manager.store.log_state().term == election;
-        while goes_on() && term.pause(POLL_INTERVAL).await {}
-        term.end.cancel();
+    let lost = async {
+        while manager.store.leads() && manager.store.log_state().term == election {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     };
-    tokio::join!(
-        watcher,
-        async {
-            term.learn_time().await;
-            tokio::join!(plan::run(term.clone()), nodes::run(term.clone()))
-        },
-        notify::run(term.clone()),
-        autoscaler::run(term.clone()),
-        webhooks::run(term.clone()),
-        members::run(term.clone())
-    );
+    manager.stopped().run_until_cancelled(lost).await;
 }

@@ -22,7 +22,7 @@
 //! | `manager::events` | managers | each applied batch |
 //! | `manager::reports` | the leader | the agents' reports |
 //! | `manager::dispatcher`, one for each node | the leader | `leader::notify`, if a batch concerns the node |
-//! | the loops of `leader` | the leader | applied batches, or time |
+//! | each [`controller::Controller`] | the leader | applied batches, or time |
 
 pub(crate) mod agent;
 pub(crate) mod assignment;
@@ -30,6 +30,7 @@ pub(crate) mod backend;
 pub(crate) mod clocks;
 pub mod cluster;
 pub mod config;
+pub mod controller;
 pub mod error;
 pub(crate) mod etcd;
 pub mod executor;

@@ -55,6 +55,8 @@ pub struct ClusterConfig {
     pub executor: Arc<dyn Executor>,
     /// Timeouts and intervals.
     pub timing: Timing,
+    /// Controllers to run on the leader, in addition to those that every cluster has.
+    pub controllers: crate::controller::Controllers,
 }
 
 /// The node's addresses, and the managers that it knows: `node.json`. While this file exists, the node is
@@ -381,6 +383,6 @@ async fn start_manager(
         events: events.clone(),
     };
     let manager = Manager::start(manager, listener).await?;
-    manager.spawn(leader::run(manager.clone()));
+    manager.spawn(leader::run(manager.clone(), config.controllers.clone()));
     Ok(manager)
 }

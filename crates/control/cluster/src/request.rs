@@ -12,8 +12,10 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
+use gantry_planner::kinds::PutMode;
 use gantry_planner::offer::Launch;
 use gantry_rbac::edit::Step;
+use gantry_resources::{RawResource, ResourceKey};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -94,6 +96,15 @@ pub enum Request {
         id: ConfigId,
     },
     EditRights(Vec<Step>),
+    /// A new resource gets the id in its metadata.
+    PutResource {
+        resource: Box<RawResource>,
+        mode: PutMode,
+    },
+    /// Writes only the status, if the resource still has the version in its metadata.
+    PutStatus(Box<RawResource>),
+    RemoveResource(ResourceKey),
+    RaiseFeatureVersion,
     /// The new task gets the id `fresh`.
     BeginMove {
         task: TaskId,
@@ -207,6 +218,21 @@ pub struct Outcome {
 }
 
 impl Request {
+    /// Whether Docker's API has this write, so that its clients expect SwarmKit's wording of errors.
+    pub fn is_dockers(&self) -> bool {
+        !matches!(
+            self,
+            Self::EditRights(_)
+                | Self::PutResource { .. }
+                | Self::PutStatus(_)
+                | Self::RemoveResource(_)
+                | Self::RaiseFeatureVersion
+                | Self::BeginMove { .. }
+                | Self::FinishMove { .. }
+                | Self::GiveUpMove { .. }
+        )
+    }
+
     /// How long a manager waits for the leader's reply. An attachment takes longer, because it waits for its
     /// address, and so does a request that waits for the nodes.
     pub fn timeout(&self, write: Duration) -> Duration {

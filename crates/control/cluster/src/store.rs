@@ -176,7 +176,7 @@ impl Store {
     /// are visible.
     pub async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         let _open = self.gate.read().await;
-        let index = self.write(changes, None).await?;
+        let index = self.write(gantry_planner::upgrade::encode(&self.read(), changes), None).await?;
         // A new leader may only have learnt now that the state has moved before this batch.
         self.moved_to().map_or(Ok(index), |_| Err(ProposeError::NoLeader))
     }

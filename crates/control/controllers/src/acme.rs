@@ -6,14 +6,18 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use gantry_cluster::Cluster;
+use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use gantry_cluster::{Cluster, ErrorKind};
+use gantry_executor::certificates::{StoredCertificate, certificates};
 use gantry_http_client::Config;
 use gantry_model::error::chain;
 use gantry_model::http_ingress::{
     self, ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL,
 };
-use gantry_model::secret::{DataSpec, Secret};
-use gantry_planner::State;
+use gantry_model::secret::DataSpec;
+use gantry_planner::{Change, Ids, ObjectRef, State};
+use gantry_resources::certificate::{Certificate, CertificateStatus};
+use gantry_resources::{Metadata, RawResource, Resource};
 use gantry_router::labels;
 use http_body_util::BodyExt;
 use instant_acme::{
@@ -21,18 +25,13 @@ use instant_acme::{
     Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use jiff::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
+use std::time::Duration;
 
 /// How often the manager looks whether a certificate is missing.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The pause after the first failure. Each later one is four times as long.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
-const MAX_BACKOFF: Duration = Duration::from_secs(12 * 3600);
 /// How long the server may take to look at a host.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The name of the secret with the account.
@@ -77,41 +76,7 @@ fn store(operation: &'static str) -> impl FnOnce(gantry_cluster::Error) -> AcmeE
     move |source| AcmeError::Store { operation, source }
 }
 
-/// What went wrong for each host.
-#[derive(Debug, Default)]
-pub struct Failures(Mutex<BTreeMap<String, Failure>>);
-
-#[derive(Debug, Clone)]
-struct Failure {
-    reason: String,
-    count: u32,
-    next: Instant,
-}
-
-impl Failures {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        self.0.lock()
-    }
-
-    /// The hosts without a new certificate, and why.
-    pub fn all(&self) -> Vec<(String, String)> {
-        self.lock().iter().map(|(host, failure)| (host.clone(), failure.reason.clone())).collect()
-    }
-
-    fn add(&self, host: &str, reason: String, now: Instant) {
-        let mut all = self.lock();
-        let count = all.get(host).map_or(0, |failure| failure.count);
-        let pause = INITIAL_BACKOFF.saturating_mul(4_u32.saturating_pow(count)).min(MAX_BACKOFF);
-        all.insert(host.to_owned(), Failure { reason, count: count + 1, next: now + pause });
-    }
-
-    /// How often a host has failed; `None`: it is too early to try again.
-    fn tries(&self, host: &str, now: Instant) -> Option<u32> {
-        self.lock().get(host).map_or(Some(0), |failure| (failure.next <= now).then_some(failure.count))
-    }
-}
-
-/// Orders certificates.
+/// How certificates are ordered.
 pub struct Acme {
     /// The cluster that stores them.
     pub cluster: Cluster,
@@ -123,35 +88,123 @@ pub struct Acme {
     pub is_http_off: bool,
     /// How the server is reached.
     pub http: Arc<Config>,
-    /// The hosts whose last order failed.
-    pub certificates: Arc<Failures>,
 }
 
-/// Keeps certificates for all hosts until the daemon stops, if the settings say whom the server can write to.
-pub async fn keep(acme: Arc<Acme>, stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-        let Some(state) = acme.cluster.known_state().filter(|_| acme.cluster.is_leader()) else { continue };
-        let wanted = hosts(&state);
-        acme.certificates.lock().retain(|host, _| wanted.contains(host));
-        let now = Timestamp::now().as_second();
-        let mut good = certificates(&state);
-        good.retain(|certificate| !certificate.is_due(now));
-        for host in wanted.iter().filter(|host| !good.iter().any(|certificate| certificate.covers(host))) {
-            let Some(tries) = acme.certificates.tries(host, Instant::now()) else { continue };
-            let order = CertificateOrder { acme: &acme, email: &acme.email, host, tries };
-            match stop.run_until_cancelled(order.certificate()).await {
-                Some(Ok(())) => {
-                    tracing::info!(host, "there is a new certificate");
-                    acme.certificates.lock().remove(host);
-                }
-                Some(Err(error)) => {
-                    let error = chain(&error);
-                    tracing::warn!(host, error, "order a certificate");
-                    acme.certificates.add(host, error, Instant::now());
-                }
-                None => return,
-            }
+/// Keeps a [`Certificate`] resource and a valid certificate for each hostname that needs one.
+pub struct AcmeController {
+    acme: Arc<Acme>,
+    /// One order runs at a time, because they share the account.
+    orders: Tasks<()>,
+}
+
+/// An order to place.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PlaceOrder {
+    host: String,
+    /// How many orders for the host have failed in a row.
+    failures: u32,
+}
+
+impl AcmeController {
+    /// Creates the controller for one term.
+    pub fn new(acme: Arc<Acme>) -> Self {
+        Self { acme, orders: Tasks::default() }
+    }
+}
+
+impl Controller for AcmeController {
+    const NAME: &'static str = "acme";
+    /// Whether an order is running, and ids for new resources.
+    type Observation = (bool, Ids);
+    type Effect = PlaceOrder;
+
+    async fn observe(&mut self, term: &Term) -> gantry_cluster::Result<(bool, Ids)> {
+        self.orders.take_finished();
+        Ok((self.orders.running().next().is_some(), term.ids()?))
+    }
+
+    fn plan(&mut self, state: &State, (is_busy, mut ids): (bool, Ids), now: Timestamp) -> Step<PlaceOrder> {
+        let (changes, due) =
+            decide(state, &hosts(state), &certificates(state), &self.acme.server, &mut ids, now);
+        let orders = due.into_iter().take(usize::from(!is_busy)).collect();
+        Step { changes, ..Step::polling(orders, now, POLL_INTERVAL) }
+    }
+
+    async fn apply(&mut self, _: &Term, orders: Vec<PlaceOrder>) -> gantry_cluster::Result<()> {
+        orders.into_iter().for_each(|order| self.orders.spawn((), place(Arc::clone(&self.acme), order)));
+        Ok(())
+    }
+
+    async fn changed(&mut self, _: &mut StoreWatch) {
+        self.orders.wait().await;
+    }
+}
+
+/// Returns the changes that keep the resources in step with the hosts and the secrets, and the orders that are due.
+fn decide(
+    state: &State,
+    hosts: &[String],
+    stored: &[StoredCertificate],
+    server: &str,
+    ids: &mut Ids,
+    now: Timestamp,
+) -> (Vec<Change>, Vec<PlaceOrder>) {
+    let (mut changes, mut due, mut managed) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for host in hosts {
+        let covering = || stored.iter().filter(|certificate| certificate.covers(host));
+        let current = || covering().filter(|certificate| !certificate.is_due(now.as_second()));
+        if current().any(|certificate| !certificate.is_ordered()) {
+            continue;
         }
+        managed.insert(host.as_str());
+        let old = state.resources().get::<Certificate>(host).filter(|old| old.spec.server == server);
+        let is_valid = current().next().is_some();
+        let mut status = old.filter(|_| !is_valid).map(|old| old.status.clone()).unwrap_or_default();
+        let newest = covering().max_by_key(|certificate| certificate.until);
+        status.secret = newest.map(|certificate| certificate.secret.clone()).unwrap_or_default();
+        status.not_after = newest.and_then(|certificate| Timestamp::from_second(certificate.until).ok());
+        if !is_valid && status.retry_at.is_none_or(|at| at <= now) {
+            due.push(PlaceOrder { host: host.clone(), failures: status.failures });
+        }
+        if old.is_none_or(|old| *old.status != status) {
+            let mut new =
+                RawResource::new(Certificate::KIND, host, &Certificate { server: server.to_owned() });
+            new.metadata = state.resources().raw(&new.key()).map_or_else(
+                || Metadata { id: ids.resource(), ..new.metadata.clone() },
+                |old| old.metadata.clone(),
+            );
+            changes.push(Change::write(new.with_status(&status)));
+        }
+    }
+    let unwanted = state
+        .resources()
+        .of_kind(Certificate::KIND)
+        .iter()
+        .filter(|old| !managed.contains(&*old.raw.metadata.name));
+    changes.extend(unwanted.map(|old| Change::delete(ObjectRef::Resource(old.raw.key()))));
+    (changes, due)
+}
+
+/// Places an order. A failure goes into the store, so that the next leader keeps to the backoff, too.
+async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
+    let order = CertificateOrder { acme: &acme, host: &host, tries: failures };
+    let Err(error) = order.certificate().await else {
+        return tracing::info!(host, "there is a new certificate");
+    };
+    let error = chain(&error);
+    tracing::warn!(host, error, "order a certificate");
+    let record = |_: &_, status: &mut CertificateStatus| {
+        status.record_failure(error.clone(), acme.cluster.now());
+        true
+    };
+    // No other order starts meanwhile, so a store that cannot be written does not exhaust the server's rate limits.
+    while acme
+        .cluster
+        .update_status::<Certificate>(&host, record)
+        .await
+        .is_err_and(|error| error.kind != ErrorKind::NotFound)
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -167,58 +220,9 @@ fn hosts(state: &State) -> Vec<String> {
     hosts
 }
 
-/// A certificate that the cluster has.
-pub struct Certificate {
-    /// The hosts for which it is good; `*.` stands for one label.
-    names: Vec<String>,
-    /// The end of its time, in seconds since 1970.
-    pub until: i64,
-    /// When it is renewed. What the user has put there is the user's to renew.
-    renewed: Option<i64>,
-}
-
-impl Certificate {
-    fn read(secret: &Secret) -> Option<Self> {
-        let pem = STANDARD.decode(&secret.spec.data).ok()?;
-        let (_, first) = x509_parser::pem::parse_x509_pem(&pem).ok()?;
-        let certificate = first.parse_x509().ok()?;
-        let names = certificate.subject_alternative_name().ok()??;
-        let names = names.value.general_names.iter().filter_map(|name| match name {
-            x509_parser::extensions::GeneralName::DNSName(name) => Some((*name).to_owned()),
-            _ => None,
-        });
-        let time = certificate.validity();
-        let (from, until) = (time.not_before.timestamp(), time.not_after.timestamp());
-        let is_ours = secret.spec.labels.contains_key(ACME_LABEL);
-        let renewed = is_ours.then(|| until - (until - from) / 3);
-        Some(Self { names: names.collect(), until, renewed })
-    }
-
-    /// Whether it is good for a host.
-    pub fn covers(&self, host: &str) -> bool {
-        let is_below =
-            |domain| host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain));
-        self.names
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(host) || name.strip_prefix("*.").is_some_and(is_below))
-    }
-
-    fn is_due(&self, now: i64) -> bool {
-        self.renewed.unwrap_or(self.until) <= now
-    }
-}
-
-/// The certificates that the cluster has.
-pub fn certificates(state: &State) -> Vec<Certificate> {
-    let secrets = state.secrets().iter();
-    let certificates = secrets.filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
-    certificates.filter_map(|secret| Certificate::read(secret)).collect()
-}
-
 /// One order.
 struct CertificateOrder<'d> {
     acme: &'d Acme,
-    email: &'d str,
     host: &'d str,
     tries: u32,
 }
@@ -263,7 +267,7 @@ impl CertificateOrder<'_> {
             }
             self.forget_account().await?;
         }
-        let contact = format!("mailto:{}", self.email);
+        let contact = format!("mailto:{}", self.acme.email);
         let new =
             NewAccount { contact: &[&contact], terms_of_service_agreed: true, only_return_existing: false };
         let made = Account::builder_with_http(http()).create(&new, address.clone(), None).await;
@@ -413,20 +417,32 @@ impl HttpClient for AcmeTransport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::SignedDuration;
+
+    const SERVER: &str = "https://acme.test";
+
+    /// Lets a leader without any memory decide, and applies its changes. Returns the failures of each due order.
+    fn step(state: &mut State, hosts: &[&str], server: &str, now: Timestamp) -> Vec<u32> {
+        let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+        let (changes, due) = decide(state, &hosts, &[], server, &mut Ids::new([1; 32]), now);
+        state.apply(state.index() + 1, now, &changes).unwrap();
+        due.iter().map(|order| order.failures).collect()
+    }
 
     #[test]
-    fn a_host_that_fails_is_tried_less_and_less_often() {
-        let (failures, begun) = (Failures::default(), Instant::now());
-        assert_eq!(failures.tries("a.example", begun), Some(0));
-        let mut now = begun;
-        for (count, pause) in [(1, 60), (2, 240), (3, 960), (4, 3840), (5, 15_360), (6, 43_200), (7, 43_200)]
-        {
-            failures.add("a.example", "it refuses".into(), now);
-            assert_eq!(failures.tries("a.example", now + Duration::from_secs(pause - 1)), None);
-            now += Duration::from_secs(pause);
-            assert_eq!(failures.tries("a.example", now), Some(count));
-        }
-        assert_eq!(failures.tries("b.example", begun), Some(0));
-        assert_eq!(failures.all(), [("a.example".to_owned(), "it refuses".to_owned())]);
+    fn a_new_leader_keeps_to_the_backoff_until_the_server_changes() {
+        let (mut state, now) = (State::default(), Timestamp::UNIX_EPOCH);
+        assert_eq!(step(&mut state, &["a.test"], SERVER, now), [0]);
+        let certificate = state.resources().get::<Certificate>("a.test").unwrap();
+        let mut status = certificate.status.clone();
+        status.record_failure("refused".into(), now);
+        let failed = Change::write(certificate.raw.with_status(&status));
+        state.apply(state.index() + 1, now, &[failed]).unwrap();
+
+        assert_eq!(step(&mut state, &["a.test"], SERVER, now + SignedDuration::from_secs(59)), [0; 0]);
+        assert_eq!(step(&mut state, &["a.test"], SERVER, now + SignedDuration::from_secs(60)), [1]);
+        assert_eq!(step(&mut state, &["a.test"], "https://other.test", now), [0]);
+        step(&mut state, &[], SERVER, now);
+        assert!(state.resources().of_kind(Certificate::KIND).is_empty());
     }
 }

@@ -2,23 +2,26 @@
 
 mod observer;
 
+use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
 use gantry_executor::faults::FaultAgent;
 use gantry_executor::faults::injections::append_record;
+use gantry_executor::faults::mark_stopped;
 use gantry_executor::faults::nodes::{NodeRequest, query};
-use gantry_executor::faults::{label, mark_stopped};
 use gantry_model::fault::{
-    EXEMPT_LABEL, FaultEvent, InjectionRequest, NodeInventory, ROUND_LABEL, RequestCounts, SchedulePhase,
+    EXEMPT_LABEL, FaultEvent, InjectionRequest, NodeInventory, RequestCounts, SchedulePhase,
 };
-use gantry_model::id::{ConfigId, NodeId, ServiceId};
+use gantry_model::id::{NodeId, ResourceId, ServiceId};
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
-use gantry_planner::fault::{self, ClusterSnapshot, Decision, StoredFault};
+use gantry_planner::fault::{self, ClusterSnapshot, Decision, FaultPolicy, FaultStatus, StoredFault};
+use gantry_planner::resource::Resources;
+use gantry_resources::Resource;
 use http::Method;
+use jiff::Timestamp;
 use observer::Observer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The time between two surveys of a small cluster, what each node adds, and the most. The nodes' lease is three times that.
 const STEP_INTERVAL: [Duration; 3] =
@@ -40,72 +43,124 @@ struct FaultState {
     was_in_round: bool,
 }
 
-#[derive(Default)]
-struct FaultController {
-    watched: BTreeMap<ConfigId, FaultState>,
+/// Polls the nodes while a fault runs, and tells them what to inject.
+pub struct FaultController {
+    agent: Arc<FaultAgent>,
+    watched: BTreeMap<ResourceId, FaultState>,
     /// The counters of the routers at the last survey.
     counted: BTreeMap<NodeId, BTreeMap<ServiceId, RequestCounts>>,
-    killed_at: Option<Instant>,
+    killed_at: Option<Timestamp>,
+    /// The resources at the last plan.
+    seen: Resources,
 }
 
-/// Never returns.
-pub async fn run(agent: &Arc<FaultAgent>) {
-    let (mut controller, mut events) = (FaultController::default(), agent.cluster.subscribe());
-    loop {
-        let now = agent.cluster.now();
-        let known = agent.cluster.known_state().map(|state| fault::all(&state)).unwrap_or_default();
-        let has_work = !controller.watched.is_empty()
-            || known.iter().any(|fault| fault.at(now).0 != SchedulePhase::Over);
-        let next = match has_work && agent.cluster.is_leader() {
-            true => controller.step(agent).await,
-            false => {
-                controller = FaultController::default();
-                Instant::now() + if has_work { STEP_INTERVAL[0] } else { STEP_INTERVAL[2] }
-            }
-        };
-        // Events that were lost may have been about faults.
-        let changed = async { while events.recv().await.is_ok_and(|event| event.kind != "config") {} };
-        let _ = tokio::time::timeout_at(next, changed).await;
+/// The inventories of the nodes, with the state for which they were requested.
+type Inventories = (Arc<State>, BTreeMap<NodeId, NodeInventory>);
+
+/// What the nodes are to inject.
+pub struct Round {
+    inventories: Inventories,
+    faults: Vec<StoredFault>,
+    /// The faults that were stopped at a node, which the store does not know yet.
+    stopped: Vec<(String, ResourceId)>,
+    decision: Decision,
+    now: Timestamp,
+}
+
+impl Controller for FaultController {
+    const NAME: &'static str = "faults";
+    /// `None` if no fault runs, or if the nodes cannot be polled.
+    type Observation = Option<Inventories>;
+    type Effect = Round;
+
+    async fn observe(&mut self, term: &Term) -> gantry_cluster::Result<Option<Inventories>> {
+        if !self.has_work(&term.state(), self.agent.cluster.now()) {
+            self.counted.clear();
+            return Ok(None);
+        }
+        Ok(self.poll_nodes(&self.agent).await)
     }
-}
 
-impl FaultController {
-    /// Returns when the next step is due.
-    async fn step(&mut self, agent: &Arc<FaultAgent>) -> Instant {
-        let Some((state, surveys)) = self.poll_nodes(agent).await else {
-            return Instant::now() + STEP_INTERVAL[0];
+    fn plan(&mut self, current: &State, inventories: Option<Inventories>, now: Timestamp) -> Step<Round> {
+        let Some((state, surveys)) = inventories else {
+            self.seen = current.resources().clone();
+            return Step::polling(
+                Vec::new(),
+                now,
+                STEP_INTERVAL[if self.has_work(current, now) { 0 } else { 2 }],
+            );
         };
-        let (now, instant) = (agent.cluster.now(), Instant::now());
-        let mut faults = fault::all(&state);
+        self.seen = state.resources().clone();
+        let (mut faults, mut stopped) = (fault::all(&state), Vec::new());
         faults.retain(|fault| fault.at(now).0 != SchedulePhase::Over);
         for fault in &mut faults {
             if surveys.values().any(|survey| survey.stopped.contains(&fault.id)) {
                 fault.stopped_at = Some(now);
-                if let Err(error) = mark_stopped(&agent.cluster, &fault.id).await {
-                    tracing::warn!(fault = fault.spec.name, %error, "store that a fault was stopped at a node");
-                }
+                stopped.push((fault.spec.name.clone(), fault.id.clone()));
             }
         }
-        let scene = ClusterSnapshot::new(&state, &surveys);
-        let mut decision = fault::decide(&scene, &faults, now);
+        let decision = fault::decide(&ClusterSnapshot::new(&state, &surveys), &faults, now);
         if !decision.to_store.is_empty() {
-            self.killed_at = Some(instant);
+            self.killed_at = Some(now);
         }
-        let kills = self.killed_at.is_some_and(|time| instant < time + STEP_INTERVAL[0]);
-        store_rounds(agent, &mut decision).await;
-        send_orders(agent, &state, &surveys, &faults, &mut decision).await;
-        self.observe(agent, &state, &scene, &faults, surveys);
-        for (id, round, reason) in decision.held_back {
-            self.watched.entry(id).and_modify(|watched| watched.hold_back(agent, round, reason));
+        let kills =
+            self.killed_at.is_some_and(|time| now.duration_since(time).unsigned_abs() < STEP_INTERVAL[0]);
+        let nodes = u32::try_from(state.nodes().len()).unwrap_or(u32::MAX);
+        let usual = STEP_INTERVAL[2].min(STEP_INTERVAL[0] + STEP_INTERVAL[1] * nodes);
+        let phases = faults.iter().filter(|fault| fault.stopped_at.is_none()).map(|fault| fault.at(now).1);
+        let interval = phases.fold(if kills { POST_KILL_INTERVAL } else { usual }, Duration::min);
+        Step::polling(
+            vec![Round { inventories: (state, surveys), faults, stopped, decision, now }],
+            now,
+            interval,
+        )
+    }
+
+    async fn apply(&mut self, _: &Term, rounds: Vec<Round>) -> gantry_cluster::Result<()> {
+        let agent = &Arc::clone(&self.agent);
+        for Round { inventories: (state, surveys), faults, stopped, mut decision, now } in rounds {
+            for (name, id) in stopped {
+                if let Err(error) = mark_stopped(&agent.cluster, &name, &id).await {
+                    tracing::warn!(fault = name, %error, "store that a fault was stopped at a node");
+                }
+            }
+            store_rounds(agent, &faults, &mut decision).await;
+            send_orders(agent, &state, &surveys, &faults, &mut decision).await;
+            self.record(agent, &state, &ClusterSnapshot::new(&state, &surveys), &faults, surveys);
+            for (id, round, reason) in decision.held_back {
+                self.watched.entry(id).and_modify(|watched| watched.hold_back(agent, round, reason));
+            }
+            for watched in self.watched.values_mut() {
+                watched.was_in_round = matches!(watched.fault.at(now).0, SchedulePhase::Round(_));
+            }
         }
-        for watched in self.watched.values_mut() {
-            watched.was_in_round = matches!(watched.fault.at(now).0, SchedulePhase::Round(_));
+        Ok(())
+    }
+
+    async fn changed(&mut self, store: &mut StoreWatch) {
+        let has_changed =
+            |state: Arc<State>| !state.resources().changes(&self.seen, FaultPolicy::KIND).is_empty();
+        while !self.agent.cluster.known_state().is_some_and(has_changed) {
+            store.changed().await;
         }
-        let usual = STEP_INTERVAL[2].min(
-            STEP_INTERVAL[0] + STEP_INTERVAL[1] * u32::try_from(state.nodes().len()).unwrap_or(u32::MAX),
-        );
-        let changes = faults.iter().filter(|fault| fault.stopped_at.is_none()).map(|fault| fault.at(now).1);
-        instant + changes.fold(if kills { POST_KILL_INTERVAL } else { usual }, Duration::min)
+    }
+}
+
+impl FaultController {
+    /// Creates the controller for one term.
+    pub fn new(agent: Arc<FaultAgent>) -> Self {
+        Self {
+            agent,
+            watched: BTreeMap::new(),
+            counted: BTreeMap::new(),
+            killed_at: None,
+            seen: Resources::default(),
+        }
+    }
+
+    fn has_work(&self, state: &State, now: Timestamp) -> bool {
+        !self.watched.is_empty()
+            || fault::all(state).iter().any(|fault| fault.at(now).0 != SchedulePhase::Over)
     }
 
     /// `None` if this manager is parted from most others. Then the nodes' leases have to run out.
@@ -140,7 +195,7 @@ impl FaultController {
     }
 
     /// Notes health and requests, and closes the records of faults that are over.
-    fn observe(
+    fn record(
         &mut self,
         agent: &Arc<FaultAgent>,
         state: &State,
@@ -164,9 +219,9 @@ impl FaultController {
             });
         }
         // One that was removed has no record any more.
-        self.watched.retain(|id, _| state.config(id).is_some());
+        self.watched.retain(|_, watched| watched.fault.is_in(state));
         self.watched.values_mut().for_each(|watched| watched.record_health(agent, scene));
-        let is_over = |id: &ConfigId, _: &mut FaultState| faults.iter().all(|fault| fault.id != *id);
+        let is_over = |id: &ResourceId, _: &mut FaultState| faults.iter().all(|fault| fault.id != *id);
         self.watched.extract_if(.., is_over).for_each(|(_, watched)| watched.observer.close());
     }
 
@@ -211,10 +266,13 @@ impl FaultState {
 }
 
 /// What can't be taken back is done only if the store has taken its round. So no leader does it again.
-async fn store_rounds(agent: &FaultAgent, decision: &mut Decision) {
+async fn store_rounds(agent: &FaultAgent, faults: &[StoredFault], decision: &mut Decision) {
     for (id, round) in std::mem::take(&mut decision.to_store) {
-        let is_new = |old: Option<&String>| old.and_then(|old| old.parse().ok()).unwrap_or(0) < round;
-        if !matches!(label(&agent.cluster, &id, ROUND_LABEL, round.to_string(), is_new).await, Ok(true)) {
+        let name = faults.iter().find(|fault| fault.id == id).map_or("", |fault| &fault.spec.name);
+        let begin = |stored: &ResourceId, status: &mut FaultStatus| {
+            *stored == id && std::mem::replace(&mut status.last_round, round) < round
+        };
+        if !matches!(agent.cluster.update_status::<FaultPolicy>(name, begin).await, Ok(true)) {
             decision.injections.values_mut().for_each(|all| all.retain(|injection| injection.fault != id));
         }
     }

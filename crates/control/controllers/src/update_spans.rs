@@ -1,14 +1,15 @@
 //! Updates of services as spans. The leader tells of them when they end.
 
-use gantry_cluster::Cluster;
+use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Service, UpdateState, UpdateStatus};
 use gantry_model::time::Time;
+use gantry_planner::State;
 use gantry_telemetry::span::{self, SpanContext};
 use jiff::Timestamp;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How often the services are looked at.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,22 +40,39 @@ impl Updates {
     }
 }
 
-/// Follows the services for as long as the daemon runs.
-pub async fn follow_all(cluster: Cluster, stop: CancellationToken) {
-    let (mut updates, mut last) = (Updates::default(), Timestamp::now());
-    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-        let now = Timestamp::now();
-        let leads = cluster.is_leader();
-        if let Some(state) = cluster.known_state() {
-            updates.0.retain(|id, _| state.services().contains(id.as_str()));
-            for service in state.persistent_services() {
-                // Every manager watches, so that the next leader knows when an update began.
-                if let Some(times) = updates.ended(service, last, now).filter(|_| leads) {
-                    export_span(service, times);
-                }
-            }
-        }
-        last = now;
+/// Exports a span for each update that ends during a term.
+#[derive(Debug, Default)]
+pub struct UpdateSpans {
+    updates: Updates,
+    /// The time of the last plan.
+    last: Option<Timestamp>,
+}
+
+impl Controller for UpdateSpans {
+    const NAME: &'static str = "update-spans";
+    type Observation = ();
+    /// A service, with the start and the end of its update.
+    type Effect = (Arc<Service>, (Timestamp, Timestamp));
+
+    async fn observe(&mut self, _: &Term) -> gantry_cluster::Result<()> {
+        Ok(())
+    }
+
+    fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Self::Effect> {
+        let last = self.last.replace(now).unwrap_or(now);
+        self.updates.0.retain(|id, _| state.services().contains(id.as_str()));
+        let ended =
+            |service: &Arc<Service>| Some((Arc::clone(service), self.updates.ended(service, last, now)?));
+        Step::polling(state.persistent_services().filter_map(ended).collect(), now, POLL_INTERVAL)
+    }
+
+    async fn apply(&mut self, _: &Term, ended: Vec<Self::Effect>) -> gantry_cluster::Result<()> {
+        ended.iter().for_each(|(service, times)| export_span(service, *times));
+        Ok(())
+    }
+
+    async fn changed(&mut self, _: &mut StoreWatch) {
+        std::future::pending().await
     }
 }
 

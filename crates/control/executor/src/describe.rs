@@ -51,9 +51,8 @@ impl Description {
                 labels,
                 plugins: plugins.collect(),
                 devices,
-                knows_jobs: true,
-                knows_handover: true,
                 addresses: self.addresses.clone(),
+                ..EngineDescription::default()
             },
             tls_info: TlsInfo::default(),
         }

@@ -12,10 +12,10 @@ mod injector;
 pub mod nodes;
 mod record;
 
-use gantry_cluster::{Cluster, ErrorKind};
+use gantry_cluster::Cluster;
 use gantry_engine::Engine;
-use gantry_model::fault::STOPPED_LABEL;
-use gantry_model::id::ConfigId;
+use gantry_model::id::ResourceId;
+use gantry_planner::fault::{FaultPolicy, FaultStatus};
 use gantry_router::HttpIngress;
 use injections::Injections;
 use std::sync::Arc;
@@ -42,28 +42,14 @@ pub async fn run(agent: Arc<FaultAgent>, stop: CancellationToken) {
     agent.injections.end_where(|_| true, "the daemon has ended").await;
 }
 
-/// Gives a fault's config a label, if its present value allows that. Returns whether it did.
-pub async fn label(
-    cluster: &Cluster,
-    id: &ConfigId,
-    key: &str,
-    value: String,
-    allows: impl Fn(Option<&String>) -> bool,
-) -> gantry_cluster::Result<bool> {
-    let mut tries = 0..3;
-    loop {
-        let mut config = cluster.config(id.as_str()).await?;
-        if !allows(config.spec.labels.insert(key.to_owned(), value.clone()).as_ref()) {
-            return Ok(false);
-        }
-        match cluster.update_config(id.as_str(), config.version, config.spec).await {
-            Err(error) if error.kind == ErrorKind::OutOfSequence && tries.next().is_some() => {}
-            other => return other.map(|()| true),
-        }
-    }
-}
-
-/// Stores that a fault is stopped.
-pub async fn mark_stopped(cluster: &Cluster, id: &ConfigId) -> gantry_cluster::Result<()> {
-    label(cluster, id, STOPPED_LABEL, cluster.now().to_string(), |old| old.is_none()).await.map(drop)
+/// Stores that the fault with this name and id is stopped.
+///
+/// # Errors
+///
+/// Fails if there is no fault with this name, or no leader.
+pub async fn mark_stopped(cluster: &Cluster, name: &str, id: &ResourceId) -> gantry_cluster::Result<()> {
+    let stop = |stored: &ResourceId, status: &mut FaultStatus| {
+        stored == id && status.stopped_at.replace(cluster.now()).is_none()
+    };
+    cluster.update_status::<FaultPolicy>(name, stop).await.map(drop)
 }

@@ -7,6 +7,7 @@
 //! output of their runs. `handover` brings the state of a program to its successor.
 
 pub mod attachments;
+pub mod certificates;
 mod container;
 mod controller;
 mod custom_metric;

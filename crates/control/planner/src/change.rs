@@ -57,6 +57,15 @@ impl Change {
         Self::Put { object, expect }
     }
 
+    /// Creates a resource that has no version yet, and replaces one that has.
+    pub fn write(resource: gantry_resources::RawResource) -> Self {
+        if resource.metadata.version.index == 0 {
+            Self::create(resource.into())
+        } else {
+            Self::replace(resource.into())
+        }
+    }
+
     /// Creates or replaces an object, whatever the store has.
     pub fn force(object: Object) -> Self {
         Self::Put { object, expect: Precondition::Any }
@@ -125,7 +134,7 @@ pub enum ChangeError {
 pub(crate) fn name_conflict(kind: &str, name: &str) -> String {
     match kind {
         "network" => format!("network with name {name} already exists"),
-        "secret" | "config" => format!("{kind} {name} already exists"),
-        _ => format!("name conflicts with an existing object: {kind} {name} already exists"),
+        "service" => format!("name conflicts with an existing object: {kind} {name} already exists"),
+        _ => format!("{kind} {name} already exists"),
     }
 }

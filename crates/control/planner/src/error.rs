@@ -31,6 +31,14 @@ pub enum ValidationError {
         /// The name or id in the request.
         name: String,
     },
+    /// No resource has this name.
+    #[error("no such {noun}: {name}")]
+    NoSuchResource {
+        /// What its kind is called.
+        noun: &'static str,
+        /// The name in the request.
+        name: String,
+    },
     /// Several objects match the name.
     #[error("{kind} {name} is ambiguous ({matches} matches found)")]
     Ambiguous {
@@ -79,7 +87,7 @@ impl ValidationError {
     pub fn kind(&self) -> Kind {
         match self {
             Self::Spec(_) | Self::Ambiguous { .. } | Self::PortInUse { .. } => Kind::InvalidArgument,
-            Self::NotFound { .. } => Kind::NotFound,
+            Self::NotFound { .. } | Self::NoSuchResource { .. } => Kind::NotFound,
             Self::NameConflict { .. } => Kind::AlreadyExists,
             Self::Precondition(_) => Kind::FailedPrecondition,
             Self::OutOfSequence => Kind::OutOfSequence,

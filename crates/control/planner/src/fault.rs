@@ -1,6 +1,6 @@
 //! Faults on purpose: whom they hit now, and what their records say (docs/game-day.md).
 //!
-//! The store holds each fault as a config. Everything else follows from the time and from what the nodes report, so a new
+//! The store holds each fault as a resource. Everything else follows from the time and from what the nodes report, so a new
 //! leader goes on where the old one was. [`decide`] gives all injections that should exist now.
 
 mod report;
@@ -14,19 +14,20 @@ pub use selection::{Decision, decide};
 pub use snapshot::ClusterSnapshot;
 
 use crate::State;
-use gantry_model::fault::{
-    Fault, FaultSpec, FaultState, InvalidFault, LABEL, Policy, ROUND_LABEL, STOPPED_LABEL, SchedulePhase,
-};
-use gantry_model::id::ConfigId;
-use gantry_model::secret::{Config, DataSpec};
+use crate::resource::Typed;
+use gantry_model::fault::{Fault, FaultSpec, FaultState, InvalidFault, Policy, SchedulePhase};
+use gantry_model::id::ResourceId;
+use gantry_resources::{FieldError, Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::time::Duration;
 
 /// A fault in the store.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredFault {
-    /// The id of its config.
-    pub id: ConfigId,
+    /// Its id.
+    pub id: ResourceId,
     /// What was asked for.
     pub spec: FaultSpec,
     /// What that means.
@@ -39,21 +40,51 @@ pub struct StoredFault {
     pub last_round: u64,
 }
 
-/// The config that holds a fault.
-pub fn config(spec: &FaultSpec) -> DataSpec {
-    DataSpec {
-        name: format!("gantry.fault.{}", spec.name),
-        labels: [(LABEL.to_owned(), spec.name.clone())].into(),
-        // Maps with texts as keys can always be written.
-        data: DataSpec::encoded(&serde_json::to_vec(spec).unwrap_or_default()),
-        ..DataSpec::default()
+/// The spec of a fault: its settings, and what they mean.
+#[derive(Debug)]
+pub struct FaultPolicy {
+    spec: FaultSpec,
+    /// What the settings mean.
+    pub policy: Policy,
+}
+
+/// What a new leader must know about a fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FaultStatus {
+    /// When it was stopped.
+    pub stopped_at: Option<Timestamp>,
+    /// The last round in which it did something irreversible.
+    pub last_round: u64,
+}
+
+impl Resource for FaultPolicy {
+    const KIND: &'static str = "fault";
+    const DESCRIPTION: &'static str = "Faults that are injected into containers and nodes";
+    const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Fault;
+    type Status = FaultStatus;
+
+    fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
+        let spec = FaultSpec {
+            name: metadata.name.clone(),
+            labels: metadata.labels.clone(),
+            settings: from_value(spec)?,
+        };
+        let policy = spec.policy().map_err(|error| FieldError::new(&error.key, error.reason))?;
+        Ok(Self { spec, policy })
     }
+}
+
+/// Returns the resource for a fault.
+pub fn resource(spec: &FaultSpec) -> RawResource {
+    let mut resource = RawResource::new(FaultPolicy::KIND, &spec.name, &spec.settings);
+    resource.metadata.labels.clone_from(&spec.labels);
+    resource
 }
 
 /// All faults, the oldest first.
 pub fn all(state: &State) -> Vec<StoredFault> {
-    let mut all: Vec<StoredFault> =
-        state.configs().iter().filter_map(|config| StoredFault::from_config(config)).collect();
+    let mut all: Vec<StoredFault> = state.resources().all().map(StoredFault::new).collect();
     all.sort_by(|a, b| (a.created_at, &a.id).cmp(&(b.created_at, &b.id)));
     all
 }
@@ -77,20 +108,23 @@ pub fn check(state: &State, policy: &Policy) -> Result<(), InvalidFault> {
 }
 
 impl StoredFault {
-    /// `None` for other configs, and for a fault that this release does not understand.
-    fn from_config(config: &Config) -> Option<Self> {
-        let label = |key: &str| config.spec.labels.get(key);
-        label(LABEL)?;
-        let spec: FaultSpec = serde_json::from_slice(&config.spec.content()?).ok()?;
-        let created_at = config.created_at?.timestamp();
-        Some(Self {
-            id: config.id.clone(),
-            policy: spec.policy().ok()?,
-            spec,
-            created_at,
-            stopped_at: label(STOPPED_LABEL).map(|time| time.parse().unwrap_or(created_at)),
-            last_round: label(ROUND_LABEL).and_then(|round| round.parse().ok()).unwrap_or(0),
-        })
+    fn new(fault: Typed<'_, FaultPolicy>) -> Self {
+        Self {
+            id: fault.metadata.id.clone(),
+            spec: fault.spec.spec.clone(),
+            policy: fault.spec.policy.clone(),
+            created_at: fault.metadata.created_at.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp()),
+            stopped_at: fault.status.stopped_at,
+            last_round: fault.status.last_round,
+        }
+    }
+
+    /// Whether it has not been removed or replaced in this state.
+    pub fn is_in(&self, state: &State) -> bool {
+        state
+            .resources()
+            .get::<FaultPolicy>(&self.spec.name)
+            .is_some_and(|stored| stored.metadata.id == self.id)
     }
 
     /// Where it is in its schedule, and for how long it stays there.

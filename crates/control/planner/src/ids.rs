@@ -1,6 +1,6 @@
 //! Ids for new objects of a plan: a stream of random bytes from a seed that the caller draws.
 
-use gantry_model::id::{NetworkId, ServiceId, TaskId};
+use gantry_model::id::{NetworkId, ResourceId, ServiceId, TaskId};
 
 /// A generator of ids (xoshiro256**). With a seed of 32 random bytes it does not repeat within the lifetime
 /// of a cluster. With a constant seed it makes a simulation repeatable.
@@ -39,6 +39,11 @@ impl Ids {
     /// A network id.
     pub fn network(&mut self) -> NetworkId {
         NetworkId::from_random(self.bytes())
+    }
+
+    /// A resource id.
+    pub fn resource(&mut self) -> ResourceId {
+        ResourceId::from_random(self.bytes())
     }
 
     fn bytes(&mut self) -> [u8; 17] {

@@ -239,6 +239,8 @@ pub struct Indexes {
     pub networks_touched: u64,
     /// Store index at which a secret or a config last changed.
     pub data_touched: u64,
+    /// The index of the last change to a resource.
+    pub resources_touched: u64,
 }
 
 impl Indexes {

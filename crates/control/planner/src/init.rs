@@ -11,7 +11,8 @@ use gantry_model::node::Node;
 const INGRESS_SUBNET: &str = "10.0.0.0/24";
 
 /// The first batch of a new cluster: the cluster itself, its first node, and the network `ingress`.
-pub fn cluster_created(record: ClusterRecord, first: Node, ingress: NetworkId) -> Vec<Change> {
+pub fn cluster_created(mut record: ClusterRecord, first: Node, ingress: NetworkId) -> Vec<Change> {
+    record.cluster.feature_version = gantry_model::swarm::FEATURE_VERSION;
     let ingress = ingress_network(ingress, record.cluster.default_addr_pool.is_empty());
     vec![
         Change::create(Object::Cluster(Box::new(record))),

@@ -16,7 +16,8 @@
 //! | [`qos_class`] | quality classes, and the services that have them |
 //! | [`team`], [`offer`] | owners with their quotas and shares; room for the schedulers of others |
 //! | [`maintenance`] | times in which nodes have no tasks |
-//! | [`settings`], `config_labels` | how the store keeps classes, quotas and windows |
+//! | [`resource`], [`kinds`] | Gantry's own resources; the registered kinds, and writes to them |
+//! | [`upgrade`] | resources in a cluster that may still return to the previous release |
 //! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`live_migration`] | a running task goes to another node |
@@ -29,7 +30,6 @@ pub mod assignment;
 pub mod autoscaler;
 pub mod change;
 pub mod clock;
-mod config_labels;
 pub mod constraint;
 mod draft;
 pub mod edit;
@@ -42,6 +42,7 @@ pub mod ids;
 pub mod index;
 pub mod init;
 pub mod job;
+pub mod kinds;
 pub mod lease;
 pub mod live_migration;
 pub mod maintenance;
@@ -53,9 +54,9 @@ pub mod plan;
 pub mod qos_class;
 mod quota;
 pub mod radix;
+pub mod resource;
 pub mod schedule;
 mod scheduler;
-pub mod settings;
 pub mod state;
 pub mod status;
 pub mod subnet;
@@ -69,5 +70,5 @@ pub use draft::Plan;
 pub use ids::Ids;
 pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRef};
 pub use plan::{Planner, plan};
-pub use state::State;
+pub use state::{State, upgrade};
 pub use table::{Changed, Keyed};

@@ -11,7 +11,7 @@ use crate::index::is_live;
 use crate::object::Object;
 use crate::scheduler;
 use crate::state::State;
-use crate::validate::{self, ValidationError};
+use crate::validate::ValidationError;
 use gantry_model::function::Function;
 use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::job;
@@ -66,7 +66,6 @@ pub fn begin(
     now: Timestamp,
 ) -> Result<Vec<Change>, ValidationError> {
     let (old, node) = (find::task(state, task.as_str())?, find::node(state, node)?);
-    validate::check_nodes_hand_over(state)?;
     let reason = match state.service(&old.service_id) {
         None => Some("it belongs to no service".to_owned()),
         Some(_) if old.node_id == node.id => Some("it runs there already".to_owned()),

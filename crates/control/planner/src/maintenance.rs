@@ -11,15 +11,13 @@
 
 mod window;
 
-pub use window::KIND;
-pub(crate) use window::Window;
+pub use window::Window;
 
 use crate::draft::Draft;
 use crate::error::{self, ValidationError};
-use crate::settings::{self, Settings};
 use crate::state::State;
 use gantry_model::node::{Availability, Maintenance, Node};
-use gantry_model::secret::DataSpec;
+use gantry_resources::Settings;
 use jiff::Timestamp;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -27,7 +25,7 @@ use std::cmp::Reverse;
 /// Brings the nodes into the phases of their windows. It remembers what it has worked out, which only saves time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WindowReconciler {
-    /// The state of the configs from which `open` comes, and the time.
+    /// The state of the resources from which `open` comes, and the time.
     read: Option<(u64, Timestamp)>,
     /// When a window gets into its next phase.
     until: Option<Timestamp>,
@@ -40,7 +38,7 @@ pub(crate) struct WindowReconciler {
 impl WindowReconciler {
     pub fn reconcile(&mut self, draft: &mut Draft<'_>) {
         let (now, indexes) = (draft.now.timestamp(), &draft.state.indexes);
-        let is_current = self.read.is_some_and(|(data, at)| data == indexes.data_touched && at <= now);
+        let is_current = self.read.is_some_and(|(data, at)| data == indexes.resources_touched && at <= now);
         if !is_current || self.until.is_some_and(|until| until <= now) {
             self.read(&draft.state, now);
         }
@@ -60,12 +58,12 @@ impl WindowReconciler {
 
     fn read(&mut self, state: &State, now: Timestamp) {
         let had_open = !std::mem::take(&mut self.open).is_empty();
-        (self.read, self.until) = (Some((state.indexes.data_touched, now)), None);
-        for window in Window::all(state) {
+        (self.read, self.until) = (Some((state.indexes.resources_touched, now)), None);
+        for window in windows(state) {
             let Some((phase, until)) = window.phase(now) else { continue };
             self.until = Some(self.until.map_or(until, |other| other.min(until)));
             if phase.availability != Availability::Active {
-                self.open.push((window, phase));
+                self.open.push((window.clone(), phase));
             }
         }
         self.open.sort_by_key(|(_, phase)| Reverse((phase.availability, phase.end, phase.window.clone())));
@@ -97,40 +95,32 @@ pub struct WindowView {
 
 /// All windows by name.
 pub fn views(state: &State, now: Timestamp) -> Vec<WindowView> {
-    let show = |window: Window| {
+    let show = |window: &Window| {
         let covered = state.nodes().iter().filter(|node| window.covers(node));
         let mut nodes: Vec<String> = covered.map(|node| node.description.hostname.clone()).collect();
         nodes.sort();
         WindowView {
             next: window.phase(now).map(|(phase, _)| phase),
             nodes,
-            name: window.name,
-            settings: window.settings,
+            name: window.name.clone(),
+            settings: window.settings.clone(),
         }
     };
-    let mut all: Vec<WindowView> = Window::all(state).map(show).collect();
+    let mut all: Vec<WindowView> = windows(state).map(show).collect();
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
-/// Refuses a config that would define a window with wrong settings.
-pub(crate) fn check(config: &DataSpec) -> Result<(), ValidationError> {
-    let read = settings::of_config(KIND, config);
-    let window = read.map(|(name, settings)| Window::parse(name, settings, Timestamp::UNIX_EPOCH));
-    window.transpose().map(drop).or_else(error::spec)
-}
-
 /// Refuses a window that can't be meant: its time is past, or it names a node that does not exist. What it said before is not
 /// checked again.
-pub fn check_request(
+pub(crate) fn check(
     state: &State,
-    name: &str,
-    wanted: &Settings,
+    window: &Window,
+    old: Option<&Window>,
     now: Timestamp,
 ) -> Result<(), ValidationError> {
-    let window = Window::parse(name.to_owned(), wanted.clone(), now).or_else(error::spec)?;
-    let old = Window::all(state).find(|old| old.name == name);
-    let is_new = |key: &str| old.as_ref().is_none_or(|old| old.settings.get(key) != wanted.get(key));
+    let (name, wanted) = (&window.name, &window.settings);
+    let is_new = |key: &str| old.is_none_or(|old| old.settings.get(key) != wanted.get(key));
     if is_new("schedule") && window.phase(now).is_none() {
         return error::spec(format!("invalid maintenance window {name}: schedule: all its times are past"));
     }
@@ -144,4 +134,8 @@ pub fn check_request(
         Some(node) => Err(ValidationError::NotFound { kind: "node", name: node.to_owned() }),
         None => Ok(()),
     }
+}
+
+fn windows(state: &State) -> impl Iterator<Item = &Window> {
+    state.resources().all::<Window>().map(|window| window.spec)
 }

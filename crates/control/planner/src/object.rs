@@ -12,6 +12,7 @@ use gantry_model::swarm::{Cluster, JoinTokens};
 use gantry_model::task::Task;
 use gantry_model::time::Time;
 use gantry_rbac::record::Entry;
+use gantry_resources::{RawResource, ResourceKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -119,6 +120,8 @@ pub enum Object {
     Run(Box<Run>),
     /// A record about people and rights.
     Right(Box<Entry>),
+    /// One of Gantry's own resources, of any kind.
+    Resource(Box<RawResource>),
 }
 
 impl Object {
@@ -135,6 +138,7 @@ impl Object {
             Self::Job(job) => ObjectRef::Job(job.id.clone()),
             Self::Run(run) => ObjectRef::Run(run.id.clone()),
             Self::Right(entry) => ObjectRef::Right(entry.key.clone()),
+            Self::Resource(resource) => ObjectRef::Resource(resource.key()),
         }
     }
 
@@ -151,6 +155,7 @@ impl Object {
             Self::Job(job) => job.version,
             Self::Run(run) => run.version,
             Self::Right(entry) => Version { index: entry.version },
+            Self::Resource(resource) => resource.metadata.version,
         }
     }
 }
@@ -178,6 +183,8 @@ pub enum ObjectRef {
     Run(RunId),
     /// A record about people and rights, by its key.
     Right(String),
+    /// One of Gantry's own resources.
+    Resource(ResourceKey),
 }
 
 impl fmt::Display for ObjectRef {
@@ -193,6 +200,7 @@ impl fmt::Display for ObjectRef {
             Self::Job(id) => write!(f, "job {id}"),
             Self::Run(id) => write!(f, "run {id}"),
             Self::Right(key) => f.write_str(key),
+            Self::Resource(key) => key.fmt(f),
         }
     }
 }
@@ -218,5 +226,11 @@ impl Keyed for ClusterNetwork {
 impl Keyed for Entry {
     fn key(&self) -> &str {
         &self.key
+    }
+}
+
+impl From<RawResource> for Object {
+    fn from(resource: RawResource) -> Self {
+        Self::Resource(Box::new(resource))
     }
 }

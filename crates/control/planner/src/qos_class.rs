@@ -1,34 +1,43 @@
-//! Quality classes in the store. A class is a config whose labels are its settings, so it can be changed.
+//! QoS classes, and the services that have them.
 
+use crate::State;
 use crate::error::{self, ValidationError};
-use crate::{State, settings};
 use gantry_model::qos_class::{LABEL, QosClass, QosClassSpec};
-use gantry_model::secret::{Config, DataSpec};
 use gantry_model::service::{Service, ServiceSpec};
+use gantry_resources::{FieldError, Metadata, Resource, from_value};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The config that defines a class.
-pub fn config(spec: &QosClassSpec) -> DataSpec {
-    settings::config(LABEL, &spec.name, &spec.settings)
+/// A class that a user has defined, or a built-in one whose settings were changed.
+#[derive(Debug)]
+pub struct Class {
+    /// The settings as they were written.
+    pub written: QosClassSpec,
+    /// Their values.
+    pub values: QosClass,
 }
 
-/// The class that a config defines, if it does.
-fn of_config(config: &DataSpec) -> Option<QosClassSpec> {
-    settings::of_config(LABEL, config).map(|(name, settings)| QosClassSpec {
-        name,
-        settings,
-        ..QosClassSpec::default()
-    })
-}
+impl Resource for Class {
+    const KIND: &'static str = "qos-class";
+    const NOUN: &'static str = "class";
+    const DESCRIPTION: &'static str = "Shares and limits of CPU, disk and network that services can select";
+    const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
+    type Status = ();
 
-/// The config that defines the class of this name.
-pub fn definition<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Config>> {
-    settings::definition(state, LABEL, name)
+    fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
+        let written = QosClassSpec {
+            name: metadata.name.clone(),
+            settings: from_value(spec)?,
+            ..QosClassSpec::default()
+        };
+        let values = written.to_qos_class().map_err(|error| FieldError::new(&error.key, error.reason))?;
+        Ok(Self { written, values })
+    }
 }
 
 fn by_name(state: &State) -> BTreeMap<String, QosClassSpec> {
-    let defined = state.configs().iter().filter_map(|config| of_config(&config.spec));
+    let defined = state.resources().all::<Class>().map(|class| class.spec.written.clone());
     QosClassSpec::built_in().chain(defined).map(|spec| (spec.name.clone(), spec)).collect()
 }
 
@@ -60,22 +69,4 @@ pub(crate) fn resolve(state: &State, wanted: &mut ServiceSpec) -> Result<(), Val
     };
     wanted.task_template.class = wanted.labels.get(LABEL).map(find).transpose().or_else(error::spec)?;
     Ok(())
-}
-
-/// Refuses a config that would define a class with wrong settings.
-pub(crate) fn check(config: &DataSpec) -> Result<(), ValidationError> {
-    let class = of_config(config).map(|spec| spec.to_qos_class()).transpose();
-    class.map(drop).or_else(|cause| error::spec(cause.to_string()))
-}
-
-/// Refuses to remove a class that a service has.
-pub(crate) fn check_unused(state: &State, config: &Config) -> Result<(), ValidationError> {
-    let Some(QosClassSpec { name, .. }) = of_config(&config.spec) else { return Ok(()) };
-    match all(state).into_iter().find(|spec| spec.name == name && !spec.services.is_empty()) {
-        Some(used) => error::spec(format!(
-            "class {name} is in use by the following services: {}",
-            used.services.join(", ")
-        )),
-        None => Ok(()),
-    }
 }

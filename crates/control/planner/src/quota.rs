@@ -1,13 +1,10 @@
 //! A quota: the limits of an owner, and its weight when the cluster is full.
 
 use crate::amounts::{Amounts, Resource};
-use crate::config_labels::{self, Settings};
-use crate::error::{self, ValidationError};
-use gantry_model::secret::DataSpec;
 use gantry_model::{size, team};
+use gantry_resources::{FieldError, Metadata, Settings, from_value};
+use serde_json::Value;
 
-/// The kind of the configs that hold quotas ([`crate::settings`]).
-pub const KIND: &str = "gantry.quota";
 /// What stands for no limit in sums: more than any tasks can cost.
 const UNLIMITED: i128 = i128::MAX / 2;
 
@@ -28,20 +25,23 @@ impl Default for Quota {
     }
 }
 
-impl Quota {
-    /// Reads and checks the settings.
-    pub fn parse(owner: &str, settings: &Settings) -> Result<Self, String> {
-        let refuse = |key: &str, reason: String| format!("invalid quota {owner}: {key}: {reason}");
-        team::check_name(owner).map_err(|reason| refuse("name", reason))?;
+impl gantry_resources::Resource for Quota {
+    const KIND: &'static str = "quota";
+    const DESCRIPTION: &'static str = "Limits on the CPUs, memory, storage and services of an owner";
+    const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
+    type Status = ();
+
+    fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
+        team::check_name(&metadata.name).map_err(|reason| FieldError::new("name", reason))?;
         let mut quota = Self::default();
-        for (key, text) in settings {
-            quota.set(key, text).map_err(|reason| refuse(key, reason))?;
-        }
+        from_value::<Settings>(spec)?.iter().try_for_each(|(key, text)| quota.set(key, text))?;
         Ok(quota)
     }
+}
 
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
-        let no = |what: &str| format!("{text:?} is no {what}");
+impl Quota {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), FieldError> {
+        let no = |what: &str| FieldError::new(key, format!("{text:?} is no {what}"));
         match (key, Resource::ALL.into_iter().find(|resource| resource.key() == key)) {
             (_, Some(Resource::Cpu)) => {
                 let cpus = text.parse::<f64>().ok().filter(|cpus| (0.0..=1e9).contains(cpus));
@@ -50,7 +50,7 @@ impl Quota {
             }
             (_, Some(resource)) => {
                 self.limits[resource as usize] =
-                    Some(size::parse(text).map_err(|error| error.to_string())?.into());
+                    Some(size::parse(text).map_err(|error| FieldError::new(key, error))?.into());
             }
             ("services", _) => self.services = Some(text.parse().map_err(|_| no("number"))?),
             ("weight", _) => {
@@ -58,9 +58,10 @@ impl Quota {
                 self.weight = weight.ok_or_else(|| no("number from 1 to 1000"))?;
             }
             _ => {
-                return Err(
-                    "there is no such setting, only cpu, memory, storage, services and weight".to_owned()
-                );
+                return Err(FieldError::new(
+                    key,
+                    "there is no such setting, only cpu, memory, storage, services and weight",
+                ));
             }
         }
         Ok(())
@@ -85,11 +86,4 @@ impl Quota {
             new[resource] > old[resource] && others[resource] + new[resource] > limit
         })
     }
-}
-
-/// Refuses a config that would define a quota with wrong settings.
-pub fn check(config: &DataSpec) -> Result<(), ValidationError> {
-    let quota =
-        config_labels::of_config(KIND, config).map(|(owner, settings)| Quota::parse(&owner, &settings));
-    quota.transpose().map(drop).or_else(error::spec)
 }

@@ -5,13 +5,16 @@
 //! arguments. So every manager that applies the same log has the same state.
 
 mod snapshot;
+pub mod upgrade;
 
 pub use snapshot::{Part, Reader};
 
 use crate::change::{Change, ChangeError, Precondition, RejectedBatch};
+use crate::error::ValidationError;
 use crate::index::{Addresses, Indexes, NodeLoad};
 use crate::number_set::NumberSet;
 use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef};
+use crate::resource::{Resources, StoredResource};
 use crate::subnet::AddressSet;
 use crate::table::{Handle, Table};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
@@ -22,6 +25,7 @@ use gantry_model::service::{PortConfig, PublishMode, Service, Version};
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
 use gantry_rbac::record::Entry;
+use gantry_resources::{RawResource, ResourceKey};
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -39,6 +43,8 @@ pub struct State {
     pub(crate) jobs: Table<JobRecord>,
     pub(crate) runs: Table<Run>,
     pub(crate) rbac: Table<Entry>,
+    pub(crate) resources: Resources,
+    carriers: Table<upgrade::Carrier>,
     pub(crate) indexes: Indexes,
 }
 
@@ -56,6 +62,7 @@ impl PartialEq for State {
             && self.jobs == other.jobs
             && self.runs == other.runs
             && self.rbac == other.rbac
+            && self.resources == other.resources
     }
 }
 
@@ -189,6 +196,16 @@ impl State {
         &self.rbac
     }
 
+    /// Gantry's own resources: quotas, applications and so on.
+    pub fn resources(&self) -> &Resources {
+        &self.resources
+    }
+
+    /// The cluster's feature version; see [`gantry_model::swarm::FEATURE_VERSION`].
+    pub fn feature_version(&self) -> u32 {
+        self.cluster.as_ref().map_or(0, |record| record.cluster.feature_version)
+    }
+
     /// The tasks of a service that have a container of their own, in arbitrary order.
     pub fn tasks_of_service(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks_and_calls(id).filter(|task| task.call().is_none())
@@ -250,6 +267,19 @@ impl State {
         Ok(())
     }
 
+    /// Returns the state after a batch, for decisions that build on their own earlier changes. Written objects keep
+    /// the present index as their version.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store would refuse the batch.
+    pub fn preview(&self, now: Timestamp, changes: &[Change]) -> Result<State, ValidationError> {
+        let mut next = self.clone();
+        let applied = next.apply(self.index, now, changes);
+        applied.map_err(|refused| ValidationError::Precondition(refused.reason.to_string()))?;
+        Ok(next)
+    }
+
     fn apply_one(&mut self, moment: &LogStamp, change: &Change) -> Result<(), ChangeError> {
         match change {
             Change::Put { object, expect } => {
@@ -276,11 +306,16 @@ impl State {
             ObjectRef::Service(id) => self.service(id).map(|service| service.version),
             ObjectRef::Task(id) => self.task(id).map(|task| task.version),
             ObjectRef::Network(id) => self.network(id).map(|network| network.version),
-            ObjectRef::Secret(id) => self.secret(id).map(|secret| secret.version),
-            ObjectRef::Config(id) => self.config(id).map(|config| config.version),
+            ObjectRef::Secret(id) => {
+                self.secret(id).map(|secret| secret.version).or_else(|| self.carrier_version(id.as_str()))
+            }
+            ObjectRef::Config(id) => {
+                self.config(id).map(|config| config.version).or_else(|| self.carrier_version(id.as_str()))
+            }
             ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
             ObjectRef::Run(id) => self.run(id).map(|run| run.version),
             ObjectRef::Right(key) => self.rbac.get(key).map(|entry| Version { index: entry.version }),
+            ObjectRef::Resource(key) => self.resources.raw(key).map(|resource| resource.metadata.version),
         }
     }
 
@@ -320,11 +355,12 @@ impl State {
             | Object::Task(_)
             | Object::Job(_)
             | Object::Run(_)
-            | Object::Right(_) => {
+            | Object::Right(_)
+            | Object::Resource(_) => {
                 return Ok(());
             }
         };
-        if taken {
+        if taken || self.is_carrier_name_taken(object) {
             Err(ChangeError::NameConflict { kind: kind.to_owned(), name: name.clone() })
         } else {
             Ok(())
@@ -417,6 +453,10 @@ impl State {
             Object::Job(job) => job.version = Version { index: moment.index },
             Object::Run(run) => run.version = Version { index: moment.index },
             Object::Right(entry) => entry.version = moment.index,
+            Object::Resource(resource) => {
+                let metadata = &mut resource.metadata;
+                moment.mark(&mut metadata.version, &mut metadata.created_at, &mut metadata.updated_at)
+            }
         }
         self.insert(moment.index, object);
     }
@@ -435,6 +475,7 @@ impl State {
 
     /// Inserts an object as it is, with its version and times, and updates the indexes.
     pub(crate) fn insert(&mut self, index: u64, object: Object) {
+        let Some(object) = self.insert_if_carrier(index, object) else { return };
         match object {
             Object::Cluster(record) => {
                 self.indexes.networks_touched = index;
@@ -457,10 +498,9 @@ impl State {
             }
             Object::Config(config) => {
                 self.indexes.data_touched = index;
-                let config = Arc::new(*config);
-                let old = self.configs.insert(Arc::clone(&config));
-                self.indexes.accounts.config(old.as_deref(), Some(&config));
+                self.configs.insert(Arc::new(*config));
             }
+            Object::Resource(resource) => self.put_resource(index, *resource),
             Object::Right(entry) => drop(self.rbac.insert(Arc::new(*entry))),
             Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
@@ -474,6 +514,21 @@ impl State {
     fn put_service(&mut self, index: u64, service: Arc<Service>) {
         let (handle, old) = self.services.put(Arc::clone(&service));
         self.indexes.service(index, handle, old.as_deref(), Some(&service));
+    }
+
+    fn put_resource(&mut self, index: u64, resource: RawResource) {
+        self.remove_resource(index, &resource.key());
+        let stored = Arc::new(StoredResource::new(resource));
+        self.indexes.accounts.add_resource(&stored);
+        self.resources.insert(stored);
+    }
+
+    fn remove_resource(&mut self, index: u64, key: &ResourceKey) {
+        self.indexes.resources_touched = index;
+        self.indexes.accounts.remove_resource(key);
+        if let Some(old) = self.resources.remove(key) {
+            self.carriers.remove(old.raw.metadata.id.as_str());
+        }
     }
 
     fn put_job(&mut self, index: u64, job: Arc<JobRecord>) {
@@ -538,12 +593,14 @@ impl State {
             ObjectRef::Secret(id) => {
                 self.indexes.data_touched = index;
                 self.secrets.remove(id.as_str());
+                self.remove_carrier(index, id.as_str());
             }
             ObjectRef::Config(id) => {
                 self.indexes.data_touched = index;
-                let old = self.configs.remove(id.as_str());
-                self.indexes.accounts.config(old.as_deref(), None);
+                self.configs.remove(id.as_str());
+                self.remove_carrier(index, id.as_str());
             }
+            ObjectRef::Resource(key) => self.remove_resource(index, key),
             ObjectRef::Right(key) => drop(self.rbac.remove(key)),
             ObjectRef::Job(id) => {
                 self.jobs.remove(id.as_str());

@@ -13,7 +13,7 @@ mod admission;
 mod ledger;
 mod view;
 
-pub use crate::quota::KIND;
+pub use crate::quota::Quota;
 pub(crate) use admission::{admit, warnings};
 pub(crate) use ledger::Ledger;
 pub use view::{QuotaStatus, QuotaValues, quota_status, quota_statuses};

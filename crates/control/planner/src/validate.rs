@@ -13,7 +13,6 @@ mod swarm;
 
 pub use crate::error::{Kind, ValidationError};
 pub use data::{config_remove, config_spec, secret_remove, secret_spec};
-pub(crate) use handover::check_nodes as check_nodes_hand_over;
 pub use job::job_times;
 pub use network::{network_remove, network_spec};
 pub use node::{node_remove, node_update};

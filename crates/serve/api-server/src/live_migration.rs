@@ -56,11 +56,8 @@ pub async fn execute(
         let name = reached(daemon, &new, TaskState::Running, STEP_TIMEOUT).await?.container_name();
         Ok(LiveMigrationResult { task_id: new, name, paused_ms: paused.as_millis() })
     };
-    let named = |error: ApiError| {
-        // Only Docker's clients expect the prefix of gRPC.
-        let reason = error.message.split_once(" desc = ").map_or(&*error.message, |(_, reason)| reason);
-        ApiError::new(error.status, format!("move {task} to {node}: {reason}"))
-    };
+    let named =
+        |error: ApiError| ApiError::new(error.status, format!("move {task} to {node}: {}", error.message));
     moved.await.map_err(named)
 }
 

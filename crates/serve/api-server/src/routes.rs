@@ -38,6 +38,7 @@ mod plugins;
 mod qos_classes;
 mod quotas;
 mod registry;
+mod resources;
 mod schedulers;
 mod secrets;
 mod services;
@@ -86,6 +87,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(live_migration::routes())
         .merge(jobs::routes())
         .merge(qos_classes::routes())
+        .merge(resources::routes())
         .merge(quotas::routes())
         .merge(maintenance::routes())
         .merge(schedulers::routes())

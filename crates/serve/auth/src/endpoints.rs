@@ -143,6 +143,11 @@ const TABLE: &[(&str, Requirement)] = &[
         "DELETE /gantry/classes/{name} /gantry/quotas/{owner} /gantry/maintenance/{name}",
         All(Delete, Kind::Setting),
     ),
+    // Each kind of resource has its own RBAC kind.
+    ("GET /gantry/resources /gantry/resources/{kind} /gantry/resources/{kind}/{name}", Nothing),
+    ("PUT /gantry/resources/{kind}/{name}", Handler),
+    ("DELETE /gantry/resources/{kind}/{name}", Handler),
+    ("POST /gantry/upgrade/finalize", All(Update, Kind::Swarm)),
     // Their tasks may be anything.
     (
         "* /gantry/schedulers/{name}/subscribe /gantry/schedulers/{name}/accept /gantry/schedulers/{name}/decline",

@@ -3,15 +3,17 @@
 use crate::Authorizer;
 use crate::Principal;
 use axum::extract::{FromRequestParts, RawPathParams};
+use gantry_compose::application::LABEL_PATH;
 use gantry_engine::{ContainerView, VolumeView};
 use gantry_http_server::ApiError;
 use gantry_model::network::Network;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::Task;
-use gantry_model::{fault, job, team};
-use gantry_planner::{State, find};
+use gantry_model::{job, team};
+use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_resources::Metadata;
 use http::request::Parts;
 
 /// The label with the number of a release.
@@ -93,19 +95,41 @@ pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
     if job::is_job(spec) { Kind::Job } else { Kind::Service }
 }
 
-/// Faults, classes, quotas and certificates are configs and secrets with names and labels of Gantry's.
+/// Certificates and ACME challenges are secrets and configs with Gantry's labels, and they affect all teams. So do
+/// those in which the previous release keeps resources.
 pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
-    let is_setting = |key: &String| {
-        key.starts_with("gantry.") && ![LABEL_RELEASE, team::OWNER_LABEL].contains(&key.as_str())
-    };
-    match spec.labels.keys().find(|key| is_setting(key)) {
-        Some(_)
-            if spec.labels.keys().filter(|key| is_setting(key)).all(|key| key.starts_with(fault::LABEL)) =>
-        {
-            Kind::Fault
-        }
-        None if !spec.name.starts_with("gantry.") => kind,
-        _ => Kind::Setting,
+    let is_harmless = |key: &str| [LABEL_RELEASE, team::OWNER_LABEL, LABEL_PATH].contains(&key);
+    let is_setting = spec.labels.keys().any(|key| key.starts_with("gantry.") && !is_harmless(key));
+    if is_setting || spec.name.starts_with("gantry.") { Kind::Setting } else { kind }
+}
+
+/// Whether one of Gantry's own resources is in a principal's lists.
+pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
+    match kind.rbac {
+        Kind::Setting => principal.permissions.reach(Verb::Read, Kind::Setting),
+        _ => principal.may(&resource_operation(Verb::Read, kind, metadata)),
+    }
+}
+
+/// Requires a verb for one of Gantry's own resources, and notes it in the audit log.
+pub fn require_for_resource(
+    principal: &Principal,
+    verb: Verb,
+    kind: &kinds::Kind,
+    metadata: &Metadata,
+) -> Result<(), ApiError> {
+    principal.audit_event.is_about(verb.as_str(), kind.name, &metadata.name);
+    if verb == Verb::Read && sees_resource(principal, kind, metadata) {
+        return Ok(());
+    }
+    principal.require(&resource_operation(verb, kind, metadata))
+}
+
+/// Resources that stand for services belong to a team. All others affect the whole cluster.
+fn resource_operation<'r>(verb: Verb, kind: &kinds::Kind, metadata: &'r Metadata) -> Operation<'r> {
+    match kind.rbac {
+        Kind::Service => Operation::new(verb, Kind::Service, &metadata.name, &metadata.labels),
+        other => Operation::on_all(verb, other),
     }
 }
 

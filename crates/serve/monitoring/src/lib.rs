@@ -5,11 +5,13 @@
 //! | [`metrics`] | `/metrics` for Prometheus |
 //! | [`history`] | the resource usage of the last day, for the dashboard's charts |
 //! | [`alerts`] | rules, the active alerts, and their webhooks |
+//! | [`job_trace`] | the events of jobs, in a file or in PostgreSQL |
 //! | [`container_logs`] | the output of containers, for OpenTelemetry |
 
 pub mod alerts;
 pub mod container_logs;
 pub mod history;
+pub mod job_trace;
 pub mod metrics;
 
 use futures_util::{StreamExt, stream};
@@ -82,10 +84,8 @@ pub struct Monitor {
     pub collector: Arc<gantry_gc::Collector>,
     /// The injected faults.
     pub faults: Arc<gantry_executor::faults::FaultAgent>,
-    /// The hosts for which no certificate could be ordered.
-    pub certificates: Arc<gantry_controllers::acme::Failures>,
     /// Why the job trace cannot be written.
-    pub job_trace: Arc<gantry_controllers::job_trace::LastError>,
+    pub job_trace: job_trace::LastError,
     /// The usage history.
     pub history: history::History,
     /// The active alerts.

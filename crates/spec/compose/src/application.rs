@@ -14,6 +14,7 @@ mod rollout;
 #[cfg(test)]
 mod tests;
 
+pub use data::LABEL_PATH;
 pub use mounts::is_nameless_volume;
 pub use network::link_local;
 

@@ -2,7 +2,7 @@
 
 use super::Settings;
 use super::record::RequestCounts;
-use crate::id::{ConfigId, ServiceId, TaskId};
+use crate::id::{ResourceId, ServiceId, TaskId};
 use crate::subnet::Subnet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub struct Victim {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Injection {
     /// The fault.
-    pub fault: ConfigId,
+    pub fault: ResourceId,
     /// The fault's name.
     pub name: String,
     /// The fault's settings.
@@ -56,7 +56,7 @@ pub struct InjectionRequest {
     /// The cluster's time.
     pub now: Timestamp,
     /// The names of all faults that are not over, by id. The node's stop button needs them.
-    pub faults: BTreeMap<ConfigId, String>,
+    pub faults: BTreeMap<ResourceId, String>,
     /// Injections that begin or go on. All others end. None begins twice.
     pub injections: Vec<Injection>,
 }
@@ -72,7 +72,7 @@ pub struct NodeInventory {
     /// Injections that have ended or failed before the end of their round.
     pub past: Vec<Injection>,
     /// Faults that were stopped at this node.
-    pub stopped: Vec<ConfigId>,
+    pub stopped: Vec<ResourceId>,
     /// What its router has passed on since it began, by service.
     pub requests: BTreeMap<ServiceId, RequestCounts>,
 }

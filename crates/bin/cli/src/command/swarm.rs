@@ -21,6 +21,8 @@ use clap::Subcommand;
 /// Management of the cluster.
 #[derive(Debug, Subcommand)]
 pub enum Swarm {
+    /// Raise the feature version after all nodes are upgraded; they can no longer return to the previous release
+    FinalizeUpgrade,
     /// Save the swarm's state, sealed with its store key
     Backup(backup::Arguments),
     /// Display the root certificate of the cluster
@@ -58,6 +60,12 @@ impl Swarm {
             Swarm::Join(arguments) => join::run(arguments, context).await,
             Swarm::JoinToken(arguments) => join_token::run(arguments, context).await,
             Swarm::Leave(arguments) => leave::run(arguments, context).await,
+            Swarm::FinalizeUpgrade => {
+                context.client.execute(crate::client::Call::post("/gantry/upgrade/finalize")).await?;
+                let version = gantry_model::swarm::FEATURE_VERSION;
+                crate::table::line(&format!("The cluster has feature version {version}."));
+                Ok(())
+            }
             Swarm::Repair(arguments) => repair::run(arguments, context).await,
             Swarm::Restore(arguments) => restore::run(arguments, context).await,
             Swarm::Store(command) => command.run(context).await,

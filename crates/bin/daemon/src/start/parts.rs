@@ -129,6 +129,7 @@ impl<'s> Node<'s> {
             state_dir: settings.data_root.join("cluster"),
             executor: Arc::new(executor),
             timing: configs::timing(settings.cluster_heartbeat_ms),
+            controllers: Default::default(),
         };
         let cluster = Cluster::open(config).await.map_err(StartError::Cluster)?;
         self.engine.sandboxes.set_source(Arc::new(ClusterNetworks::new(cluster.clone())));
@@ -227,8 +228,7 @@ impl<'s> Node<'s> {
             registry: registry.filter(|_| settings.own_registry.storage.is_none()),
             collector: Arc::clone(collector),
             faults: Arc::clone(faults),
-            certificates: Arc::default(),
-            job_trace: Arc::default(),
+            job_trace: Default::default(),
             history: History::open(settings.data_root.join("history")),
             alerts: Default::default(),
         })

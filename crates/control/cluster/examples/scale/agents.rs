@@ -72,7 +72,7 @@ async fn join(leader: &str, root: String, token: String) -> Outcome<Arc<ClientCo
 }
 
 async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn: &mut Option<T>) -> Outcome {
-    let description = serde_json::to_vec(&NodeDescription {
+    let mut description = NodeDescription {
         hostname: format!("agent{number}"),
         platform: NodePlatform { architecture: "x86_64".into(), os: "linux".into() },
         resources: NodeResources {
@@ -81,7 +81,9 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
             ..NodeResources::default()
         },
         ..NodeDescription::default()
-    })?;
+    };
+    gantry_planner::state::upgrade::advertise(&mut description.engine);
+    let description = serde_json::to_vec(&description)?;
     let addr = Ipv4Addr::from(0xC612_0001 + number).to_string();
     let request = SessionRequest { description, data_path_addr: addr.clone(), addr, takes_changes: true };
     let mut client = DispatcherClient::new(connect(leader, Arc::clone(config)).await?);

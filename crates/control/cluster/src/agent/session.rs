@@ -92,6 +92,7 @@ async fn session(agent: &Agent) -> Result<()> {
     let config = &agent.shared.config;
     let described = config.executor.describe().await;
     let mut description = described.clone();
+    gantry_planner::upgrade::advertise(&mut description.engine);
     description.tls_info =
         ca::tls_info(&config.root_pem).map_err(|e| Error::from_cause("describe the node", &e))?;
     let description =

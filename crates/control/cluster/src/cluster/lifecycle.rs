@@ -71,6 +71,7 @@ impl Cluster {
     /// exist yet, for example), it is tried again in the background, and `info` says why.
     pub async fn open(config: ClusterConfig) -> Result<Self> {
         let layout = Layout(config.state_dir.clone());
+        crate::leader::register(&config.controllers);
         let shared = Shared {
             layout,
             membership: RwLock::new(Membership::Outside),

@@ -11,8 +11,8 @@ use gantry_model::node::NodeSpec;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
-use gantry_planner::find;
 use gantry_planner::offer::Launch;
+use gantry_planner::{find, upgrade};
 use gantry_rbac::edit::Step;
 
 fn unexpected() -> Error {
@@ -27,7 +27,7 @@ impl Cluster {
         Cluster { trace, ..self.clone() }
     }
 
-    async fn write(&self, request: Request) -> Result<Reply> {
+    pub(super) async fn write(&self, request: Request) -> Result<Reply> {
         let manager = self.manager()?;
         manager.write(request).await
     }
@@ -159,6 +159,7 @@ impl Cluster {
 
     /// Creates a config.
     pub async fn create_config(&self, spec: DataSpec) -> Result<ConfigId> {
+        upgrade::check_config(&spec)?;
         match self.write(Request::CreateConfig { spec }).await? {
             Reply::Config(id) => Ok(id),
             _ => Err(unexpected()),
@@ -167,6 +168,7 @@ impl Cluster {
 
     /// Changes the labels of a config.
     pub async fn update_config(&self, reference: &str, version: Version, spec: DataSpec) -> Result<()> {
+        upgrade::check_config(&spec)?;
         let id = find::config(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::UpdateConfig { id, version, spec }).await.map(drop)
     }

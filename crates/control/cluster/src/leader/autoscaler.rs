@@ -1,20 +1,20 @@
 //! Scales services by what is asked of them: the nodes report requests and what tasks use, and the user's own figures are
 //! fetched. A request for a service without tasks is reported at once.
 
-use super::Term;
-use crate::error::Error;
+use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use crate::error::Result;
 use crate::manager::writes;
-use gantry_model::id::ServiceId;
+use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::load::ServiceLoad;
 use gantry_model::node::NodeState;
 use gantry_model::service::{Scale, Service, Version};
 use gantry_planner::State;
 use gantry_planner::autoscaler::{Autoscaler, Observation, Policy};
 use jiff::Timestamp;
-use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::mpsc;
+use tokio::sync::watch;
 
 /// How often to look if nobody reports anything.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,76 +33,107 @@ struct ScaledService {
     asked: Option<Instant>,
 }
 
-/// A figure as it comes in.
-type MetricSample = (ServiceId, Result<f64, String>);
+pub struct Autoscalers {
+    services: HashMap<ServiceId, ScaledService>,
+    load_changes: watch::Receiver<u64>,
+    fetches: Tasks<ServiceId, Result<f64, String>>,
+}
 
-pub async fn run(term: Term) {
-    let mut news = term.manager.sessions.load_changes();
-    let mut watched: HashMap<ServiceId, ScaledService> = HashMap::new();
-    let (sender, mut metrics) = mpsc::unbounded_channel::<MetricSample>();
-    while !term.end.is_cancelled() {
-        tokio::select! {
-            changed = news.changed() => if changed.is_err() { return },
-            Some((id, figure)) = metrics.recv() => {
-                if let Some(service) = watched.get_mut(&id) {
-                    service.metric = Some(figure);
+/// What the nodes have reported.
+pub struct Loads {
+    by_service: HashMap<ServiceId, Vec<(NodeId, Timestamp, ServiceLoad)>>,
+    /// Whether every ready node has reported recently.
+    is_whole: bool,
+}
+
+impl Autoscalers {
+    pub fn new(term: &Term) -> Self {
+        let load_changes = term.manager.sessions.load_changes();
+        Self { services: HashMap::new(), load_changes, fetches: Tasks::default() }
+    }
+
+    /// Stores the custom metrics that have arrived, and asks for those that are due.
+    fn fetch_metrics(&mut self, term: &Term) {
+        for (id, metric) in self.fetches.take_finished() {
+            self.services.entry(id).and_modify(|service| service.metric = Some(metric));
+        }
+        for (id, service) in &mut self.services {
+            let is_due = service.asked.is_none_or(|asked| asked.elapsed() >= METRIC_FETCH_INTERVAL);
+            let Some(address) = service.policy.metric.clone().filter(|_| is_due) else { continue };
+            service.asked = Some(Instant::now());
+            let executor = Arc::clone(&term.manager.executor);
+            self.fetches.spawn(id.clone(), async move {
+                match tokio::time::timeout(METRIC_FETCH_INTERVAL, executor.fetch_metric(&address)).await {
+                    Ok(metric) => metric.map_err(|error| error.to_string()),
+                    Err(_) => Err(format!("{address} does not answer")),
                 }
-            }
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            () = term.end.cancelled() => return,
-        }
-        let state = term.manager.store.read();
-        let scaled = decide(&term, &state, &mut watched);
-        for (id, scale) in scaled {
-            if let Err(error) = writes::scale(&term.manager, &id, scale).await {
-                tracing::debug!(service = %id, %error, "a service was not scaled; it is tried again");
-            }
-        }
-        for (id, service) in &mut watched {
-            fetch(&term, id, service, &sender);
+            });
         }
     }
 }
 
-fn decide(
-    term: &Term,
-    state: &State,
-    watched: &mut HashMap<ServiceId, ScaledService>,
-) -> Vec<(ServiceId, Option<Scale>)> {
-    let mut scaled = Vec::new();
-    let limit = term.manager.heartbeat() * 3;
-    let is_whole = LazyCell::new(|| {
+impl Controller for Autoscalers {
+    const NAME: &'static str = "autoscaler";
+    type Observation = Loads;
+    type Effect = (ServiceId, Option<Scale>);
+
+    async fn observe(&mut self, term: &Term) -> Result<Loads> {
+        let (state, sessions, limit) = (term.state(), &term.manager.sessions, term.manager.heartbeat() * 3);
+        self.load_changes.borrow_and_update();
+        self.services.retain(|id, _| state.service(id).is_some());
+        state.persistent_services().for_each(|service| track(&mut self.services, service));
+        self.fetch_metrics(term);
         let mut ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
-        term.since.elapsed() > limit && ready.all(|node| term.manager.sessions.has_loads(&node.id, limit))
-    });
-    for service in state.persistent_services() {
-        let Some(one) = watch(watched, service) else {
-            if service.scale.is_some() {
-                scaled.push((service.id.clone(), None));
-            }
-            continue;
+        let is_whole = !self.services.is_empty()
+            && term.since.elapsed() > limit
+            && ready.all(|node| sessions.has_loads(&node.id, limit));
+        let by_service = self.services.keys().map(|id| (id.clone(), sessions.loads(id, limit))).collect();
+        Ok(Loads { by_service, is_whole })
+    }
+
+    fn plan(&mut self, state: &State, loads: Loads, now: Timestamp) -> Step<Self::Effect> {
+        let scale = |service: &Arc<Service>| {
+            let id = service.id.clone();
+            let Some(one) = self.services.get_mut(&id) else {
+                let is_unscaled =
+                    service.scale.is_some() && matches!(Policy::from_spec(&service.spec), Ok(None));
+                return is_unscaled.then_some((id, None));
+            };
+            let seen = Observation {
+                loads: loads.by_service.get(&id)?,
+                metric: one.metric.as_ref(),
+                is_whole: loads.is_whole,
+            };
+            Some((id, Some(one.autoscaler.decide(service, &one.policy, seen, now)?)))
         };
-        let loads = term.manager.sessions.loads(&service.id, limit);
-        let seen = Observation { loads: &loads, metric: one.metric.as_ref(), is_whole: *is_whole };
-        if let Some(scale) = one.autoscaler.decide(service, &one.policy, seen, Timestamp::now()) {
-            scaled.push((service.id.clone(), Some(scale)));
+        Step::polling(state.persistent_services().filter_map(scale).collect(), now, POLL_INTERVAL)
+    }
+
+    /// Each service is written on its own, so that a conflict with its update does not delay the others.
+    async fn apply(&mut self, term: &Term, effects: Vec<Self::Effect>) -> Result<()> {
+        let mut result = Ok(());
+        for (id, scale) in effects {
+            result = result.and(writes::scale(&term.manager, &id, scale).await);
+        }
+        result
+    }
+
+    async fn changed(&mut self, _: &mut StoreWatch) {
+        tokio::select! {
+            Ok(()) = self.load_changes.changed() => {}
+            () = self.fetches.wait() => {}
         }
     }
-    watched.retain(|id, _| state.service(id).is_some());
-    scaled
 }
 
-/// What is known of a service; `None` if it is not scaled.
-fn watch<'w>(
-    watched: &'w mut HashMap<ServiceId, ScaledService>,
-    service: &Service,
-) -> Option<&'w mut ScaledService> {
+/// Reads a service's policy if its specification has changed.
+fn track(watched: &mut HashMap<ServiceId, ScaledService>, service: &Service) {
     let version = service.spec_since;
     if watched.get(&service.id).is_none_or(|one| one.version != version) {
         // Labels are checked when they are written.
         let Ok(Some(policy)) = Policy::from_spec(&service.spec) else {
             watched.remove(&service.id);
-            return None;
+            return;
         };
         let before = watched.remove(&service.id);
         let is_same = before.as_ref().is_some_and(|one| one.policy.metric == policy.metric);
@@ -111,29 +142,4 @@ fn watch<'w>(
             ScaledService { policy, version, autoscaler, metric: metric.filter(|_| is_same), asked: None };
         watched.insert(service.id.clone(), one);
     }
-    watched.get_mut(&service.id)
-}
-
-/// Asks for the figure of a service, if it has one and it is time.
-fn fetch(
-    term: &Term,
-    id: &ServiceId,
-    service: &mut ScaledService,
-    sender: &mpsc::UnboundedSender<MetricSample>,
-) {
-    let Some(address) = service.policy.metric.clone() else { return };
-    if service.asked.is_some_and(|asked| asked.elapsed() < METRIC_FETCH_INTERVAL) {
-        return;
-    }
-    service.asked = Some(Instant::now());
-    let (executor, end) = (Arc::clone(&term.manager.executor), term.end.clone());
-    let (id, sender) = (id.clone(), sender.clone());
-    gantry_task::spawn(async move {
-        let figure = tokio::time::timeout(METRIC_FETCH_INTERVAL, executor.fetch_metric(&address));
-        let Some(figure) = end.run_until_cancelled(figure).await else { return };
-        let figure =
-            figure.unwrap_or_else(|_| Err(Error::unavailable(format!("{address} does not answer")).into()));
-        // The term may be over.
-        let _ = sender.send((id, figure.map_err(|error| error.to_string())));
-    });
 }

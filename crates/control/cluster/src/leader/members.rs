@@ -1,44 +1,133 @@
 //! Keeps the store's membership as the operator wants it, and publishes it: removes demoted and deleted managers,
 //! and records who is reachable. Promoted nodes ask to be added themselves ([`crate::manager::control`]).
 
-use super::Term;
+use crate::controller::{Controller, Step, Term};
+use crate::error::Result;
 use crate::manager::Manager;
 use gantry_model::id::NodeId;
 use gantry_model::node::{ManagerStatus, NodeRole, NodeState, Reachability};
+use gantry_planner::State;
+use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How often to check without a change in the store, which does not know the reachability.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub async fn run(term: Term) {
-    let mut changes = term.manager.store.watch();
-    // Only the leader writes a node's status as manager. So the other nodes need not be looked at again.
-    let mut listed: BTreeSet<NodeId> = {
-        let state = term.manager.store.read();
-        state
-            .nodes()
-            .iter()
-            .filter(|node| node.manager_status.is_some())
-            .map(|node| node.id.clone())
-            .collect()
-    };
-    loop {
-        changes.borrow_and_update();
-        reconcile(&term.manager, &mut listed).await;
-        if is_cut_off(&term) {
-            tracing::warn!(
-                "this manager reaches etcd, but most nodes do not reach it; another one is to lead"
-            );
-            drop(term.manager.store.hand_over().await);
-            term.pause(POLL_INTERVAL).await;
+pub struct Membership {
+    own: NodeId,
+    /// The nodes that have a manager status. Only the leader writes it, so other nodes need not be checked.
+    listed: BTreeSet<NodeId>,
+}
+
+/// The store's view of its members.
+pub struct Members {
+    addresses: BTreeMap<NodeId, String>,
+    voters: BTreeSet<NodeId>,
+    reachable: BTreeSet<NodeId>,
+    is_cut_off: bool,
+}
+
+pub enum Action {
+    Remove(NodeId),
+    SetStatus(NodeId, Option<ManagerStatus>),
+    HandOver,
+}
+
+impl Membership {
+    pub fn new(term: &Term) -> Self {
+        let state = term.state();
+        let listed = state.nodes().iter().filter(|node| node.manager_status.is_some());
+        Self { own: term.manager.store.id().clone(), listed: listed.map(|node| node.id.clone()).collect() }
+    }
+}
+
+impl Controller for Membership {
+    const NAME: &'static str = "membership";
+    type Observation = Members;
+    type Effect = Action;
+
+    async fn observe(&mut self, term: &Term) -> Result<Members> {
+        let store = &term.manager.store;
+        Ok(Members {
+            addresses: store.members().into_iter().map(|member| (member.node_id, member.addr)).collect(),
+            voters: store.voters(),
+            reachable: store.reachable(),
+            is_cut_off: is_cut_off(term),
+        })
+    }
+
+    fn plan(&mut self, state: &State, members: Members, now: Timestamp) -> Step<Action> {
+        let is_unwanted =
+            |id: &&NodeId| state.node(id).is_none_or(|node| node.spec.role != NodeRole::Manager);
+        let mut actions: Vec<Action> =
+            members.addresses.keys().filter(is_unwanted).cloned().map(Action::Remove).collect();
+        self.listed.extend(members.voters.iter().cloned());
+        for node in self.listed.iter().filter_map(|id| state.node(id)) {
+            let is_voter = members.voters.contains(&node.id);
+            let addr = match is_voter {
+                true => members.addresses.get(&node.id),
+                // A repair or a restore has left it behind. It may lead a generation of its own, so its address must stay known.
+                false if node.spec.role == NodeRole::Manager => {
+                    node.manager_status.as_ref().map(|it| &it.addr)
+                }
+                false => None,
+            };
+            let wanted = addr.map(|addr| ManagerStatus {
+                leader: node.id == self.own,
+                reachability: Some(match is_voter && members.reachable.contains(&node.id) {
+                    true => Reachability::Reachable,
+                    false => Reachability::Unreachable,
+                }),
+                addr: addr.clone(),
+            });
+            if node.manager_status != wanted {
+                actions.push(Action::SetStatus(node.id.clone(), wanted));
+            }
         }
-        tokio::select! {
-            changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            () = term.end.cancelled() => return,
+        actions.extend(members.is_cut_off.then_some(Action::HandOver));
+        Step::polling(actions, now, POLL_INTERVAL)
+    }
+
+    async fn apply(&mut self, term: &Term, actions: Vec<Action>) -> Result<()> {
+        let mut result = Ok(());
+        for action in actions {
+            match action {
+                Action::Remove(id) => remove(&term.manager, &id).await,
+                Action::SetStatus(id, wanted) => {
+                    result = result.and(set_status(&term.manager, &id, wanted).await)
+                }
+                Action::HandOver => {
+                    tracing::warn!(
+                        "this manager reaches etcd, but most nodes do not reach it; another one is to lead"
+                    );
+                    drop(term.manager.store.hand_over().await);
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+        result
+    }
+}
+
+async fn set_status(manager: &Manager, id: &NodeId, wanted: Option<ManagerStatus>) -> Result<()> {
+    let reachability = |status: &Option<ManagerStatus>| status.as_ref()?.reachability;
+    if let Some(node) = manager.store.read().node(id) {
+        let hostname = &node.description.hostname;
+        match (reachability(&node.manager_status), reachability(&wanted)) {
+            (Some(old), Some(new)) if old != new && new == Reachability::Reachable => {
+                tracing::info!(node = %id, %hostname, "a manager is reachable again");
+            }
+            (Some(old), Some(new)) if old != new => {
+                tracing::warn!(node = %id, %hostname, "a manager is {new}")
+            }
+            _ => {}
         }
     }
+    manager
+        .change_node(id, |node| std::mem::replace(&mut node.manager_status, wanted.clone()) != wanted)
+        .await
+        .map_err(Into::into)
 }
 
 /// A lease in etcd says nothing about the way to this manager. If it went on, it would declare all other nodes down.
@@ -56,58 +145,6 @@ fn is_cut_off(term: &Term) -> bool {
     let state = manager.store.read();
     let ready = || state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
     ready().filter(|node| is_heard(&node.id)).count() * 2 < ready().count()
-}
-
-async fn reconcile(manager: &Manager, listed: &mut BTreeSet<NodeId>) {
-    let members: BTreeMap<NodeId, String> =
-        manager.store.members().into_iter().map(|member| (member.node_id, member.addr)).collect();
-    for id in members.keys() {
-        let wanted = manager.store.read().node(id).map(|node| node.spec.role);
-        if wanted != Some(NodeRole::Manager) {
-            remove(manager, id).await;
-        }
-    }
-    let (voters, reachable) = (manager.store.voters(), manager.store.reachable());
-    let state = manager.store.read();
-    listed.extend(voters.iter().cloned());
-    for node in listed.iter().filter_map(|id| state.node(id)) {
-        let is_voter = voters.contains(&node.id);
-        let addr = match is_voter {
-            true => members.get(&node.id),
-            // A repair or a restore has left it behind. It may lead a generation of its own, so its address must stay known.
-            false if node.spec.role == NodeRole::Manager => node.manager_status.as_ref().map(|it| &it.addr),
-            false => None,
-        };
-        let wanted = addr.map(|addr| ManagerStatus {
-            leader: node.id == *manager.store.id(),
-            reachability: Some(match is_voter && reachable.contains(&node.id) {
-                true => Reachability::Reachable,
-                false => Reachability::Unreachable,
-            }),
-            addr: addr.clone(),
-        });
-        if node.manager_status == wanted {
-            continue;
-        }
-        let reachability = |status: &Option<ManagerStatus>| status.as_ref()?.reachability;
-        match (reachability(&node.manager_status), reachability(&wanted)) {
-            (Some(old), Some(new)) if old != new && new == Reachability::Reachable => {
-                tracing::info!(node = %node.id, hostname = %node.description.hostname, "a manager is reachable again");
-            }
-            (Some(old), Some(new)) if old != new => {
-                tracing::warn!(node = %node.id, hostname = %node.description.hostname, "a manager is {new}");
-            }
-            _ => {}
-        }
-        let changed = manager.change_node(&node.id, |node| {
-            let change = node.manager_status != wanted;
-            node.manager_status.clone_from(&wanted);
-            change
-        });
-        if let Err(error) = changed.await {
-            tracing::debug!(%error, node = %node.id, "noting a manager's reachability failed; trying again");
-        }
-    }
 }
 
 async fn remove(manager: &Manager, id: &NodeId) {

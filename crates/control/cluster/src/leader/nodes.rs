@@ -1,13 +1,15 @@
 //! Marks nodes as down if their heartbeats fail, or at once if most other nodes say that they are dead. Fences those
 //! whose lease has run out, and records clocks that are off.
 
-use super::Term;
 use crate::config::LEASE_DURATION;
+use crate::controller::{Controller, Step, StoreWatch, Term};
+use crate::error::Result;
 use futures_util::future::join_all;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
 use gantry_planner::failure_detector::{Evidence, dead_nodes};
 use gantry_planner::{Change, Object, State, clock, lease};
+use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -20,81 +22,146 @@ const RECENT_CONTACT_WINDOW: Duration = Duration::from_secs(2);
 /// The time that a node has to kill its singletons when its lease has run out.
 const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-pub async fn run(term: Term) {
-    let mut suspects = BTreeSet::new();
-    let mut listening = term.since;
-    loop {
-        let (period, begun) = (term.manager.heartbeat(), Instant::now());
-        if !term.pause((period / 4).clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1)).await {
-            return;
-        }
-        if begun.elapsed() > POLL_INTERVAL_RANGE.1 + period {
+pub struct NodeHealth {
+    /// The nodes that were found dead at the last check.
+    suspects: BTreeSet<NodeId>,
+    /// Since when this leader has read heartbeats without a pause.
+    listening: Instant,
+    /// When the last step ended.
+    idle_since: Instant,
+}
+
+/// What the leader has heard from the nodes.
+pub struct Heartbeats {
+    evidence: Evidence,
+    /// Nodes that have missed too many heartbeats.
+    late: Vec<NodeId>,
+    /// Nodes with singletons whose lease has run out.
+    expired: Vec<NodeId>,
+    /// How far each node's clock is ahead of the cluster's, in milliseconds.
+    skews: Vec<(NodeId, i64)>,
+    period: Duration,
+}
+
+pub enum Action {
+    MarkDead(NodeId),
+    MarkLate(Vec<NodeId>),
+    /// Gives up the singletons of a node.
+    Fence(NodeId, Vec<Change>),
+    /// Records clock skews, for the next leader and for operators.
+    RecordClocks(Vec<Change>),
+}
+
+impl NodeHealth {
+    pub fn new(term: &Term) -> Self {
+        Self { suspects: BTreeSet::new(), listening: term.since, idle_since: term.since }
+    }
+
+    /// A leader that has just begun to listen gives each node as much time as if it had just spoken.
+    fn is_late(&self, term: &Term, id: &NodeId) -> bool {
+        let heard = term.manager.sessions.last_heard(id).unwrap_or(self.listening);
+        heard.max(self.listening).elapsed() > term.manager.heartbeat() * MAX_MISSED_HEARTBEATS
+    }
+}
+
+impl Controller for NodeHealth {
+    const NAME: &'static str = "node-health";
+    type Observation = Heartbeats;
+    type Effect = Action;
+
+    async fn observe(&mut self, term: &Term) -> Result<Heartbeats> {
+        let period = term.manager.heartbeat();
+        if self.idle_since.elapsed() > POLL_INTERVAL_RANGE.1 + period {
             // This manager was stopped, or is overloaded. Heartbeats may wait for it unread.
-            listening = Instant::now();
+            self.listening = Instant::now();
         }
-        let state = term.manager.store.read();
-        let dead = dead_nodes(&state, &evidence(&term));
-        // A node must be found dead twice in a row, because nodes do not all fall silent at the same moment
-        // when a network fails.
-        for id in dead.intersection(&suspects) {
-            give_up(&term, id).await;
-        }
-        suspects = dead;
-        let limit = period * MAX_MISSED_HEARTBEATS;
+        term.clocks_synced().await;
+        let (state, store) = (term.state(), &term.manager.store);
         let expected = state
             .nodes()
             .iter()
             .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown));
-        // A leader that has just begun to listen gives each node as much time as if it had just spoken.
-        let is_late = |node: &Node| {
-            term.manager.sessions.last_heard(&node.id).unwrap_or(listening).max(listening).elapsed() > limit
+        let offset = store.clock_offset();
+        let skew = |id: &NodeId| {
+            Some((id.clone(), if id == store.id() { 0 } else { store.clocks().ahead(id)? } - offset))
         };
-        let late = expected.filter(|node| is_late(node));
-        // The store commits all of these together.
-        join_all(late.map(|node| miss(&term, &node.id, limit, is_late))).await;
-        for id in lease::silent(&state) {
-            fence(&term, &state, id).await;
+        Ok(Heartbeats {
+            evidence: evidence(term),
+            late: expected.map(|node| &node.id).filter(|id| self.is_late(term, id)).cloned().collect(),
+            expired: lease::silent(&state)
+                .into_iter()
+                .filter(|id| has_lease_expired(term, id))
+                .cloned()
+                .collect(),
+            skews: state.nodes().iter().filter_map(|node| skew(&node.id)).collect(),
+            period,
+        })
+    }
+
+    fn plan(&mut self, state: &State, heard: Heartbeats, now: Timestamp) -> Step<Action> {
+        let dead = dead_nodes(state, &heard.evidence);
+        // A node must be found dead twice in a row, because nodes do not all fall silent at the same moment
+        // when a network fails.
+        let mut actions: Vec<Action> =
+            dead.intersection(&self.suspects).cloned().map(Action::MarkDead).collect();
+        self.suspects = dead;
+        actions.push(Action::MarkLate(heard.late));
+        for id in heard.expired {
+            let changes = lease::fence(state, &id, now);
+            actions.extend((!changes.is_empty()).then_some(Action::Fence(id, changes)));
         }
-        record_clocks(&term, &state).await;
+        let record = |(id, skew): (NodeId, i64)| {
+            let node =
+                state.node(&id).filter(|node| (skew - node.clock_skew).abs() >= clock::TOLERANCE_MILLIS)?;
+            let node = Node { clock_skew: clock::noticeable(skew), ..Node::clone(node) };
+            Some(Change::replace(Object::Node(Box::new(node))))
+        };
+        let clocks: Vec<Change> = heard.skews.into_iter().filter_map(record).collect();
+        actions.extend((!clocks.is_empty()).then_some(Action::RecordClocks(clocks)));
+        Step::polling(actions, now, (heard.period / 4).clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
+    }
+
+    /// Failures are not returned, because a backoff would delay the detection of other nodes' failures.
+    async fn apply(&mut self, term: &Term, actions: Vec<Action>) -> Result<()> {
+        let manager = &term.manager;
+        for action in actions {
+            match action {
+                Action::MarkDead(id) => give_up(term, &id).await,
+                Action::MarkLate(ids) => {
+                    let limit = manager.heartbeat() * MAX_MISSED_HEARTBEATS;
+                    // The store commits all of these together.
+                    join_all(ids.iter().map(|id| miss(term, id, limit, |node| self.is_late(term, &node.id))))
+                        .await;
+                }
+                Action::Fence(id, changes) => {
+                    // Without a session it gets no lease, and a new session changes the node in the store first.
+                    manager.sessions.dismiss(&id);
+                    if has_lease_expired(term, &id) && manager.store.propose(changes).await.is_ok() {
+                        tracing::warn!(node = %id, "the lease of a node has run out; its singletons start elsewhere");
+                    }
+                }
+                Action::RecordClocks(changes) => {
+                    if let Err(error) = manager.store.propose(changes).await {
+                        tracing::debug!(%error, "recording clocks failed; trying again");
+                    }
+                }
+            }
+        }
+        self.idle_since = Instant::now();
+        Ok(())
+    }
+
+    async fn changed(&mut self, _: &mut StoreWatch) {
+        std::future::pending().await
     }
 }
 
-/// Gives up the singletons of a silent node once they have certainly ended.
-async fn fence(term: &Term, state: &State, id: &NodeId) {
-    let manager = &term.manager;
+/// Whether the singletons of a silent node have certainly ended.
+fn has_lease_expired(term: &Term, id: &NodeId) -> bool {
     // The leader before this one gave out leases until it noticed that it had no majority.
-    let inherited = term.since + manager.timing.election * 2;
-    let has_run_out = || {
-        manager.sessions.last_lease(id).unwrap_or(inherited).max(inherited).elapsed()
-            > LEASE_DURATION + FENCE_GRACE_PERIOD
-    };
-    let changes = if has_run_out() { lease::fence(state, id, manager.store.now()) } else { Vec::new() };
-    if changes.is_empty() {
-        return;
-    }
-    // Without a session it gets no lease, and a new session changes the node in the store first.
-    manager.sessions.dismiss(id);
-    if has_run_out() && manager.store.propose(changes).await.is_ok() {
-        tracing::warn!(node = %id, "the lease of a node has run out; its singletons start elsewhere");
-    }
-}
-
-/// Writes down how far each clock is off, for the next leader and for people.
-async fn record_clocks(term: &Term, state: &State) {
-    let store = &term.manager.store;
-    let offset = store.clock_offset();
-    let changed = state.nodes().iter().filter_map(|node| {
-        let ahead = if node.id == *store.id() { 0 } else { store.clocks().ahead(&node.id)? };
-        let clock_skew = clock::noticeable(ahead - offset);
-        let is_news = (ahead - offset - node.clock_skew).abs() >= clock::TOLERANCE_MILLIS;
-        is_news.then(|| Change::replace(Object::Node(Box::new(Node { clock_skew, ..Node::clone(node) }))))
-    });
-    let changes: Vec<Change> = changed.collect();
-    if !changes.is_empty()
-        && let Err(error) = store.propose(changes).await
-    {
-        tracing::debug!(%error, "recording clocks failed; trying again");
-    }
+    let inherited = term.since + term.manager.timing.election * 2;
+    let renewed = term.manager.sessions.last_lease(id).unwrap_or(inherited).max(inherited);
+    renewed.elapsed() > LEASE_DURATION + FENCE_GRACE_PERIOD
 }
 
 /// Collects which node hears which. Managers also speak to the leader through Raft.

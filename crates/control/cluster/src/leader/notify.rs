@@ -1,7 +1,11 @@
 //! Tells the sessions about changes of the store. A change wakes only the nodes that it concerns, so its cost does not depend on
 //! the size of the cluster.
 
-use super::Term;
+use crate::config::RemoteManager;
+use crate::controller::{Controller, Step, StoreWatch, Term};
+use crate::error::Result;
+use gantry_planner::State;
+use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
 /// A round owes a pause of so many times its own length, up to the debounce time.
@@ -24,24 +28,54 @@ impl Throttle {
     }
 }
 
-pub async fn run(term: Term) {
-    let manager = &term.manager;
-    let mut changes = manager.store.watch();
-    let mut environment = None;
-    let mut pace = Throttle { debounce: manager.timing.debounce, even: Instant::now() };
-    loop {
-        changes.borrow_and_update();
+/// The managers and the heartbeat interval, which every node is told.
+type Environment = (Vec<RemoteManager>, Duration);
+
+pub struct Notifier {
+    environment: Option<Environment>,
+    throttle: Throttle,
+    /// The earliest time for the next round.
+    next: Instant,
+}
+
+/// Wakes the sessions that the latest changes concern, or all of them.
+pub struct Announce {
+    is_for_all: bool,
+}
+
+impl Notifier {
+    pub fn new(term: &Term) -> Self {
+        let throttle = Throttle { debounce: term.manager.timing.debounce, even: term.since };
+        Self { environment: None, throttle, next: term.since }
+    }
+}
+
+impl Controller for Notifier {
+    const NAME: &'static str = "assignments";
+    type Observation = Environment;
+    type Effect = Announce;
+
+    async fn observe(&mut self, term: &Term) -> Result<Environment> {
+        Ok((term.manager.store.members(), term.manager.heartbeat()))
+    }
+
+    fn plan(&mut self, _: &State, environment: Environment, _: Timestamp) -> Step<Announce> {
+        let is_for_all = self.environment.as_ref() != Some(&environment);
+        self.environment = Some(environment);
+        Step { changes: Vec::new(), effects: vec![Announce { is_for_all }], wake_at: None }
+    }
+
+    async fn apply(&mut self, term: &Term, effects: Vec<Announce>) -> Result<()> {
         let begun = Instant::now();
-        let now = Some((manager.store.members(), manager.heartbeat()));
-        let is_for_all = std::mem::replace(&mut environment, now.clone()) != now;
-        manager.announce(is_for_all);
-        let next = begun + pace.after(begun, begun.elapsed());
-        tokio::select! {
-            changed = changes.changed() => if changed.is_err() { return },
-            () = term.end.cancelled() => return,
-        }
-        if next > Instant::now() {
-            tokio::time::sleep_until(next.into()).await;
+        effects.iter().for_each(|effect| term.manager.announce(effect.is_for_all));
+        self.next = begun + self.throttle.after(begun, begun.elapsed());
+        Ok(())
+    }
+
+    async fn changed(&mut self, store: &mut StoreWatch) {
+        store.changed().await;
+        if self.next > Instant::now() {
+            tokio::time::sleep_until(self.next.into()).await;
         }
     }
 }

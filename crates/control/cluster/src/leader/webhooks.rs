@@ -1,12 +1,13 @@
 //! Tells the web hooks of jobs about runs that have failed. The run says in the store that this is still to do, so the next
 //! leader does what this one could not. A hook may therefore be told twice.
 
-use super::Term;
+use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
+use crate::error::Result;
 use crate::manager::writes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use gantry_model::id::ServiceId;
 use gantry_model::job::{JobSpec, Run, RunId};
-use gantry_planner::{Change, Object};
+use gantry_planner::{Change, Object, State};
+use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,25 +21,43 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// How long after the end of its run a message is given up.
 const MAX_MESSAGE_AGE: Duration = Duration::from_secs(600);
 
-pub async fn run(term: Term) {
-    let (mut telling, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-    loop {
-        tokio::select! {
-            Some(job) = telling.next() => drop(busy.remove(&job)),
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            () = term.end.cancelled() => return,
-        }
-        let mut unnotified: Vec<Arc<Run>> = term.manager.store.read().unnotified_runs().cloned().collect();
-        // Each hook gets one message at a time, the oldest first.
-        unnotified.sort_unstable_by_key(|run| run.number);
-        for run in unnotified.into_iter().filter(|run| busy.insert(run.job_id.clone())) {
-            let term = &term;
-            telling.push(async move {
-                notify(term, &run).await;
-                while mark_notified(term, &run.id).await.is_err() && term.pause(INITIAL_BACKOFF).await {}
-                run.job_id.clone()
+/// Each job's webhook gets one message at a time.
+#[derive(Default)]
+pub struct JobWebhooks(Tasks<ServiceId>);
+
+impl Controller for JobWebhooks {
+    const NAME: &'static str = "job-webhooks";
+    /// The jobs whose webhook is being called.
+    type Observation = BTreeSet<ServiceId>;
+    type Effect = Arc<Run>;
+
+    async fn observe(&mut self, _: &Term) -> Result<BTreeSet<ServiceId>> {
+        self.0.take_finished();
+        Ok(self.0.running().cloned().collect())
+    }
+
+    fn plan(&mut self, state: &State, mut busy: BTreeSet<ServiceId>, now: Timestamp) -> Step<Arc<Run>> {
+        let mut runs: Vec<Arc<Run>> = state.unnotified_runs().cloned().collect();
+        runs.sort_unstable_by_key(|run| run.number);
+        runs.retain(|run| busy.insert(run.job_id.clone()));
+        Step::polling(runs, now, POLL_INTERVAL)
+    }
+
+    async fn apply(&mut self, term: &Term, runs: Vec<Arc<Run>>) -> Result<()> {
+        for run in runs {
+            let term = term.clone();
+            self.0.spawn(run.job_id.clone(), async move {
+                notify(&term, &run).await;
+                while mark_notified(&term, &run.id).await.is_err() {
+                    tokio::time::sleep(INITIAL_BACKOFF).await;
+                }
             });
         }
+        Ok(())
+    }
+
+    async fn changed(&mut self, _: &mut StoreWatch) {
+        self.0.wait().await;
     }
 }
 

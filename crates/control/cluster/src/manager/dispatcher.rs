@@ -105,6 +105,16 @@ impl Manager {
 
     async fn node_arrived(&self, subject: &Subject, request: &SessionRequest) -> Result<(), Status> {
         let description: NodeDescription = status::parse(&request.description, "the description of a node")?;
+        let (supported, needed) = (description.engine.feature_version, self.store.read().feature_version());
+        if supported < needed {
+            return Err(status::refusal(
+                Error::precondition(format!(
+                    "node {} supports feature version {supported}, but the cluster has {needed}: upgrade Gantry on that node",
+                    description.hostname
+                )),
+                None,
+            ));
+        }
         self.change_node(&subject.node_id, |node| {
             let same = node.status.state == NodeState::Ready
                 && node.description == description

@@ -7,6 +7,8 @@ use gantry_model::job::Run;
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
+use gantry_planner::kinds::KINDS;
+use gantry_planner::resource::StoredResource;
 use gantry_planner::{Changed, Keyed, State};
 use std::sync::Arc;
 use tokio::sync::broadcast;
@@ -17,11 +19,11 @@ pub const BACKLOG: usize = 1024;
 /// A change to an object of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// `service`, `node`, `network`, `secret`, `config`, `job`.
+    /// `service`, `node`, `network`, `secret`, `config`, `job`, or the kind of a resource.
     pub kind: &'static str,
     /// `create`, `update`, `remove`, or the new state of a job's run.
     pub action: &'static str,
-    /// Its id.
+    /// Its id; the name for a resource.
     pub id: String,
     /// Its name.
     pub name: String,
@@ -76,6 +78,10 @@ fn compare(old: &State, new: &State) -> Vec<ClusterEvent> {
     events.add("config", new.configs().changes(old.configs()), |c| &c.spec.name, config);
     events.add("node", new.nodes().changes(old.nodes()), |n| &n.description.hostname, node_changes);
     events.add("service", new.services().changes(old.services()), |s| &s.spec.name, service_changes);
+    for kind in KINDS {
+        let changes = new.resources().changes(old.resources(), kind.name);
+        events.add(kind.name, changes, |stored| &stored.raw.metadata.name, resource_changes);
+    }
     events.0.extend(new.runs().changes(old.runs()).into_iter().filter_map(run_event));
     events.0
 }
@@ -92,6 +98,12 @@ fn run_event(Changed { before, now }: Changed<'_, Run>) -> Option<ClusterEvent> 
         name: run.job.clone(),
         changes,
     })
+}
+
+/// A new status is not an event.
+fn resource_changes(old: &StoredResource, new: &StoredResource) -> Option<Differences> {
+    (old.raw.spec != new.raw.spec || old.raw.metadata.labels != new.raw.metadata.labels)
+        .then(Differences::default)
 }
 
 fn node_changes(old: &Node, new: &Node) -> Option<Differences> {

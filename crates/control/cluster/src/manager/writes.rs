@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::{Change, ChangeError, Object, State, live_migration};
+use gantry_planner::{Change, ChangeError, Object, State, kinds, live_migration, upgrade};
 use std::sync::Arc;
 
 /// How often a write without a version is repeated if the object changed meanwhile.
@@ -28,9 +28,10 @@ const MAX_ATTEMPTS: usize = 10;
 /// [`Error::into_status`].
 pub fn execute(manager: &Manager, request: Request) -> BoxFuture<'_, Result<Reply>> {
     Box::pin(async move {
-        // Docker's clients know nothing about rights.
-        let is_plain = matches!(request, Request::EditRights(_));
-        carry_out(manager, request).await.map_err(|error| if is_plain { error } else { error.into_status() })
+        let is_dockers = request.is_dockers();
+        carry_out(manager, request)
+            .await
+            .map_err(|error| if is_dockers { error.into_status() } else { error })
     })
 }
 
@@ -57,6 +58,14 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::UpdateConfig { id, version, spec } => data::update_config(manager, &id, version, spec).await,
         Request::RemoveConfig { id } => data::remove_config(manager, &id).await,
         Request::EditRights(steps) => rbac::edit(manager, &steps).await,
+        Request::PutResource { resource, mode } => {
+            change(manager, |state| kinds::put(state, &resource, mode, manager.store.now())).await
+        }
+        Request::PutStatus(resource) => change(manager, |state| kinds::put_status(state, &resource)).await,
+        Request::RemoveResource(key) => {
+            change(manager, |state| kinds::remove(state, &key, manager.store.now())).await
+        }
+        Request::RaiseFeatureVersion => change(manager, upgrade::raise).await,
         Request::BeginMove { task, node, fresh } => {
             change(manager, |state| {
                 live_migration::begin(state, &task, &node, fresh.clone(), manager.store.now())

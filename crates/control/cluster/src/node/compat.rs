@@ -65,7 +65,7 @@ fn the_files_of_0_1_are_read() {
 fn files_of_a_newer_program_are_refused_by_name() {
     let (_dir, layout) = left_by_0_1();
     let keystore = Keystore::open(&layout.certificates(), None).expect("a data key");
-    let newer = br#"{"format":3,"all else":"is another"}"#;
+    let newer = br#"{"format":4,"all else":"is another"}"#;
     fs::write(layout.settings(), newer).expect("written");
     fs::write(layout.agent().join("agent.json"), newer).expect("written");
     let packed = zstd::encode_all(newer.as_slice(), 0).expect("packed");
@@ -78,10 +78,10 @@ fn files_of_a_newer_program_are_refused_by_name() {
         Keystore::open(&layout.certificates(), None).expect_err("refused").to_string(),
     ]
     .into_iter()
-    .zip([1, 1, 2, 1])
+    .zip([1, 1, 3, 1])
     {
         assert!(
-            refusal.ends_with(&format!("format 3 is newer than this program, which reads up to {known}")),
+            refusal.ends_with(&format!("format 4 is newer than this program, which reads up to {known}")),
             "{refusal}"
         );
     }

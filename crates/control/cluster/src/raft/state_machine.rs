@@ -26,8 +26,8 @@ pub type Snapshot = SnapshotOf<Types, Bytes>;
 
 /// The name under which the vault seals a snapshot.
 const SNAPSHOT_SEAL_LABEL: &str = "a snapshot of Raft";
-/// The newest version of the file's format. 2 has jobs and their runs.
-const FORMAT: u32 = 2;
+/// The newest version of the file's format. 3 has resources.
+const FORMAT: u32 = 3;
 /// Where the last field of the file begins.
 const STATE_FIELD_PREFIX: &[u8] = br#","state":"#;
 /// Compression level of zstd. Snapshots are written often and read rarely.
@@ -174,9 +174,9 @@ impl StateMachine {
     }
 }
 
-/// The oldest format that holds a state. A cluster without jobs can still have managers of the release before.
+/// The format that the cluster's feature version allows.
 fn format_of(state: &State) -> u32 {
-    if state.jobs().is_empty() && state.runs().is_empty() { 1 } else { FORMAT }
+    if state.feature_version() == 0 { 2 } else { FORMAT }
 }
 
 fn encode(meta: SnapshotMeta, state: State) -> io::Result<Bytes> {

@@ -108,7 +108,7 @@ fn plays_dead(agent: &FaultAgent) -> bool {
 }
 
 fn is_stored(agent: &FaultAgent, fault: &StoredFault) -> bool {
-    agent.cluster.known_state().is_some_and(|state| state.config(&fault.id).is_some())
+    agent.cluster.known_state().is_some_and(|state| fault.is_in(&state))
 }
 
 #[derive(Default)]

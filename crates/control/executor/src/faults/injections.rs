@@ -12,7 +12,7 @@ use gantry_model::fault::{
     Entry, FaultEvent, Injection, InjectionRequest, NodeInventory, ObservedAddress, ObservedContainer,
     RequestCounts,
 };
-use gantry_model::id::{ConfigId, TaskId};
+use gantry_model::id::{ResourceId, TaskId};
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +33,9 @@ pub struct Injections {
 #[derive(Debug, Default)]
 struct InjectionTable {
     /// The names of the faults that ran when the leader last spoke.
-    names: BTreeMap<ConfigId, String>,
+    names: BTreeMap<ResourceId, String>,
     /// Those that were stopped here.
-    stopped: BTreeSet<ConfigId>,
+    stopped: BTreeSet<ResourceId>,
     /// The injections of the present rounds, also those that have ended.
     all: Vec<(Injection, Handle)>,
     /// How far the cluster's time is ahead of this node's.
@@ -78,7 +78,7 @@ impl Injections {
     }
 
     /// The faults that the leader has last spoken of.
-    pub fn names(&self) -> BTreeMap<ConfigId, String> {
+    pub fn names(&self) -> BTreeMap<ResourceId, String> {
         self.lock().names.clone()
     }
 
@@ -95,26 +95,26 @@ impl Injections {
     }
 
     /// The stop button: ends the injections of these faults, and takes no more of them. The leader learns it with its next survey.
-    pub async fn stop(&self, faults: &BTreeSet<ConfigId>) {
+    pub async fn stop(&self, faults: &BTreeSet<ResourceId>) {
         self.lock().stopped.extend(faults.iter().cloned());
         faults.iter().for_each(|fault| self.records.mark_stopped(fault));
         self.end_where(|injection| faults.contains(&injection.fault), "the fault was stopped").await;
     }
 
     /// This node's part of a record, and whether it is cut off.
-    pub fn record(&self, fault: &ConfigId) -> std::io::Result<(Vec<Entry>, bool)> {
+    pub fn record(&self, fault: &ResourceId) -> std::io::Result<(Vec<Entry>, bool)> {
         self.records.read(fault)
     }
 
     /// Ends a fault's injections, and removes its record.
-    pub async fn forget(&self, fault: &ConfigId) -> std::io::Result<()> {
+    pub async fn forget(&self, fault: &ResourceId) -> std::io::Result<()> {
         self.stop(&[fault.clone()].into()).await;
         self.records.remove(fault)
     }
 }
 
 /// Adds an entry to a fault's record.
-pub fn append_record(agent: &FaultAgent, fault: &ConfigId, what: FaultEvent) {
+pub fn append_record(agent: &FaultAgent, fault: &ResourceId, what: FaultEvent) {
     let time =
         if agent.cluster.known_state().is_some() { agent.cluster.now() } else { agent.injections.now() };
     agent.injections.records.add(fault, &Entry { time, node: agent.name.clone(), what });

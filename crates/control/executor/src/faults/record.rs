@@ -1,7 +1,7 @@
 //! A node's part of the records: a file of JSON lines for each fault. No fault fails because its record can't be written.
 
 use gantry_model::fault::Entry;
-use gantry_model::id::ConfigId;
+use gantry_model::id::ResourceId;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ pub struct Records(pub PathBuf);
 
 impl Records {
     /// An id may come from any client.
-    fn path(&self, fault: &ConfigId, ending: &str) -> io::Result<PathBuf> {
-        ConfigId::parse(fault.as_str()).map_err(io::Error::other)?;
+    fn path(&self, fault: &ResourceId, ending: &str) -> io::Result<PathBuf> {
+        ResourceId::parse(fault.as_str()).map_err(io::Error::other)?;
         Ok(self.0.join(format!("{fault}.{ending}")))
     }
 
-    fn append(&self, fault: &ConfigId, ending: &str, bytes: &[u8]) {
+    fn append(&self, fault: &ResourceId, ending: &str, bytes: &[u8]) {
         let write = || {
             fs::create_dir_all(&self.0)?;
             let mut file = File::options().append(true).create(true).open(self.path(fault, ending)?)?;
@@ -38,7 +38,7 @@ impl Records {
     }
 
     /// Adds an entry. Its line begins with the break, so one that a full disk has cut off harms no other.
-    pub fn add(&self, fault: &ConfigId, entry: &Entry) {
+    pub fn add(&self, fault: &ResourceId, entry: &Entry) {
         self.append(
             fault,
             RECORD_EXTENSION,
@@ -47,7 +47,7 @@ impl Records {
     }
 
     /// The entries, and whether later ones were left out for lack of room.
-    pub fn read(&self, fault: &ConfigId) -> io::Result<(Vec<Entry>, bool)> {
+    pub fn read(&self, fault: &ResourceId) -> io::Result<(Vec<Entry>, bool)> {
         let bytes = match fs::read(self.path(fault, RECORD_EXTENSION)?) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
@@ -57,17 +57,17 @@ impl Records {
     }
 
     /// Notes that a fault was stopped here, for later daemons.
-    pub fn mark_stopped(&self, fault: &ConfigId) {
+    pub fn mark_stopped(&self, fault: &ResourceId) {
         self.append(fault, STOPPED_EXTENSION, b"");
     }
 
     /// Whether that was noted.
-    pub fn was_stopped(&self, fault: &ConfigId) -> bool {
+    pub fn was_stopped(&self, fault: &ResourceId) -> bool {
         self.path(fault, STOPPED_EXTENSION).is_ok_and(|path| path.exists())
     }
 
     /// Removes the files of a fault.
-    pub fn remove(&self, fault: &ConfigId) -> io::Result<()> {
+    pub fn remove(&self, fault: &ResourceId) -> io::Result<()> {
         [RECORD_EXTENSION, STOPPED_EXTENSION].into_iter().try_for_each(|ending| {
             match fs::remove_file(self.path(fault, ending)?) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

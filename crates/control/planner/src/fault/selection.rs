@@ -7,7 +7,7 @@ use super::snapshot::{ClusterSnapshot, ContainerSnapshot, NodeSnapshot};
 use super::{StoredFault, later};
 use gantry_model::digest::Digest;
 use gantry_model::fault::{EXEMPT_LABEL, Effect, Injection, Policy, SchedulePhase, Victim};
-use gantry_model::id::{ConfigId, NodeId};
+use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::subnet::Subnet;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +23,9 @@ pub struct Decision {
     /// All injections that should exist, by node.
     pub injections: BTreeMap<NodeId, Vec<Injection>>,
     /// Why a fault hits nobody in its round, or lets somebody go.
-    pub held_back: Vec<(ConfigId, u64, String)>,
+    pub held_back: Vec<(ResourceId, u64, String)>,
     /// Rounds that must be in the store before their injections are sent, because these can't be taken back.
-    pub to_store: Vec<(ConfigId, u64)>,
+    pub to_store: Vec<(ResourceId, u64)>,
 }
 
 /// A container or a node.

@@ -20,7 +20,7 @@ fn fault(name: &str, text: &str) -> StoredFault {
         settings.0.entry(key.to_owned()).or_default().push(value.to_owned());
     }
     let spec = FaultSpec { name: name.to_owned(), settings, ..FaultSpec::default() };
-    let (id, policy) = (ConfigId::parse(name).unwrap(), spec.policy().unwrap());
+    let (id, policy) = (ResourceId::parse(name).unwrap(), spec.policy().unwrap());
     StoredFault { id, spec, policy, created_at: at(0), stopped_at: None, last_round: 0 }
 }
 

@@ -2,12 +2,12 @@
 
 use super::{holds_resources, is_live};
 use crate::amounts::Amounts;
-use crate::config_labels;
-use crate::quota::{KIND, Quota};
+use crate::quota::Quota;
+use crate::resource::StoredResource;
 use crate::table::{Keyed, Table};
-use gantry_model::secret::Config;
 use gantry_model::service::Service;
 use gantry_model::task::Task;
+use gantry_resources::{Resource, ResourceKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -125,16 +125,19 @@ impl Accounts {
         }
     }
 
-    /// Follows a change to a config. Its settings were checked when it was written.
-    pub(crate) fn config(&mut self, old: Option<&Config>, new: Option<&Config>) {
-        let read = |config: Option<&Config>| config_labels::of_config(KIND, &config?.spec);
-        if let Some((owner, _)) = read(old) {
-            Arc::make_mut(&mut self.quotas).remove(&owner);
-        }
-        if let Some((owner, settings)) = read(new)
-            && let Ok(quota) = Quota::parse(&owner, &settings)
+    /// Indexes a resource if it is a quota.
+    pub(crate) fn add_resource(&mut self, stored: &StoredResource) {
+        if stored.raw.kind == Quota::KIND
+            && let Ok(quota) = stored.typed::<Quota>()
         {
-            Arc::make_mut(&mut self.quotas).insert(owner, quota);
+            Arc::make_mut(&mut self.quotas).insert(quota.metadata.name.clone(), *quota.spec);
+        }
+    }
+
+    /// Forgets a resource if it is a quota.
+    pub(crate) fn remove_resource(&mut self, key: &ResourceKey) {
+        if key.kind == Quota::KIND {
+            Arc::make_mut(&mut self.quotas).remove(&key.name);
         }
     }
 }

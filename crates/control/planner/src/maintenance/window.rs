@@ -2,16 +2,15 @@
 
 use crate::constraint::Constraints;
 use crate::schedule::{self, Timetable};
-use crate::settings::{self, Settings};
 use crate::state::State;
 use gantry_model::node::{Availability, Maintenance, Node};
 use gantry_model::{duration, team};
+use gantry_resources::{FieldError, Metadata, Resource, Settings, from_value};
 use jiff::Timestamp;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The kind of the configs that hold windows ([`crate::settings`]).
-pub const KIND: &str = "gantry.maintenance";
 const KEYS: [&str; 7] = ["schedule", "zone", "duration", "drain", "pause", "nodes", "constraint"];
 /// How long the drain and the pause before it take, unless the window says otherwise.
 const DEFAULT_LEAD_TIME: Duration = Duration::from_mins(10);
@@ -21,7 +20,9 @@ const MAX_DURATION: Duration = Duration::from_hours(366 * 24);
 /// A maintenance window.
 #[derive(Debug, Clone)]
 pub struct Window {
+    /// Its name.
     pub name: String,
+    /// Its settings as they were written.
     pub settings: Settings,
     starts: Timetable,
     duration: Duration,
@@ -34,18 +35,18 @@ pub struct Window {
     constraints: Constraints,
 }
 
-impl Window {
-    /// The windows of a cluster. Their settings were checked when they were written.
-    pub fn all(state: &State) -> impl Iterator<Item = Self> {
-        state.configs().iter().filter_map(|config| {
-            let (name, settings) = settings::of_config(KIND, &config.spec)?;
-            Self::parse(name, settings, config.created_at?.timestamp()).ok()
-        })
-    }
+impl Resource for Window {
+    const KIND: &'static str = "maintenance-window";
+    const NOUN: &'static str = "maintenance window";
+    const DESCRIPTION: &'static str = "Times at which nodes are drained";
+    const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
+    type Status = ();
 
-    /// Reads and checks the settings. Intervals count from `origin`.
-    pub fn parse(name: String, settings: Settings, origin: Timestamp) -> Result<Self, String> {
-        let refuse = |key: &str, reason: &str| format!("invalid maintenance window {name}: {key}: {reason}");
+    fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
+        let (name, settings): (_, Settings) = (metadata.name.clone(), from_value(spec)?);
+        // Intervals count from the creation.
+        let origin = metadata.created_at.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp());
+        let refuse = |key: &str, reason: &str| FieldError::new(key, reason);
         team::check_name(&name).map_err(|reason| refuse("name", &reason))?;
         if let Some(key) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
             return Err(refuse(key, &format!("there is no such setting, only {}", KEYS.join(", "))));
@@ -75,7 +76,9 @@ impl Window {
         let pause = span("pause", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
         Ok(Self { name, settings, starts, duration, drain, pause, nodes, constraints })
     }
+}
 
+impl Window {
     /// Whether it is for this node.
     pub fn covers(&self, node: &Node) -> bool {
         (self.nodes.is_empty() || names(node).any(|name| self.nodes.contains(name)))

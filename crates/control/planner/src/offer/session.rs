@@ -311,7 +311,8 @@ impl Session {
 /// The windows that have a time to come, the earliest first.
 fn coming_windows(state: &State, now: Timestamp) -> Vec<(Window, Maintenance)> {
     let with_time = |window: Window| window.phase(now).map(|(next, _)| (window, next));
-    let mut all: Vec<_> = Window::all(state).filter_map(with_time).collect();
+    let mut all: Vec<_> =
+        state.resources().all::<Window>().map(|window| window.spec.clone()).filter_map(with_time).collect();
     all.sort_by_key(|(_, next)| next.start);
     all
 }

@@ -10,6 +10,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
 use gantry_model::task::Task;
 use gantry_rbac::record::Entry;
+use gantry_resources::RawResource;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
@@ -18,7 +19,12 @@ use std::sync::Arc;
 /// last, and nodes before tasks.
 #[derive(Serialize)]
 struct SnapshotRef<'s> {
-    index: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    /// The index, from feature version 1 on. An older release would skip `resources` and lose them. Without `index`
+    /// it refuses the snapshot, whether that is in Raft, in etcd or in a backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
     cluster: Option<&'s ClusterRecord>,
     nodes: Vec<&'s Node>,
     services: Vec<&'s Service>,
@@ -32,12 +38,15 @@ struct SnapshotRef<'s> {
     runs: Vec<&'s Run>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rights: Vec<&'s Entry>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    resources: Vec<&'s RawResource>,
 }
 
 /// The state in a snapshot, or some of its objects. A large snapshot is read in many parts, on several threads.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Part {
+    #[serde(alias = "revision")]
     index: Option<u64>,
     cluster: Option<ClusterRecord>,
     nodes: Vec<Node>,
@@ -49,6 +58,7 @@ pub struct Part {
     jobs: Vec<Shared<JobRecord>>,
     runs: Vec<Run>,
     rights: Vec<Entry>,
+    resources: Vec<RawResource>,
 }
 
 /// An object that is read into its final place. A list of very many large ones would be copied as it grows, and once more.
@@ -67,17 +77,19 @@ fn listed<T: Keyed>(table: &Table<T>) -> Vec<&T> {
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         SnapshotRef {
-            index: self.index,
+            index: (self.feature_version() == 0).then_some(self.index),
+            revision: (self.feature_version() > 0).then_some(self.index),
             cluster: self.cluster.as_deref(),
             nodes: listed(&self.nodes),
             services: listed(&self.services),
             tasks: listed(&self.tasks),
             networks: listed(&self.networks),
-            secrets: listed(&self.secrets),
-            configs: listed(&self.configs),
+            secrets: listed(&self.secrets).into_iter().chain(self.carrier_secrets()).collect(),
+            configs: listed(&self.configs).into_iter().chain(self.carrier_configs()).collect(),
             jobs: listed(&self.jobs),
             runs: listed(&self.runs),
             rights: listed(&self.rbac),
+            resources: self.resources.sorted().filter(|resource| !self.is_carried(resource)).collect(),
         }
         .serialize(to)
     }
@@ -144,6 +156,7 @@ impl Reader {
             let objects = (part.secrets.into_iter().map(Box::new).map(Object::Secret))
                 .chain(part.rights.into_iter().map(Box::new).map(Object::Right))
                 .chain(part.configs.into_iter().map(Box::new).map(Object::Config))
+                .chain(part.resources.into_iter().map(Object::from))
                 .chain(part.nodes.into_iter().map(Box::new).map(Object::Node))
                 .chain(part.networks.into_iter().map(Box::new).map(Object::Network))
                 .chain(part.runs.into_iter().map(Box::new).map(Object::Run));

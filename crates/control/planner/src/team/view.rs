@@ -3,9 +3,9 @@
 use super::Ledger;
 use super::admission::asked;
 use crate::amounts::{Amounts, Resource};
-use crate::quota::KIND;
-use crate::settings::{self, Settings};
+use crate::quota::Quota;
 use crate::state::State;
+use gantry_resources::{Settings, from_value};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -70,11 +70,9 @@ pub fn quota_statuses(state: &State) -> Vec<QuotaStatus> {
         .filter(|name| !name.is_empty())
         .map(|name| (name.as_str(), (status_from_indexes(state, &ledger, name), Amounts::default())))
         .collect();
-    for (name, settings) in
-        state.configs().iter().filter_map(|config| settings::of_config(KIND, &config.spec))
-    {
-        if let Some((standing, _)) = all.get_mut(name.as_str()) {
-            (standing.has_quota, standing.settings) = (true, settings);
+    for quota in state.resources().all::<Quota>() {
+        if let Some((standing, _)) = all.get_mut(quota.metadata.name.as_str()) {
+            (standing.has_quota, standing.settings) = (true, from_value(&quota.raw.spec).unwrap_or_default());
         }
     }
     for spec in state.services().iter().map(|service| &service.spec) {

@@ -39,9 +39,6 @@ pub fn config_spec(
     wanted: DataSpec,
     existing: Option<&Config>,
 ) -> Result<DataSpec, ValidationError> {
-    crate::qos_class::check(&wanted)?;
-    crate::quota::check(&wanted)?;
-    crate::maintenance::check(&wanted)?;
     if let Some(existing) = existing {
         return only_labels(wanted, &existing.spec);
     }
@@ -61,7 +58,6 @@ pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), ValidationErr
 
 /// Checks that no service uses a config.
 pub fn config_remove(state: &State, config: &Config) -> Result<(), ValidationError> {
-    crate::qos_class::check_unused(state, config)?;
     let uses = |container: &ContainerSpec| container.configs.iter().any(|used| used.config_id == config.id);
     check_unused(state, "config", &config.spec.name, uses)
 }

@@ -1,18 +1,16 @@
 //! Checks of services whose tasks hand over sockets or state.
 
 use super::{ValidationError, spec};
-use crate::state::State;
 use gantry_model::function::Function;
 use gantry_model::handover::{Handover, LABEL, SOCKETS_LABEL};
 use gantry_model::job;
 use gantry_model::service::ServiceSpec;
 
 /// Checks the labels, and writes into the template what the nodes must know of them.
-pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
+pub(super) fn check(wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
     let handover = Handover::from_spec(wanted).or_else(spec)?;
     if !handover.is_empty() {
         check_kind(wanted, &handover)?;
-        check_nodes(state)?;
     }
     wanted.task_template.handover = handover;
     Ok(())
@@ -31,17 +29,5 @@ fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), Validatio
         spec(format!("label {SOCKETS_LABEL}: the service has the network of another container"))
     } else {
         Ok(())
-    }
-}
-
-/// An older worker would start the program without its sockets, and an older manager would forget who shares an address.
-pub(crate) fn check_nodes(state: &State) -> Result<(), ValidationError> {
-    let mut described = state.nodes().iter().map(|node| &node.description);
-    match described.find(|node| !node.engine.engine_version.is_empty() && !node.engine.knows_handover) {
-        Some(old) => Err(ValidationError::Precondition(format!(
-            "node {} knows neither hand-overs nor moves: upgrade or remove it first",
-            old.hostname
-        ))),
-        None => Ok(()),
     }
 }

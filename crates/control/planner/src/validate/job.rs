@@ -16,9 +16,6 @@ const MAX_OVERLAPPING_RUNS: u32 = 30;
 /// Checks the labels of jobs and singletons, and writes into the template what the nodes must know of them.
 pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
     wanted.task_template.singleton = job::is_singleton(wanted).or_else(spec)?;
-    if wanted.task_template.singleton || job::is_job(wanted) {
-        check_nodes(state)?;
-    }
     let mut configs = wanted.update_config.iter().chain(&wanted.rollback_config);
     if wanted.task_template.singleton && configs.any(|config| config.order() == UpdateOrder::StartFirst) {
         return spec(format!(
@@ -45,18 +42,6 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Valid
         container.open_stdin |= job.resident == Some(ResidentTrigger::Stdin);
     }
     Ok(())
-}
-
-/// An older manager could not read the runs in its log, and an older worker would run a singleton without a lease.
-fn check_nodes(state: &State) -> Result<(), ValidationError> {
-    let mut described = state.nodes().iter().map(|node| &node.description);
-    match described.find(|node| !node.engine.engine_version.is_empty() && !node.engine.knows_jobs) {
-        Some(old) => Err(ValidationError::Precondition(format!(
-            "node {} knows neither jobs nor singletons: upgrade or remove it first",
-            old.hostname
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Refuses what the containers of such a job can't do.

@@ -40,7 +40,7 @@ pub fn service_spec(
         Function::from_spec(&wanted).ok().flatten().filter(|_| !wanted.task_template.owner.is_empty());
     let calls = function.map_or(0, |function| function.at_once + function.warm);
     wanted.task_template.calls = u16::try_from(calls).unwrap_or(u16::MAX);
-    handover::check(state, &mut wanted)?;
+    handover::check(&mut wanted)?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());

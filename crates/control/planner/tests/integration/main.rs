@@ -12,6 +12,7 @@ mod networks;
 mod offers;
 mod quotas;
 mod reference;
+mod resources;
 mod runs;
 mod scheduling;
 mod services;

@@ -1,10 +1,11 @@
 //! Maintenance windows: nodes are paused, drained and given back by the clock.
 
-use crate::teams::settings_of;
 use crate::world::{World, global, node, replicated};
 use gantry_model::node::Availability::{self, Active, Drain, Pause};
-use gantry_planner::maintenance::{self, KIND};
-use gantry_planner::{Change, ObjectRef, Planner, settings};
+use gantry_planner::{Change, ObjectRef, Planner, maintenance};
+use gantry_resources::ResourceKey;
+
+pub const KIND: &str = "maintenance-window";
 
 impl World {
     /// Goes to a time, and returns the availability of the first node.
@@ -67,15 +68,14 @@ fn the_strictest_window_counts_and_follows_labels_and_removal() {
     assert_ne!(world.planner.plan(&world.state, world.now, &mut world.ids).changes, []);
     assert_eq!(world.at(now), Drain);
     for (name, then) in [("rack", Pause), ("soon", Active)] {
-        let id = settings::definition(&world.state, KIND, name).expect("the window").id.clone();
-        world.apply(&[Change::delete(ObjectRef::Config(id))]);
+        world.apply(&[Change::delete(ObjectRef::Resource(ResourceKey::new(KIND, name)))]);
         assert_eq!(world.at(now), then);
     }
 }
 
 #[test]
 fn a_window_that_cannot_be_meant_is_refused() {
-    let world = World::new(1);
+    let mut world = World::new(1);
     for (text, reason) in [
         ("nodes=", "nodes: expected their names, or a constraint"),
         ("nodes=host2", "node host2 not found"),
@@ -87,8 +87,8 @@ fn a_window_that_cannot_be_meant_is_refused() {
         ("constraint=rack", "constraint: "),
         ("colour=red", "colour: there is no such setting"),
     ] {
-        let wanted = settings_of(&format!("nodes=host1|schedule=@daily|duration=1h|{text}"));
-        let refusal = maintenance::check_request(&world.state, "w", &wanted, world.now).expect_err(text);
+        let wanted = format!("nodes=host1|schedule=@daily|duration=1h|{text}");
+        let refusal = world.put(KIND, "w", &wanted).expect_err(text);
         assert!(refusal.to_string().contains(reason), "{refusal}");
     }
 }

@@ -7,7 +7,7 @@ use gantry_model::node::Availability;
 use gantry_model::service::ServiceSpec;
 use gantry_model::team::OWNER_LABEL;
 use gantry_planner::offer::{self, Event, Launch, Offer, Progress, Session, SubscribeRequest};
-use gantry_planner::{job, maintenance};
+use gantry_planner::job;
 use jiff::SignedDuration;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +98,7 @@ fn offers_stay_within_the_quota_and_begin_with_reserved_room() {
         world.change_node(number, |node| drop(node.spec.labels.insert(OWNER_LABEL.into(), owner.into())));
     }
     world.quota("a", "cpu=6");
-    world.set(maintenance::KIND, "w", "nodes=host4|schedule=2026-02-01|duration=1h");
+    world.set(crate::maintenance::KIND, "w", "nodes=host4|schedule=2026-02-01|duration=1h");
     let mut session = subscribe(&world, "a");
     let [Event::Offer(own), Event::Offer(rest)] = &events(&mut session, &world)[..] else {
         panic!("two offers")

@@ -1,6 +1,6 @@
 //! Quotas: what they refuse, what they let wait, and the ways around them.
 
-use crate::teams::{CPU, owned, settings_of};
+use crate::teams::{CPU, owned};
 use crate::world::{World, global, replicated, set_image};
 use gantry_model::id::ServiceId;
 use gantry_model::node::Availability;
@@ -9,7 +9,7 @@ use gantry_model::service::{
 };
 use gantry_model::task::TaskState;
 use gantry_model::team::OWNER_LABEL;
-use gantry_planner::{Change, Object, settings, team, validate};
+use gantry_planner::{Change, Object, team, validate};
 use serde_json::json;
 
 fn refusal(world: &World, spec: ServiceSpec) -> String {
@@ -34,8 +34,7 @@ fn full(order: UpdateOrder) -> (World, ServiceId) {
 #[test]
 fn wrong_settings_are_refused_with_their_key() {
     for text in ["cpu=-1", "cpu=NaN", "memory=much", "services=1.5", "weight=0", "gpus=1"] {
-        let config = settings::config(team::KIND, "a", &settings_of(text));
-        let reason = validate::config_spec(&World::new(1).state, config, None).expect_err(text).to_string();
+        let reason = World::new(1).put("quota", "a", text).expect_err(text).to_string();
         assert!(
             reason.starts_with(&format!("invalid quota a: {}: ", text.split('=').next().unwrap())),
             "{reason}"

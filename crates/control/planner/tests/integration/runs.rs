@@ -474,15 +474,6 @@ fn a_singleton_that_becomes_a_job_waits_for_its_old_container() {
 }
 
 #[test]
-fn a_cluster_with_an_older_node_takes_no_job() {
-    let mut world = world(2);
-    world.change_node(2, |node| node.description.engine.engine_version = "0.1.0".into());
-    let reason = validate::service_spec(&world.state, spec("new", "short", "schedule="), None)
-        .expect_err("it is refused");
-    assert!(reason.to_string().starts_with("node host2 knows neither"));
-}
-
-#[test]
 fn a_new_leader_of_very_many_jobs_begins_with_the_one_that_is_due_and_forgets_none() {
     let mut world = world(1);
     let new = |number: usize, schedule: &str| {

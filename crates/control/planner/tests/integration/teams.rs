@@ -4,13 +4,16 @@ use crate::offers::{launch, task};
 use crate::runs;
 use crate::simulation::{Rng, seeds};
 use crate::world::{World, node, replicated, set_image};
-use gantry_model::id::{ConfigId, ServiceId, TaskId};
+use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::job::JobAction;
-use gantry_model::secret::Config;
 use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources, UpdateConfig, UpdateOrder};
 use gantry_model::task::TaskState;
 use gantry_model::team::OWNER_LABEL;
-use gantry_planner::{Change, Object, State, job, maintenance, settings, team, validate};
+use gantry_planner::kinds::{self, PutMode};
+use gantry_planner::upgrade;
+use gantry_planner::validate::ValidationError;
+use gantry_planner::{Change, State, job, team};
+use gantry_resources::{RawResource, Settings};
 use std::collections::BTreeSet;
 
 pub const CPU: i64 = 1_000_000_000;
@@ -26,7 +29,7 @@ pub fn owned(mut spec: ServiceSpec, owner: &str, cpus: i64, gibibytes: i64) -> S
 }
 
 /// Reads `cpu=2|weight=3`.
-pub fn settings_of(text: &str) -> settings::Settings {
+pub fn settings_of(text: &str) -> Settings {
     text.split('|')
         .filter_map(|one| one.split_once('='))
         .map(|(key, value)| (key.into(), value.into()))
@@ -34,16 +37,29 @@ pub fn settings_of(text: &str) -> settings::Settings {
 }
 
 impl World {
-    /// Creates or replaces a quota or a window.
+    /// Creates or replaces a quota or a window, without the checks of a client's write.
     pub fn set(&mut self, kind: &str, name: &str, text: &str) {
-        let spec = settings::config(kind, name, &settings_of(text));
-        let spec = validate::config_spec(&State::default(), spec, None).expect("good settings");
-        let id = ConfigId::parse(&format!("{}-{name}", kind.len())).expect("an id");
-        self.apply(&[Change::force(Object::Config(Box::new(Config { id, spec, ..Config::default() })))]);
+        self.apply(&[Change::force(RawResource::new(kind, name, &settings_of(text)).into())]);
+    }
+
+    /// Writes a resource as the API does.
+    pub fn put(&mut self, kind: &str, name: &str, text: &str) -> Result<(), ValidationError> {
+        let mut resource = RawResource::new(kind, name, &settings_of(text));
+        resource.metadata.id = self.ids.resource();
+        let changes = kinds::put(&self.state, &resource, PutMode::Apply, self.now)?;
+        self.write(changes);
+        Ok(())
+    }
+
+    /// Writes a batch as the leader does, in the format that the cluster's feature version allows.
+    pub fn write(&mut self, changes: Vec<Change>) -> Vec<Change> {
+        let changes = upgrade::encode(&self.state, changes);
+        self.apply(&changes);
+        changes
     }
 
     pub fn quota(&mut self, owner: &str, text: &str) {
-        self.set(team::KIND, owner, text);
+        self.set("quota", owner, text);
     }
 
     /// The processors that count in an owner's quota.
@@ -88,7 +104,7 @@ fn act(world: &mut World, dice: &mut Rng, round: usize) {
         8 if dice.roll(3) == 0 => {
             let (start, node) = (world.now + jiff::SignedDuration::from_secs(6), node(number));
             world.set(
-                maintenance::KIND,
+                crate::maintenance::KIND,
                 "w",
                 &format!("nodes={node}|schedule={start}|duration=9s|drain=2s|pause=2s"),
             );

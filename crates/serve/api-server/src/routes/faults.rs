@@ -9,7 +9,7 @@ use gantry_auth::Principal;
 use gantry_executor::faults::injections;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::fault::{FaultSpec, InjectionRequest};
-use gantry_model::id::ConfigId;
+use gantry_model::id::ResourceId;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use jiff::SignedDuration;
@@ -117,6 +117,6 @@ async fn forget(daemon: Shared, Path(fault): Path<String>) -> Reply {
     )
 }
 
-fn id(text: &str) -> Result<ConfigId, ApiError> {
-    ConfigId::parse(text).map_err(|error| ApiError::bad_request(error.to_string()))
+fn id(text: &str) -> Result<ResourceId, ApiError> {
+    ResourceId::parse(text).map_err(|error| ApiError::bad_request(error.to_string()))
 }

@@ -4,11 +4,12 @@ use crate::daemon::Shared;
 use crate::routing::{Routes, get};
 use gantry_auth::Principal;
 use gantry_auth::resource::sees_service;
-use gantry_controllers::acme::certificates;
+use gantry_executor::certificates::certificates;
 use gantry_http_server::{Reply, stream};
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
 use gantry_planner::assignment::http_ingress_services;
+use gantry_resources::certificate::Certificate;
 use gantry_router::labels::{self, NamedMiddlewares};
 use serde::Serialize;
 
@@ -46,7 +47,6 @@ async fn list(daemon: Shared, principal: Principal) -> Reply {
     let state = daemon.cluster.state().await?;
     let services = http_ingress_services(&state);
     let named = NamedMiddlewares::from_services(services.iter().map(|service| &**service));
-    let refused = daemon.monitor.certificates.all();
     let certificates = certificates(&state);
     let certified_until = |host: &&str| {
         let of_host = certificates.iter().filter(|certificate| certificate.covers(host));
@@ -58,8 +58,10 @@ async fn list(daemon: Shared, principal: Principal) -> Reply {
     }) {
         for route in labels::read(service, &named).routes {
             let hosts = route.rule.hosts().unwrap_or_default();
-            let no_certificate = refused.iter().find(|(host, _)| hosts.contains(&host.as_str()));
-            let trouble = route.closed.or_else(|| no_certificate.map(|(_, reason)| reason.clone()));
+            let mut ordered = hosts.iter().filter_map(|host| state.resources().get::<Certificate>(host));
+            let no_certificate = ordered.find(|certificate| certificate.status.failures > 0);
+            let trouble =
+                route.closed.or_else(|| no_certificate.map(|certificate| certificate.status.error.clone()));
             let trouble = trouble.or_else(|| why_no_task(&state, service));
             rows.push(Row {
                 port: service.port(route.target.port),

@@ -1,15 +1,11 @@
 //! The endpoints below `/gantry/maintenance`.
 
-use super::jobs::refused;
-use super::settings::{Kind, NamedSettings, state};
-use crate::daemon::{Daemon, Shared};
+use super::settings::{self, NamedSettings, state};
+use crate::daemon::Shared;
 use crate::routing::{Routes, get};
 use axum::extract::Path;
-use gantry_http_server::{ApiError, Json, Reply, stream};
-use gantry_planner::maintenance;
-use gantry_planner::settings::Settings;
-
-const WINDOW: Kind = Kind { label: maintenance::KIND, noun: "maintenance window" };
+use gantry_http_server::{Json, Reply, stream};
+use gantry_planner::maintenance::{self, Window};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
@@ -24,24 +20,19 @@ async fn list(daemon: Shared) -> Reply {
 
 async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
     let all = maintenance::views(&*state(&daemon).await?, daemon.cluster.now());
-    stream::json(all.iter().find(|window| window.name == name).ok_or_else(|| WINDOW.missing(&name))?)
-}
-
-async fn check(daemon: &Daemon, name: &str, wanted: &Settings) -> Result<(), ApiError> {
-    maintenance::check_request(&*daemon.cluster.state().await?, name, wanted, daemon.cluster.now())
-        .map_err(refused)
+    stream::json(
+        all.iter().find(|window| window.name == name).ok_or_else(|| settings::missing::<Window>(&name))?,
+    )
 }
 
 async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
-    check(&daemon, &wanted.name, &wanted.settings).await?;
-    WINDOW.create(&daemon, &wanted).await
+    settings::create::<Window>(&daemon, &wanted).await
 }
 
 async fn update(daemon: Shared, Path(name): Path<String>, Json(wanted): Json<NamedSettings>) -> Reply {
-    check(&daemon, &name, &wanted.settings).await?;
-    WINDOW.replace(&daemon, &name, &wanted.settings).await
+    settings::replace::<Window>(&daemon, &name, &wanted.settings).await
 }
 
 async fn remove(daemon: Shared, Path(name): Path<String>) -> Reply {
-    WINDOW.remove(&daemon, &name).await
+    settings::remove::<Window>(&daemon, &name).await
 }

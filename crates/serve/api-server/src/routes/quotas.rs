@@ -1,13 +1,11 @@
 //! The endpoints below `/gantry/quotas`.
 
-use super::settings::{Kind, NamedSettings, state};
+use super::settings::{self, NamedSettings, state};
 use crate::daemon::Shared;
 use crate::routing::{Routes, get};
 use axum::extract::Path;
 use gantry_http_server::{Json, Reply, stream};
-use gantry_planner::team;
-
-const QUOTA: Kind = Kind { label: team::KIND, noun: "quota" };
+use gantry_planner::team::{self, Quota};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
@@ -21,17 +19,20 @@ async fn list(daemon: Shared) -> Reply {
 }
 
 async fn inspect(daemon: Shared, Path(owner): Path<String>) -> Reply {
-    stream::json(&team::quota_status(&*state(&daemon).await?, &owner).ok_or_else(|| QUOTA.missing(&owner))?)
+    stream::json(
+        &team::quota_status(&*state(&daemon).await?, &owner)
+            .ok_or_else(|| settings::missing::<Quota>(&owner))?,
+    )
 }
 
 async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
-    QUOTA.create(&daemon, &wanted).await
+    settings::create::<Quota>(&daemon, &wanted).await
 }
 
 async fn update(daemon: Shared, Path(owner): Path<String>, Json(wanted): Json<NamedSettings>) -> Reply {
-    QUOTA.replace(&daemon, &owner, &wanted.settings).await
+    settings::replace::<Quota>(&daemon, &owner, &wanted.settings).await
 }
 
 async fn remove(daemon: Shared, Path(owner): Path<String>) -> Reply {
-    QUOTA.remove(&daemon, &owner).await
+    settings::remove::<Quota>(&daemon, &owner).await
 }

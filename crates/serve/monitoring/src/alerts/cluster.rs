@@ -12,6 +12,7 @@ use gantry_planner::State;
 use gantry_planner::assignment::serves;
 use gantry_planner::job::problems;
 use gantry_planner::status::is_up_to_date;
+use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().filter_map(lost));
         alerts.extend(nodes.iter().flat_map(paths));
         alerts.extend(nodes.iter().filter_map(clock));
+        alerts.extend(refused_certificates(&state));
+        alerts.extend(invalid_resources(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         alerts.extend(
             state.persistent_services().filter_map(|service| service_alert(&state, service, rules, now)),
@@ -42,6 +45,25 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts.iter_mut().for_each(|alert| alert.is_of_cluster = true);
     alerts
+}
+
+fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
+    state.resources().all::<Certificate>().filter(|certificate| certificate.status.failures > 0).map(|certificate| {
+        let host = &certificate.metadata.name;
+        let summary = format!("There is no new certificate for {host}: {}.", certificate.status.error);
+        let advice = format!(
+            "{host} must lead to a node of this cluster, and ports 80 or 443 must be open. It is tried again later, or at once after `gantry resource rm certificate {host}`"
+        );
+        Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
+    })
+}
+
+fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {
+    gantry_planner::kinds::invalid(state).map(|(key, error)| {
+        let summary = format!("The stored {key} is invalid and has no effect: {error}.");
+        let advice = format!("Update or remove it. To see it: `gantry resource inspect {key}`");
+        Alert::new("InvalidResource", Severity::Critical, key.to_string()).summary(summary).advice(advice)
+    })
 }
 
 /// How many tasks of each service have failed lately; empty on nodes that are no managers.

@@ -19,7 +19,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let mut alerts: Vec<Alert> = disk(monitor, limits).into_iter().chain(filling(monitor)).collect();
     alerts.extend(certificates(monitor, limits));
     alerts.extend(http_ingress(monitor));
-    alerts.extend(refused(monitor));
+    alerts.extend(controllers(monitor));
     alerts.extend(job_trace(monitor));
     alerts.extend(faults(monitor));
     alerts.extend(monitor.engine.containers.each().filter_map(|view| container(&view, limits)));
@@ -103,12 +103,15 @@ fn http_ingress(monitor: &Monitor) -> Option<Alert> {
     Some(Alert::new("FrontDoorClosed", Severity::Critical, &monitor.name).summary(summary).advice(advice))
 }
 
-/// The ACME server gives no certificate for these hosts. The leading manager asks it.
-fn refused(monitor: &Monitor) -> impl Iterator<Item = Alert> {
-    monitor.certificates.all().into_iter().map(|(host, reason)| {
-        let summary = format!("There is no new certificate for {host}: {reason}.");
-        let advice = format!("{host} must lead to a node of this cluster, and ports 80 or 443 must be open. It is tried again later");
-        Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
+/// Steps of controllers fail now and then, when another write is faster.
+fn controllers(monitor: &Monitor) -> impl Iterator<Item = Alert> {
+    monitor.cluster.controllers().failures().into_iter().map(|failure| {
+        let summary = format!(
+            "The {} controller on {} keeps failing: {}.",
+            failure.controller, monitor.name, failure.error
+        );
+        let alert = Alert::new("ControllerFails", Severity::Critical, failure.controller).summary(summary);
+        alert.advice("It keeps retrying. See the daemon's log: `journalctl -u gantry`").after(60)
     })
 }
 

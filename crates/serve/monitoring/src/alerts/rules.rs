@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 22] = [
+const BUILT_IN: [&str; 24] = [
     "NoLeader",
     "ManagerLost",
     "NodeDown",
@@ -36,6 +36,8 @@ const BUILT_IN: [&str; 22] = [
     "FaultInjected",
     "FrontDoorClosed",
     "CertificateRefused",
+    "ControllerFails",
+    "InvalidResource",
     INVALID_RULES_ALERT,
 ];
 /// The rule about the file itself.

@@ -21,7 +21,8 @@ pub fn notify(monitor: &Monitor, begun: Vec<Alert>, ended: Vec<Alert>, now: Time
     if hooks.is_empty() {
         return;
     }
-    let speaks = reports_cluster_alerts(monitor);
+    // Every manager sees the cluster's alerts. The leader sends them, and without one each manager does.
+    let speaks = monitor.cluster.is_leader() || !monitor.cluster.has_leader();
     for (mut alerts, status) in [(begun, "firing"), (ended, "resolved")] {
         alerts.retain(|alert| speaks || !alert.is_of_cluster);
         if alerts.is_empty() {
@@ -32,15 +33,6 @@ pub fn notify(monitor: &Monitor, begun: Vec<Alert>, ended: Vec<Alert>, now: Time
             gantry_task::spawn(send(hook.clone(), message.clone(), Arc::clone(&monitor.settings.http)));
         }
     }
-}
-
-/// Every manager sees the cluster, and the leader tells. Without a leader each of them does.
-fn reports_cluster_alerts(monitor: &Monitor) -> bool {
-    let nodes = monitor.cluster.known_nodes();
-    let leads =
-        |node: &&gantry_model::node::Node| node.manager_status.as_ref().is_some_and(|status| status.leader);
-    let leader = nodes.iter().find(leads);
-    leader.is_none_or(|leader| leader.id == monitor.cluster.info().node_id)
 }
 
 async fn send(hook: String, message: Bytes, config: Arc<gantry_http_client::Config>) {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const LABEL_KEY: &str = "com.docker.compose.key";
 
 /// The label with the path of a file below the folder that is mounted.
-const LABEL_PATH: &str = "gantry.path";
+pub const LABEL_PATH: &str = "gantry.path";
 
 /// Where a content comes from.
 struct Source<'a> {

@@ -15,13 +15,19 @@ use crate::store::store_dir::Description;
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
 use gantry_model::service::Version;
+use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
 use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
+use gantry_rbac::Policy;
 use jiff::Timestamp;
 use serde::Deserialize;
 
 /// So many names are told in one sentence.
 const MAX_LISTED_NAMES: usize = 10;
+const RBAC_RECORDS: &str = "Users, groups, roles, tokens and sockets";
+const ACCESS_CONTROL_OFF_WARNING: &str = "WARNING: the backup has no users, so this turns access control off. Everybody who can reach a node's socket, or has a client certificate, may do everything.";
+const REVOKED_ACCESS_WARNING: &str =
+    "WARNING: passwords, tokens and permissions that were revoked since the backup are valid again.";
 const DATA_LOSS_WARNING: &str =
     "All later changes are lost, their tasks are stopped, and jobs may run again.";
 
@@ -86,7 +92,7 @@ impl Cluster {
         notes.extend(differences(&state, &present));
         let managers = self.store().await?.managers.into_iter().filter(|other| other.index == 0);
         notes.extend(managers.map(|other| absent(&format!("{} ({})", other.hostname, other.addr))));
-        notes.push("All later changes are lost, and jobs may run again. Nodes, tokens and the swarm's settings stay.".into());
+        notes.push("All later changes are lost, and jobs may run again. Nodes, join tokens and the swarm's settings stay.".into());
         let recovery = Recovery { url: place.url().to_owned(), may_lose: true, notes };
         if !request.dry_run {
             self.continue_with(&node, node.settings(), &state, place).await?;
@@ -126,6 +132,7 @@ impl Cluster {
                     .into()
             }
         });
+        notes.extend((may_lose && !state.rbac().is_empty()).then(|| REVOKED_ACCESS_WARNING.to_owned()));
         let hostname = self.shared.config.executor.describe().await.hostname;
         let (id, place_notes) = choose_node_id(&mut state, &addresses.advertise, &hostname)?;
         notes.extend(place_notes);
@@ -232,7 +239,9 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     changes.extend(
         present.nodes().iter().map(|node| Change::force(Object::Node(Box::new(node::Node::clone(node))))),
     );
-    changes.push(Change::force(Object::Cluster(Box::new(ClusterRecord::clone(record)))));
+    let mut record = ClusterRecord::clone(record);
+    record.cluster.feature_version = record.cluster.feature_version.max(old.feature_version());
+    changes.push(Change::force(Object::Cluster(Box::new(record))));
     apply(old, &changes)
 }
 
@@ -246,6 +255,21 @@ fn differences(old: &State, present: &State) -> Vec<String> {
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, same)));
     sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, same)));
     sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, same)));
+    for kind in KINDS {
+        let [old, present] = [old, present].map(|state| state.resources().of_kind(kind.name));
+        let title = format!("Resources of kind {}", kind.name);
+        sentences
+            .extend(compare(&title, old, present, |it| (&it.raw.metadata.name, it.raw.metadata.version)));
+    }
+    sentences.extend(compare(RBAC_RECORDS, old.rbac(), present.rbac(), |it| {
+        (&it.key, Version { index: it.version })
+    }));
+    let has_users = |state: &State| Policy::new(state.rbac().iter().cloned()).has_users();
+    if has_users(present) && !has_users(old) {
+        sentences.push(ACCESS_CONTROL_OFF_WARNING.to_owned());
+    } else if !old.rbac().changes(present.rbac()).is_empty() {
+        sentences.push(REVOKED_ACCESS_WARNING.to_owned());
+    }
     sentences
 }
 

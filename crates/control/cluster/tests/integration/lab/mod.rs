@@ -392,7 +392,14 @@ async fn open(name: &str, state_dir: PathBuf, timing: &Timing, containers: &Arc<
         .with_test_writer()
         .try_init();
     let executor = Arc::new(FakeExecutor { hostname: name.into(), containers: containers.clone() });
-    Cluster::open(ClusterConfig { state_dir, executor, timing: timing.clone() }).await.expect("open")
+    Cluster::open(ClusterConfig {
+        state_dir,
+        executor,
+        timing: timing.clone(),
+        controllers: Default::default(),
+    })
+    .await
+    .expect("open")
 }
 
 /// Waits for a condition. Fails with the name of the condition if it does not come true in time.

@@ -7,9 +7,10 @@ use gantry_executor::faults::mark_stopped;
 use gantry_executor::faults::nodes::{NodeRequest, query};
 use gantry_http_server::ApiError;
 use gantry_model::fault::{Entry, FaultEvent, FaultSpec, Injection, Outcome, Report, SchedulePhase};
-use gantry_model::id::ConfigId;
+use gantry_model::id::ResourceId;
 use gantry_planner::State;
 use gantry_planner::fault::{self, StoredFault};
+use gantry_planner::kinds::PutMode;
 use http::Method;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,11 +75,12 @@ pub async fn create(
     daemon: &Daemon,
     spec: &FaultSpec,
     namesake: OnNameConflict,
-) -> Result<ConfigId, ApiError> {
+) -> Result<ResourceId, ApiError> {
     if let Some(old) = check(daemon, spec, namesake).await? {
         remove(daemon, old.id.as_str()).await?;
     }
-    Ok(daemon.cluster.create_config(fault::config(spec)).await?)
+    daemon.cluster.put_resource(fault::resource(spec), PutMode::Create).await?;
+    Ok(find(daemon, &spec.name).await?.1.id)
 }
 
 /// Stops a fault, or all. This works on any node: its own injections end first, and the rest is done as far as it can be.
@@ -93,12 +95,13 @@ pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiErr
     }
     let lasting = daemon.faults.injections.active();
     // A node that was cut off when a fault was stopped may still have it. So a fault that is named is stopped again.
-    let is_over =
-        |id: &ConfigId| stored.iter().any(|fault| fault.id == *id && fault.at(now).0 == SchedulePhase::Over);
+    let is_over = |id: &ResourceId| {
+        stored.iter().any(|fault| fault.id == *id && fault.at(now).0 == SchedulePhase::Over)
+    };
     faults.retain(|id, _| {
         name.is_some() || !is_over(id) || lasting.iter().any(|injection| injection.fault == *id)
     });
-    let running: Vec<&ConfigId> = faults.keys().filter(|id| !is_over(id)).collect();
+    let running: Vec<&ResourceId> = faults.keys().filter(|id| !is_over(id)).collect();
     running.iter().for_each(|id| append_record(&daemon.faults, id, FaultEvent::Stopped));
     daemon.faults.injections.stop(&faults.keys().cloned().collect()).await;
     let warnings = match known {
@@ -115,19 +118,19 @@ const OTHER_NODES_NOTICE: &str = "On other nodes the faults end as soon as the l
 async fn stop_elsewhere(
     daemon: &Daemon,
     state: &State,
-    faults: &BTreeMap<ConfigId, String>,
-    running: &[&ConfigId],
+    faults: &BTreeMap<ResourceId, String>,
+    running: &[&ResourceId],
 ) -> Vec<String> {
     let stored = async {
         for id in running {
-            match mark_stopped(&daemon.cluster, id).await {
+            match mark_stopped(&daemon.cluster, &faults[*id], id).await {
                 Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
         Ok(())
     };
-    let target = format!("/gantry/injections/stop?{}", query("fault", faults.keys().map(ConfigId::as_str)));
+    let target = format!("/gantry/injections/stop?{}", query("fault", faults.keys().map(ResourceId::as_str)));
     let question = NodeRequest { method: Method::POST, target: &target, timeout: NODE_TIMEOUT };
     match tokio::join!(stored, question.ask_all::<()>(&daemon.cluster, state)) {
         (Err(error), _) => vec![format!("the managers can't store the stop: {error}. {OTHER_NODES_NOTICE}")],
@@ -141,7 +144,7 @@ async fn stop_elsewhere(
 /// Removes a fault with its injections and its record.
 pub async fn remove(daemon: &Daemon, name: &str) -> Result<Outcome, ApiError> {
     let (state, fault) = find(daemon, name).await?;
-    daemon.cluster.remove_config(fault.id.as_str()).await?;
+    daemon.cluster.remove_resource(fault::resource(&fault.spec).key()).await?;
     let target = format!("/gantry/injections/records/{}", fault.id);
     let question = NodeRequest { method: Method::DELETE, target: &target, timeout: NODE_TIMEOUT };
     let (_, warnings) = question.ask_all::<()>(&daemon.cluster, &state).await;

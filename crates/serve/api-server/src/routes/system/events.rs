@@ -3,9 +3,11 @@
 use crate::daemon::Daemon;
 use gantry_auth::Principal;
 use gantry_auth::admission::network::is_predefined;
-use gantry_auth::resource::Resource;
+use gantry_auth::resource::{Resource, sees_resource};
 use gantry_engine::Event;
+use gantry_planner::kinds;
 use gantry_rbac::{Identity, Kind, Operation, Verb};
+use gantry_resources::ResourceKey;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -48,6 +50,11 @@ impl EventVisibility {
         let Ok(actor) = self.principal.by_now(&self.daemon.authorizer) else { return false };
         let (id, attributes) = (&event.actor.id, &event.actor.attributes);
         let name = attributes.get("name").unwrap_or(id);
+        if let Ok(kind) = kinds::find(&event.r#type) {
+            let state = self.daemon.cluster.known_state().unwrap_or_default();
+            let stored = state.resources().raw(&ResourceKey::new(kind.name, name));
+            return sees_resource(&actor, kind, &stored.map(|it| it.metadata.clone()).unwrap_or_default());
+        }
         let kind = event.r#type.parse().unwrap_or(Kind::System);
         let has_container = |id: &String| match self.daemon.engine.containers.get(id) {
             Ok(view) => actor.may(&Resource::container(&view).operation(Verb::Read)),

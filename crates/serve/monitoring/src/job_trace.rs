@@ -6,7 +6,7 @@
 mod file;
 mod postgres;
 
-use gantry_cluster::Cluster;
+use crate::Monitor;
 use gantry_model::error::chain;
 use gantry_model::job::Run;
 use gantry_planner::{Changed, State};
@@ -154,27 +154,21 @@ impl Sink {
 }
 
 /// Writes the trace while this node is a manager, until the daemon stops.
-pub async fn write(
-    cluster: Cluster,
-    target: Target,
-    data_root: PathBuf,
-    error: Arc<LastError>,
-    stop: CancellationToken,
-) {
+pub async fn write(monitor: Arc<Monitor>, target: Target, stop: CancellationToken) {
     let mut sink = match target {
-        Target::File(path) => Sink::File(file::FileSink::new(path, &data_root)),
+        Target::File(path) => Sink::File(file::FileSink::new(path, &monitor.settings.data_root)),
         Target::Postgres(config) => Sink::Postgres(postgres::PostgresSink::new(config)),
     };
     let writing = async {
         let mut written = Arc::<State>::default();
         loop {
-            let state = cluster.known_state().unwrap_or_else(|| Arc::clone(&written));
+            let state = monitor.cluster.known_state().unwrap_or_else(|| Arc::clone(&written));
             let failure = sink.write(&written, &state).await.err().map(|error| chain(&error));
             let pause = if failure.is_some() { RETRY_DELAY } else { WRITE_INTERVAL };
             if failure.is_none() {
                 written = state;
             }
-            *error.0.lock() = failure;
+            *monitor.job_trace.0.lock() = failure;
             tokio::time::sleep(pause).await;
         }
     };

@@ -1,0 +1,115 @@
+//! `gantry resource …`: lists, inspects and removes resources of any kind.
+
+use crate::client::{Call, Query, segment};
+use crate::command::inspect;
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::{self, List, ListOptions};
+use crate::units;
+use clap::Subcommand;
+use gantry_resources::{KindInfo, RawResource};
+use jiff::Timestamp;
+use serde_json::Value;
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum Resource {
+    /// Display detailed information on one or more resources
+    Inspect {
+        /// Format output: 'json' or a Go template
+        #[arg(short, long)]
+        format: Option<String>,
+        /// The kind, such as quota
+        kind: String,
+        /// The names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+    /// List the resources of a kind, or the kinds
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Filter output: label=KEY[=VALUE] or name=NAME
+        #[arg(short, long, requires = "kind")]
+        filter: Vec<String>,
+        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+        #[arg(long)]
+        format: Option<String>,
+        /// Only display names
+        #[arg(short, long)]
+        quiet: bool,
+        /// The kind, such as quota
+        kind: Option<String>,
+    },
+    /// Remove one or more resources
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// The kind, such as quota
+        kind: String,
+        /// The names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+}
+
+/// Returns the API path of a resource.
+pub fn path(kind: &str, name: &str) -> String {
+    format!("/gantry/resources/{}/{}", segment(kind), segment(name))
+}
+
+/// Returns the resources of a kind that match the filters.
+pub async fn list(kind: &str, filters: &[String], context: &Context) -> Result<Vec<RawResource>> {
+    let call = Call::get(format!("/gantry/resources/{}", segment(kind)));
+    context.client.json(call.query(Query::new().filters(filters)?)).await
+}
+
+impl Resource {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Inspect { format, kind, names } => {
+                let mut found = Vec::new();
+                for name in &names {
+                    found.push(context.client.get::<Value>(path(&kind, name)).await?);
+                }
+                inspect::print(&found, &[], format.as_deref())
+            }
+            Self::Ls { filter, format, quiet, kind } => {
+                let rows = match kind {
+                    Some(kind) => resource_rows(&list(&kind, &filter, context).await?),
+                    None => kind_rows(context.client.get("/gantry/resources").await?),
+                };
+                rows.print(&ListOptions { format: format.as_deref(), quiet })
+            }
+            Self::Rm { kind, names } => {
+                for name in &names {
+                    context.client.execute(Call::delete(path(&kind, name))).await?;
+                    table::line(name);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+fn kind_rows(kinds: Vec<KindInfo>) -> List {
+    let mut rows = List::new(&[("KIND", "Kind"), ("DESCRIPTION", "Description")], "Kind");
+    kinds.into_iter().for_each(|info| rows.push([("Kind", info.kind), ("Description", info.description)]));
+    rows
+}
+
+fn resource_rows(resources: &[RawResource]) -> List {
+    let columns = [("NAME", "Name"), ("OWNER", "Owner"), ("CREATED", "CreatedAt"), ("UPDATED", "UpdatedAt")];
+    let mut rows = List::new(&columns, "Name");
+    let ago = |time: Option<gantry_model::time::Time>| {
+        units::ago(Timestamp::now(), time.map(|time| time.timestamp()))
+    };
+    for metadata in resources.iter().map(|resource| &resource.metadata) {
+        rows.push([
+            ("Name", metadata.name.clone()),
+            ("Owner", metadata.owner.as_ref().map(ToString::to_string).unwrap_or_default()),
+            ("CreatedAt", ago(metadata.created_at)),
+            ("UpdatedAt", ago(metadata.updated_at)),
+        ]);
+    }
+    rows
+}

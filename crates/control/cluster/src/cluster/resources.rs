@@ -1,0 +1,98 @@
+//! Writes of resources and of the feature version. Reads go through [`Cluster::state`].
+
+use super::Cluster;
+use crate::error::{Error, ErrorKind, Result};
+use crate::request::{Reply, Request};
+use gantry_model::id::ResourceId;
+use gantry_planner::State;
+use gantry_planner::kinds::{self, PutMode};
+use gantry_resources::{RawResource, Resource, ResourceKey};
+use std::sync::Arc;
+
+/// How often a status is read and written again if the resource changes meanwhile.
+const MAX_STATUS_ATTEMPTS: usize = 10;
+
+impl Cluster {
+    /// Writes the name, labels and spec of a resource. See [`kinds::put`] for the errors.
+    pub async fn put_resource(&self, mut resource: RawResource, mode: PutMode) -> Result<()> {
+        kinds::find(&resource.kind)?.check(&resource)?;
+        resource.metadata.id = ResourceId::from_random(crate::manager::writes::random()?);
+        self.write_resource(Request::PutResource { resource: Box::new(resource), mode }).await.map(drop)
+    }
+
+    /// Removes a resource, or marks it for removal if it has finalizers. See [`kinds::remove`] for the errors.
+    pub async fn remove_resource(&self, key: ResourceKey) -> Result<()> {
+        self.write_resource(Request::RemoveResource(key)).await.map(drop)
+    }
+
+    /// Changes the status of a resource. `change` gets the resource's id and its status, and returns whether it
+    /// changed anything, which is also the result. It may be called more than once.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::NotFound`] if the resource does not exist, or if there is no leader.
+    pub async fn update_status<R: Resource<Status: Clone>>(
+        &self,
+        name: &str,
+        change: impl Fn(&ResourceId, &mut R::Status) -> bool,
+    ) -> Result<bool> {
+        let mut attempts = 1..MAX_STATUS_ATTEMPTS;
+        loop {
+            let state = self.state().await?;
+            let missing = || Error::not_found(format!("no such {}: {name}", R::NOUN));
+            let resource = state.resources().get::<R>(name).ok_or_else(missing)?;
+            let mut status = resource.status.clone();
+            if !change(&resource.metadata.id, &mut status) {
+                return Ok(false);
+            }
+            match self.write_resource(Request::PutStatus(Box::new(resource.raw.with_status(&status)))).await {
+                Err(error) if error.kind == ErrorKind::OutOfSequence && attempts.next().is_some() => {}
+                written => return written.map(|_| true),
+            }
+        }
+    }
+
+    /// Raises the cluster's feature version to that of this release. Afterwards no node can return to an older one.
+    ///
+    /// # Errors
+    ///
+    /// Fails with their names if any nodes run an older release.
+    pub async fn raise_feature_version(&self) -> Result<()> {
+        self.write_resource(Request::RaiseFeatureVersion).await.map(drop)
+    }
+
+    /// Waits until this manager has applied a batch after `index`, and returns the state.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager, or stops being one.
+    pub async fn state_after(&self, index: u64) -> Result<Arc<State>> {
+        let manager = self.manager()?;
+        let (stopped, mut applied) = (manager.stopped(), manager.store.watch());
+        loop {
+            let state = manager.store.read();
+            if state.index() > index {
+                return Ok(state);
+            }
+            let changed = stopped.run_until_cancelled(applied.changed()).await;
+            changed
+                .and_then(std::result::Result::ok)
+                .ok_or_else(|| Error::unavailable("this manager has stopped"))?;
+        }
+    }
+
+    /// Sends a request that a leader of feature version 0 cannot parse.
+    pub(super) async fn write_resource(&self, request: Request) -> Result<Reply> {
+        self.write(request).await.map_err(|error| {
+            let Ok(manager) = self.manager() else { return error };
+            let (state, leader) = (manager.store.read(), manager.store.leader());
+            match leader.filter(|_| !manager.store.leads()).and_then(|leader| state.node(&leader.node_id)) {
+                Some(node) if state.feature_version() == 0 && node.description.engine.feature_version == 0 => Error::precondition(format!(
+                    "the leader, node {}, runs an older release that does not support this request: upgrade it first",
+                    node.description.hostname
+                )),
+                _ => error,
+            }
+        })
+    }
+}

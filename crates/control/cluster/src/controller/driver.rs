@@ -1,0 +1,229 @@
+//! The driver: runs the registered controllers for one term, with backoff and a record of their failures.
+
+use super::{Controller, Step, StoreWatch, Term};
+use crate::backend::ProposeError;
+use crate::error::{Error, chain};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_planner::change::Precondition;
+use gantry_planner::{Change, Object, State};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+/// The backoff after the store refused a batch: another write was faster, and is about to be visible.
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(5);
+/// The backoff after any other failure.
+const ERROR_BACKOFF: Duration = Duration::from_millis(200);
+/// Both grow linearly with consecutive failures, up to this.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The longest wait, so that a clock that jumps does not stop the cluster.
+const MAX_SLEEP: Duration = Duration::from_secs(30);
+/// New tasks in one batch: about a megabyte.
+const MAX_NEW_TASKS: usize = 1000;
+/// After a CPU-bound plan without changes, the next one waits this many times as long as it took. Otherwise planning
+/// would use a whole CPU while the tasks of large services report.
+const IDLE_FACTOR: u32 = 5;
+/// A shorter delay is skipped, and a longer one is cut.
+const IDLE_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+
+type Start = Arc<dyn Fn(Term, Failures) -> BoxFuture<'static, ()> + Send + Sync>;
+type Failures = Arc<Mutex<BTreeMap<&'static str, String>>>;
+
+/// The controllers of a node. Clones are handles to the same list.
+#[derive(Clone, Default)]
+pub struct Controllers {
+    starts: watch::Sender<Vec<Start>>,
+    failures: Failures,
+}
+
+/// A controller whose last step failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ControllerFailure {
+    /// [`Controller::NAME`].
+    pub controller: &'static str,
+    /// The error.
+    pub error: String,
+}
+
+impl Controllers {
+    /// Adds a controller. `new` is called for each term, including a current one, and after a panic.
+    pub fn register<C: Controller>(&self, new: impl Fn(&Term) -> C + Send + Sync + 'static) {
+        let new = Arc::new(new);
+        let start = move |term: Term, failures: Failures| {
+            let new = Arc::clone(&new);
+            async move {
+                loop {
+                    let _panic = AssertUnwindSafe(drive(new(&term), &term, &failures)).catch_unwind().await;
+                    failures
+                        .lock()
+                        .insert(C::NAME, "it panicked; the daemon's log has the message".to_owned());
+                    sleep(MAX_BACKOFF).await;
+                }
+            }
+            .boxed()
+        };
+        self.starts.send_modify(|starts| starts.push(Arc::new(start)));
+    }
+
+    /// Returns the controllers whose last step failed; none unless this node is the leader.
+    pub fn failures(&self) -> Vec<ControllerFailure> {
+        let failures = self.failures.lock();
+        failures
+            .iter()
+            .map(|(controller, error)| ControllerFailure { controller, error: error.clone() })
+            .collect()
+    }
+
+    /// Runs all controllers until `end`. None of them runs any more when this returns.
+    pub(crate) async fn run(&self, term: Term, end: impl Future<Output = ()>) {
+        let (mut running, mut starts) = (JoinSet::new(), self.starts.subscribe());
+        let start_all = async {
+            loop {
+                for start in &starts.borrow_and_update()[running.len()..] {
+                    running.spawn(start(term.clone(), Arc::clone(&self.failures)));
+                }
+                // `self` has the sender, so this cannot fail.
+                let _ = starts.changed().await;
+            }
+        };
+        tokio::select! {
+            () = start_all => {}
+            () = end => {}
+        }
+        running.shutdown().await;
+        self.failures.lock().clear();
+    }
+}
+
+/// Runs one controller. Returns only if its plan panicked on a blocking thread.
+async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failures) {
+    let (mut store, mut failed) = (StoreWatch(term.manager.store.watch()), 0);
+    loop {
+        store.0.borrow_and_update();
+        let outcome = match controller.observe(term).await {
+            Ok(observation) => {
+                let Some((returned, outcome)) = step(controller, observation, term).await else { return };
+                controller = returned;
+                outcome
+            }
+            Err(error) => Err((error, ERROR_BACKOFF)),
+        };
+        match outcome {
+            Ok(idle) => {
+                if std::mem::take(&mut failed) > 0 {
+                    failures.lock().remove(C::NAME);
+                }
+                if let Some(Idle { rest, until }) = idle {
+                    let changed = async {
+                        if let Some(rest) = rest {
+                            sleep(rest).await;
+                        }
+                        controller.changed(&mut store).await;
+                    };
+                    let _elapsed = tokio::time::timeout_at(until, changed).await;
+                }
+            }
+            Err((error, backoff)) => {
+                tracing::debug!(controller = C::NAME, %error, "a step of a controller failed; planning again");
+                failures.lock().insert(C::NAME, error.message);
+                failed += 1;
+                sleep(backoff.saturating_mul(failed).min(MAX_BACKOFF)).await;
+            }
+        }
+    }
+}
+
+/// How long a controller waits after a step without changes.
+struct Idle {
+    /// Changes do not wake it during this time.
+    rest: Option<Duration>,
+    until: Instant,
+}
+
+/// `None` after changes, or else an error with its backoff.
+type Outcome = Result<Option<Idle>, (Error, Duration)>;
+
+async fn step<C: Controller>(
+    mut controller: C,
+    observation: C::Observation,
+    term: &Term,
+) -> Option<(C, Outcome)> {
+    let exclusive = if C::IS_EXCLUSIVE { Some(term.manager.exclusive().await) } else { None };
+    let (state, now, begun): (Arc<State>, Timestamp, _) =
+        (term.state(), term.manager.store.now(), Instant::now());
+    let plan = move || {
+        let begun = Instant::now();
+        let step = controller.plan(&state, observation, now);
+        (controller, step, begun.elapsed())
+    };
+    let (mut controller, Step { changes, effects, wake_at }, took) =
+        if C::IS_CPU_BOUND { gantry_task::spawn_blocking(plan).await.ok()? } else { plan() };
+    let idle = changes.is_empty().then(|| {
+        let wait = wake_at.map_or(MAX_SLEEP, |at| at.duration_since(now).try_into().unwrap_or_default());
+        let rest = (took * IDLE_FACTOR).min(IDLE_DELAY_RANGE.1);
+        Idle {
+            rest: (C::IS_CPU_BOUND && rest > IDLE_DELAY_RANGE.0).then_some(rest),
+            until: begun + wait.min(MAX_SLEEP),
+        }
+    });
+    let written = if changes.is_empty() { Ok(()) } else { write(term, changes).await };
+    drop(exclusive);
+    let outcome = match written {
+        Ok(()) => {
+            controller.apply(term, effects).await.map(|()| idle).map_err(|error| (error, ERROR_BACKOFF))
+        }
+        Err(refused @ ProposeError::Refused(_)) => Err((Error::internal(chain(&refused)), CONFLICT_BACKOFF)),
+        Err(error) => {
+            // The batch may still be committed. The state is certain only after a later, empty one.
+            while term.manager.store.propose(Vec::new()).await.is_err() {
+                sleep(ERROR_BACKOFF).await;
+            }
+            Err((error.into(), ERROR_BACKOFF))
+        }
+    };
+    Some((controller, outcome))
+}
+
+async fn write(term: &Term, changes: Vec<Change>) -> Result<(), ProposeError> {
+    for batch in batches(changes) {
+        term.manager.store.propose(batch).await?;
+    }
+    Ok(())
+}
+
+/// A plan is one batch, but for very many new tasks of services. Those follow in batches of their own, between which the store
+/// takes other writes. If they are lost, the next plan finds their slots empty.
+fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
+    let (mut batches, mut count) = (vec![Vec::new()], 0);
+    for change in changes {
+        let can_wait = matches!(&change, Change::Put { object: Object::Task(task), expect: Precondition::Absent } if task.work.is_none());
+        let place = if can_wait { count / MAX_NEW_TASKS } else { 0 };
+        count += usize::from(can_wait);
+        batches.resize_with(batches.len().max(place + 1), Vec::new);
+        batches[place].push(change);
+    }
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_tasks_beyond_a_thousand_leave_the_first_batch() {
+        let new = Change::create(Object::Task(Box::default()));
+        let other = Change::replace(Object::Task(Box::default()));
+        let sizes = |count| {
+            let changes = std::iter::repeat_n(new.clone(), count).chain([other.clone()]).collect();
+            batches(changes).iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!((sizes(0), sizes(1000), sizes(2001)), (vec![1], vec![1001], vec![1001, 1000, 1]));
+    }
+}

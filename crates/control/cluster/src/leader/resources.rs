@@ -1,0 +1,33 @@
+//! Removes resources whose owner is gone or whose finalizers are done.
+
+use crate::controller::{Controller, Step, Term};
+use crate::error::Result;
+use gantry_planner::resource::Resources;
+use gantry_planner::{State, kinds};
+use jiff::Timestamp;
+use std::convert::Infallible;
+
+#[derive(Default)]
+pub struct ResourceCollector {
+    /// The resources and the feature version at the last plan without changes.
+    clean: Option<(Resources, u32)>,
+}
+
+impl Controller for ResourceCollector {
+    const NAME: &'static str = "resource-gc";
+    type Observation = ();
+    type Effect = Infallible;
+
+    async fn observe(&mut self, _: &Term) -> Result<()> {
+        Ok(())
+    }
+
+    fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Infallible> {
+        let (resources, version) = (state.resources(), state.feature_version());
+        let is_clean =
+            self.clean.as_ref().is_some_and(|clean| clean.0.is_same(resources) && clean.1 == version);
+        let changes = if is_clean { Vec::new() } else { kinds::collect_garbage(state, now) };
+        self.clean = changes.is_empty().then(|| (resources.clone(), version));
+        Step { changes, effects: Vec::new(), wake_at: None }
+    }
+}

@@ -1,0 +1,298 @@
+//! The registered kinds of resources, and the writes that apply to all of them.
+//!
+//! To add a kind, implement [`Resource`] and [`Admission`] for its spec, and add it to [`KINDS`]. That gives it
+//! storage, backups, events, watches, RBAC, alerts for invalid values, and `gantry resource`.
+
+use crate::change::{Change, Precondition};
+use crate::error::{self, ValidationError};
+use crate::fault::{self, FaultPolicy};
+use crate::maintenance::{self, Window};
+use crate::object::{Object, ObjectRef};
+use crate::qos_class::{self, Class};
+use crate::quota::Quota;
+use crate::resource::{StoredResource, Typed};
+use crate::state::{State, upgrade};
+use crate::{edit, validate};
+use gantry_resources::certificate::Certificate;
+use gantry_resources::{FieldError, Metadata, RawResource, Resource, ResourceKey};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// All kinds, by name.
+pub static KINDS: &[Kind] = &[
+    Kind::new::<Certificate>(),
+    Kind::new::<FaultPolicy>(),
+    Kind::new::<Window>(),
+    Kind::new::<Class>(),
+    Kind::new::<Quota>(),
+];
+
+type Result<T, E = ValidationError> = std::result::Result<T, E>;
+
+/// The rules of a kind that depend on other objects. The leader applies them to every write of a client.
+pub trait Admission: Resource {
+    /// Whether Gantry writes these resources itself, so that clients can only read and remove them.
+    const IS_MANAGED: bool = false;
+
+    /// Checks a write, and returns the changes to other objects that belong in the same batch. `state` already
+    /// contains `new`.
+    fn admit(
+        _state: &State,
+        _new: Typed<'_, Self>,
+        _old: Option<&Self>,
+        _now: Timestamp,
+    ) -> Result<Vec<Change>> {
+        Ok(Vec::new())
+    }
+
+    /// Returns the names of the services that prevent a removal.
+    fn users(_state: &State, _name: &str) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+impl Admission for Quota {}
+
+impl Admission for Certificate {
+    const IS_MANAGED: bool = true;
+}
+
+impl Admission for Window {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
+        maintenance::check(state, new.spec, old, now).map(|()| Vec::new())
+    }
+}
+
+impl Admission for FaultPolicy {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        let name = &new.metadata.name;
+        if old.is_some() {
+            return error::spec(format!("fault {name} cannot be changed: remove it and create it again"));
+        }
+        fault::check(state, &new.spec.policy)
+            .or_else(|error| error::spec(format!("invalid fault {name}: {error}")))?;
+        Ok(Vec::new())
+    }
+}
+
+impl Admission for Class {
+    /// Services have a copy of their class's values, so they are updated with it.
+    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
+        // Each update counts in the quota that the next one is checked against.
+        let (mut next, mut changes) = (state.clone(), Vec::new());
+        for service in qos_class::behind(state, &new.spec.values) {
+            let spec =
+                validate::service_spec(&next, service.spec.clone(), Some(service)).map_err(|error| {
+                    let (class, service) = (&new.metadata.name, &service.spec.name);
+                    ValidationError::Precondition(format!("update class {class}: service {service}: {error}"))
+                })?;
+            let updated = edit::service_updated(service, service.version, spec, now)?;
+            changes.push(Change::replace(Object::Service(Box::new(updated))));
+            next = next.preview(now, &changes[changes.len() - 1..])?;
+        }
+        Ok(changes)
+    }
+
+    fn users(state: &State, name: &str) -> Vec<String> {
+        qos_class::all(state)
+            .into_iter()
+            .filter(|class| class.name == name)
+            .flat_map(|class| class.services)
+            .collect()
+    }
+}
+
+/// A kind of resource, with its type erased.
+#[derive(Debug)]
+pub struct Kind {
+    /// [`Resource::KIND`].
+    pub name: &'static str,
+    /// [`Resource::NOUN`].
+    pub noun: &'static str,
+    /// [`Resource::DESCRIPTION`].
+    pub description: &'static str,
+    /// [`Resource::RBAC`].
+    pub rbac: gantry_rbac::Kind,
+    /// [`Admission::IS_MANAGED`].
+    pub is_managed: bool,
+    /// [`Resource::redact`].
+    pub redact: fn(&mut Value),
+    parse: fn(&StoredResource) -> Result<(), FieldError>,
+    /// Takes the states before and after the write, and the name.
+    admit: fn(&State, &State, &str, Timestamp) -> Result<Vec<Change>>,
+    users: fn(&State, &str) -> Vec<String>,
+}
+
+impl Kind {
+    const fn new<R: Admission>() -> Self {
+        Self {
+            name: R::KIND,
+            noun: R::NOUN,
+            description: R::DESCRIPTION,
+            rbac: R::RBAC,
+            is_managed: R::IS_MANAGED,
+            redact: R::redact,
+            parse: |stored| stored.typed::<R>().map(drop),
+            admit: |before, after, name, now| {
+                let old = before.resources().get::<R>(name).map(|old| old.spec);
+                after.resources().get(name).map_or(Ok(Vec::new()), |new| R::admit(after, new, old, now))
+            },
+            users: R::users,
+        }
+    }
+
+    /// Checks what does not depend on other objects.
+    ///
+    /// # Errors
+    ///
+    /// Names the resource and its first invalid field.
+    pub fn check(&self, resource: &RawResource) -> Result<()> {
+        (self.parse)(&StoredResource::new(resource.clone())).or_else(|error| {
+            error::spec(format!("invalid {} {}: {error}", self.noun, resource.metadata.name))
+        })
+    }
+
+    /// Returns the error for a resource of this kind that does not exist.
+    pub fn not_found(&self, name: &str) -> ValidationError {
+        ValidationError::NoSuchResource { noun: self.noun, name: name.to_owned() }
+    }
+}
+
+/// Returns the kind with this name.
+///
+/// # Errors
+///
+/// Lists the kinds if there is no such one.
+pub fn find(name: &str) -> Result<&'static Kind> {
+    KINDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
+        let known: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
+        ValidationError::NoSuchResource {
+            noun: "kind of resource",
+            name: format!("{name} (there are: {})", known.join(", ")),
+        }
+    })
+}
+
+/// Whether a write expects the resource to exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PutMode {
+    /// It must not exist.
+    Create,
+    /// It must exist.
+    Update,
+    /// It is created or updated.
+    Apply,
+}
+
+/// Returns the changes that write a client's name, labels and spec. A new resource also gets the id in `wanted`.
+///
+/// # Errors
+///
+/// Fails if the kind is unknown or managed, if `mode` or the version in the metadata do not match the store, or if
+/// the resource is invalid.
+pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -> Result<Vec<Change>> {
+    let (kind, name) = (find(&wanted.kind)?, &wanted.metadata.name);
+    if kind.is_managed {
+        return error::spec(format!(
+            "write {} {name}: Gantry manages this kind; it can only be read and removed",
+            kind.noun
+        ));
+    }
+    let old = state.resources().raw(&wanted.key());
+    let mut new = old.cloned().unwrap_or_else(|| {
+        let metadata = Metadata {
+            id: wanted.metadata.id.clone(),
+            name: name.clone(),
+            created_at: Some(now.into()),
+            ..Metadata::default()
+        };
+        RawResource { kind: wanted.kind.clone(), metadata, ..RawResource::default() }
+    });
+    (new.metadata.labels, new.spec) = (wanted.metadata.labels.clone(), wanted.spec.clone());
+    let version = wanted.metadata.version;
+    let expect = match (mode, old) {
+        (PutMode::Create, Some(_)) => {
+            return Err(ValidationError::NameConflict { kind: kind.noun, name: name.clone() });
+        }
+        (PutMode::Update, None) => return Err(kind.not_found(name)),
+        (_, None) => Precondition::Absent,
+        (_, Some(old)) if version.index == 0 || version == old.metadata.version => {
+            Precondition::At(old.metadata.version)
+        }
+        (_, Some(_)) => return Err(ValidationError::OutOfSequence),
+    };
+    kind.check(&new)?;
+    let mut changes = vec![Change::Put { object: new.into(), expect }];
+    changes.extend((kind.admit)(state, &state.preview(now, &changes)?, name, now)?);
+    Ok(changes)
+}
+
+/// Returns the change that writes the status of `read`, and nothing else.
+///
+/// # Errors
+///
+/// Fails if the resource was removed or changed since it was read.
+pub fn put_status(state: &State, read: &RawResource) -> Result<Vec<Change>> {
+    let kind = find(&read.kind)?;
+    let stored = state.resources().raw(&read.key()).ok_or_else(|| kind.not_found(&read.metadata.name))?;
+    if stored.metadata.version != read.metadata.version {
+        return Err(ValidationError::OutOfSequence);
+    }
+    Ok(vec![Change::replace(stored.with_status(&read.status).into())])
+}
+
+/// Returns the changes that remove a resource, or that mark it for removal if it has finalizers. This works for a
+/// resource that no longer parses, too.
+///
+/// # Errors
+///
+/// Fails if it does not exist, or with the names of its users if it is in use.
+pub fn remove(state: &State, key: &ResourceKey, now: Timestamp) -> Result<Vec<Change>> {
+    let kind = find(&key.kind)?;
+    let resource = state.resources().raw(key).ok_or_else(|| kind.not_found(&key.name))?;
+    let users = (kind.users)(state, &key.name);
+    if !users.is_empty() {
+        return error::spec(format!(
+            "{} {} is in use by the following services: {}",
+            kind.noun,
+            key.name,
+            users.join(", ")
+        ));
+    }
+    Ok(removal(resource, now).into_iter().collect())
+}
+
+fn removal(resource: &RawResource, now: Timestamp) -> Option<Change> {
+    if resource.metadata.finalizers.is_empty() {
+        let expect = Precondition::At(resource.metadata.version);
+        return Some(Change::Delete { object: ObjectRef::Resource(resource.key()), expect });
+    }
+    let mut marked = resource.metadata.deleted_at.is_none().then(|| resource.clone())?;
+    marked.metadata.deleted_at = Some(now.into());
+    Some(Change::replace(marked.into()))
+}
+
+/// Returns the changes that remove resources whose owner is gone or whose finalizers are done, or else those that
+/// convert resources from the previous release's format.
+pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
+    let resources = state.resources();
+    let is_garbage = |metadata: &Metadata| {
+        metadata.deleted_at.is_some()
+            || metadata.owner.as_ref().is_some_and(|owner| resources.raw(owner).is_none())
+    };
+    let garbage =
+        resources.iter().map(|stored| &stored.raw).filter(|resource| is_garbage(&resource.metadata));
+    let changes: Vec<Change> = garbage.filter_map(|resource| removal(resource, now)).collect();
+    if changes.is_empty() { upgrade::convert(state) } else { changes }
+}
+
+/// Returns the stored resources that this release cannot parse, and that therefore have no effect.
+pub fn invalid(state: &State) -> impl Iterator<Item = (ResourceKey, FieldError)> {
+    state.resources().iter().filter_map(|stored| {
+        let kind =
+            find(&stored.raw.kind).map_err(|_| FieldError::new("kind", "this release does not know it"));
+        Some((stored.raw.key(), kind.and_then(|kind| (kind.parse)(stored)).err()?))
+    })
+}

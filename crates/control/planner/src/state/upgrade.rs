@@ -1,0 +1,291 @@
+//! Compatibility with cluster feature version 0, the formats of commit 1108bca9.
+//!
+//! That release has no resources. It keeps quotas, QoS classes, maintenance windows, faults and releases in configs.
+//! Until the feature version is raised, the store must contain nothing else, so that every node can return to it.
+//!
+//! A *carrier* is a config or secret that holds a resource. [`State`] decodes carriers as they are written and shows
+//! only the resources, and [`encode`] turns writes of resources into writes of carriers. Kinds that version 0 does
+//! not know travel in secrets, which it ignores. After [`raise`], [`convert`] replaces the carriers.
+//!
+//! This module can be deleted, with its calls, when upgrades from version 0 are no longer supported.
+
+use super::State;
+use crate::change::Change;
+use crate::error::ValidationError;
+use crate::object::{ClusterRecord, Object, ObjectRef};
+use crate::table::Keyed;
+use gantry_model::id::{ConfigId, ResourceId, SecretId};
+use gantry_model::node::EngineDescription;
+use gantry_model::secret::{Config, DataSpec, Secret};
+use gantry_model::service::Version;
+use gantry_model::swarm::FEATURE_VERSION;
+use gantry_resources::{Metadata, RawResource, ResourceKey, Settings};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Kinds whose settings are labels: the config `PREFIX.NAME` has `PREFIX=NAME` and `PREFIX.KEY=VALUE`.
+const SETTINGS_PREFIXES: [(&str, &str); 3] =
+    [("quota", "gantry.quota"), ("qos-class", "gantry.class"), ("maintenance-window", "gantry.maintenance")];
+const FAULT_LABEL: &str = "gantry.fault";
+const FAULT_STOPPED_LABEL: &str = "gantry.fault.stopped";
+const FAULT_ROUND_LABEL: &str = "gantry.fault.round";
+/// The driver of secrets that are carriers. No release lets a client create a secret with a driver, so nobody can
+/// forge a resource this way.
+const SECRET_DRIVER: &str = "gantry.resource";
+/// How many carriers one batch converts. A release can have a megabyte.
+const CONVERSIONS_PER_BATCH: usize = 4;
+
+/// A config or secret that holds the resource `key`.
+#[derive(Debug)]
+pub(super) struct Carrier {
+    key: ResourceKey,
+    object: Object,
+}
+
+impl Carrier {
+    fn parts(&self) -> Option<(&str, &DataSpec)> {
+        parts(&self.object)
+    }
+}
+
+impl Keyed for Carrier {
+    fn key(&self) -> &str {
+        self.parts().map_or("", |(id, _)| id)
+    }
+}
+
+fn parts(object: &Object) -> Option<(&str, &DataSpec)> {
+    match object {
+        Object::Config(config) => Some((config.id.as_str(), &config.spec)),
+        Object::Secret(secret) => Some((secret.id.as_str(), &secret.spec)),
+        _ => None,
+    }
+}
+
+// Managers of both releases apply the same log, so these must accept and refuse exactly what version 0 does.
+impl State {
+    /// Inserts a carrier and its resource. Returns any other object.
+    pub(super) fn insert_if_carrier(&mut self, index: u64, object: Object) -> Option<Object> {
+        let Some((id, _)) = parts(&object) else { return Some(object) };
+        // An update of the labels can turn a carrier into a plain config, and back.
+        self.remove_carrier(index, id);
+        let Some(resource) = decode(&object) else { return Some(object) };
+        self.configs.remove(id);
+        let key = resource.key();
+        self.put_resource(index, resource);
+        self.carriers.insert(Arc::new(Carrier { key, object }));
+        None
+    }
+
+    pub(super) fn remove_carrier(&mut self, index: u64, id: &str) {
+        if let Some(carrier) = self.carriers.remove(id) {
+            self.remove_resource(index, &carrier.key);
+        }
+    }
+
+    pub(super) fn carrier_version(&self, id: &str) -> Option<Version> {
+        self.carriers.get(id).map(|carrier| carrier.object.version())
+    }
+
+    pub(super) fn is_carrier_name_taken(&self, object: &Object) -> bool {
+        let Some((id, spec)) = parts(object) else { return false };
+        let same_type = self
+            .carriers
+            .iter()
+            .filter(|other| matches!(other.object, Object::Config(_)) == matches!(object, Object::Config(_)));
+        same_type
+            .filter_map(|other| other.parts())
+            .any(|(other_id, other)| other.name == spec.name && other_id != id)
+    }
+
+    pub(super) fn is_carried(&self, resource: &RawResource) -> bool {
+        self.carriers.contains(resource.metadata.id.as_str())
+    }
+
+    pub(super) fn carrier_configs(&self) -> impl Iterator<Item = &Config> {
+        self.carriers.sorted().into_iter().filter_map(|carrier| match &carrier.object {
+            Object::Config(config) => Some(&**config),
+            _ => None,
+        })
+    }
+
+    pub(super) fn carrier_secrets(&self) -> impl Iterator<Item = &Secret> {
+        self.carriers.sorted().into_iter().filter_map(|carrier| match &carrier.object {
+            Object::Secret(secret) => Some(&**secret),
+            _ => None,
+        })
+    }
+}
+
+/// Fills in what a node reports about its release.
+pub fn advertise(engine: &mut EngineDescription) {
+    (engine.feature_version, engine.knows_jobs, engine.knows_handover) = (FEATURE_VERSION, true, true);
+}
+
+/// Finds a carrier by its id, for a manager of version 0 that forwards the update or removal of its config.
+pub fn carrier_config(state: &State, id: &ConfigId) -> Option<Arc<Config>> {
+    state.carrier_configs().find(|config| config.id == *id).cloned().map(Arc::new)
+}
+
+/// Refuses a client's config that either release would take for a resource.
+///
+/// # Errors
+///
+/// Names the reserved label.
+pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
+    let mut reserved = SETTINGS_PREFIXES.iter().map(|(_, prefix)| *prefix).chain([FAULT_LABEL]);
+    match reserved.find(|label| spec.labels.contains_key(*label)) {
+        Some(label) => Err(ValidationError::Spec(format!(
+            "config {}: the label {label} is reserved; see `gantry resource ls`",
+            spec.name
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the changes that raise the cluster's feature version to that of this release.
+///
+/// # Errors
+///
+/// Fails with their names if any nodes last ran an older release, even if they are down.
+pub fn raise(state: &State) -> Result<Vec<Change>, ValidationError> {
+    let Some(record) = state.cluster().filter(|_| state.feature_version() < FEATURE_VERSION) else {
+        return Ok(Vec::new());
+    };
+    let nodes = state.nodes().sorted().into_iter().map(|node| &node.description);
+    let older = nodes.filter(|node| {
+        !node.engine.engine_version.is_empty() && node.engine.feature_version < FEATURE_VERSION
+    });
+    let older: Vec<&str> = older.map(|node| node.hostname.as_str()).collect();
+    if !older.is_empty() {
+        return Err(ValidationError::Precondition(format!(
+            "raise the cluster's feature version to {FEATURE_VERSION}: these nodes run an older release: {}. Upgrade or remove them first",
+            older.join(", ")
+        )));
+    }
+    let mut record = ClusterRecord::clone(record);
+    record.cluster.feature_version = FEATURE_VERSION;
+    // The second change does nothing, but version 0 cannot parse it. So it cannot apply this batch and go on.
+    let barrier = Change::delete(ObjectRef::Resource(ResourceKey::new("", "")));
+    Ok(vec![Change::replace(Object::Cluster(Box::new(record))), barrier])
+}
+
+/// Returns changes that replace some carriers by their resources, once the feature version allows it.
+pub fn convert(state: &State) -> Vec<Change> {
+    let carriers = state.carriers.iter().filter(|_| state.feature_version() > 0).take(CONVERSIONS_PER_BATCH);
+    let resources = carriers.filter_map(|carrier| state.resources.raw(&carrier.key));
+    resources.map(|resource| Change::replace(resource.clone().into())).collect()
+}
+
+/// Rewrites a batch so that every release that the feature version allows can apply it.
+pub fn encode(state: &State, mut changes: Vec<Change>) -> Vec<Change> {
+    if state.feature_version() > 0 {
+        return changes;
+    }
+    for change in &mut changes {
+        match change {
+            Change::Put { object: Object::Cluster(record), .. } if record.cluster.feature_version > 0 => {
+                break;
+            }
+            Change::Put { object, .. } => {
+                if let Object::Resource(resource) = object {
+                    *object = to_carrier(resource);
+                }
+            }
+            Change::Delete { object, .. } => {
+                if let ObjectRef::Resource(key) = object {
+                    let carrier =
+                        state.resources.raw(key).and_then(|old| state.carriers.get(old.metadata.id.as_str()));
+                    *object =
+                        carrier.map_or(ObjectRef::Config(ConfigId::default()), |old| old.object.reference());
+                }
+            }
+            Change::Status { .. } | Change::Desire { .. } => {}
+        }
+    }
+    changes
+}
+
+fn to_carrier(resource: &RawResource) -> Object {
+    let Metadata { id, name, version, created_at, updated_at, .. } = resource.metadata.clone();
+    if let Some(spec) = encode_config(resource) {
+        let id = ConfigId::parse(id.as_str()).unwrap_or_default();
+        return Object::Config(Box::new(Config { id, version, created_at, updated_at, spec }));
+    }
+    let mut spec = DataSpec {
+        name: format!("{SECRET_DRIVER}.{}.{name}", resource.kind),
+        data: encoded(&json!(resource)),
+        ..DataSpec::default()
+    };
+    SECRET_DRIVER.clone_into(&mut spec.driver.get_or_insert_default().name);
+    let id = SecretId::parse(id.as_str()).unwrap_or_default();
+    Object::Secret(Box::new(Secret { id, version, created_at, updated_at, spec }))
+}
+
+fn encoded(value: &Value) -> String {
+    DataSpec::encoded(value.to_string().as_bytes())
+}
+
+/// Returns the config in which version 0 expects a resource, if it knows the kind.
+fn encode_config(resource: &RawResource) -> Option<DataSpec> {
+    let name = &resource.metadata.name;
+    let (prefix, mut labels, data) = if resource.kind == "fault" {
+        let status = [(FAULT_STOPPED_LABEL, "StoppedAt"), (FAULT_ROUND_LABEL, "LastRound")];
+        let labels = status.into_iter().filter_map(|(label, field)| match &resource.status[field] {
+            Value::Null => None,
+            Value::String(text) => Some((label.to_owned(), text.clone())),
+            other => Some((label.to_owned(), other.to_string())),
+        });
+        let data = json!({"Name": name, "Labels": resource.metadata.labels, "Settings": resource.spec});
+        (FAULT_LABEL, labels.collect::<Settings>(), encoded(&data))
+    } else {
+        let (_, prefix) = SETTINGS_PREFIXES.iter().find(|(kind, _)| *kind == resource.kind)?;
+        let settings: Settings = gantry_resources::from_value(&resource.spec).ok()?;
+        let labels = settings.into_iter().map(|(key, value)| (format!("{prefix}.{key}"), value));
+        (*prefix, labels.collect(), DataSpec::encoded(b"See the labels.\n"))
+    };
+    labels.insert(prefix.to_owned(), name.clone());
+    Some(DataSpec { name: format!("{prefix}.{name}"), labels, data, ..DataSpec::default() })
+}
+
+fn decode(object: &Object) -> Option<RawResource> {
+    let (mut resource, id, version, created_at, updated_at) = match object {
+        Object::Config(it) => {
+            (decode_config(&it.spec)?, it.id.as_str(), it.version, it.created_at, it.updated_at)
+        }
+        Object::Secret(it) if it.spec.driver.as_ref()?.name == SECRET_DRIVER => {
+            let resource: RawResource = serde_json::from_slice(&it.spec.content()?).ok()?;
+            (resource, it.id.as_str(), it.version, it.created_at, it.updated_at)
+        }
+        _ => return None,
+    };
+    resource.metadata =
+        Metadata { id: ResourceId::parse(id).ok()?, version, created_at, updated_at, ..resource.metadata };
+    Some(resource)
+}
+
+fn decode_config(config: &DataSpec) -> Option<RawResource> {
+    let named =
+        |prefix: &str| config.labels.get(prefix).filter(|name| config.name == format!("{prefix}.{name}"));
+    if let Some(name) = named(FAULT_LABEL) {
+        let data = content(config);
+        let mut fault = RawResource::new("fault", name, data.get("Settings").unwrap_or(&data));
+        fault.metadata.labels = gantry_resources::from_value(&data["Labels"]).unwrap_or_default();
+        let round = config.labels.get(FAULT_ROUND_LABEL).and_then(|round| round.parse::<u64>().ok());
+        let status =
+            json!({"StoppedAt": config.labels.get(FAULT_STOPPED_LABEL), "LastRound": round.unwrap_or(0)});
+        return Some(fault.with_status(&status));
+    }
+    let (kind, prefix, name) =
+        SETTINGS_PREFIXES.iter().find_map(|(kind, prefix)| Some((kind, prefix, named(prefix)?)))?;
+    let setting = |(key, value): (&String, &String)| {
+        Some((key.strip_prefix(prefix)?.strip_prefix('.')?.to_owned(), value.clone()))
+    };
+    Some(RawResource::new(kind, name, &config.labels.iter().filter_map(setting).collect::<Settings>()))
+}
+
+/// Returns the data as JSON, or else as a string. Then the resource exists and is reported as invalid.
+fn content(config: &DataSpec) -> Value {
+    let parsed = config.content().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    parsed.unwrap_or_else(|| config.data.as_str().into())
+}

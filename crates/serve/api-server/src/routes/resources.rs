@@ -1,0 +1,139 @@
+//! The endpoints below `/gantry/resources`, which serve every registered kind.
+
+use super::jobs::refused;
+use super::settings::state;
+use crate::daemon::{Daemon, Shared};
+use crate::routing::{Routes, get, post};
+use axum::extract::Path;
+use futures_util::{StreamExt, stream as streams};
+use gantry_auth::Principal;
+use gantry_auth::resource::{require_for_resource, sees_resource};
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_planner::State;
+use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
+use gantry_rbac::Verb;
+use gantry_resources::{KindInfo, RawResource, ResourceKey, WatchEvent};
+use http::StatusCode;
+use std::sync::Arc;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route("/gantry/resources", get(list_kinds))
+        .route("/gantry/resources/{kind}", get(list))
+        .route("/gantry/resources/{kind}/{name}", get(inspect).put(put).delete(remove))
+        .route("/gantry/upgrade/finalize", post(finalize_upgrade))
+}
+
+async fn list_kinds() -> Reply {
+    let info =
+        |kind: &Kind| KindInfo { kind: kind.name.to_owned(), description: kind.description.to_owned() };
+    stream::json(&KINDS.iter().map(info).collect::<Vec<_>>())
+}
+
+/// The resources of one kind that a request asks for, and that its client may read.
+struct Selection {
+    kind: &'static Kind,
+    filters: gantry_api::filters::Filters,
+}
+
+impl Selection {
+    fn view(&self, principal: &Principal, resource: &RawResource) -> Option<RawResource> {
+        let metadata = &resource.metadata;
+        let matches = self.filters.exact("name", &metadata.name) && self.filters.labels(&metadata.labels);
+        (matches && sees_resource(principal, self.kind, metadata)).then(|| redacted(self.kind, resource))
+    }
+}
+
+fn redacted(kind: &Kind, resource: &RawResource) -> RawResource {
+    let mut resource = resource.clone();
+    (kind.redact)(&mut resource.spec);
+    resource
+}
+
+async fn list(daemon: Shared, principal: Principal, Path(kind): Path<String>, call: RequestContext) -> Reply {
+    let kind = kinds::find(&kind).map_err(refused)?;
+    let selection = Selection { kind, filters: call.query.filters()?.only(&["label", "name"])? };
+    if call.query.strict_flag("watch")? {
+        let state = daemon.cluster.state().await?;
+        return Ok(watch(daemon.0, principal, selection, state));
+    }
+    let state = state(&daemon).await?;
+    let all = state.resources().of_kind(kind.name).sorted();
+    stream::json(&all.iter().filter_map(|stored| selection.view(&principal, &stored.raw)).collect::<Vec<_>>())
+}
+
+/// Streams the current resources, and then their changes. Changes that happen while the client does not read are
+/// merged, so nothing piles up. The stream ends when this manager stops, or the client loses its access.
+fn watch(
+    daemon: Arc<Daemon>,
+    principal: Principal,
+    selection: Selection,
+    first: Arc<State>,
+) -> axum::response::Response {
+    let context = Arc::new((daemon, principal, selection));
+    let batches =
+        streams::unfold((context, Arc::<State>::default(), Some(first)), async |(context, old, first)| {
+            let (daemon, principal, selection) = &*context;
+            let new = match first {
+                Some(first) => first,
+                None => daemon.cluster.state_after(old.index()).await.ok()?,
+            };
+            let mut events = Vec::new();
+            for change in new.resources().changes(old.resources(), selection.kind.name) {
+                let principal = principal.by_now(&daemon.authorizer).ok()?;
+                let [before, now] =
+                    [change.before, change.now].map(|stored| selection.view(&principal, &stored?.raw));
+                events.extend(now.map(WatchEvent::Put).or(before.map(WatchEvent::Delete)));
+            }
+            Some((streams::iter(events), (context, new, None)))
+        });
+    stream::json_lines(batches.flatten())
+}
+
+async fn inspect(daemon: Shared, principal: Principal, Path((kind, name)): Path<(String, String)>) -> Reply {
+    let (kind, state) = (kinds::find(&kind).map_err(refused)?, state(&daemon).await?);
+    stream::json(&redacted(kind, find(&principal, Verb::Read, kind, &name, &state)?))
+}
+
+fn find<'s>(
+    principal: &Principal,
+    verb: Verb,
+    kind: &Kind,
+    name: &str,
+    state: &'s State,
+) -> Result<&'s RawResource, ApiError> {
+    let resource = state.resources().raw(&ResourceKey::new(kind.name, name));
+    let resource = resource.ok_or_else(|| refused(kind.not_found(name)))?;
+    require_for_resource(principal, verb, kind, &resource.metadata)?;
+    Ok(resource)
+}
+
+/// Creates or updates a resource. The path decides its kind and name.
+async fn put(
+    daemon: Shared,
+    principal: Principal,
+    Path((kind, name)): Path<(String, String)>,
+    Json(mut resource): Json<RawResource>,
+) -> Reply {
+    let kind = kinds::find(&kind).map_err(refused)?;
+    (resource.kind, resource.metadata.name) = (kind.name.to_owned(), name);
+    let (verb, mode, status) = match daemon.cluster.state().await?.resources().raw(&resource.key()) {
+        Some(_) => (Verb::Update, PutMode::Update, StatusCode::NO_CONTENT),
+        None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
+    };
+    require_for_resource(&principal, verb, kind, &resource.metadata)?;
+    daemon.cluster.put_resource(resource, mode).await?;
+    stream::empty(status)
+}
+
+async fn remove(daemon: Shared, principal: Principal, Path((kind, name)): Path<(String, String)>) -> Reply {
+    let (kind, state) = (kinds::find(&kind).map_err(refused)?, state(&daemon).await?);
+    daemon.cluster.remove_resource(find(&principal, Verb::Delete, kind, &name, &state)?.key()).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+async fn finalize_upgrade(daemon: Shared) -> Reply {
+    daemon.cluster.raise_feature_version().await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,71 @@
+//! Certificates that the cluster orders from an ACME server.
+
+use crate::{FieldError, Metadata, Resource, from_value};
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The delay after the first failed order. Each further one is four times as long.
+const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_mins(1);
+const MAX_BACKOFF: SignedDuration = SignedDuration::from_hours(12);
+
+/// The certificate for one hostname, which is also the name of the resource. The ACME controller creates one for
+/// each hostname that no certificate of a user covers. The chain and the key are in a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Certificate {
+    /// The URL of the ACME server's directory.
+    pub server: String,
+}
+
+/// The state of a certificate and of its orders.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CertificateStatus {
+    /// The name of the secret with the chain and the key; empty until the first order succeeds.
+    pub secret: String,
+    /// When the certificate expires.
+    pub not_after: Option<Timestamp>,
+    /// How many orders in a row have failed.
+    pub failures: u32,
+    /// Why the last one failed.
+    pub error: String,
+    /// No order is placed before this time.
+    pub retry_at: Option<Timestamp>,
+}
+
+impl CertificateStatus {
+    /// Records a failed order, and delays the next one.
+    pub fn record_failure(&mut self, error: String, now: Timestamp) {
+        let factor = 4_i32.saturating_pow(self.failures);
+        self.retry_at = now.checked_add(INITIAL_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF)).ok();
+        (self.failures, self.error) = (self.failures.saturating_add(1), error);
+    }
+}
+
+impl Resource for Certificate {
+    const KIND: &'static str = "certificate";
+    const DESCRIPTION: &'static str = "TLS certificates that are ordered from an ACME server";
+    // The names are the hostnames of all teams.
+    const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::System;
+    type Status = CertificateStatus;
+
+    fn parse(_: &Metadata, spec: &Value) -> Result<Self, FieldError> {
+        from_value(spec)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_that_fails_is_tried_less_and_less_often() {
+        let (mut status, now) = (CertificateStatus::default(), Timestamp::UNIX_EPOCH);
+        for seconds in [60, 240, 960, 3840, 15_360, 43_200, 43_200] {
+            status.record_failure("it refuses".into(), now);
+            assert_eq!(status.retry_at, Some(now + SignedDuration::from_secs(seconds)));
+        }
+        assert_eq!((status.failures, status.error.as_str()), (7, "it refuses"));
+    }
+}

@@ -1,0 +1,13 @@
+//! Resources: the cluster objects that Gantry adds to Docker's, such as quotas and applications.
+//!
+//! As in Kubernetes, a resource has [`Metadata`], a spec that users write, and a status that a controller writes.
+//! The store and the API handle all kinds as [`RawResource`]. Code that knows a kind reads it through the
+//! [`Resource`] trait. The kinds are registered in `gantry_planner::kinds`; those that clients also need are defined
+//! here.
+
+pub mod certificate;
+mod raw;
+mod resource;
+
+pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};
+pub use resource::{FieldError, Resource, Settings, from_value};

@@ -1,0 +1,126 @@
+//! A resource of any kind, as it is stored and sent.
+
+use gantry_model::id::ResourceId;
+use gantry_model::service::Version;
+use gantry_model::time::Time;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A resource whose spec and status are JSON. The store never interprets them, so a value that this release cannot
+/// parse is kept.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RawResource {
+    /// The kind, such as `quota`.
+    pub kind: String,
+    /// What all kinds have in common.
+    pub metadata: Metadata,
+    /// The desired state.
+    pub spec: Value,
+    /// The observed state; `null` until a controller writes it.
+    pub status: Value,
+}
+
+impl RawResource {
+    /// Creates a resource without labels and status.
+    pub fn new(kind: &str, name: &str, spec: &impl Serialize) -> Self {
+        let metadata = Metadata { name: name.to_owned(), ..Metadata::default() };
+        Self { kind: kind.to_owned(), metadata, spec: to_value(spec), status: Value::Null }
+    }
+
+    /// Returns a copy with another status.
+    #[must_use]
+    pub fn with_status(&self, status: &impl Serialize) -> Self {
+        Self {
+            kind: self.kind.clone(),
+            metadata: self.metadata.clone(),
+            spec: self.spec.clone(),
+            status: to_value(status),
+        }
+    }
+
+    /// Returns its kind and name.
+    pub fn key(&self) -> ResourceKey {
+        ResourceKey::new(&self.kind, &self.metadata.name)
+    }
+}
+
+fn to_value(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).expect("specs and statuses have only maps with string keys")
+}
+
+/// The fields that all resources have. Clients set the name and the labels.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Metadata {
+    /// Distinguishes the resource from earlier ones with the same name.
+    #[serde(rename = "ID")]
+    pub id: ResourceId,
+    /// Unique within the kind.
+    pub name: String,
+    /// Labels, which RBAC grants can select.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The store index of the last write. An update that sets it fails if the resource has changed since.
+    pub version: Version,
+    /// When it was created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_at: Option<Time>,
+    /// When it was last written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub updated_at: Option<Time>,
+    /// When its removal was requested. It disappears once it has no finalizers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<Time>,
+    /// The resource that it is removed with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<ResourceKey>,
+    /// The controllers that must clean up before it disappears. Each removes its own entry.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub finalizers: Vec<String>,
+}
+
+/// The kind and name of a resource.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ResourceKey {
+    /// The kind.
+    pub kind: String,
+    /// The name.
+    pub name: String,
+}
+
+impl ResourceKey {
+    /// Creates a key.
+    pub fn new(kind: &str, name: &str) -> Self {
+        Self { kind: kind.to_owned(), name: name.to_owned() }
+    }
+}
+
+impl fmt::Display for ResourceKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.name)
+    }
+}
+
+/// An element of `GET /gantry/resources`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct KindInfo {
+    /// The kind.
+    pub kind: String,
+    /// What resources of the kind are for.
+    pub description: String,
+}
+
+/// A line of `GET /gantry/resources/{kind}?watch=1`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "Type", content = "Resource", rename_all = "lowercase")]
+pub enum WatchEvent {
+    /// The resource existed when the watch began, or was created or changed since.
+    Put(RawResource),
+    /// The resource was removed. This is its last known state.
+    Delete(RawResource),
+}

@@ -1,0 +1,77 @@
+//! The trait that gives a kind of resource its types.
+
+use crate::raw::Metadata;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+/// A spec that consists of values as users type them, such as `{"memory": "4g"}`.
+pub type Settings = BTreeMap<String, String>;
+
+/// A kind of resource. The implementing type is its parsed spec.
+pub trait Resource: Sized + Send + Sync + 'static {
+    /// The name of the kind in the store, the API and the CLI: lower case and singular.
+    const KIND: &'static str;
+    /// What messages call a resource of this kind.
+    const NOUN: &'static str = Self::KIND;
+    /// One line for `gantry resource ls`.
+    const DESCRIPTION: &'static str;
+    /// The RBAC kind whose permissions apply.
+    const RBAC: gantry_rbac::Kind;
+    /// What a controller reports about it.
+    type Status: Default + Serialize + DeserializeOwned + Send + Sync;
+
+    /// Parses a spec, and checks everything that does not depend on other objects.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first invalid field. The name counts as the field `name`.
+    fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError>;
+
+    /// Removes credentials from a spec before the API serves it.
+    fn redact(_spec: &mut Value) {}
+}
+
+/// An invalid field of a resource.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}")]
+pub struct FieldError {
+    /// The path within the spec, such as `Services.web.Mode`.
+    pub field: String,
+    /// What is wrong with it.
+    pub reason: String,
+}
+
+impl FieldError {
+    /// Creates an error.
+    pub fn new(field: &str, reason: impl Display) -> Self {
+        Self { field: field.to_owned(), reason: reason.to_string() }
+    }
+}
+
+/// Deserializes a spec or a status.
+///
+/// # Errors
+///
+/// Returns the path of the first value that does not fit `T`, or `spec` if that is the value as a whole.
+pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
+    serde_path_to_error::deserialize(value).map_err(|error| {
+        let path = if error.path().iter().len() == 0 { "spec".to_owned() } else { error.path().to_string() };
+        FieldError::new(&path, error.inner())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn an_error_names_the_path_of_the_field() {
+        let field = |value| from_value::<BTreeMap<String, Vec<u8>>>(&value).unwrap_err().field;
+        assert_eq!(field(json!({"ports": [1, "two"]})), "ports[1]");
+        assert_eq!(field(json!("text")), "spec");
+    }
+}
