@@ -258,7 +258,7 @@ fn refusals(nodes: &Nodes) {
         &gantry.fails("qos-class create odd --network-in 2mbit --network-in-limit 1mbit").err,
         &["network-in: it is more than"],
     );
-    has(&gantry.fails("qos-class create gold --cpu-shares 9").err, &["is there"]);
+    has(&gantry.fails("qos-class create gold --cpu-shares 9").err, &["class gold already exists"]);
     has(&gantry.fails("qos-class rm gold").err, &["built in"]);
     gantry.ok("qos-class create small --network-out-limit 1mbit");
     submit(nodes, "open", "small", "--network host");

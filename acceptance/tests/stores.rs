@@ -81,8 +81,19 @@ fn a_backup_brings_a_removed_service_back(nodes: &Nodes) {
     let saved = nodes.cli(2).try_run(["swarm", "backup", &file]);
     assert!(saved.code == 0 && saved.err.contains("gantry swarm store key"), "{saved:?}");
     drop(web);
+    nodes.cli(1).ok("quota create shop --cpu 1");
+    let user =
+        nodes.cli(1).with_input("user create admin --grant administrator --password-stdin", b"correct horse");
+    assert_eq!(user.code, 0, "{user:?}");
     let plan = nodes.cli(3).ok(&format!("swarm restore --dry-run {file}"));
-    assert!(plan.contains("Services that come back: web."), "{plan}");
+    let parts = [
+        "Services that come back: web.",
+        "Resources of kind quota",
+        "admin",
+        "this turns access control off",
+        "join tokens",
+    ];
+    assert!(parts.iter().all(|part| plan.contains(part)), "{plan}");
     nodes.docker(1).fails("service inspect web");
     let backup = std::fs::read(&file).unwrap_or_default();
     let restored = nodes.cli(3).with_input("swarm restore --force -", &backup);

@@ -47,7 +47,7 @@ fn create(name: &str, flags: &str) -> String {
 fn quotas(nodes: &Nodes) {
     let (docker, gantry) = (nodes.docker(2), nodes.cli(3));
     gantry.ok("quota create shop --cpu 1 --memory 256m --storage 1g --services 2");
-    has(&gantry.fails("quota create shop").err, &["a quota named shop is there"]);
+    has(&gantry.fails("quota create shop").err, &["quota shop already exists"]);
     has(&gantry.fails("quota update shop --cpu many").err, &["invalid quota shop: cpu:"]);
     let own = "--label gantry.owner=shop --limit-cpu 0.5 --limit-memory 32m";
     docker.ok(&create("web", &format!("{own} --replicas 2 --update-order start-first --update-monitor 1ms")));

@@ -104,7 +104,9 @@ impl Controllers {
 
 /// Runs one controller. Returns only if its plan panicked on a blocking thread.
 async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failures) {
-    let (mut store, mut failed) = (StoreWatch(term.manager.store.watch()), 0);
+    let mut store = StoreWatch(term.manager.store.watch());
+    // A panic of the previous instance counts as a failure.
+    let mut failed = u32::from(failures.lock().contains_key(C::NAME));
     loop {
         store.0.borrow_and_update();
         let outcome = match controller.observe(term).await {

@@ -88,11 +88,7 @@ impl Controller for NodeHealth {
         Ok(Heartbeats {
             evidence: evidence(term),
             late: expected.map(|node| &node.id).filter(|id| self.is_late(term, id)).cloned().collect(),
-            expired: lease::silent(&state)
-                .into_iter()
-                .filter(|id| has_lease_expired(term, id))
-                .cloned()
-                .collect(),
+            expired: lease::silent(&state).filter(|id| has_lease_expired(term, id)).cloned().collect(),
             skews: state.nodes().iter().filter_map(|node| skew(&node.id)).collect(),
             period,
         })

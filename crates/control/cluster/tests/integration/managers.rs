@@ -1,6 +1,7 @@
 //! Clusters with the embedded store: Raft's quorum and its log.
 
 mod autolock;
+mod controllers;
 mod failure_detector;
 mod single_node;
 mod slow_manager;

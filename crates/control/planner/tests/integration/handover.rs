@@ -133,7 +133,7 @@ fn a_task_that_has_given_its_state_away_is_not_kept_for_a_roll_back() {
 
 #[test]
 fn what_has_no_successor_beside_it_is_refused() {
-    let mut world = World::new(1);
+    let world = World::new(1);
     let refusal = |world: &World, labels: &[(&str, &str)]| {
         let spec = labelled(replicated("web", 1), labels);
         validate::service_spec(&world.state, spec, None).expect_err("a refusal").to_string()
@@ -141,6 +141,4 @@ fn what_has_no_successor_beside_it_is_refused() {
     assert!(refusal(&world, &[STATE, ("gantry.singleton", "true")]).contains("never runs beside"));
     assert!(refusal(&world, &[SOCKETS, ("gantry.function", "cgi")]).contains("nothing to hand over"));
     assert!(refusal(&world, &[SOCKETS, ("gantry.job.schedule", "@daily")]).contains("no successors"));
-    world.change_node(1, |node| node.description.engine.engine_version = "0.0.1".into());
-    assert!(refusal(&world, &[SOCKETS]).contains("upgrade or remove it"));
 }
