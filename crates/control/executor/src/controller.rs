@@ -180,10 +180,10 @@ impl Controller {
         }
     }
 
-    /// Frees the name that the service asks for. The container of an earlier task gets its task's name.
-    async fn take_name(&self) -> Result<(), TaskError> {
+    /// Returns the container of an earlier task, if it has the name that the service asks for.
+    fn name_holder(&self) -> Option<ContainerView> {
         let name = container::container_name(&self.context);
-        let Ok(holder) = self.engine.containers.get(&name) else { return Ok(()) };
+        let holder = self.engine.containers.get(&name).ok()?;
         let label = |key: &str| holder.spec.program.labels.get(key).map(String::as_str);
         let project = self.spec().and_then(|spec| spec.labels.get(LABEL_PROJECT)).map(String::as_str);
         // Another service of the application has had the name before.
@@ -191,17 +191,8 @@ impl Controller {
             && label(LABEL_TASK_NAME).is_some()
             && project.is_some_and(|project| label(LABEL_PROJECT) == Some(project));
         let is_own = label(LABEL_SERVICE_NAME) == Some(self.context.task.service_name.as_str());
-        if holder.name != name || !(is_own || is_past) {
-            // If it is the name of somebody else's container, the engine refuses it.
-            return Ok(());
-        }
-        let task = label(LABEL_TASK_NAME).unwrap_or_default();
-        let holds_it = || self.engine.containers.get(holder.id.as_str()).is_ok_and(|now| now.name == name);
-        match self.engine.containers.rename(holder.id.as_str(), task).await {
-            Err(error) if holds_it() => Err(error.into()),
-            // The holder's own task may have given the name back meanwhile, or removed the container.
-            _ => Ok(()),
-        }
+        // If it is the name of somebody else's container, the engine refuses it.
+        (holder.name == name && (is_own || is_past)).then_some(holder)
     }
 
     /// Gives the name back to the container that served before, if it serves on: after an update that was taken back.
@@ -472,13 +463,15 @@ impl Controller {
     async fn create(&self, spec: &ContainerSpec, request: CreateRequest) -> Result<(), TaskError> {
         let mut tries = 0;
         let created = loop {
-            if !spec.container_name.is_empty() {
-                self.take_name().await?;
-            }
+            let holder = if spec.container_name.is_empty() { None } else { self.name_holder() };
             let (engine, creating) = (self.engine.clone(), Arc::clone(&self.creating).lock_owned().await);
             let request = request.clone();
             let create = async move {
                 let _creating = creating;
+                // If the task is stopped between these two steps, nobody would give the name back.
+                if let Some(holder) = holder {
+                    free_name(&engine, &holder).await?;
+                }
                 engine.containers.create(request).await
             };
             match gantry_task::spawn(create).await? {
@@ -572,6 +565,17 @@ impl Controller {
     }
 }
 
+/// Renames a container to the name of its task.
+async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry_engine::Error> {
+    let (id, task) =
+        (holder.id.as_str(), holder.spec.program.labels.get(LABEL_TASK_NAME).map_or("", String::as_str));
+    match engine.containers.rename(id, task).await {
+        Err(error) if engine.containers.get(id).is_ok_and(|now| now.name == holder.name) => Err(error),
+        // The holder's own task may have given the name back meanwhile, or removed the container.
+        _ => Ok(()),
+    }
+}
+
 /// Why a container that should run has ended.
 fn ended(view: &ContainerView) -> TaskError {
     match (view.state.error.as_str(), view.state.exit_code) {
@@ -602,7 +606,11 @@ impl TaskController for Controller {
     }
 
     async fn start(&self) -> Result<(), TaskError> {
-        self.step("start", self.begin()).await
+        let started = self.step("start", self.begin()).await;
+        if started.is_err() {
+            Box::pin(self.return_name()).await;
+        }
+        started
     }
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
@@ -615,14 +623,16 @@ impl TaskController for Controller {
         let (id, owners, has_check) = (view.id.clone(), owners(&view), view.spec.program.health.is_some());
         drop(view);
         // Whoever stops the container must not see that as its own end.
-        tokio::select! {
+        let exit = tokio::select! {
             exit = self.ended(id.as_str()) => exit,
             view = self.unhealthy(id.as_str()), if has_check => Err(Box::pin(self.give_up(&view)).await),
             () = self.abandoned(&owners) => {
                 Box::pin(self.stop_unneeded(&id)).await;
                 Err(Failure::Abandoned.into())
             }
-        }
+        };
+        Box::pin(self.return_name()).await;
+        exit
     }
 
     async fn stop(&self) -> Result<(), TaskError> {
