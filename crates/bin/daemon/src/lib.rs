@@ -52,14 +52,6 @@ pub fn router(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// `gantry daemon ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
 pub fn main(args: &[String]) -> ExitCode {
     let settings = match settings::of_command_line(args) {
-        Ok(Invocation::Help) => {
-            print!("{}", settings::USAGE);
-            return ExitCode::SUCCESS;
-        }
-        Ok(Invocation::Version) => {
-            println!("gantry daemon {}", env!("CARGO_PKG_VERSION"));
-            return ExitCode::SUCCESS;
-        }
         Ok(Invocation::Validate(settings)) => return validate(&settings),
         Ok(Invocation::Halt(settings)) => {
             logging::init(&settings.log_level, settings.log_format);
@@ -71,10 +63,7 @@ pub fn main(args: &[String]) -> ExitCode {
             );
         }
         Ok(Invocation::Run(settings)) => *settings,
-        Err(error) => {
-            eprintln!("gantry daemon: {}", chain(&error));
-            return ExitCode::from(2);
-        }
+        Err(error) => return error.report("gantry daemon"),
     };
     if settings.otlp_endpoint.is_some() {
         gantry_telemetry::begin();

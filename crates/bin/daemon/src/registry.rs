@@ -1,6 +1,8 @@
 //! Gantry's own registry: as a part of the daemon, or as its own process (`gantry registry`).
 
 use crate::lock::{DataLock, LockError};
+use crate::settings::embedded_registry;
+use crate::settings::flags::{self, option, switch};
 use crate::settings::{EmbeddedRegistrySettings, LogFormat, RegistryAccess, SettingsError};
 use gantry_model::error::chain;
 use gantry_registry::access::{HtpasswdError, TokenError};
@@ -173,90 +175,39 @@ fn security_config(
     Ok(ServeOptions { tls, access: Access { method, anonymous_pull: told.anonymous_pull, authorizer } })
 }
 
-/// Printed by `gantry registry --help`.
-const USAGE: &str = "\
-Usage: gantry registry [FLAGS]
-       gantry registry gc [FLAGS]
+fn command() -> clap::Command {
+    clap::Command::new("gantry registry")
+        .override_usage("gantry registry [OPTIONS]\n       gantry registry gc [OPTIONS]")
+        .about("Serve an OCI registry, by default at 127.0.0.1:5000. `gantry registry gc` collects its garbage now")
+        .arg(option("data", "DIR", "Directory for images; with --storage, only for partial uploads [default: /var/lib/gantry-registry]"))
+        .args(embedded_registry::flags(""))
+        .arg(option("insecure-registry", "HOST", "Allow HTTP or an invalid certificate for another registry, repeatable").id("insecure-registries"))
+        .arg(option("certs-dir", "DIR", "Has a directory HOST[:PORT] with the CAs of each other registry [default: /etc/gantry/certs.d]"))
+        .arg(switch("debug", "Enable debug logging").short('D'))
+        .after_help("Without --htpasswd or --auth-token-*, every client may push, pull and delete.")
+}
 
-Serves an OCI registry (the Docker Registry HTTP API V2) until it is told to end. With gc: removes at once what nothing refers
-to any more (see `gantry registry gc --help`).
-
-      --listen ADDRESS             Where (default 127.0.0.1:5000)
-      --data DIR                   Where it keeps images (default /var/lib/gantry-registry)
-      --storage s3://BUCKET/PREFIX Keep them in S3; --data then holds only parts of uploads. Credentials are found as the
-                                   AWS tools find them; ?endpoint=URL&region=NAME&ca=FILE names another server
-      --no-redirect                Blobs pass through the registry; by default clients get signed addresses in S3
-      --read-only                  Serve only pulls; any number of these can share a bucket with one registry that writes
-      --cache-of HOST[/PATH]       Fetch what clients pull from that registry (docker.io, ghcr.io, …), and keep it
-      --keep-unused AGE            The cache keeps an image this long after its last pull (default 30d)
-      --replicate-to HOST[/PATH]   Copy all images, and then each push and deletion, to that registry; repeatable
-      --remote-auth FILE           Credentials for those registries: a config.json as `docker login` writes it
-      --insecure-registry HOST     One of them may have an invalid certificate or speak http; repeatable
-      --certs-dir DIR              Their authorities, in a folder HOST[:PORT] each (default /etc/gantry/certs.d)
-      --tls-cert FILE              Certificate, with those between it and the authority; taken anew when it changes
-      --tls-key FILE               Its key
-      --htpasswd FILE              Users, as htpasswd -B writes them; read anew when it changes
-      --anonymous-pull             Everybody may pull, only users push
-      --keep-untagged AGE          Images without a tag go this long after they lost it (30d, 12h; default: never)
-      --keep-last NUMBER           Of images without a tag the newest of each repository stay, whatever their age
-      --auth-token-realm URL       Token server that clients are sent to
-      --auth-token-service NAME    What this registry is called there
-      --auth-token-issuer NAME     Who signs the tokens
-      --auth-token-certificate FILE  His certificates or public keys
-  -D, --debug                      Log more
-  -h, --help                       Print this
-
-Without --htpasswd and --auth-token-… everybody who reaches it may do everything.
-";
-
-/// What the command line of `gantry registry` requests.
-#[derive(Debug, PartialEq, Eq)]
-enum Invocation {
-    Help,
-    Run { registry: Box<EmbeddedRegistrySettings>, reach: Box<RegistryAccess>, data: PathBuf, debug: bool },
+/// The command line of `gantry registry`.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Invocation {
+    registry: EmbeddedRegistrySettings,
+    reach: RegistryAccess,
+    data: PathBuf,
+    debug: bool,
 }
 
 fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
-    let (mut registry, mut reach) = (EmbeddedRegistrySettings::default(), RegistryAccess::default());
-    let mut data = PathBuf::from(DEFAULT_DATA_DIR);
-    let mut debug = false;
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        let (written, value) = match arg.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (arg.as_str(), None),
-        };
-        match written {
-            "-h" | "--help" => return Ok(Invocation::Help),
-            "-D" | "--debug" => {
-                debug = true;
-                continue;
-            }
-            _ if !written.starts_with('-') => return Err(SettingsError::Operand(arg.clone())),
-            _ => {}
-        }
-        let unknown = || SettingsError::UnknownRegistryFlag(written.to_owned());
-        let name = written.strip_prefix("--").ok_or_else(unknown)?;
-        let value = match value {
-            None if matches!(name, "anonymous-pull" | "no-redirect" | "read-only") => "true".to_owned(),
-            Some(value) => value,
-            None => args.next().cloned().ok_or_else(|| SettingsError::NoValue(written.to_owned()))?,
-        };
-        let is_known = match name {
-            "data" => {
-                data = value.into();
-                true
-            }
-            "insecure-registry" => reach.apply("insecure-registries", &value)?,
-            "certs-dir" => reach.apply(name, &value)?,
-            _ => registry.apply(name, &value)?,
-        };
-        if !is_known {
-            return Err(unknown());
+    let mut parsed = Invocation { data: DEFAULT_DATA_DIR.into(), ..Invocation::default() };
+    for (name, value) in flags::parse(command(), args)? {
+        match name.as_str() {
+            "data" => parsed.data = value.into(),
+            "debug" => parsed.debug = crate::settings::flag(&name, &value)?,
+            _ if parsed.registry.apply(&name, &value)? || parsed.reach.apply(&name, &value)? => {}
+            _ => return Err(SettingsError::UnknownSetting(name)),
         }
     }
-    registry.check()?;
-    Ok(Invocation::Run { registry: Box::new(registry), reach: Box::new(reach), data, debug })
+    parsed.registry.check()?;
+    Ok(parsed)
 }
 
 /// `gantry registry ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
@@ -264,16 +215,9 @@ pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|word| word == "gc") {
         return gc::main(&args[1..]);
     }
-    let (registry, reach, data, debug) = match parse(args) {
-        Ok(Invocation::Help) => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        Ok(Invocation::Run { registry, reach, data, debug }) => (registry, reach, data, debug),
-        Err(error) => {
-            eprintln!("gantry registry: {}", chain(&error));
-            return ExitCode::from(2);
-        }
+    let Invocation { registry, reach, data, debug } = match parse(args) {
+        Ok(parsed) => parsed,
+        Err(error) => return error.report("gantry registry"),
     };
     crate::logging::init(if debug { "debug" } else { "info" }, LogFormat::Text);
     match run(&registry, &reach, data) {
@@ -330,20 +274,11 @@ mod tests {
         };
         assert_eq!(
             found,
-            Ok(Invocation::Run {
-                registry: Box::new(registry),
-                reach: Box::default(),
-                data: "/d".into(),
-                debug: true
-            })
+            Ok(Invocation { registry, data: "/d".into(), debug: true, ..Invocation::default() })
         );
-        assert_eq!(parsed("--help"), Ok(Invocation::Help));
+        assert!(parsed("--help").unwrap_err().contains("--cache-of"));
         assert!(parsed("serve").unwrap_err().contains("serve"));
-        assert_eq!(parsed("--colour").unwrap_err(), "flag needs a value: --colour");
-        assert_eq!(
-            parsed("--colour x").unwrap_err(),
-            "unknown flag: --colour (see `gantry registry --help`)"
-        );
+        assert!(parsed("--colour x").unwrap_err().contains("unexpected argument '--colour'"));
         assert!(parsed("--tls-cert /c").unwrap_err().contains("--tls-key"));
     }
 }

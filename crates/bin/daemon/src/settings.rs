@@ -3,10 +3,10 @@
 
 mod defaults;
 mod dockerd;
-mod embedded_registry;
+pub(crate) mod embedded_registry;
 mod features;
 mod file;
-mod flags;
+pub(crate) mod flags;
 mod gc;
 mod http_ingress;
 mod isolation;
@@ -17,13 +17,13 @@ mod registries;
 pub use defaults::Defaults;
 pub use embedded_registry::{EmbeddedRegistrySettings, TokenIssuer};
 pub use features::Features;
-pub use flags::USAGE;
 use gantry_gc::GcSettings;
 pub use gantry_http_server::listen::{Host, TlsFiles};
 pub use http_ingress::HttpIngressSettings;
 pub use isolation::Isolation;
 pub use plugins::PluginSettings;
 pub use registries::RegistryAccess;
+use std::process::ExitCode;
 
 use gantry_dashboard::DashboardSettings;
 use gantry_engine::config::BUILTIN_RUNTIME_NAMES;
@@ -38,24 +38,18 @@ const CGROUP_PARENT: &str = "gantry";
 /// Why the settings are refused.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// The daemon has no such flag.
-    #[error("unknown flag: {0} (see `gantry daemon --help`)")]
-    UnknownFlag(String),
-    /// The registry has no such flag.
-    #[error("unknown flag: {0} (see `gantry registry --help`)")]
-    UnknownRegistryFlag(String),
+    /// The command line is invalid, or asks for the help or the version.
+    #[error(transparent)]
+    Usage(#[from] clap::Error),
+    /// There is no such setting.
+    #[error("unknown setting {0}")]
+    UnknownSetting(String),
     /// The registry's storage is not an address in S3.
     #[error("invalid --storage (of the daemon: --registry-storage)")]
     RegistryStorage(#[source] gantry_s3::AddressError),
     /// Flags of the registry do not go together.
     #[error("{0} (of the daemon: --registry-…)")]
     RegistryFlags(&'static str),
-    /// An argument that is not a flag. There are no operands.
-    #[error("unexpected argument {0:?}: only flags are taken")]
-    Operand(String),
-    /// A flag without its value.
-    #[error("flag needs a value: {0}")]
-    NoValue(String),
     /// An invalid value.
     #[error("invalid value {value:?} for {name}: expected {expected}")]
     BadValue {
@@ -137,6 +131,18 @@ pub enum SettingsError {
     /// The default runtime is not among the runtimes.
     #[error("default runtime {0:?} is not configured: add it with --add-runtime {0}=/path/to/it")]
     NoSuchRuntime(String),
+}
+
+impl SettingsError {
+    /// Prints the error, the help or the version. Returns the exit code, which is 2 for an error.
+    pub fn report(&self, program: &str) -> ExitCode {
+        match self {
+            // Nobody can be told if the output is closed.
+            Self::Usage(usage) => drop(usage.print()),
+            _ => eprintln!("{program}: {}", gantry_model::error::chain(self)),
+        }
+        ExitCode::from(if matches!(self, Self::Usage(usage) if !usage.use_stderr()) { 0 } else { 2 })
+    }
 }
 
 /// The format of log lines.
@@ -329,10 +335,6 @@ impl Settings {
 /// What the command line requests.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Invocation {
-    /// Print the usage.
-    Help,
-    /// Print the version.
-    Version,
     /// Check the settings, and report those without effect.
     Validate(Box<Settings>),
     /// Stop all containers, while no daemon runs.
@@ -344,7 +346,7 @@ pub enum Invocation {
 }
 
 /// The name of a setting in daemon.json (or its flag without dashes), and its value as text.
-type Pair = (String, String);
+pub(crate) type Pair = (String, String);
 
 /// Parses the command line, and reads the configuration file that it names, or this user's usual one.
 pub fn of_command_line(args: &[String]) -> Result<Invocation, SettingsError> {
@@ -357,11 +359,7 @@ pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
 }
 
 fn read_with(args: &[String], usual: Option<PathBuf>) -> Result<Invocation, SettingsError> {
-    let flags = match flags::parse(args)? {
-        flags::ParsedArgs::Help => return Ok(Invocation::Help),
-        flags::ParsedArgs::Version => return Ok(Invocation::Version),
-        flags::ParsedArgs::Pairs(pairs) => pairs,
-    };
+    let flags = flags::parse(flags::command(), args)?;
     let named =
         flags.iter().rev().find(|(name, _)| name == "config-file").map(|(_, value)| PathBuf::from(value));
     let mut settings = Settings::of_this_user();
@@ -487,7 +485,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}
         _ => match dockerd::otherwise(name, value) {
             Some(warning) => settings.warnings.extend(warning),
-            None => return Err(SettingsError::UnknownFlag(format!("--{name}"))),
+            None => return Err(SettingsError::UnknownSetting(name.to_owned())),
         },
     }
     Ok(())

@@ -5,6 +5,7 @@
 //! JSON, and writes one when the work is done.
 
 use crate::lock::{DataLock, LockError};
+use crate::settings::flags::{self, option};
 use crate::settings::{SettingsError, age, number};
 use gantry_api::progress::human_size;
 use gantry_model::error::chain;
@@ -201,64 +202,36 @@ pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::R
     }
 }
 
-const USAGE: &str = "\
-Usage: gantry registry gc [FLAGS]
+fn command() -> clap::Command {
+    clap::Command::new("gantry registry gc")
+        .override_usage("gantry registry gc [OPTIONS]")
+        .about("Remove unreferenced content from a registry, whether it is running or not. A running registry also does this every hour")
+        .arg(option("data", "DIR", "The registry's directory, also for one on S3; that of a daemon is <data-root>/registry [default: /var/lib/gantry-registry]"))
+        .arg(option("keep-untagged", "AGE", "Remove an untagged image after this time, such as 30d, 12h or 0s"))
+        .arg(option("keep-last", "NUMBER", "Keep this many untagged images per repository, whatever their age"))
+        .arg(option("grace", "AGE", "Keep what was pushed within this time [default: 6h, or 0s if the registry is not running]"))
+        .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images stay.")
+}
 
-Removes from a registry what nothing refers to any more, while it serves or not. A registry that runs does the same
-by itself every hour.
-
-      --data DIR                   Where the registry keeps images (default /var/lib/gantry-registry; that of a daemon is
-                                   <data-root>/registry); for a registry on S3 too, whose folder knows the bucket
-      --keep-untagged AGE          Images without a tag go this long after they lost it (30d, 12h, 0s)
-      --keep-last NUMBER           Of images without a tag the newest of each repository stay, whatever their age
-      --grace AGE                  What pushes of this time brought stays (default 6h; 0s if the registry does not run)
-  -h, --help                       Print this
-
-Without --keep-untagged and --keep-last the registry's own flags of these names count; where there are none, images without
-a tag stay.
-";
-
-fn parse(args: &[String]) -> Result<Option<(PathBuf, GcRequest)>, SettingsError> {
-    let mut data = PathBuf::from(super::DEFAULT_DATA_DIR);
-    let mut order = GcRequest::default();
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        let (name, value) = match arg.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (arg.as_str(), None),
-        };
-        match name {
-            "-h" | "--help" => return Ok(None),
-            _ if !name.starts_with('-') => return Err(SettingsError::Operand(arg.clone())),
-            _ => {}
-        }
-        let value = value.or_else(|| args.next().cloned());
-        let value = value.ok_or_else(|| SettingsError::NoValue(name.to_owned()))?;
-        match name {
-            "--data" => data = value.into(),
-            "--grace" => order.grace = Some(age("grace", &value)?),
-            "--keep-untagged" => order.untagged.get_or_insert_default().0 = age("keep-untagged", &value)?,
-            "--keep-last" => {
-                order.untagged.get_or_insert_default().1 = number("keep-last", &value, "a number")?;
-            }
-            _ => return Err(SettingsError::UnknownRegistryFlag(name.to_owned())),
+fn parse(args: &[String]) -> Result<(PathBuf, GcRequest), SettingsError> {
+    let (mut data, mut order) = (PathBuf::from(super::DEFAULT_DATA_DIR), GcRequest::default());
+    for (name, value) in flags::parse(command(), args)? {
+        match name.as_str() {
+            "data" => data = value.into(),
+            "grace" => order.grace = Some(age(&name, &value)?),
+            "keep-untagged" => order.untagged.get_or_insert_default().0 = age(&name, &value)?,
+            "keep-last" => order.untagged.get_or_insert_default().1 = number(&name, &value, "a number")?,
+            _ => return Err(SettingsError::UnknownSetting(name)),
         }
     }
-    Ok(Some((data, order)))
+    Ok((data, order))
 }
 
 /// `gantry registry gc ARGS…`.
 pub(super) fn main(args: &[String]) -> ExitCode {
     let (dir, order) = match parse(args) {
-        Ok(Some(told)) => told,
-        Ok(None) => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        Err(error) => {
-            eprintln!("gantry registry gc: {}", chain(&error));
-            return ExitCode::from(2);
-        }
+        Ok(parsed) => parsed,
+        Err(error) => return error.report("gantry registry gc"),
     };
     match collect(&dir, order) {
         Ok(GcResponse::Done { manifests, blobs, bytes, spared, repositories, uploads }) => {
@@ -324,7 +297,7 @@ mod tests {
     #[test]
     fn the_retention_is_read_from_flags() {
         let args = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let (data, order) = parse(&args("--data /d --keep-untagged=30d --keep-last 2")).unwrap().unwrap();
+        let (data, order) = parse(&args("--data /d --keep-untagged=30d --keep-last 2")).unwrap();
         let month = Duration::from_secs(30 * 24 * 3600);
         assert_eq!((data, order), ("/d".into(), GcRequest { grace: None, untagged: Some((month, 2)) }));
         let refused = parse(&args("--keep-untagged soon")).unwrap_err().to_string();

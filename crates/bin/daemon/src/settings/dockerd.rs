@@ -2,6 +2,9 @@
 //! unchanged. A value is accepted if it requests what Gantry does anyway. For others, a warning says what
 //! Gantry does instead.
 
+use super::flags::{option, switch};
+use clap::Arg;
+
 /// A key of daemon.json, the values that request what Gantry does anyway (`*` means all), and what Gantry
 /// does instead of other values.
 type Row = (&'static str, &'static [&'static str], &'static str);
@@ -72,6 +75,31 @@ pub(super) fn otherwise(name: &str, value: &str) -> Option<Option<String>> {
     let asks_for_nothing = value.is_empty() || (name == "features" && value.ends_with("=false"));
     let served = asks_for_nothing || fine.iter().any(|known| *known == "*" || *known == value);
     Some((!served).then(|| format!("{name}={value} has no effect: {instead}")))
+}
+
+/// Returns dockerd's flags for these settings. They are accepted, but not listed in the help.
+pub(super) fn flags() -> impl Iterator<Item = Arg> {
+    let flag = |key: &'static str| match key {
+        // The first two are among Gantry's own flags. The third exists only in daemon.json.
+        "bridge" | "features" | "builder" => None,
+        "allow-direct-routing"
+        | "cri-containerd"
+        | "experimental"
+        | "ip-forward"
+        | "ip-forward-no-drop"
+        | "ip6tables"
+        | "iptables"
+        | "live-restore"
+        | "raw-logs"
+        | "rootless"
+        | "userland-proxy" => Some(switch(key, "")),
+        "restart" => Some(switch(key, "").short('r')),
+        "storage-driver" => Some(option(key, "VALUE", "").short('s')),
+        "containerd-plugin-namespace" => Some(option("containerd-plugins-namespace", "VALUE", "").id(key)),
+        "exec-opts" | "storage-opts" => Some(option(key.trim_end_matches('s'), "VALUE", "").id(key)),
+        _ => Some(option(key, "VALUE", "")),
+    };
+    ROWS.iter().filter_map(move |(key, ..)| Some(flag(key)?.hide(true)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The settings of Gantry's own registry: its address, its storage, other registries, and who may use it.
 
+use super::flags::{option, switch};
 use super::{SettingsError, age, bad, flag, number};
+use clap::Arg;
 use gantry_registry::{Remote, Retention, Role};
 use gantry_s3::Address;
 use std::net::SocketAddr;
@@ -139,6 +141,51 @@ impl EmbeddedRegistrySettings {
             None => Role::Origin(self.replicas.clone()),
         }
     }
+}
+
+/// Returns the flags for these settings, each with a prefix.
+pub(crate) fn flags(prefix: &str) -> Vec<Arg> {
+    let option = |name, value, help| option(&format!("{prefix}{name}"), value, help);
+    let switch = |name, help| switch(&format!("{prefix}{name}"), help);
+    vec![
+        option("listen", "ADDRESS", "Serve the registry at this address"),
+        option(
+            "storage",
+            "s3://BUCKET/PREFIX",
+            "Store images in S3. Credentials are found as by the AWS tools; ?endpoint=URL&region=NAME&ca=FILE names another server",
+        ),
+        switch("no-redirect", "Serve blobs through the registry, instead of redirecting to signed S3 URLs"),
+        switch(
+            "read-only",
+            "Serve only pulls. Any number of such registries can share a bucket with one that writes",
+        ),
+        option("cache-of", "HOST[/PATH]", "Act as a pull-through cache of that registry"),
+        option("keep-unused", "AGE", "How long the cache keeps an image after its last pull [default: 30d]"),
+        option(
+            "replicate-to",
+            "HOST[/PATH]",
+            "Replicate all images, pushes and deletions to that registry, repeatable",
+        ),
+        option(
+            "remote-auth",
+            "FILE",
+            "Credentials for those registries: a config.json as `docker login` writes it",
+        ),
+        option("tls-cert", "FILE", "TLS certificate with its intermediates, reloaded on change"),
+        option("tls-key", "FILE", "TLS key"),
+        option("htpasswd", "FILE", "Users in the format of htpasswd -B, reloaded on change"),
+        switch("anonymous-pull", "Allow pulls without authentication"),
+        option(
+            "keep-untagged",
+            "AGE",
+            "Remove an untagged image after this time, such as 30d or 12h [default: never]",
+        ),
+        option("keep-last", "NUMBER", "Keep this many untagged images per repository, whatever their age"),
+        option("auth-token-realm", "URL", "Token server that clients are sent to"),
+        option("auth-token-service", "NAME", "Name of this registry at the token server"),
+        option("auth-token-issuer", "NAME", "Issuer of the tokens"),
+        option("auth-token-certificate", "FILE", "Certificates or public keys of the issuer"),
+    ]
 }
 
 fn remote(name: &str, value: &str) -> Result<Remote, SettingsError> {

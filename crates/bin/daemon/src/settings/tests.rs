@@ -47,10 +47,10 @@ fn the_socket_is_where_clients_look_by_default() {
 #[test]
 fn refusals_name_what_is_wrong() {
     let refused = |args: &[&str]| run(args).unwrap_err().to_string();
-    assert_eq!(refused(&["--colour"]), "unknown flag: --colour (see `gantry daemon --help`)");
-    assert_eq!(refused(&["--mtu"]), "flag needs a value: --mtu");
+    assert!(refused(&["--colour"]).contains("unexpected argument '--colour'"));
+    assert!(refused(&["--mtu"]).contains("a value is required for '--mtu <BYTES>'"));
     assert!(refused(&["--mtu", "big"]).contains("\"big\" for --mtu"));
-    assert!(refused(&["start"]).contains("\"start\""));
+    assert!(refused(&["start"]).contains("'start'"));
     assert!(refused(&["-H", "tcp://0.0.0.0:2375"]).contains("without TLS"));
     assert!(refused(&["--tlsverify"]).contains("--tlscacert"));
     assert!(refused(&["--default-runtime", "kata"]).contains("--add-runtime kata="));
@@ -99,7 +99,7 @@ fn legacy_keys_are_read_from_the_file_and_current_keys_take_precedence() {
         both.warnings,
         ["panel-listen has no effect, because dashboard-listen is set; remove panel-listen"]
     );
-    assert!(matches!(run(&["--panel-listen=127.0.0.1:1"]), Err(SettingsError::UnknownFlag(_))));
+    assert!(matches!(run(&["--panel-listen=127.0.0.1:1"]), Err(SettingsError::Usage(_))));
 }
 
 /// Every key of dockerd 28.5, with a value that a daemon.json may contain.
