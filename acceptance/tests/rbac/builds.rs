@@ -151,7 +151,12 @@ fn secrets(site: &Fixture) {
     b.fails(&format!("buildx history logs {record}"));
     refused(&b, "buildx du", "read,kind=system");
     refused(&b, "buildx prune -af", "delete,kind=system");
-    refused(&own_b, "builder prune -af", "delete,kind=system");
+    // This is also what `docker system prune` sends, so it succeeds. It removes nothing.
+    let cache =
+        || site.docker(1).get("system/df").map(|usage| usage["BuildCache"].as_array().map_or(0, Vec::len));
+    let before = cache().expect("the disk usage");
+    own_b.ok("builder prune -af");
+    assert!(before > 0 && cache().expect("the disk usage") >= before);
     has(&thief.join().expect("an answer"), &[ABSENT]);
 
     site.cli(1).ok("socket rm a");

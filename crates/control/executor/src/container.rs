@@ -4,7 +4,7 @@ mod files;
 
 use base64::Engine as _;
 use gantry_cluster::executor::TaskContext;
-use gantry_compose::application::{LABEL_HASH, OPTION_LINK_LOCAL, OPTION_MAC, link_local};
+use gantry_compose::application::{LABEL_HASH, LABEL_STACK, OPTION_LINK_LOCAL, OPTION_MAC, link_local};
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
     ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, Mount, MountSource,
@@ -291,7 +291,9 @@ fn system_labels(context: &TaskContext) -> BTreeMap<String, String> {
     labels.extend(task.run_id().map(|run| (LABEL_RUN.to_owned(), run.to_string())));
     // `docker compose` looks for these labels on containers. There they would be part of the template, and a Compose
     // file in another folder would replace all containers.
-    let compose = task.service_labels.iter().filter(|(key, _)| key.starts_with(LABELS_COMPOSE));
+    // With the label of the stack, one RBAC grant covers an application and its containers.
+    let compose =
+        task.service_labels.iter().filter(|(key, _)| key.starts_with(LABELS_COMPOSE) || *key == LABEL_STACK);
     labels.extend(compose.map(|(key, value)| (key.clone(), value.clone())));
     if labels.contains_key(LABEL_HASH) {
         labels.insert("com.docker.compose.container-number".to_owned(), task.slot.max(1).to_string());

@@ -80,7 +80,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /images/load", All(Create, Kind::Image)),
     // Each build is admitted by itself, and has its own line. buildx does not show why a connection is refused.
     ("POST /build /build/cancel /grpc /session /gantry/build /gantry/build/archive", Nothing),
-    ("POST /build/prune", All(Delete, Kind::System)),
+    ("POST /build/prune", Handler),
     ("GET /volumes", Any(Read, Kind::Volume)),
     ("POST /volumes/create", Any(Create, Kind::Volume)),
     ("POST /volumes/prune", Any(Delete, Kind::Volume)),

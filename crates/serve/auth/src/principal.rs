@@ -223,7 +223,7 @@ impl Principal {
         self.lacks(&deed, &format!("{all},{given}"), self.permissions.scope_refuses(operation))
     }
 
-    fn lacks(&self, deed: &str, right: &str, is_scope: bool) -> ApiError {
+    pub(crate) fn lacks(&self, deed: &str, right: &str, is_scope: bool) -> ApiError {
         let names: Vec<&str> =
             self.policy.administrators().take(MAX_LISTED_ADMINS).map(|user| user.name.as_str()).collect();
         let who = match names.as_slice() {

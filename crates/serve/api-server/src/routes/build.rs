@@ -24,6 +24,7 @@ use gantry_buildkit::{HttpBuildEvent, HttpBuildRequest, Server, SessionHandshake
 use gantry_http_server::hijack::Hijack;
 use gantry_http_server::peer::PeerPid;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, progress, stream};
+use gantry_rbac::{Kind, Operation, Verb};
 use gantry_telemetry::span::carried;
 use http::HeaderMap;
 use jiff::Timestamp;
@@ -210,7 +211,14 @@ async fn follow(daemon: Arc<Daemon>, principal: Principal, order: (BuildBody, So
 }
 
 /// `POST /build/prune`.
-async fn prune(daemon: Shared, call: RequestContext) -> Reply {
+async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+    let operation = Operation::on_all(Verb::Delete, Kind::System);
+    principal.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), "");
+    // The cache belongs to all teams. A team's `docker system prune` removes none of it, and succeeds.
+    if !principal.may(&operation) && principal.permissions.reach(Verb::Delete, Kind::Container) {
+        return stream::json(&json!({ "CachesDeleted": null, "SpaceReclaimed": 0 }));
+    }
+    principal.require(&operation)?;
     let filters = call.query.filters()?;
     let known = ["until", "id", "type", "description", "inuse", "shared", "private", "unused-for"];
     let filters = filters.only(&known)?;

@@ -237,6 +237,16 @@ async fn update(
     if admission::host::has_priority(&body.resources) {
         principal.require(&Operation::named(Verb::Use, Kind::Privileged, "priority"))?;
     }
+    if !principal.is_unlimited() && body.resources != Default::default() {
+        let container = daemon.engine.containers.get(&id)?;
+        // Quotas count what the service's spec says.
+        if let Some(service) = container.spec.program.labels.get(gantry_executor::LABEL_SERVICE_NAME) {
+            return Err(ApiError::forbidden(format!(
+                "permission denied: update the resources of container {}: it belongs to service {service}. Use `gantry service update {service}`",
+                container.name
+            )));
+        }
+    }
     let policy = body.restart_policy.filter(|policy| !policy.name.is_empty());
     let restart = policy.as_ref().map(gantry_api::config::restart_policy).transpose()?;
     let stop_timeout = body.stop_timeout.map(StopTimeout::from_seconds);

@@ -123,7 +123,16 @@ fn admit_hosts(
 ) -> Result<(), ApiError> {
     let new = &hosts_of(spec) - &old.map(hosts_of).unwrap_or_default();
     if new.iter().any(|host| host.contains('*')) {
-        return principal.require(&Operation::on_all(Verb::Update, Kind::Service));
+        // It can take the requests of any team, so the permission must not be limited to a label.
+        let operation = Operation::on_all(Verb::Update, Kind::Service);
+        let refusal = |_| {
+            principal.lacks(
+                "use a wildcard host name",
+                &operation.to_string(),
+                principal.permissions.scope_refuses(&operation),
+            )
+        };
+        return principal.require(&operation).map_err(refusal);
     }
     for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
         let theirs = ingress_options(labelled);
