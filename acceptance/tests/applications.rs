@@ -4,6 +4,7 @@
 mod commands;
 mod compose_compat;
 mod coverage;
+mod deployments;
 mod faults;
 mod keys;
 mod languages;
@@ -120,12 +121,20 @@ const SHARED_CASES: [&[Case<Fixture>]; 10] = [
     sources::SHARED_CASES,
     updates::SHARED_CASES,
 ];
-const SINGLE_NODE_CASES: [&[Case<Fixture>]; 6] =
-    [coverage::CASES, updates::CASES, faults::CASES, compose_compat::CASES, sources::CASES, selection::CASES];
+const SINGLE_NODE_CASES: [&[Case<Fixture>]; 7] = [
+    coverage::CASES,
+    deployments::CASES,
+    updates::CASES,
+    faults::CASES,
+    compose_compat::CASES,
+    sources::CASES,
+    selection::CASES,
+];
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add("applications", || Fixture::new(1), &[SINGLE_NODE_CASES.as_slice(), &SHARED_CASES].concat());
     suite.add_with("applications::cluster", || Fixture::new(3), &SHARED_CASES, Case::in_full_tier);
+    suite.add("applications::failover", || Fixture::new(3), &[deployments::CLUSTER_CASES]);
     suite.add("applications::languages", || Fixture::new(1), &[languages::CASES]);
 }

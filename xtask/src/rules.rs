@@ -30,7 +30,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-api", &["model"]),
     ("gantry-planner", &["model", "rbac", "resources"]),
     ("gantry-dockerfile", &["model"]),
-    ("gantry-compose", &["model"]),
+    ("gantry-compose", &["model", "resources"]),
     ("gantry-buildkit", &["model", "task"]),
     ("gantry-logging", &["model", "http-client", "linux", "runtime", "plugin"]),
     (

@@ -231,7 +231,7 @@ fn attached(bench: &Fixture) {
 fn refusals(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, command: sleep 1000}}");
     for (words, told) in [
-        (&["--dry-run", "stop"][..], "only `up`, `create` and `down`"),
+        (&["--dry-run", "stop"][..], "only `up`, `create`, `rollback` and `down`"),
         (&["--compatibility", "down"], "shop-web-1"),
         (&["up", "--menu"], "--watch"),
         (&["build", "--print"], "gantry compose config"),

@@ -12,7 +12,6 @@ use std::time::Duration;
 pub const CASES: &[Case<Fixture>] = &[
     case("a wrong file changes nothing, and says where it is wrong", wrong_files),
     case("a container that ends says why, with its last words", last_words),
-    full("a deployment that was interrupted goes on when it is asked again", interrupted),
     case("an application runs on when the daemon dies", daemon_dies),
     full("services that are no longer in the files are told and removed", orphans),
     full("a bad version fails each time, and the last release comes back", failed_again),
@@ -246,7 +245,7 @@ fn swapped(bench: &Fixture) {
     let containers = bench.done(&["ps", "-q"]);
     for (a, b) in [(8102, 8101), (8101, 8103), (8103, 8104)] {
         bench.write("compose.yaml", &text(a, b));
-        assert!(bench.done(&["up", "--dry-run"]).contains("update service a: EndpointSpec.Ports"));
+        assert!(bench.done(&["up", "--dry-run"]).contains(&format!(" -> {a}:80\n")));
         let told = bench.up(&text(a, b));
         assert!(told.contains(": updated a, b") && told.contains(&format!(":{a}\n")), "{told}");
         answer_at(a, b);
@@ -369,28 +368,6 @@ fn last_words(bench: &Fixture) {
     assert!(answer.err.contains("service a: task: non-zero exit (4)"), "{}", answer.err);
 }
 
-fn interrupted(bench: &Fixture) {
-    let text = "services:
-  slow:
-    image: sample:1
-    command: [sh, -c, 'sleep 1; touch /ready; sleep 1000']
-    healthcheck: {test: test -f /ready, interval: 100ms, retries: 100}
-  web: {image: sample:1, depends_on: {slow: {condition: service_healthy}}}
-";
-    let file = bench.write("compose.yaml", text).display().to_string();
-    let mut first = bench.gantry().spawn(&format!("up -f {file}"));
-    let docker = bench.nodes.docker(1);
-    wait::until("the first service is there", Duration::from_secs(10), || {
-        let services = docker.list("services")?;
-        wait::that(services.len() == 1, format!("{services:?}"))
-    });
-    first.kill().unwrap_or_else(|e| panic!("kill the client: {e}"));
-    let _ended = wait::finish(&mut first);
-    assert_eq!(docker.list("services").map(|all| all.len()), Ok(1));
-    bench.up(text);
-    assert_eq!(docker.list("services").map(|all| all.len()), Ok(2));
-}
-
 fn two_at_once(bench: &Fixture) {
     // The first one is not done until this case makes the container healthy.
     let slow = "services:
@@ -414,7 +391,7 @@ fn two_at_once(bench: &Fixture) {
     let told = || std::fs::read_to_string(&path).unwrap_or_default();
     wait::until("the second one waits", WAIT_TIMEOUT, || {
         let told = told();
-        wait::that(told.contains("waiting until somebody else"), told)
+        wait::that(told.contains("waiting for the deployment of app that root started"), told)
     });
     bench.nodes.docker(node).ok(&format!("exec {id} touch /ready"));
     for client in &mut clients.0 {
@@ -465,6 +442,18 @@ fn failed_again(bench: &Fixture) {
     assert_eq!(back.code, 0, "{}", back.err);
     let worker = bench.nodes.docker(1).ok("inspect --format {{.Config.Cmd}} app-worker-1");
     assert_eq!(worker, "[sleep 1002]", "the last release was good");
+    let listed = bench.done(&["releases", "--format", "{{.Number}} {{.State}} {{.User}} {{.Reason}}"]);
+    let failed =
+        "failed root service web: the new version failed, and the old one is back: task: non-zero exit (5)";
+    assert_eq!(
+        listed,
+        format!("5 current root \n4 {failed}\n3 {failed}\n2 succeeded root \n1 succeeded root")
+    );
+    assert_eq!(
+        bench.nodes.docker(1).ok("exec app-web-1 echo named"),
+        "named",
+        "the survivor has its name back"
+    );
 }
 
 fn homeless(bench: &Fixture) {
@@ -499,7 +488,8 @@ fn cpus(bench: &Fixture) {
         wait::that(tasks.contains("insufficient resources on 3 nodes"), tasks)
     });
     drop(waiting);
-    bench.up(&text("0.5"));
+    let replaced = bench.try_up(&text("0.5"), &["--replace"]);
+    assert_eq!(replaced.code, 0, "{}", replaced.err);
 }
 
 fn elsewhere(bench: &Fixture) {

@@ -62,7 +62,7 @@ impl Visitor {
     }
 }
 
-/// An application is only recorded as a release when all of it runs.
+/// A deployment finishes although the browser has gone.
 pub fn deserted(bench: &Fixture) {
     let dashboard = Dashboard::open(&bench.nodes, "");
     let Visitor { port, headers } = Visitor::enter(&dashboard);
@@ -73,11 +73,9 @@ pub fn deserted(bench: &Fixture) {
     // It has begun when it says something.
     stream.read_exact(&mut [0; 64]).expect("read the beginning of the answer");
     drop(stream);
-    let docker = bench.nodes.docker(1);
     wait::until("the release", Duration::from_secs(60), || {
-        let configs =
-            docker.ok("config ls --filter label=com.docker.stack.namespace=blog --format {{.Name}}");
-        wait::that(configs.contains("release"), configs)
+        let answer = bench.nodes.cli(1).try_run(["releases", "-p", "blog", "--format", "{{.State}}"]);
+        wait::that(answer.out.trim() == "current", answer.out + &answer.err)
     });
 }
 

@@ -6,7 +6,6 @@ use acceptance::docker::Docker;
 use acceptance::fake_registry::{FakeRegistry, Layer};
 use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
-use serde_json::json;
 
 pub const CASES: &[Case<()>] = &[
     full("what is old goes, and what somebody wants stays with a reason", |()| by_age()),
@@ -177,12 +176,11 @@ fn on_a_worker() {
     manager.ok(&format!("service create -d --name web --replicas 0 {before}"));
     manager.ok(&format!("service update -d --image {now} web"));
     manager.ok(&format!("job create -d --name night -s @yearly {nightly}"));
-    let release = json!({"Services": {"app": {"Name": "shop_app", "TaskTemplate": {"ContainerSpec": {"Image": released}}}}});
-    let made = manager.with_input(
-        "config create --label gantry.release=1 shop.release-1 -",
-        release.to_string().as_bytes(),
-    );
-    assert_eq!(made.code, 0, "{}", made.err);
+    let file = nodes.path("compose.yaml");
+    let text = format!("name: shop\nservices: {{app: {{image: '{released}', scale: 0}}}}");
+    std::fs::write(&file, text).expect("a Compose file");
+    manager.ok(&format!("up -f {}", file.display()));
+    manager.ok("service rm shop_app");
 
     let reasons = [
         (now, "service web"),

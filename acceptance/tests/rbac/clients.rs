@@ -22,6 +22,10 @@ pub const CASES: &[Case<Fixture>] = &[
         testcontainers,
     ),
     case("docker compose and gantry up run an application through a scoped socket", applications),
+    full(
+        "one grant covers an existing application, and a viewer cannot check guesses of its secrets",
+        one_application,
+    ),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -188,7 +192,10 @@ fn applications(site: &Fixture) {
         if !start.is_empty() {
             std::fs::write(&bad, APPLICATION.replace("    ports:", "    environment: [NEW=1]\n    ports:"))
                 .expect("a file");
-            has(&client.ok(&line(&bad, "up --dry-run")), &["keep   service db", "update service web: Env"]);
+            has(
+                &client.ok(&line(&bad, "up --dry-run")),
+                &["keep   service db", "environment.NEW: (not set) -> 1"],
+            );
             client.ok(&line(&bad, up));
             client.ok("rollback -p shop");
             assert!(!socket.ok("service inspect --format {{.Spec}} shop_web").contains("NEW=1"));
@@ -204,4 +211,61 @@ fn applications(site: &Fixture) {
             .trim(),
         ""
     );
+}
+
+fn one_application(site: &Fixture) {
+    let (file, pages) = (site.path("compose.yaml"), site.path("pages"));
+    std::fs::create_dir_all(&pages).expect("a directory");
+    std::fs::write(pages.join("index.html"), "page").expect("a file");
+    let placement = format!("{{placement: {{constraints: [node.hostname == {}]}}}}", site.hostname(1));
+    let write = |more: &str| {
+        let text = format!(
+            "name: blog
+services: {{web: {{image: '{IMAGE}', secrets: [word], deploy: {placement}, {more}}}}}
+secrets: {{word: {{file: pages/index.html}}}}
+configs: {{pages: {{file: pages}}}}"
+        );
+        std::fs::write(&file, text).expect("a file");
+    };
+    let (root, up) = (site.cli(1), format!("up -f {}", file.display()));
+    write("");
+    root.ok(&up);
+    let container = root.ok("ps -q");
+
+    let socket = site.socket("blog", "deployer,label=com.docker.stack.namespace=blog");
+    let deployer = root.at(socket.socket());
+    deployer.ok(&up);
+    assert_eq!(
+        deployer.ok("compose -p blog ps -q").get(..12),
+        Some(container.as_str()),
+        "nothing was replaced"
+    );
+    deployer.ok("compose -p blog logs");
+    assert_eq!(deployer.ok("compose -p blog exec -T web cat /run/secrets/word"), "page");
+    has(
+        &socket.fails(&format!("update -m 2g --memory-swap 4g {container}")).err,
+        &["belongs to service blog_web"],
+    );
+    socket.ok("system prune -f");
+    std::fs::write(pages.join("more.html"), "more").expect("a file");
+    write("configs: [{source: pages, target: /pages}]");
+    deployer.ok(&up);
+    assert_eq!(deployer.ok("compose -p blog exec -T web cat /pages/more.html"), "more");
+
+    let key = socket.get("gantry/applications/blog/secret-key").expect("the key");
+    let key = key.as_str().filter(|key| !key.is_empty()).expect("a key");
+    let viewer = site.socket("viewer", "viewer");
+    has(&viewer.get("gantry/applications/blog/secret-key").unwrap_err(), &["permission denied"]);
+    for path in [
+        "configs",
+        "secrets",
+        "services",
+        "gantry/resources/application",
+        "gantry/resources/release",
+        "gantry/applications/blog",
+    ] {
+        assert!(!viewer.get(path).expect(path).to_string().contains(key), "{path}");
+    }
+    deployer.ok("down -p blog");
+    assert_eq!(root.ok("resource ls -q application") + &root.ok("resource ls -q release"), "");
 }

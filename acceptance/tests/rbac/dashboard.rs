@@ -234,7 +234,7 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     has(&spec(), &["sesame"]);
     web.has_left(&[
         "paula up application shop done",
-        "paula create service shop_web done",
-        "admin update service shop_web done",
+        "paula deploy application shop done",
+        "admin deploy application shop done",
     ]);
 }

@@ -305,7 +305,7 @@ fn orders(site: &Fixture) {
         refused(&a, &format!("{SERVICE} {flags} {IMAGE}"), right);
     }
     has(
-        &a.call("POST", "gantry/applications/shop/lock", &Value::Null).unwrap_err(),
+        &a.call("POST", "gantry/applications/shop/cancel", &Value::Null).unwrap_err(),
         &["operate,kind=service"],
     );
     // Labels that would take the stack, or all memory, of the manager and of each router.
@@ -325,18 +325,27 @@ fn orders(site: &Fixture) {
         &acceptance::http::request(a.socket(), "POST", "/services/create", &greedy.to_string()).body,
         &["more than 100 links"],
     );
-    let release = |application: &str, container: Value| {
-        let data = json!({"Number": 1, "Services": {"web": {"Name": "web", "TaskTemplate": {"ContainerSpec": container}}}});
-        let line = format!(
-            "config create -l gantry.release=1 -l com.docker.stack.namespace={application} {application} -"
-        );
-        a.with_input(&line, data.to_string().as_bytes()).err
+    let deploy = |application: &str, container: Value| {
+        let spec = json!({"Name": "web", "Labels": {"com.docker.stack.namespace": application}, "TaskTemplate": {"ContainerSpec": container}});
+        let request = json!({"ReleaseSource": "test", "Services": {"web": {"Spec": spec}}});
+        a.call("POST", &format!("gantry/applications/{application}/deploy"), &request).unwrap_err()
     };
-    has(&release("shop", json!({"Image": IMAGE})), &["update,kind=service,name=shop_web"]);
+    has(&deploy("shop", json!({"Image": IMAGE})), &["update,kind=service,name=shop_web"]);
     has(
-        &release("own", json!({"Image": IMAGE, "Mounts": [{"Type": "bind", "Source": "/", "Target": "/h"}]})),
+        &deploy("own", json!({"Image": IMAGE, "Mounts": [{"Type": "bind", "Source": "/", "Target": "/h"}]})),
         &["use,kind=host-mount"],
     );
+    refused(
+        &a,
+        "config create -l gantry.release=1 -l com.docker.stack.namespace=own own /etc/passwd",
+        "create,kind=setting",
+    );
+    refused(
+        &a,
+        &format!("{SERVICE} -l com.docker.stack.namespace=shop {IMAGE}"),
+        "update,kind=service,name=shop_web",
+    );
+    refused(&a, &format!("{SERVICE} -l gantry.http.host=*.test {IMAGE}"), "update,kind=service is missing");
     a.ok("config create plain /etc/passwd");
     let relabelled = json!({"Name": "plain", "Labels": {"gantry.release": "1"}});
     has(&a.call("POST", "configs/plain/update?version=1", &relabelled).unwrap_err(), &["permission denied"]);

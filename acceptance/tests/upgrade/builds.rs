@@ -21,6 +21,14 @@ pub fn install_current(nodes: &Nodes, number: usize) {
     bind(nodes, number, dir(&gantry()), dir(&before()));
 }
 
+/// Undoes [`install_current`].
+pub fn install_before(nodes: &Nodes, number: usize) {
+    let mut umount = Command::new("nsenter");
+    umount.args(["-t", &daemon(nodes, number).as_raw_nonzero().to_string(), "-m", "umount", "--lazy"]);
+    let output = wait::output(umount.arg(dir(&before()))).unwrap_or_else(|e| panic!("start nsenter: {e}"));
+    assert!(output.status.success(), "{umount:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// Stops a node's daemon as a service manager does, and starts it again.
 pub fn restart(nodes: &Nodes, number: usize) {
     let daemon = daemon(nodes, number);

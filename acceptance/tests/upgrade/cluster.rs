@@ -1,9 +1,10 @@
 //! A running cluster is upgraded to the current build, node by node, while clients keep sending requests.
 
-use crate::upgrade::builds::{before, install_current, restart};
+use crate::upgrade::builds::{before, install_before, install_current, restart};
 use crate::upgrade::containers;
 use crate::upgrade::inventory::Inventory;
 use acceptance::cluster::{WAIT_TIMEOUT, image, running, values, with_image};
+use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup, client_of};
 use acceptance::request;
 use acceptance::suite::{Case, full};
@@ -19,6 +20,10 @@ pub const CASES: &[Case<()>] = &[
         roll(Setup::new(3).run_by(before()), install_current);
     })
     .serial(),
+    full(
+        "resources of the previous build survive an upgrade, a return to that build, and a new feature version",
+        |()| resources(),
+    ),
 ];
 
 /// Calls `prepare` for each node and then restarts its daemon, while clients send requests.
@@ -50,6 +55,76 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
     nodes.all().iter().for_each(containers::running_can_be_used);
     nodes.all().iter().for_each(containers::all_can_be_used);
     services_can_be_used(&nodes);
+}
+
+/// Quotas, users and releases are written by one build and read by the other, in both directions.
+fn resources() {
+    let nodes = Setup::new(3).run_by(before()).up();
+    nodes.import_quick_to_stop(1);
+    let (old, new) = (nodes.docker(1).by(before()), nodes.cli(1));
+    let file = nodes.path("compose.yaml");
+    let up = |client: &Docker, version: u32| {
+        let service = format!("{{image: sample:1, environment: [VERSION={version}], secrets: [word]}}");
+        std::fs::write(
+            &file,
+            format!("name: shop\nservices: {{web: {service}}}\nsecrets: {{word: {{file: word}}}}"),
+        )
+        .expect("a file");
+        let answer = client.try_run(["up", "-f", &file.display().to_string()]);
+        assert_eq!(answer.code, 0, "{answer:?}");
+        answer.err
+    };
+    let roll = |install: &dyn Fn(usize)| {
+        for number in [3, 2, 1] {
+            install(number);
+            restart(&nodes, number);
+            wait::until("it has a leader", WAIT_TIMEOUT, || nodes.docker(number).list("nodes"));
+        }
+    };
+    std::fs::write(nodes.path("word"), "hidden").expect("a file");
+    old.ok("quota create --cpu 2 first");
+    assert_eq!(
+        old.with_input("user create admin --grant administrator --password-stdin", b"correct horse").code,
+        0
+    );
+    up(&old, 1);
+
+    roll(&|number| {
+        install_current(&nodes, number);
+        if number == 2 {
+            let refusal = nodes.cli(3).fails("swarm finalize-upgrade").err;
+            assert!(refusal.contains("older release"), "{refusal}");
+        }
+    });
+    assert!(up(&new, 1).contains("as release 1: nothing has changed"));
+    assert!(old.fails("rollback -p shop").err.contains("this client is older"));
+    new.ok("quota create --cpu 3 second");
+    up(&new, 2);
+    std::fs::write(
+        &file,
+        std::fs::read_to_string(&file).expect("the file").replace("secrets: [word]", "command: ['/missing']"),
+    )
+    .expect("a file");
+    new.fails(&format!("up -f {}", file.display()));
+
+    roll(&|number| install_before(&nodes, number));
+    assert_eq!(
+        (old.ok("quota ls -q"), old.ok("releases -q -p shop")),
+        ("first\nsecond".into(), "2\n1".into())
+    );
+    assert!(up(&old, 2).contains("as release 2: nothing has changed"));
+    old.ok("rollback -p shop 1");
+
+    roll(&|number| install_current(&nodes, number));
+    wait::until("the feature version is raised", WAIT_TIMEOUT, || {
+        let answer = new.try_run(["swarm", "finalize-upgrade"]);
+        wait::that(answer.code == 0, answer.err)
+    });
+    assert!(up(&new, 2).contains("as release 4: updated web"));
+    assert_eq!(new.ok("config ls -q"), "", "the secret key is no config any more");
+    roll(&|_| ());
+    assert_eq!((new.ok("quota ls -q"), new.ok("user ls -q")), ("first\nsecond".into(), "admin".into()));
+    assert_eq!(new.ok("releases -q -p shop"), "4\n3\n2\n1");
 }
 
 /// Creates services that use every option of a task. They are removed with the cluster.

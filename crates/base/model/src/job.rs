@@ -38,7 +38,9 @@ impl Service {
         match self.spec.mode {
             ServiceMode::Replicated { .. } if is_transient(&self.spec) => Some(0),
             ServiceMode::Replicated { replicas } => {
-                Some(self.scale.as_ref().map_or(replicas, |scale| scale.replicas))
+                // A new version must prove itself with a task, also if the service is scaled to zero.
+                let least = u64::from(self.is_updating() && replicas > 0);
+                Some(self.scale.as_ref().map_or(replicas, |scale| scale.replicas.max(least)))
             }
             _ => None,
         }

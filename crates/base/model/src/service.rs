@@ -100,6 +100,11 @@ pub struct Scale {
 }
 
 impl Service {
+    /// Whether an update or a rollback is in progress.
+    pub fn is_updating(&self) -> bool {
+        self.update_status.as_ref().is_some_and(|status| status.state.is_going_on())
+    }
+
     /// Whether the specification has not changed since a client read this version.
     pub fn was_read_at(&self, read: Version) -> bool {
         (self.spec_since.index..=self.version.index).contains(&read.index)

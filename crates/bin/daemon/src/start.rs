@@ -24,6 +24,7 @@ use futures_util::future::BoxFuture;
 use gantry_api_server::Daemon;
 use gantry_auth::registry::RegistryAuthorizer;
 use gantry_controllers::acme::{Acme, AcmeController};
+use gantry_controllers::deployments::DeploymentController;
 use gantry_controllers::faults::FaultController;
 use gantry_controllers::update_spans::UpdateSpans;
 use gantry_dashboard::DashboardError;
@@ -372,6 +373,7 @@ fn background_tasks(
 /// Adds the controllers that need more than the `cluster` crate has.
 fn register_controllers(settings: &Settings, daemon: &Daemon) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
+    controllers.register(DeploymentController::new);
     controllers.register(move |_| FaultController::new(Arc::clone(&faults)));
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());

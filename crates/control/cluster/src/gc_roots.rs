@@ -8,29 +8,18 @@ use crate::proto::Payload;
 use crate::proto::images_client::ImagesClient;
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::leader::LeaderClient;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use gantry_model::reference::Reference;
 use gantry_model::service::ServiceSpec;
 use gantry_planner::State;
-use serde::Deserialize;
+use gantry_resources::release::Release;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
-/// The label of the configs in which `gantry up` keeps releases.
-const RELEASE_LABEL: &str = "gantry.release";
 /// How long the managers may take to answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Who may need something, such as `service web`, by its name. Images have their familiar names, and their ids.
 pub type GcRoots = BTreeMap<String, String>;
-
-/// What matters here of a release.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Release {
-    services: BTreeMap<String, ServiceSpec>,
-}
 
 /// Those of the names that a state needs.
 pub(crate) fn from_state(state: &State, asked: &BTreeSet<String>) -> GcRoots {
@@ -49,10 +38,8 @@ pub(crate) fn from_state(state: &State, asked: &BTreeSet<String>) -> GcRoots {
     for spec in state.services().iter().filter_map(|service| service.previous_spec.as_ref()) {
         note(spec, "a rollback of");
     }
-    let releases = state.configs().iter().filter(|config| config.spec.labels.contains_key(RELEASE_LABEL));
-    let texts = releases.filter_map(|config| STANDARD.decode(&config.spec.data).ok());
-    for release in texts.filter_map(|text| crate::json::from_slice::<Release>(&text).ok()) {
-        release.services.values().for_each(|spec| note(spec, "a release of"));
+    for release in state.resources().all::<Release>() {
+        release.spec.services.values().for_each(|spec| note(spec, "a release of"));
     }
     needs
 }

@@ -12,6 +12,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
+use gantry_planner::application::Submission;
 use gantry_planner::kinds::PutMode;
 use gantry_planner::offer::Launch;
 use gantry_rbac::edit::Step;
@@ -104,6 +105,7 @@ pub enum Request {
     /// Writes only the status, if the resource still has the version in its metadata.
     PutStatus(Box<RawResource>),
     RemoveResource(ResourceKey),
+    Deploy(Box<Submission>),
     RaiseFeatureVersion,
     /// The new task gets the id `fresh`.
     BeginMove {
@@ -226,6 +228,7 @@ impl Request {
                 | Self::PutResource { .. }
                 | Self::PutStatus(_)
                 | Self::RemoveResource(_)
+                | Self::Deploy(_)
                 | Self::RaiseFeatureVersion
                 | Self::BeginMove { .. }
                 | Self::FinishMove { .. }

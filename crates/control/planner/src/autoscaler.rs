@@ -118,7 +118,7 @@ impl Autoscaler {
         let present = service.replicas()?;
         let demand = self.demand(seen.loads);
         let figure = seen.metric.and_then(|metric| metric.as_ref().ok().copied());
-        let is_busy = demand.is_busy() || figure.is_some_and(|figure| figure > 0.0);
+        let is_busy = demand.is_busy() || service.is_updating() || figure.is_some_and(|figure| figure > 0.0);
         let busy = *self.busy.get_or_insert(now);
         if is_busy {
             self.busy = Some(now);
@@ -150,7 +150,7 @@ impl Autoscaler {
                 service.scale.as_ref().is_some_and(|scale| scale.reason.starts_with(UNKNOWN_METRIC_PREFIX));
             return (!is_said).then(|| Scale { replicas: present, reason, since: Some(now.into()) });
         }
-        let has_scale = service.scale.is_some();
+        let has_scale = service.scale.as_ref().is_some_and(|scale| scale.replicas == present);
         let knows_metric = policy.metric.is_none() || seen.metric.is_some();
         let is_sure =
             seen.is_whole && knows_metric && since(*self.begun.get_or_insert(now), now) >= policy.calm;

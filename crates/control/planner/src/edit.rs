@@ -56,6 +56,15 @@ pub fn service_updated(
     Ok(updated)
 }
 
+/// Copies the registry credentials of `from`, unless `spec` has some. Clients never see them, so they cannot send
+/// them back.
+pub fn inherit_pull_auth(spec: &mut ServiceSpec, from: Option<&ServiceSpec>) {
+    if let Some(container) = spec.task_template.container_spec.as_mut().filter(|it| it.pull_auth.is_none()) {
+        container.pull_auth =
+            from.and_then(|from| from.task_template.container_spec.as_ref()?.pull_auth.clone());
+    }
+}
+
 /// A service that returns to the specification from before its last update.
 pub fn service_rolled_back(
     service: &Service,

@@ -13,7 +13,9 @@ use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
 use crate::{edit, validate};
+use gantry_resources::application::Application;
 use gantry_resources::certificate::Certificate;
+use gantry_resources::release::Release;
 use gantry_resources::{FieldError, Metadata, RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -21,11 +23,13 @@ use serde_json::Value;
 
 /// All kinds, by name.
 pub static KINDS: &[Kind] = &[
+    Kind::new::<Application>(),
     Kind::new::<Certificate>(),
     Kind::new::<FaultPolicy>(),
     Kind::new::<Window>(),
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
+    Kind::new::<Release>(),
 ];
 
 type Result<T, E = ValidationError> = std::result::Result<T, E>;
@@ -55,6 +59,21 @@ pub trait Admission: Resource {
 impl Admission for Quota {}
 
 impl Admission for Certificate {
+    const IS_MANAGED: bool = true;
+}
+
+impl Admission for Application {
+    const IS_MANAGED: bool = true;
+
+    fn users(state: &State, name: &str) -> Vec<String> {
+        let mut names: Vec<String> =
+            crate::application::services(state, name).map(|it| it.spec.name.clone()).collect();
+        names.sort();
+        names
+    }
+}
+
+impl Admission for Release {
     const IS_MANAGED: bool = true;
 }
 
@@ -217,11 +236,11 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
             return Err(ValidationError::NameConflict { kind: kind.noun, name: name.clone() });
         }
         (PutMode::Update, None) => return Err(kind.not_found(name)),
-        (_, None) => Precondition::Absent,
+        (_, None) if version.index == 0 => Precondition::Absent,
         (_, Some(old)) if version.index == 0 || version == old.metadata.version => {
             Precondition::At(old.metadata.version)
         }
-        (_, Some(_)) => return Err(ValidationError::OutOfSequence),
+        _ => return Err(ValidationError::OutOfSequence),
     };
     kind.check(&new)?;
     let mut changes = vec![Change::Put { object: new.into(), expect }];

@@ -8,6 +8,7 @@
 //! | `amounts`, `quota` | amounts of CPU, memory and storage; the limits of an owner |
 //! | `eligibility` | whether a node can accept or keep a task |
 //! | [`plan`] | snapshot + time → changes to propose |
+//! | [`application`] | deployments of applications, and their releases |
 //! | [`assignment`] | what one node needs to know |
 //! | [`status`] | the task counts of a service in lists; whether a task serves requests |
 //! | [`autoscaler`] | how many tasks a service needs for what is asked of it |
@@ -26,6 +27,7 @@
 
 mod allocator;
 mod amounts;
+pub mod application;
 pub mod assignment;
 pub mod autoscaler;
 pub mod change;

@@ -1,6 +1,5 @@
 //! The parts of the daemon, as handlers see them.
 
-use crate::locks::Locks;
 use crate::relays::Relays;
 use crate::subscriptions::Subscriptions;
 use gantry_api::system::InfoResponse;
@@ -89,7 +88,6 @@ pub struct Daemon {
 /// What handlers keep between requests.
 #[derive(Default)]
 pub struct HandlerState {
-    pub(crate) applications: Locks,
     pub(crate) relays: Relays,
     pub(crate) schedulers: Subscriptions,
     /// The number of clients that follow events.

@@ -6,7 +6,6 @@
 mod cluster;
 mod daemon;
 mod live_migration;
-mod locks;
 mod relays;
 mod routes;
 mod routing;

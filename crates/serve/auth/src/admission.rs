@@ -4,13 +4,13 @@
 //! These functions read the typed specification that the engine or the leader gets, so both see the same. They add labels to
 //! it, and put ids in place of names. The requests of who may do everything stay as they are.
 
+pub mod application;
 pub mod build;
 pub mod container;
 pub mod host;
 mod http_ingress;
 pub mod image;
 pub mod network;
-pub mod release;
 pub mod service;
 pub mod volume;
 

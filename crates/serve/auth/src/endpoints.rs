@@ -105,11 +105,15 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),
     // It changes nothing. The handler demands what each of the real writes needs.
-    ("POST /gantry/services/check", Any(Read, Kind::Service)),
+    ("POST /gantry/applications/{name}/check /gantry/applications/{name}/lock", Any(Read, Kind::Service)),
     // It tells which files and devices the host has.
     ("POST /gantry/tasks/check", Everything),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
-    ("POST /gantry/applications/{name}/lock", Any(Operate, Kind::Service)),
+    ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),
+    (
+        "POST /gantry/applications/{name}/deploy /gantry/applications/{name}/cancel",
+        Any(Operate, Kind::Service),
+    ),
     ("GET /gantry/jobs", Any(Read, Kind::Job)),
     ("GET /gantry/jobs/{id} /gantry/jobs/{id}/next /gantry/jobs/{id}/runs", On(Read, ResourceParam::Job)),
     ("GET /gantry/jobs/{id}/runs/{run} /gantry/jobs/{id}/runs/{run}/graph", On(Read, ResourceParam::Job)),

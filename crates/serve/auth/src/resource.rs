@@ -16,9 +16,6 @@ use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Metadata;
 use http::request::Parts;
 
-/// The label with the number of a release.
-pub const LABEL_RELEASE: &str = "gantry.release";
-
 /// What the first parameter of a path names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -98,7 +95,7 @@ pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
 /// Certificates and ACME challenges are secrets and configs with Gantry's labels, and they affect all teams. So do
 /// those in which the previous release keeps resources.
 pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
-    let is_harmless = |key: &str| [LABEL_RELEASE, team::OWNER_LABEL, LABEL_PATH].contains(&key);
+    let is_harmless = |key: &str| [team::OWNER_LABEL, LABEL_PATH].contains(&key);
     let is_setting = spec.labels.keys().any(|key| key.starts_with("gantry.") && !is_harmless(key));
     if is_setting || spec.name.starts_with("gantry.") { Kind::Setting } else { kind }
 }

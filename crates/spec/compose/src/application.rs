@@ -5,6 +5,7 @@
 
 mod container;
 mod data;
+mod diff;
 mod faults;
 mod host;
 mod http_ingress;
@@ -15,6 +16,8 @@ mod rollout;
 mod tests;
 
 pub use data::LABEL_PATH;
+pub use diff::diff;
+pub use gantry_resources::application::{LABEL_HASH, LABEL_SERVICE, LABEL_STACK};
 pub use mounts::is_nameless_volume;
 pub use network::link_local;
 
@@ -30,16 +33,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-/// The label with the name of the project. Docker's `stack` commands look for it.
-pub const LABEL_STACK: &str = "com.docker.stack.namespace";
 /// The label with the name of the project on containers and volumes. `docker compose` looks for it.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
-/// The label with the digest of what the files say about a service or a network.
-pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 /// The label with the number of containers of a service that has not run yet.
 pub const LABEL_SCALE: &str = "gantry.scale";
-/// The label with a service's key in its file.
-pub const LABEL_SERVICE: &str = "com.docker.compose.service";
 /// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
 pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 
@@ -168,11 +165,6 @@ impl Facts {
 pub fn service_name(project: &str, service: &str) -> String {
     // A name in a cluster is a part of a DNS name, which has 63 letters at most.
     shortened(&format!("{project}_{}", service.replace('.', "-")), 63)
-}
-
-/// The name of what the managers keep about a project, such as its releases.
-pub fn data_name(project: &str, what: &str) -> String {
-    format!("{}.{what}", shortened(project, MAX_DATA_NAME_LEN - 1 - what.len()))
 }
 
 /// The longest name of a secret or config.

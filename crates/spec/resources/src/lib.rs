@@ -5,8 +5,10 @@
 //! [`Resource`] trait. The kinds are registered in `gantry_planner::kinds`; those that clients also need are defined
 //! here.
 
+pub mod application;
 pub mod certificate;
 mod raw;
+pub mod release;
 mod resource;
 
 pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};

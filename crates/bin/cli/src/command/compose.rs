@@ -3,19 +3,18 @@
 //! The services of an application are services of the cluster. A node that is in none is a cluster of its own.
 
 mod build_args;
-mod change;
 pub mod config;
 pub mod containers;
 mod create;
 mod deployment;
 mod digests;
 mod down;
-mod dry_run;
 mod events;
 mod exec;
 mod exit_condition;
 mod grace_period;
 mod images;
+mod labels;
 mod list;
 mod local_host;
 mod logs;
@@ -36,10 +35,8 @@ mod report;
 mod resources;
 mod restart;
 mod rm;
-mod rollout;
 mod run;
 mod scale;
-mod service_status;
 mod single_container;
 mod stop;
 mod unsupported;
@@ -172,9 +169,11 @@ impl Action {
     /// Whether the action can say what it would do, or does nothing anyway.
     fn can_be_dry(&self) -> bool {
         use Action::{
-            Config, Create, Down, Events, Images, Logs, Ls, Port, Ps, Releases, Stats, Top, Up, Version,
+            Config, Create, Down, Events, Images, Logs, Ls, Port, Ps, Releases, Rollback, Stats, Top, Up,
+            Version,
         };
-        let tells = matches!(self, Up(_) | Create(_) | Down(_) | Config(_) | Version(_) | Releases(_));
+        let tells =
+            matches!(self, Up(_) | Create(_) | Down(_) | Config(_) | Version(_) | Releases(_) | Rollback(_));
         let lists = matches!(self, Ps(_) | Logs(_) | Ls(_) | Images(_) | Action::Volumes(_) | Port(_));
         tells || lists || matches!(self, Events(_) | Stats(_) | Top(_))
     }
@@ -373,7 +372,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     files.check()?;
     if arguments.dry_run && !arguments.action.can_be_dry() {
         return Err(Error::invalid(
-            "--dry-run: only `up`, `create` and `down` can say what they would do. `gantry compose ps` shows what there is",
+            "--dry-run: only `up`, `create`, `rollback` and `down` can say what they would do. `gantry compose ps` shows what there is",
         ));
     }
     match arguments.action {

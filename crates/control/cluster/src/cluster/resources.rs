@@ -5,6 +5,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::request::{Reply, Request};
 use gantry_model::id::ResourceId;
 use gantry_planner::State;
+use gantry_planner::application::Submission;
 use gantry_planner::kinds::{self, PutMode};
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::sync::Arc;
@@ -23,6 +24,14 @@ impl Cluster {
     /// Removes a resource, or marks it for removal if it has finalizers. See [`kinds::remove`] for the errors.
     pub async fn remove_resource(&self, key: ResourceKey) -> Result<()> {
         self.write_resource(Request::RemoveResource(key)).await.map(drop)
+    }
+
+    /// Starts a deployment that was admitted. See [`gantry_planner::application::submit`] for the errors.
+    pub async fn deploy(&self, mut submission: Submission) -> Result<()> {
+        for id in &mut submission.ids {
+            *id = ResourceId::from_random(crate::manager::writes::random()?);
+        }
+        self.write_resource(Request::Deploy(Box::new(submission))).await.map(drop)
     }
 
     /// Changes the status of a resource. `change` gets the resource's id and its status, and returns whether it

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::{Change, ChangeError, Object, State, kinds, live_migration, upgrade};
+use gantry_planner::{Change, ChangeError, Object, State, application, kinds, live_migration, upgrade};
 use std::sync::Arc;
 
 /// How often a write without a version is repeated if the object changed meanwhile.
@@ -64,6 +64,9 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::PutStatus(resource) => change(manager, |state| kinds::put_status(state, &resource)).await,
         Request::RemoveResource(key) => {
             change(manager, |state| kinds::remove(state, &key, manager.store.now())).await
+        }
+        Request::Deploy(submission) => {
+            change(manager, |state| application::submit(state, &submission, manager.store.now())).await
         }
         Request::RaiseFeatureVersion => change(manager, upgrade::raise).await,
         Request::BeginMove { task, node, fresh } => {

@@ -19,6 +19,7 @@ use gantry_model::node::EngineDescription;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::Version;
 use gantry_model::swarm::FEATURE_VERSION;
+use gantry_resources::application::LABEL_STACK;
 use gantry_resources::{Metadata, RawResource, ResourceKey, Settings};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -29,6 +30,12 @@ const SETTINGS_PREFIXES: [(&str, &str); 3] =
 const FAULT_LABEL: &str = "gantry.fault";
 const FAULT_STOPPED_LABEL: &str = "gantry.fault.stopped";
 const FAULT_ROUND_LABEL: &str = "gantry.fault.round";
+/// Marks a release that has succeeded. Version 0 knows no others.
+const RELEASE_LABEL: &str = "gantry.release";
+/// Marks any other release.
+const ATTEMPT_LABEL: &str = "gantry.release.attempt";
+/// Ends the name of such a release. Version 0 does not count it, and so needs the plain name for its next release.
+const ATTEMPT_SUFFIX: &str = ".attempt";
 /// The driver of secrets that are carriers. No release lets a client create a secret with a driver, so nobody can
 /// forge a resource this way.
 const SECRET_DRIVER: &str = "gantry.resource";
@@ -133,7 +140,11 @@ pub fn carrier_config(state: &State, id: &ConfigId) -> Option<Arc<Config>> {
 ///
 /// Names the reserved label.
 pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
-    let mut reserved = SETTINGS_PREFIXES.iter().map(|(_, prefix)| *prefix).chain([FAULT_LABEL]);
+    let mut reserved = SETTINGS_PREFIXES.iter().map(|(_, prefix)| *prefix).chain([
+        FAULT_LABEL,
+        RELEASE_LABEL,
+        ATTEMPT_LABEL,
+    ]);
     match reserved.find(|label| spec.labels.contains_key(*label)) {
         Some(label) => Err(ValidationError::Spec(format!(
             "config {}: the label {label} is reserved; see `gantry resource ls`",
@@ -141,6 +152,30 @@ pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Returns the secret key that version 0 keeps in a config, or an empty string. The first deployment copies it into
+/// the application.
+pub fn secret_key(state: &State, application: &str) -> String {
+    let config =
+        state.configs().iter().map(|config| &config.spec).find(|spec| spec.name == key_config(application));
+    let config = config.filter(|spec| spec.labels.get(LABEL_STACK).is_some_and(|label| label == application));
+    config.map(|spec| spec.data.clone()).unwrap_or_default()
+}
+
+/// Returns the name of that config while version 0 may need it. Without it, that release would rename all secrets.
+pub fn needed_key_config(state: &State, application: &str) -> Option<String> {
+    (state.feature_version() == 0).then(|| key_config(application))
+}
+
+fn key_config(application: &str) -> String {
+    format!("{application}.key")
+}
+
+/// Whether version 0 has given the number of an unfinished release to one of its own.
+pub fn is_number_taken(state: &State, release: &RawResource) -> bool {
+    let name = release.metadata.name.strip_suffix(ATTEMPT_SUFFIX);
+    name.is_some_and(|name| state.resources.raw(&ResourceKey::new(&release.kind, name)).is_some())
 }
 
 /// Returns the changes that raise the cluster's feature version to that of this release.
@@ -229,6 +264,9 @@ fn encoded(value: &Value) -> String {
 /// Returns the config in which version 0 expects a resource, if it knows the kind.
 fn encode_config(resource: &RawResource) -> Option<DataSpec> {
     let name = &resource.metadata.name;
+    if resource.kind == "release" {
+        return Some(encode_release(resource));
+    }
     let (prefix, mut labels, data) = if resource.kind == "fault" {
         let status = [(FAULT_STOPPED_LABEL, "StoppedAt"), (FAULT_ROUND_LABEL, "LastRound")];
         let labels = status.into_iter().filter_map(|(label, field)| match &resource.status[field] {
@@ -246,6 +284,51 @@ fn encode_config(resource: &RawResource) -> Option<DataSpec> {
     };
     labels.insert(prefix.to_owned(), name.clone());
     Some(DataSpec { name: format!("{prefix}.{name}"), labels, data, ..DataSpec::default() })
+}
+
+fn encode_release(release: &RawResource) -> DataSpec {
+    let RawResource { metadata, spec, status, .. } = release;
+    let mut data = spec.as_object().cloned().unwrap_or_default();
+    let source = data.remove("Source");
+    let more = [
+        ("Origin", json!(source)),
+        ("Created", json!(metadata.updated_at)),
+        ("Status", status.clone()),
+        ("Owner", json!(metadata.owner)),
+    ];
+    data.extend(more.map(|(key, value)| (key.to_owned(), value)));
+    let mut labels = metadata.labels.clone();
+    let (label, suffix) =
+        if status["State"] == "succeeded" { (RELEASE_LABEL, "") } else { (ATTEMPT_LABEL, ATTEMPT_SUFFIX) };
+    let name = format!("{}{suffix}", metadata.name.trim_end_matches(ATTEMPT_SUFFIX));
+    labels.insert(label.to_owned(), spec["Number"].to_string());
+    DataSpec { name, labels, data: encoded(&data.into()), ..DataSpec::default() }
+}
+
+/// Users of version 0 can write any data into a release that has succeeded. So only an owner that is its own
+/// application is taken from there.
+fn decode_release(config: &DataSpec) -> Option<RawResource> {
+    let mut labels = config.labels.clone();
+    let has_succeeded = labels.remove(RELEASE_LABEL).is_some();
+    if !has_succeeded {
+        labels.remove(ATTEMPT_LABEL)?;
+    }
+    let mut release = RawResource::new("release", &config.name, &content(config));
+    release.status = json!({"State": "succeeded", "Reason": ""});
+    if let Some(data) = release.spec.as_object_mut() {
+        let [source, status, owner, _] =
+            ["Origin", "Status", "Owner", "Created"].map(|key| data.remove(key).unwrap_or_default());
+        data.insert("Source".to_owned(), source.as_str().unwrap_or_default().into());
+        release.metadata.owner = labels
+            .get(LABEL_STACK)
+            .filter(|_| !owner.is_null())
+            .map(|name| ResourceKey::new("application", name));
+        if !has_succeeded {
+            release.status = status;
+        }
+    }
+    release.metadata.labels = labels;
+    Some(release)
 }
 
 fn decode(object: &Object) -> Option<RawResource> {
@@ -267,6 +350,9 @@ fn decode(object: &Object) -> Option<RawResource> {
 fn decode_config(config: &DataSpec) -> Option<RawResource> {
     let named =
         |prefix: &str| config.labels.get(prefix).filter(|name| config.name == format!("{prefix}.{name}"));
+    if let Some(release) = decode_release(config) {
+        return Some(release);
+    }
     if let Some(name) = named(FAULT_LABEL) {
         let data = content(config);
         let mut fault = RawResource::new("fault", name, data.get("Settings").unwrap_or(&data));

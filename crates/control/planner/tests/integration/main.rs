@@ -1,5 +1,6 @@
 //! Integration tests of the planner: whole clusters in memory, with simulated agents.
 
+mod applications;
 mod calendar;
 mod compat;
 mod failure_detector;

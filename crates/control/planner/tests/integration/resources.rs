@@ -21,6 +21,13 @@ impl World {
         }
     }
 
+    /// Makes this a cluster that the previous release has created.
+    pub fn lower_feature_version(&mut self) {
+        let mut record = self.state.cluster().expect("a cluster").as_ref().clone();
+        record.cluster.feature_version = 0;
+        self.apply(&[Change::replace(Object::Cluster(Box::new(record)))]);
+    }
+
     pub fn remove_resource(&mut self, kind: &str, name: &str) -> Result<(), ValidationError> {
         let changes = kinds::remove(&self.state, &ResourceKey::new(kind, name), self.now)?;
         self.write(changes);
@@ -62,6 +69,11 @@ fn a_write_with_an_old_version_or_of_a_managed_kind_is_refused() {
     let put = |mode| kinds::put(&world.state, &stale, mode, world.now).unwrap_err();
     assert_eq!(put(PutMode::Update), ValidationError::OutOfSequence);
     assert!(matches!(put(PutMode::Create), ValidationError::NameConflict { .. }));
+    world.remove_resource("quota", "a").unwrap();
+    assert_eq!(
+        kinds::put(&world.state, &stale, PutMode::Apply, world.now),
+        Err(ValidationError::OutOfSequence)
+    );
     let refusal = world.put("certificate", "a.test", "Server=x").unwrap_err().to_string();
     assert!(refusal.contains("Gantry manages this kind"), "{refusal}");
 }
@@ -69,7 +81,7 @@ fn a_write_with_an_old_version_or_of_a_managed_kind_is_refused() {
 #[test]
 fn removing_a_resource_in_use_names_its_users() {
     let mut world = World::new(1);
-    world.put("qos-class", "small", "memory=64m").unwrap();
+    world.put("qos-class", "small", "memory-protection=64m").unwrap();
     let mut spec = replicated("web", 1);
     spec.labels.insert(qos_class::LABEL.into(), "small".into());
     let id = world.create(spec);
@@ -117,6 +129,7 @@ fn a_resource_goes_with_its_owner_once_its_finalizers_are_done() {
 #[test]
 fn resources_are_stored_in_the_old_format_until_the_feature_version_is_raised() {
     let mut world = World::new(2);
+    world.lower_feature_version();
     world.put("quota", "a", "cpu=2").unwrap();
     world.certificate("a.test", |_| {});
     // The previous release finds its config, and clients of this one see neither carrier.

@@ -1,31 +1,33 @@
-//! What clients need to run applications beside the API of services.
-//!
-//! `POST /gantry/applications/NAME/lock`: only one client at a time changes an application.
-//!
-//! The client has the lock for as long as it reads the answer. So a client that is killed lets go of it. On a
-//! cluster, clients ask the leader's node.
+//! The endpoints below `/gantry/applications`, and one-off containers of services.
 
+use super::services::deploy;
+use super::settings::{missing, state};
 use crate::daemon::Shared;
-use crate::routing::{Routes, post};
+use crate::routing::{Routes, get, post};
 use axum::extract::Path;
-use bytes::Bytes;
-use futures_util::{StreamExt, future, stream as streams};
 use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_auth::{Principal, admission};
 use gantry_engine::CreateRequest;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::container::ReadOnlyDepth;
 use gantry_model::service::ServiceSpec;
+use gantry_planner::application;
 use gantry_rbac::{Kind, Verb};
+use gantry_resources::Resource;
+use gantry_resources::application::Application;
 use http::StatusCode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/applications/{name}/lock", post(lock))
+        .route("/gantry/applications/{name}", get(inspect))
+        .route("/gantry/applications/{name}/secret-key", get(secret_key))
+        .route("/gantry/applications/{name}/check", post(deploy::check))
+        .route("/gantry/applications/{name}/deploy", post(deploy::submit))
+        .route("/gantry/applications/{name}/cancel", post(cancel))
+        .route("/gantry/applications/{name}/lock", post(refuse_old_client))
         .route("/gantry/services/containers", post(create))
 }
 
@@ -81,30 +83,34 @@ async fn create(
     stream::with_status(StatusCode::CREATED, &answer)
 }
 
-/// Answers with an empty line as soon as the client has the lock. Without `wait=1`, it is refused if another client has
-/// it.
-async fn lock(daemon: Shared, principal: Principal, Path(name): Path<String>, call: RequestContext) -> Reply {
-    if !principal.is_unlimited() {
-        admission::release::application(&principal, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
-    }
-    let lock = daemon.state.applications.get(&name);
-    let taken = Arc::clone(&lock).try_lock_owned();
-    if taken.is_err() && !call.query.flag("wait") {
-        return Err(ApiError::conflict(format!("somebody else is changing the application {name}")));
-    }
-    let line = || Ok(Bytes::from_static(b"\n"));
-    let got = async move {
-        match taken {
-            Ok(guard) => guard,
-            Err(_) => lock.lock_owned().await,
-        }
-    };
-    // The end of the connection drops the stream, and with it the guard.
-    let held = streams::once(got).flat_map(move |guard| {
-        streams::iter([line()]).chain(streams::once(async move {
-            let _guard = guard;
-            future::pending().await
-        }))
-    });
-    Ok(stream::chunks("text/plain", held))
+/// Returns the status of the recent deployments.
+async fn inspect(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+    let state = state(&daemon).await?;
+    let found = state.resources().get::<Application>(&name).ok_or_else(|| missing::<Application>(&name))?;
+    admission::application::require(&principal, &state, &name, Verb::Read)?;
+    stream::json(&application::with_progress(&state, found, daemon.cluster.now()))
+}
+
+async fn secret_key(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+    let state = state(&daemon).await?;
+    principal.require_some(Verb::Create, Kind::Secret)?;
+    admission::application::require(&principal, &state, &name, Verb::Update)?;
+    stream::json(&application::secret_key(&state, &name))
+}
+
+/// Cancels the running deployment, if there is one.
+async fn cancel(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+    principal.audit_event.is_about("cancel", Application::KIND, &name);
+    admission::application::require(&principal, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
+    let user = principal.name();
+    daemon.cluster.update_status::<Application>(&name, |_, status| status.cancel(&user)).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+/// Clients of cluster feature version 0 deploy by themselves, and go on without a lock after a 404. They see no
+/// releases here, so they would remove the secrets that those need.
+async fn refuse_old_client(Path(name): Path<String>) -> Reply {
+    Err(ApiError::bad_request(format!(
+        "change application {name}: this client is older than the cluster's leader: upgrade it"
+    )))
 }

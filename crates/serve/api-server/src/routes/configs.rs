@@ -52,7 +52,6 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
 
 async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataSpec>) -> Reply {
     admission::data(&principal, Kind::Config, &mut spec, None)?;
-    admission::release::create(&daemon.authorizer, &principal, &mut spec).await?;
     let id = daemon.cluster.create_config(spec).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
@@ -67,7 +66,6 @@ async fn update(
     if !principal.is_unlimited() {
         let old = daemon.cluster.config(&id).await?.spec;
         admission::data(&principal, Kind::Config, &mut spec, Some(&old))?;
-        admission::release::update(&principal, &spec, &old)?;
     }
     daemon.cluster.update_config(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)

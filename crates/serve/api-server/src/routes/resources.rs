@@ -8,6 +8,7 @@ use axum::extract::Path;
 use futures_util::{StreamExt, stream as streams};
 use gantry_auth::Principal;
 use gantry_auth::resource::{require_for_resource, sees_resource};
+use gantry_cluster::ErrorKind;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
@@ -109,7 +110,7 @@ fn find<'s>(
     Ok(resource)
 }
 
-/// Creates or updates a resource. The path decides its kind and name.
+/// Creates or updates a resource. Its kind and name default to those in the path.
 async fn put(
     daemon: Shared,
     principal: Principal,
@@ -117,13 +118,29 @@ async fn put(
     Json(mut resource): Json<RawResource>,
 ) -> Reply {
     let kind = kinds::find(&kind).map_err(refused)?;
+    for (field, given, wanted) in
+        [("Kind", &resource.kind, kind.name), ("Metadata.Name", &resource.metadata.name, &name)]
+    {
+        if !given.is_empty() && given != wanted {
+            return Err(ApiError::bad_request(format!(
+                "invalid {} {name}: {field}: {given:?} differs from the path",
+                kind.noun
+            )));
+        }
+    }
+    let key = ResourceKey::new(kind.name, &name);
     (resource.kind, resource.metadata.name) = (kind.name.to_owned(), name);
-    let (verb, mode, status) = match daemon.cluster.state().await?.resources().raw(&resource.key()) {
+    let (verb, mode, status) = match daemon.cluster.state().await?.resources().raw(&key) {
         Some(_) => (Verb::Update, PutMode::Update, StatusCode::NO_CONTENT),
         None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
     };
     require_for_resource(&principal, verb, kind, &resource.metadata)?;
-    daemon.cluster.put_resource(resource, mode).await?;
+    daemon.cluster.put_resource(resource, mode).await.map_err(|error| match error.kind {
+        ErrorKind::OutOfSequence => {
+            ApiError::conflict(format!("write {key}: it has changed since Metadata.Version: read it again"))
+        }
+        _ => error.into(),
+    })?;
     stream::empty(status)
 }
 

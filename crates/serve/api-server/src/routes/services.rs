@@ -1,6 +1,7 @@
 //! The endpoints below `/services`.
 
 mod conflicts;
+pub(super) mod deploy;
 mod dry_run;
 mod extensions;
 mod ports;
@@ -35,7 +36,6 @@ pub(super) fn routes() -> Routes {
         .route("/services/{id}", get(inspect).delete(remove))
         .route("/services/{id}/update", post(update))
         .route("/services/{id}/logs", get(logs))
-        .route("/gantry/services/check", post(dry_run::check))
         .route("/gantry/tasks/check", post(preflight::answer))
         .route("/gantry/settled", post(settled))
 }
@@ -235,8 +235,9 @@ async fn update(
     };
     if !call.is_own_client || !principal.policy.entries().is_empty() {
         let old = daemon.cluster.service(&id).await?;
-        if !call.is_own_client {
-            extensions::complete(&mut spec, &old);
+        // A rollback ignores the spec.
+        if !call.is_own_client && rollback == Rollback::No {
+            ignored.extend(extensions::complete(&mut spec, &old)?);
         }
         match rollback {
             Rollback::No => {

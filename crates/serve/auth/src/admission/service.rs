@@ -1,7 +1,7 @@
 //! The admission of services and jobs. Their tasks run later and elsewhere, without a client. So all is demanded now.
 
 use super::host::HostAdmission;
-use super::{container, http_ingress, image, volume};
+use super::{application, container, http_ingress, image, volume};
 use crate::Authorizer;
 use crate::Principal;
 use crate::resource::{Resource, kind_of_service};
@@ -18,6 +18,7 @@ use gantry_planner::autoscaler;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_resources::application::LABEL_STACK;
 
 fn refused(error: ValidationError) -> ApiError {
     gantry_cluster::Error::from(error).into()
@@ -89,6 +90,18 @@ fn contents(
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
     let old = old.map(|old| &old.spec);
+    // Otherwise one team could block another's deployments by adding a service to its application.
+    if let Some(name) = spec
+        .labels
+        .get(LABEL_STACK)
+        .filter(|name| old.is_none_or(|old| old.labels.get(LABEL_STACK) != Some(name)))
+    {
+        application::require_to_join(principal, state, name).map_err(|mut refusal| {
+            refusal.message +=
+                &format!(". The label {LABEL_STACK} would add this service to the application {name}");
+            refusal
+        })?;
+    }
     let host = HostAdmission { authorizer, principal, labels: &spec.labels };
     http_ingress::admit(host, state, spec, old)?;
     admit_directives(host, state, spec, old)?;
@@ -180,7 +193,7 @@ pub async fn roll_back(
 }
 
 /// Whether an update only scales a service, or replaces its tasks by equal ones.
-fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let mut new = new.clone();
     new.task_template.force_update = old.task_template.force_update;
     // The leader writes these, and clients never see the credentials.

@@ -4,6 +4,7 @@ import { act, ask as request, filters, get, type Json } from "./api";
 import { fromNodes, type Member } from "./everywhere";
 import { lost, reachable, type Service } from "./live";
 import { to } from "./route";
+import { releases } from "./specification";
 import { ask, tell, type Question } from "./ui";
 import { many, quoted } from "./words";
 
@@ -56,17 +57,15 @@ async function volumesOf(name: string): Promise<Belongings["volumes"]> {
 
 async function belongings(name: string, services: Service[]): Promise<Belongings> {
   const own = filters({ label: [`com.docker.stack.namespace=${name}`] });
-  const [networks, secrets, configs, volumes] = await Promise.all([
-    get("here", `/networks?${own}`), get("here", `/secrets?${own}`), get("here", `/configs?${own}`), volumesOf(name),
+  const [networks, secrets, configs, volumes, kept] = await Promise.all([
+    get("here", `/networks?${own}`), get("here", `/secrets?${own}`), get("here", `/configs?${own}`), volumesOf(name), releases(name),
   ]);
-  const isRelease = (config: Json) => "gantry.release" in (config.Spec.Labels ?? {});
-  const releases = configs.filter(isRelease);
   const parts = [
     named(services, "service", (service) => service.Name),
     named(networks, "network", (network) => network.Name),
     named(secrets, "secret", (secret) => secret.Spec.Name),
-    named(configs.filter((config: Json) => !isRelease(config)), "config", (config) => config.Spec.Name),
-    releases.length > 0 && `the memory of ${many(releases.length, "release")}`,
+    named(configs, "config", (config) => config.Spec.Name),
+    kept.length > 0 && many(kept.length, "release"),
   ];
   return { parts: parts.filter((part) => part !== false), volumes };
 }

@@ -14,6 +14,7 @@ import { NetworkPage, Networks } from "./pages/networks";
 import { NodePage, Nodes } from "./pages/nodes";
 import { Overview } from "./pages/overview";
 import { RegistryPage } from "./pages/registry";
+import { Resources } from "./pages/resources";
 import { SecretPage, Secrets } from "./pages/secrets";
 import { ServicePage, Services } from "./pages/services";
 import { TaskPage } from "./pages/tasks";
@@ -34,6 +35,7 @@ const PAGES: [string, string, () => ComponentChild][] = [
   ["volumes", "Volumes", () => <Volumes />],
   ["images", "Images", () => <Images />],
   ["secrets", "Secrets", () => <Secrets />],
+  ["resources", "Resources", () => <Resources />],
   ["events", "Events", () => <Events />],
 ];
 

@@ -78,15 +78,17 @@ interface Version {
 export interface Release {
   Number: number;
   Created: string;
-  Origin: string;
+  Source: string;
+  User: string;
+  State: "running" | "succeeded" | "failed" | "cancelled";
+  Reason: string;
   Services: Record<string, Json>;
 }
 
 /** The releases of an application, the newest first. */
-export async function releases(application: string, signal: AbortSignal): Promise<Release[]> {
-  const wanted = filters({ label: ["gantry.release", `com.docker.stack.namespace=${application}`] });
-  const configs: Json[] = await get("here", `/configs?${wanted}`, signal);
-  const all = configs.map((config): Release => JSON.parse(new TextDecoder().decode(Uint8Array.from(atob(config.Spec.Data), (char) => char.charCodeAt(0)))));
+export async function releases(application: string, signal?: AbortSignal): Promise<Release[]> {
+  const found: Json[] = await get("here", `/gantry/resources/release?${filters({ label: [`com.docker.stack.namespace=${application}`] })}`, signal);
+  const all = found.map((one): Release => ({ Services: {}, ...one.Spec, ...one.Status, Created: one.Metadata.CreatedAt }));
   return all.sort((a, b) => b.Number - a.Number);
 }
 

@@ -363,7 +363,7 @@ const CASES = {
     await confirm("Start");
     await see(page, "2 of 2 run");
     await press(page, "Remove");
-    for (const text of ["2 services: shop_web, shop_worker", "1 network: shop_default", "the memory of 1 release"]) await see(page, text);
+    for (const text of ["2 services: shop_web, shop_worker", "1 network: shop_default", "1 release"]) await see(page, text);
     await page.getByLabel("Also 1 volume, with all that is in it").check();
     await see(page, /^shop_data on node\d$/);
     await see(page, "gantry down --project-name shop --volumes");

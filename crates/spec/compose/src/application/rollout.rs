@@ -5,7 +5,7 @@ use super::network::has_link_address;
 use super::{Diagnostics, ServiceContext, http_ingress};
 use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
-    RestartCondition as Condition, RestartPolicy, Update,
+    RestartCondition as Condition, RestartPolicy, Test, Update,
 };
 use gantry_model::job::is_singleton;
 use gantry_model::node::NodePlatform;
@@ -105,7 +105,9 @@ fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrd
         None if subject.ends() => FailureAction::Pause,
         Some(OnFailure::Rollback) | None => FailureAction::Rollback,
     };
-    let usual = if subject.service.healthcheck.is_some() { MONITOR_HEALTHY } else { MONITOR };
+    let has_check =
+        subject.service.healthcheck.as_ref().is_some_and(|check| !check.disable && check.test != Test::None);
+    let usual = if has_check { MONITOR_HEALTHY } else { MONITOR };
     UpdateConfig {
         parallelism: given.parallelism.unwrap_or(1),
         delay: nanos(given.delay),

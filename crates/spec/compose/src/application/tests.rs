@@ -1,6 +1,6 @@
 //! Each key of a service acts, is refused, or is told to have no effect.
 
-use super::{Application, Facts, HostFile, Image, application, data_name, service_name};
+use super::{Application, Facts, HostFile, Image, application, service_name};
 use crate::schema::SERVICE_KEYS;
 use crate::{Host, ReadError, Request, Variables, load};
 use gantry_model::service::{PublishMode, RestartCondition, UpdateOrder};
@@ -301,7 +301,6 @@ fn long_names_become_short_ones_that_differ() {
     let names = [service_name(&long, "web"), service_name(&long, "web2"), service_name("shop", "web")];
     assert!(names.iter().all(|name| name.len() <= 63) && names[0] != names[1], "{names:?}");
     assert_eq!(names[2], "shop_web");
-    assert_eq!(data_name(&long, "release-10").len(), 64);
 }
 
 #[test]

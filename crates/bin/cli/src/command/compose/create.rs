@@ -1,10 +1,6 @@
 //! `gantry compose create`: makes everything that an application needs, but runs no container. `gantry compose start` does.
 
-use super::deployment::Deployment;
-use super::rollout::{self, RolloutOptions};
 use super::stop::take_containers;
-use crate::context::Context;
-use crate::error::Result;
 use gantry_compose::application::LABEL_SCALE;
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use std::collections::BTreeMap;
@@ -22,15 +18,4 @@ pub fn without_containers(services: &mut BTreeMap<String, ServiceSpec>) {
         take_containers(spec);
         true
     });
-}
-
-/// Makes such services.
-pub async fn create(
-    name: &str,
-    services: &BTreeMap<String, ServiceSpec>,
-    course: &RolloutOptions,
-    context: &Context,
-) -> Result<()> {
-    let deployment = Deployment::at_once(services.keys().cloned());
-    rollout::deploy(name, deployment, services, course, context).await.map(drop)
 }

@@ -1,6 +1,7 @@
 //! `gantry down`: removes an application. Its volumes stay unless the user says otherwise.
 
 use super::containers::Nodes;
+use super::deployment::{Deployments, IfRunning};
 use super::report::Report;
 use super::rm::{self, Volumes};
 use super::{Files, grace_period, images, preview, project, provider, resources};
@@ -30,7 +31,7 @@ pub struct Arguments {
     /// Kill what still runs after so many seconds [default: the services' grace period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Fail if somebody else is changing the application, instead of waiting
+    /// Fail if a deployment of the application is running, instead of cancelling it
     #[arg(long)]
     no_wait_for_others: bool,
     /// Show nothing but errors
@@ -59,7 +60,13 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let mut report = Report::new(is_quiet);
     let info: Value = context.client.get("/info").await?;
-    let _turn = project::lock(&name, !arguments.no_wait_for_others, context).await?;
+    let if_running = match arguments.services.is_empty() {
+        _ if arguments.no_wait_for_others => IfRunning::Fail,
+        true => IfRunning::Cancel,
+        false => IfRunning::Wait,
+    };
+    let deployments = Deployments::new(&name, is_quiet, context);
+    let generation = deployments.idle(if_running).await?;
     let services = match project::services(&name, context).await {
         // This node never ran an application, or has left its swarm since.
         Err(Error::Daemon { status: 503, .. }) if info.text("Swarm.LocalNodeState") == "inactive" => {
@@ -90,11 +97,22 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         report.say(project::key(service), "stopping", false);
     }
     remove_singles(&name, context).await?;
-    wait_gone(&name, &[], context).await?;
+    // A `gantry up` may have been waiting. Its containers would never go, and it needs the secrets.
+    let redeployed = async {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            deployments.require_generation(generation).await?;
+        }
+    };
+    tokio::select! {
+        gone = wait_gone(&name, &[], context) => gone?,
+        error = redeployed => return error,
+    }
     for service in &services {
         report.say(project::key(service), "removed", true);
     }
     resources::remove_networks(&name, context).await?;
+    deployments.require_generation(generation).await?;
     resources::forget_data(&name, context).await?;
     if arguments.volumes {
         remove_volumes(&name, &info, &mut report, context).await?;

@@ -1,6 +1,6 @@
 //! `gantry compose ls`: the applications of the cluster.
 
-use super::change::LABEL_FILES;
+use super::labels::LABEL_FILES;
 use super::project::key;
 use crate::client::{Call, Query};
 use crate::context::Context;

@@ -8,12 +8,10 @@ use crate::json::JsonPath;
 use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
-use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
-use std::time::Duration;
 
 /// Reads the files of a project. Variables without a value are told.
 pub async fn read(files: Files, services: Vec<String>, context: &Context) -> Result<Project> {
@@ -201,60 +199,6 @@ pub async fn services(name: &str, context: &Context) -> Result<Vec<Value>> {
 pub fn key(service: &Value) -> &str {
     let named = service.at("Spec.Labels").get(gantry_compose::application::LABEL_SERVICE);
     named.and_then(Value::as_str).unwrap_or_else(|| service.text("Spec.Name"))
-}
-
-/// The right to change an application, until it is dropped.
-pub struct ApplicationLock {
-    _connection: Box<dyn std::any::Any + Send>,
-}
-
-/// After this time a client is told that it waits, or asks again.
-const LOCK_RETRY_DELAY: Duration = Duration::from_millis(300);
-/// How many times a leader is looked for.
-const MAX_LEADER_ATTEMPTS: u32 = 30;
-
-/// Waits until nobody else changes the application, or fails if somebody does.
-pub async fn lock(name: &str, waits: bool, context: &Context) -> Result<ApplicationLock> {
-    let path = format!("/gantry/applications/{}/lock", crate::client::segment(name));
-    let call = || Call::post(path.clone()).query(Query::new().flag("wait", waits));
-    let (mut is_told, mut tries) = (false, 0);
-    loop {
-        tries += 1;
-        let mut answer = match leader(context).await.client.send_unversioned(call()).await {
-            // Another client's daemon, such as dockerd, has no such locks.
-            Err(error) if error.is_not_found() => return Ok(ApplicationLock { _connection: Box::new(()) }),
-            // The managers may just be electing a leader.
-            Err(Error::Daemon { status: 503, .. }) if tries < MAX_LEADER_ATTEMPTS => {
-                tokio::time::sleep(LOCK_RETRY_DELAY).await;
-                continue;
-            }
-            other => other?.into_body(),
-        };
-        let mut line = tokio::time::timeout(LOCK_RETRY_DELAY, answer.frame()).await;
-        if line.is_err() {
-            if !std::mem::replace(&mut is_told, true) {
-                eprintln!("waiting until somebody else has changed {name}");
-            }
-            line = Ok(answer.frame().await);
-        }
-        if let Ok(Some(Ok(_))) = line {
-            return Ok(ApplicationLock { _connection: Box::new(answer) });
-        }
-        // The leader has gone meanwhile. The next one decides.
-        tokio::time::sleep(LOCK_RETRY_DELAY).await;
-    }
-}
-
-/// The node that knows who changes an application. On a cluster it is the leader, so that the clients of all managers
-/// ask the same one.
-async fn leader(context: &Context) -> Context {
-    let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
-    let leads = |node: &&Value| node.at("ManagerStatus.Leader") == &Value::Bool(true);
-    match nodes.list("") {
-        nodes @ [_, _, ..] => nodes.iter().find(leads).map(|leader| context.on_node(leader.text("ID"))),
-        _ => None,
-    }
-    .unwrap_or_else(|| context.clone())
 }
 
 /// The named services of an application, or all of them.

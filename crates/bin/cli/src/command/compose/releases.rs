@@ -1,35 +1,27 @@
-//! Releases: what an application was after each `gantry up` that changed it. The cluster keeps the last ten, so that any
-//! client can return to one of them.
+//! `gantry releases` and `gantry rollback`.
 
-use super::change::is_same;
-use super::deployment::Deployment;
-use super::dry_run::dry_run_deploy;
-use super::rollout::{self, RolloutOptions};
-use super::{Files, images, ports, project, resources};
-use crate::client::{Call, Query, image_path, segment};
+use super::deployment::{Deployments, IfRunning, summary};
+use super::labels::stored_dependencies;
+use super::{Files, images, ports, preview, project};
+use crate::client::{Call, Query, image_path};
+use crate::command::resource;
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use gantry_compose::application::{Application, LABEL_STACK, data_name};
 use gantry_model::reference::Reference;
-use gantry_model::secret::DataSpec;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_rbac::api::AccessReview;
+use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
+use gantry_resources::application::{Component, DeploymentState, LABEL_STACK, is_unchanged};
+use gantry_resources::release::{Release, ReleaseStatus};
+use gantry_resources::{Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The label with the number of a release.
-const LABEL_RELEASE: &str = "gantry.release";
-/// So many releases are kept.
-const MAX_RELEASES: usize = 10;
 
 /// Where the source of a release came from.
 #[derive(Debug, Clone, Default)]
@@ -40,42 +32,35 @@ pub struct Origin {
     pub has_made_file: bool,
 }
 
-/// A release, as the cluster keeps it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Release {
-    /// Its number, from 1.
-    pub number: u64,
-    /// When it ran.
-    pub created: Option<Timestamp>,
-    /// Where its source came from.
-    pub origin: String,
-    /// The services by their keys.
-    pub services: BTreeMap<String, ServiceSpec>,
+/// A release with its metadata and status.
+#[derive(Debug, Default)]
+pub struct StoredRelease {
+    metadata: Metadata,
+    spec: Release,
+    status: ReleaseStatus,
 }
 
-impl Release {
-    /// The services that differ from those of the release before it. One that is gone has a minus.
-    fn changes(&self, before: Option<&Release>) -> Vec<String> {
-        let old = |key: &String| before.and_then(|before| before.services.get(key));
-        let changed = self.services.iter().filter(|(key, spec)| old(key) != Some(*spec));
-        let gone = before.into_iter().flat_map(|before| before.services.keys());
-        let gone = gone.filter(|key| !self.services.contains_key(*key)).map(|key| format!("-{key}"));
-        changed.map(|(key, _)| key.clone()).chain(gone).collect()
+impl StoredRelease {
+    fn has_succeeded(&self) -> bool {
+        self.status.state == DeploymentState::Succeeded
     }
 
-    /// The secrets and configs that it needs, by name.
-    fn data(&self) -> impl Iterator<Item = &str> {
-        let containers = self.services.values().filter_map(|spec| spec.task_template.container_spec.as_ref());
-        containers.flat_map(|container| {
-            let secrets = container.secrets.iter().map(|secret| secret.secret_name.as_str());
-            secrets.chain(container.configs.iter().map(|config| config.config_name.as_str()))
-        })
+    /// Returns its API path.
+    pub fn path(&self) -> String {
+        resource::path(Release::KIND, &self.metadata.name)
     }
 
-    /// The names by which this node keeps images that no registry has, each with its id.
+    /// Returns the services that differ from those of another release. One that is gone has a minus.
+    fn changes(&self, before: Option<&StoredRelease>) -> Vec<String> {
+        let (new, old) = (&self.spec.services, before.map(|before| &before.spec.services));
+        let changed = new.iter().filter(|(key, spec)| old.and_then(|old| old.get(*key)) != Some(*spec));
+        let gone = old.into_iter().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key));
+        changed.map(|(key, _)| key.clone()).chain(gone.map(|key| format!("-{key}"))).collect()
+    }
+
+    /// Returns the tags that keep its local images from being pruned, each with the id of its image.
     fn images(&self) -> BTreeMap<String, &str> {
-        let containers = self.services.values().filter_map(|spec| spec.task_template.container_spec.as_ref());
+        let containers = self.spec.containers();
         let kept = containers.clone().filter(|container| !container.image_id.is_empty());
         let images = kept.filter_map(|container| {
             // Some files name images by their ids.
@@ -83,89 +68,83 @@ impl Release {
                 Some(id) => id.chars().take(12).collect(),
                 None => Reference::parse(&container.image).ok()?.familiar_name(),
             };
-            let name = format!("{name}:release-{}", self.number);
+            let name = format!("{name}:release-{}", self.spec.number);
             Some((name, container.image_id.as_str()))
         });
         let mounted = containers.flat_map(ContainerSpec::mounted_images).filter_map(|image| {
-            Some((format!("{}:release-{}", image.strip_prefix("sha256:")?.get(..12)?, self.number), image))
+            Some((
+                format!("{}:release-{}", image.strip_prefix("sha256:")?.get(..12)?, self.spec.number),
+                image,
+            ))
         });
         images.chain(mounted).collect()
     }
+
+    async fn tag_images(&self, context: &Context) -> Result<()> {
+        for (tag, image) in self.images() {
+            let (repository, tag) = tag.rsplit_once(':').unwrap_or((&tag, "latest"));
+            let query = Query::new().set("repo", repository).set("tag", tag);
+            match images::node_with_image(image, context).await {
+                Some(there) if is_shared_image(image, &there).await => {}
+                Some(there) => there.client.post(format!("/images/{}/tag", image_path(image)), query).await?,
+                None => return Err(Error::Stream(format!("no manager has the image {repository} any more"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the tags that keep its local images.
+    pub async fn untag_images(&self, context: &Context) {
+        for tag in self.images().into_keys() {
+            if let Some(there) = images::node_with_image(&tag, context).await {
+                // Somebody may have removed it.
+                let _gone = there.client.execute(Call::delete(format!("/images/{}", image_path(&tag)))).await;
+            }
+        }
+    }
 }
 
-/// The releases of an application, the newest last.
-pub async fn all(name: &str, context: &Context) -> Result<Vec<Release>> {
-    let query =
-        Query::new().filters(&[format!("label={LABEL_STACK}={name}"), format!("label={LABEL_RELEASE}")])?;
-    let configs: Value = context.client.json(Call::get("/configs").query(query)).await?;
-    let read = |config: &Value| -> Option<Release> {
-        let data = STANDARD.decode(config.text("Spec.Data")).ok()?;
-        serde_json::from_slice(&data).ok()
+/// Returns the releases of an application, oldest first. The managers raise an alert for one that does not parse.
+pub async fn all(name: &str, context: &Context) -> Result<Vec<StoredRelease>> {
+    let parse = |raw: RawResource| {
+        Some(StoredRelease {
+            spec: from_value(&raw.spec).ok()?,
+            status: from_value(&raw.status).ok()?,
+            metadata: raw.metadata,
+        })
     };
-    let mut releases: Vec<Release> = configs.list("").iter().filter_map(read).collect();
-    releases.sort_by_key(|release| release.number);
+    let found = resource::list(Release::KIND, &[format!("label={LABEL_STACK}={name}")], context).await?;
+    let mut releases: Vec<StoredRelease> = found.into_iter().filter_map(parse).collect();
+    releases.sort_by_key(|release| release.spec.number);
     Ok(releases)
 }
 
-/// The names of secrets and configs that releases need, and those of the releases themselves.
-pub fn used(name: &str, releases: &[Release]) -> BTreeSet<String> {
-    let own = releases.iter().map(|release| config_name(name, release.number));
-    releases.iter().flat_map(Release::data).map(str::to_owned).chain(own).collect()
-}
-
-fn config_name(name: &str, number: u64) -> String {
-    data_name(name, &format!("release-{number}"))
-}
-
-/// Keeps what runs now as a release, unless it is the last one already. Returns its number.
-pub async fn record(
+/// Tags the local images of a new release, and untags those of the releases that it has displaced. `before` are the
+/// releases before the submission. The deployment is running by now, so a failure is only a warning.
+pub async fn update_image_tags(
     name: &str,
-    services: &BTreeMap<String, ServiceSpec>,
-    origin: &Origin,
+    before: &[StoredRelease],
+    submitted: &DeployResponse,
     context: &Context,
-) -> Result<u64> {
-    let mut releases = all(name, context).await?;
-    let has = |last: &Release, key, wanted| {
-        last.services.get(key).is_some_and(|stored| super::change::as_asked(stored, wanted) == *wanted)
+) {
+    let Some(number) = submitted.release.filter(|number| before.iter().all(|old| old.spec.number != *number))
+    else {
+        return;
     };
-    let is_present = |last: &&Release| {
-        last.services.len() == services.len() && services.iter().all(|(key, wanted)| has(last, key, wanted))
-    };
-    if let Some(last) = releases.last().filter(is_present) {
-        return Ok(last.number);
-    }
-    let number = releases.last().map_or(1, |last| last.number + 1);
-    let release = Release {
-        number,
-        created: Some(Timestamp::now()),
-        origin: origin.text.clone(),
-        services: services.clone(),
-    };
-    for (tag, image) in release.images() {
-        let (repository, tag) = tag.rsplit_once(':').unwrap_or((&tag, "latest"));
-        let query = Query::new().set("repo", repository).set("tag", tag);
-        match images::node_with_image(image, context).await {
-            Some(there) if is_shared_image(image, &there).await => {}
-            Some(there) => there.client.post(format!("/images/{}/tag", image_path(image)), query).await?,
-            None => eprintln!(
-                "WARNING: no manager has the image {repository} any more, so it may not be there for a return to this release"
-            ),
+    let updated = async {
+        let after = all(name, context).await?;
+        // After a rollback, the tag of a displaced release may be the only one of an image that the new release needs.
+        if let Some(new) = after.iter().find(|release| release.spec.number == number) {
+            new.tag_images(context).await?;
         }
-    }
-    let text = serde_json::to_vec(&release).unwrap_or_default();
-    let labels = [(LABEL_STACK, name.to_owned()), (LABEL_RELEASE, number.to_string())];
-    let config = DataSpec {
-        name: config_name(name, number),
-        labels: labels.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
-        data: DataSpec::encoded(&text),
-        ..DataSpec::default()
+        for old in before.iter().filter(|old| after.iter().all(|kept| kept.spec.number != old.spec.number)) {
+            old.untag_images(context).await;
+        }
+        Ok::<_, Error>(())
     };
-    context.client.execute(Call::post("/configs/create").json(&config)).await?;
-    releases.push(release);
-    for old in releases.iter().rev().skip(MAX_RELEASES) {
-        forget(name, old, context).await?;
+    if let Err(error) = updated.await {
+        eprintln!("WARNING: a rollback to release {number} may lack its images: {}", error.sentence());
     }
-    Ok(number)
 }
 
 /// Whether an image is one that all teams of its node share. A limited client may run it, but give it no name.
@@ -176,19 +155,6 @@ async fn is_shared_image(image: &str, context: &Context) -> bool {
         .json::<AccessReview>(Call::get("/gantry/can-i").query(query))
         .await
         .is_ok_and(|verdict| !verdict.allowed)
-}
-
-/// Removes a release, and the names by which its images were kept.
-pub async fn forget(name: &str, release: &Release, context: &Context) -> Result<()> {
-    let config = segment(&config_name(name, release.number));
-    let removed = context.client.execute(Call::delete(format!("/configs/{config}"))).await;
-    for (tag, _) in release.images() {
-        if let Some(there) = images::node_with_image(&tag, context).await {
-            // Somebody may have removed it.
-            let _gone = there.client.execute(Call::delete(format!("/images/{}", image_path(&tag)))).await;
-        }
-    }
-    removed
 }
 
 /// Arguments of `gantry releases`.
@@ -202,22 +168,39 @@ pub struct ListArgs {
     quiet: bool,
 }
 
-/// Lists the releases, the newest first.
+/// Lists the releases, newest first.
 pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
-    let columns =
-        [("RELEASE", "Number"), ("CREATED", "Created"), ("SOURCE", "Source"), ("SERVICES", "Services")];
-    let mut list = List::new(&columns, "Number");
-    let releases = all(&name, context).await?;
+    let columns = [
+        ("RELEASE", "Number"),
+        ("STATE", "State"),
+        ("CREATED", "Created"),
+        ("USER", "User"),
+        ("SOURCE", "Source"),
+        ("SERVICES", "Services"),
+        ("REASON", "Reason"),
+    ];
+    let (mut list, releases) = (List::new(&columns, "Number"), all(&name, context).await?);
+    let current = releases.iter().rposition(StoredRelease::has_succeeded);
     for (index, release) in releases.iter().enumerate().rev() {
-        let before = index.checked_sub(1).and_then(|index| releases.get(index));
-        let created = units::ago(Timestamp::now(), release.created);
-        let services = release.changes(before);
+        let before = releases[..index].iter().rfind(|before| before.has_succeeded());
+        let state = match release.status.state {
+            _ if Some(index) == current => "current",
+            DeploymentState::Running => "deploying",
+            state => state.as_str(),
+        };
         list.push([
-            ("Number", release.number.to_string()),
-            ("Created", created),
-            ("Source", release.origin.clone()),
-            ("Services", services.join(", ")),
+            ("Number", release.spec.number.to_string()),
+            ("State", state.to_owned()),
+            (
+                "Created",
+                units::ago(Timestamp::now(), release.metadata.created_at.map(|time| time.timestamp())),
+            ),
+            ("User", release.spec.user.clone()),
+            ("Source", release.spec.source.clone()),
+            ("Services", release.changes(before).join(", ")),
+            // It can contain the output of a health check.
+            ("Reason", release.status.reason.replace(char::is_control, " ")),
         ]);
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
@@ -229,122 +212,168 @@ pub struct RollbackArgs {
     /// Show nothing but errors
     #[arg(short, long)]
     quiet: bool,
-    /// The release [default: the one before the last, or the last if something else was tried since]
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// The release [default: the one before the current one, or the current one if anything was changed since]
     #[arg(value_name = "NUMBER")]
     number: Option<u64>,
 }
 
-/// Whether the application is what it was at a release.
-async fn runs(release: &Release, name: &str, context: &Context) -> Result<bool> {
-    let services = project::services(name, context).await?;
-    // What has failed and was taken back was tried, too.
-    let is_later = |service: &Value| {
-        let ended: Option<Timestamp> = service.text("UpdateStatus.CompletedAt").parse().ok();
-        service.text("UpdateStatus.State").starts_with("rollback") && ended > release.created
-    };
-    if services.iter().any(is_later) {
-        return Ok(false);
-    }
+/// Whether the services are those of a release, and nothing else was tried since.
+fn is_intact(release: &StoredRelease, services: &[Value]) -> bool {
     let is_same = |service: &Value| {
-        let (wanted, known) = (release.services.get(project::key(service)), update::read_spec(service));
-        wanted.is_some_and(|wanted| known.is_ok_and(|known| is_same(&known, wanted)))
+        let ended = service.text("UpdateStatus.CompletedAt").parse::<Timestamp>().ok();
+        let was_rolled_back = service.text("UpdateStatus.State").starts_with("rollback")
+            && ended > release.metadata.created_at.map(|time| time.timestamp());
+        let (wanted, stored) = (release.spec.services.get(project::key(service)), update::read_spec(service));
+        !was_rolled_back
+            && wanted.is_some_and(|wanted| stored.is_ok_and(|stored| is_unchanged(&stored, wanted)))
     };
-    Ok(services.len() == release.services.len() && services.iter().all(is_same))
+    services.len() == release.spec.services.len() && services.iter().all(is_same)
 }
 
-/// The names of the services that a release does not have, and that have one of its ports.
-fn in_the_way(release: &Release, running: &[Value]) -> Vec<String> {
-    let ports = release.services.values().flat_map(ServiceSpec::ports);
-    let ports: BTreeSet<i64> = ports.map(|port| i64::from(port.published_port)).collect();
-    let has_port = |service: &&Value| {
-        service
-            .list("Endpoint.Ports")
-            .iter()
-            .map(|port| port.int("PublishedPort"))
-            .any(|port| port > 0 && ports.contains(&port))
-    };
-    let others = running.iter().filter(|service| !release.services.contains_key(project::key(service)));
-    others.filter(has_port).map(|service| service.text("Spec.Name").to_owned()).collect()
-}
-
-/// Makes an application what it was at a release. That becomes a new release.
-pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
-    let name = project::name(files, context).await?;
-    let _turn = project::lock(&name, true, context).await?;
-    let releases = all(&name, context).await?;
-    let chosen = match arguments.number {
-        Some(number) => releases.iter().find(|release| release.number == number),
-        // What was begun after the last release, and failed, is not a release.
+/// Returns the release to roll back to.
+fn choose<'r>(
+    name: &str,
+    number: Option<u64>,
+    releases: &'r [StoredRelease],
+    services: &[Value],
+) -> Result<&'r Release> {
+    let chosen = match number {
+        Some(number) => releases.iter().find(|release| release.spec.number == number),
         None => {
-            let is_intact = match releases.last() {
-                Some(last) => runs(last, &name, context).await?,
-                None => false,
-            };
-            releases.iter().rev().nth(usize::from(is_intact))
+            let is_current =
+                releases.last().is_some_and(|last| last.has_succeeded() && is_intact(last, services));
+            releases.iter().rev().filter(|release| release.has_succeeded()).nth(usize::from(is_current))
         }
     };
-    let Some(chosen) = chosen else {
-        let numbers: Vec<String> = releases.iter().map(|release| release.number.to_string()).collect();
+    chosen.map(|release| &release.spec).ok_or_else(|| {
+        let numbers: Vec<String> = releases.iter().map(|release| release.spec.number.to_string()).collect();
         let known = if numbers.is_empty() { "none".to_owned() } else { numbers.join(", ") };
-        let wanted =
-            arguments.number.map_or("earlier release".to_owned(), |number| format!("release {number}"));
-        return Err(Error::Stream(format!("the application {name} has no {wanted}: there are {known}")));
+        let wanted = number
+            .map_or("earlier release that has succeeded".to_owned(), |number| format!("release {number}"));
+        Error::Stream(format!("the application {name} has no {wanted}: there are {known}"))
+    })
+}
+
+/// Returns the deployment of a release. Services that it lacks are removed last, unless they have one of its ports.
+fn request(release: &Release, services: &[Value]) -> DeployRequest {
+    let ports = release.services.values().flat_map(ServiceSpec::ports);
+    let ports: BTreeSet<i64> =
+        ports.map(|port| i64::from(port.published_port)).filter(|port| *port > 0).collect();
+    let mut request = DeployRequest {
+        prune: true,
+        release_source: Some(format!("release {}: {}", release.number, release.source)),
+        ..DeployRequest::default()
     };
-    let course = RolloutOptions { is_quiet: arguments.quiet, ..RolloutOptions::default() };
-    let deployment = Deployment::again(&chosen.services);
-    let running = project::services(&name, context).await?;
-    let removed = in_the_way(chosen, &running);
-    let application = Application { services: chosen.services.clone(), ..Application::default() };
-    let moves = dry_run_deploy(&application, &deployment, &running, &removed, &course, context).await?;
-    moves.make(&name, context).await?;
-    resources::remove_services(&removed, context).await?;
-    if !arguments.quiet {
-        eprintln!("{name} goes back to release {}", chosen.number);
+    for service in services.iter().filter(|service| !release.services.contains_key(project::key(service))) {
+        let has_port =
+            service.list("Endpoint.Ports").iter().any(|port| ports.contains(&port.int("PublishedPort")));
+        let list = if has_port { &mut request.remove_first } else { &mut request.remove_last };
+        list.push(service.text("Spec.Name").to_owned());
     }
-    let changed = rollout::deploy(&name, deployment, &chosen.services, &course, context).await?;
-    let known: BTreeSet<String> = chosen.services.values().map(|spec| spec.name.clone()).collect();
-    resources::remove_others(&name, &known, context).await?;
-    let origin =
-        Origin { text: format!("release {}: {}", chosen.number, chosen.origin), has_made_file: false };
-    let number = record(&name, &chosen.services, &origin, context).await?;
-    if !arguments.quiet {
-        let names = running.iter().map(|service| service.text("Spec.Name").to_owned());
-        let gone: Vec<String> = names.filter(|name| !known.contains(name)).collect();
-        let again =
-            if number == chosen.number { String::new() } else { format!(", the same as {}", chosen.number) };
-        eprintln!("{name} runs as release {number}{again}: {}", rollout::summary(&changed, &running, &gone));
-        ports::report_addresses(&name, context).await?;
+    for (key, spec) in &release.services {
+        let depends_on = release.dependencies.get(key).cloned().unwrap_or_else(|| stored_dependencies(spec));
+        request.services.insert(key.clone(), Component { depends_on, ..spec.clone().into() });
     }
-    resources::forget_old_data(&name, context).await
+    request
+}
+
+/// An old secret may be a password that was revoked.
+fn warn_about_secrets(plan: &DeployResponse) {
+    for (service, change) in &plan.services {
+        let ServiceChange::Update(fields) = change else { continue };
+        for secret in fields
+            .iter()
+            .filter(|field| field.new.is_some())
+            .filter_map(|field| field.key.strip_prefix("secrets."))
+        {
+            eprintln!("WARNING: service {service} gets an earlier version of the secret {secret}");
+        }
+    }
+}
+
+/// Deploys a release again, which makes a new release. A running deployment is cancelled.
+pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
+    let name = project::name(files, context).await?;
+    let deployments = Deployments::new(&name, arguments.quiet, context);
+    let (submitted, chosen, services, removed) = loop {
+        // A rollback that is refused must not cancel anything.
+        let (seen, releases) = (deployments.generation().await?, all(&name, context).await?);
+        let services = project::services(&name, context).await?;
+        let chosen = choose(&name, arguments.number, &releases, &services)?;
+        let mut request = request(chosen, &services);
+        let plan = deployments.check(&request).await?;
+        let removed = [request.remove_first.as_slice(), &request.remove_last].concat();
+        warn_about_secrets(&plan);
+        if arguments.dry_run {
+            println!("roll back to release {}", chosen.number);
+            preview::print_services(&plan, &services, &removed, |_| false);
+            return Ok(());
+        }
+        deployments.idle(IfRunning::Cancel).await?;
+        request.generation = seen;
+        if let Some(submitted) = deployments.submit(request).await? {
+            if !arguments.quiet {
+                eprintln!("{name} goes back to release {}", chosen.number);
+            }
+            update_image_tags(&name, &releases, &submitted, context).await;
+            break (submitted, chosen.number, services, removed);
+        }
+    };
+    let changed = deployments.follow(&submitted).await?;
+    if arguments.quiet {
+        return Ok(());
+    }
+    let number = submitted.release.unwrap_or(chosen);
+    let again = if number == chosen { String::new() } else { format!(", the same as {chosen}") };
+    eprintln!("{name} runs as release {number}{again}: {}", summary(&changed, &services, &removed));
+    ports::report_addresses(&name, context).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::service::{ConfigReference, ContainerSpec};
+    use serde_json::json;
 
-    #[test]
-    fn a_release_needs_its_configs_and_images() {
+    fn release(number: u64, state: DeploymentState, key: &str) -> StoredRelease {
         let container = ContainerSpec {
             image: "shop-web".to_owned(),
             image_id: "sha256:1".to_owned(),
-            configs: vec![ConfigReference { config_name: "page-1".to_owned(), ..ConfigReference::default() }],
             ..ContainerSpec::default()
         };
-        let mut spec = ServiceSpec::default();
+        let mut spec = ServiceSpec { name: key.to_owned(), ..ServiceSpec::default() };
         spec.task_template.container_spec = Some(container);
-        let services = BTreeMap::from([("web".to_owned(), spec)]);
-        let release = Release { number: 3, services, ..Release::default() };
+        let spec = Release { number, services: [(key.to_owned(), spec)].into(), ..Release::default() };
+        StoredRelease {
+            spec,
+            status: ReleaseStatus { state, reason: String::new() },
+            ..StoredRelease::default()
+        }
+    }
+
+    #[test]
+    fn a_release_names_its_image_tags_and_changes() {
+        let (before, release) =
+            (release(2, DeploymentState::Succeeded, "db"), release(3, DeploymentState::Succeeded, "web"));
         assert_eq!(release.images(), BTreeMap::from([("shop-web:release-3".to_owned(), "sha256:1")]));
-        let used = used("shop", std::slice::from_ref(&release));
-        assert_eq!(used, BTreeSet::from(["page-1".to_owned(), "shop.release-3".to_owned()]));
-        let before =
-            Release { services: [("db".to_owned(), ServiceSpec::default())].into(), ..Release::default() };
-        assert_eq!(
-            (release.changes(Some(&before)), before.changes(None)),
-            (vec!["web".into(), "-db".into()], vec!["db".into()])
-        );
-        let text = serde_json::to_vec(&release).unwrap();
-        assert_eq!(serde_json::from_slice::<Release>(&text).unwrap(), release);
+        assert_eq!(release.changes(Some(&before)), ["web", "-db"]);
+        assert_eq!(before.changes(None), ["db"]);
+    }
+
+    #[test]
+    fn the_default_rollback_skips_releases_that_did_not_succeed() {
+        use DeploymentState::{Failed, Succeeded};
+        let all: Vec<_> = (1..)
+            .zip([Succeeded, Failed, Succeeded, Failed])
+            .map(|(number, state)| release(number, state, "web"))
+            .collect();
+        let services = [json!({"Spec": all[2].spec.services["web"]})];
+        let chosen = |count: usize, services: &[Value]| {
+            choose("shop", None, &all[..count], services).map(|it| it.number).ok()
+        };
+        assert_eq!((chosen(4, &services), chosen(3, &services), chosen(3, &[])), (Some(3), Some(1), Some(3)));
+        assert_eq!(chosen(1, &services), None);
     }
 }

@@ -1,18 +1,21 @@
 //! What an application has beside its services: networks, secrets and configs. They are made before the services, and
 //! removed when nothing uses them any more.
 
+use super::deployment::Deployments;
 use super::project::{self, of_application};
 use super::releases;
-use super::rollout::RolloutOptions;
 use crate::client::{Call, segment};
+use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use gantry_compose::Project;
-use gantry_compose::application::{Application, LABEL_HASH, LABEL_STACK, data_name, service_name};
+use gantry_compose::application::{Application, LABEL_HASH, service_name};
 use gantry_model::network::NetworkSpec;
 use gantry_model::overlay::Subnet;
 use gantry_model::secret::DataSpec;
+use gantry_resources::Resource as _;
+use gantry_resources::application::{self, SecretKey};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -83,26 +86,17 @@ fn check_subnets(network: &NetworkSpec, known: &Value) -> Result<()> {
     Ok(())
 }
 
-/// The key that goes into the names of an application's secrets. If there is none yet, it comes with the config
-/// that has to be made for it.
-pub async fn key(name: &str, context: &Context) -> Result<(String, Option<DataSpec>)> {
-    let config = data_name(name, "key");
-    match context.client.get::<Value>(format!("/configs/{}", segment(&config))).await {
-        Ok(known) => return Ok((known.text("Spec.Data").to_owned(), None)),
-        Err(error) if error.is_not_found() => {}
-        Err(error) => return Err(error),
-    }
+/// Returns a new key for the names of an application's secrets.
+pub fn new_secret_key() -> Result<SecretKey> {
     let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("draw a key: {error}")))?;
-    let labels = [(LABEL_STACK.to_owned(), name.to_owned())].into();
-    let spec = DataSpec { name: config, labels, data: DataSpec::encoded(&random), ..DataSpec::default() };
-    Ok((spec.data.clone(), Some(spec)))
+    getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("generate a key: {error}")))?;
+    Ok(SecretKey(DataSpec::encoded(&random)))
 }
 
 /// Refuses networks that are there in another form, or whose addresses are in use.
 pub async fn check_networks(
     application: &Application,
-    course: &RolloutOptions,
+    deployments: &Deployments<'_>,
     context: &Context,
 ) -> Result<()> {
     if application.networks.is_empty() {
@@ -114,7 +108,7 @@ pub async fn check_networks(
             Some(old) => check_same(network, old),
             None => check_subnets(network, &known),
         };
-        checked.map_err(|error| course.locate_network(&network.name, error))?;
+        checked.map_err(|error| deployments.locate_network(&network.name, error))?;
     }
     Ok(())
 }
@@ -143,20 +137,27 @@ pub async fn make(application: &Application, context: &Context) -> Result<()> {
     if !application.networks.is_empty() {
         let there = names(&context.client.get("/networks").await?, "Name");
         for network in application.networks.iter().filter(|network| !there.contains(&network.name)) {
-            context.client.execute(Call::post("/networks/create").json(network)).await?;
+            create("networks", network, context).await?;
         }
     }
-    // One of the configs is the key for the names of the secrets.
     for (kind, wanted) in [("configs", &application.configs), ("secrets", &application.secrets)] {
         if wanted.is_empty() {
             continue;
         }
         let there = names(&context.client.get(format!("/{kind}")).await?, "Spec.Name");
         for data in wanted.iter().filter(|data: &&DataSpec| !there.contains(&data.name)) {
-            context.client.execute(Call::post(format!("/{kind}/create")).json(data)).await?;
+            create(kind, data, context).await?;
         }
     }
     Ok(())
+}
+
+/// Creates an object. Another `gantry up` of the application may just have created it.
+async fn create(kind: &str, spec: &impl serde::Serialize, context: &Context) -> Result<()> {
+    match context.client.execute(Call::post(format!("/{kind}/create")).json(spec)).await {
+        Err(Error::Daemon { status: 409, .. }) => Ok(()),
+        other => other,
+    }
 }
 
 /// The names of the services that the files no longer have, if they are to be removed. Otherwise it says that they are there.
@@ -195,49 +196,27 @@ pub async fn remove_services(names: &[String], context: &Context) -> Result<()> 
     Ok(())
 }
 
-/// Removes the services of an application that are not among these.
-pub async fn remove_others(name: &str, known: &BTreeSet<String>, context: &Context) -> Result<()> {
-    for service in project::services(name, context).await? {
-        if !known.contains(service.text("Spec.Name")) {
-            context
-                .client
-                .execute(Call::delete(format!("/services/{}", segment(service.text("ID")))))
-                .await?;
-        }
-    }
-    Ok(())
-}
-
-/// Removes the secrets and configs of an application that no service uses, nor would after a roll-back.
-pub async fn forget_old_data(name: &str, context: &Context) -> Result<()> {
-    let mut used = releases::used(name, &releases::all(name, context).await?);
-    used.insert(data_name(name, "key"));
-    for service in &project::services(name, context).await? {
-        for spec in ["Spec", "PreviousSpec"] {
-            let container = service.at(spec).at("TaskTemplate.ContainerSpec");
-            let secrets = container.list("Secrets").iter().map(|secret| secret.text("SecretName"));
-            let configs = container.list("Configs").iter().map(|config| config.text("ConfigName"));
-            used.extend(secrets.chain(configs).map(str::to_owned));
-        }
-    }
-    remove_data(name, &used, context).await
-}
-
-/// Removes all secrets, configs and releases of an application.
+/// Removes the secrets, configs and releases of an application, and the application itself.
 pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
+    let mut paths = Vec::new();
     for release in releases::all(name, context).await? {
-        releases::forget(name, &release, context).await?;
+        release.untag_images(context).await;
+        paths.push(release.path());
     }
-    remove_data(name, &BTreeSet::new(), context).await
-}
-
-async fn remove_data(name: &str, used: &BTreeSet<String>, context: &Context) -> Result<()> {
     for kind in ["secrets", "configs"] {
         let all: Value =
             context.client.json(Call::get(format!("/{kind}")).query(of_application(name)?)).await?;
-        for data in all.list("").iter().filter(|data| !used.contains(data.text("Spec.Name"))) {
-            context.client.execute(Call::delete(format!("/{kind}/{}", segment(data.text("ID"))))).await?;
-        }
+        paths.extend(all.list("").iter().map(|data| format!("/{kind}/{}", segment(data.text("ID")))));
+    }
+    let kind = application::Application::KIND;
+    paths.extend(
+        resource::list(kind, &[format!("name={name}")], context)
+            .await?
+            .iter()
+            .map(|_| resource::path(kind, name)),
+    );
+    for path in paths {
+        context.client.execute(Call::delete(path)).await?;
     }
     Ok(())
 }

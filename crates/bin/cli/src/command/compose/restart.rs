@@ -1,17 +1,16 @@
 //! `gantry compose restart`: replaces the containers of services, one after the other, as an update does.
 
-use super::deployment::restarts_with;
-use super::stop::{ServiceSelection, give_containers};
-use super::{Files, grace_period, project, rollout};
-use crate::client::Query;
-use crate::command::service::update;
+use super::deployment::{Deployments, IfRunning};
+use super::labels::stored_dependencies;
+use super::stop::{ServiceSelection, give_containers, redeploy};
+use super::{Files, project};
+use crate::command::service::update::read_spec;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use clap::Args;
-use gantry_compose::application::LABEL_NEEDS;
+use gantry_resources::application::{Component, Recreate};
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -30,29 +29,39 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.which.quiet || files.is_quiet();
     let name = project::name(files, context).await?;
-    let _turn = project::lock(&name, true, context).await?;
-    let wanted = &arguments.which.services;
-    let mut chosen = project::chosen(&name, wanted, context).await?;
-    // Those that have done their work are run again only if somebody asks for them.
-    let runs_on = |service: &Value| service.text("Spec.TaskTemplate.RestartPolicy.Condition") != "none";
-    chosen.retain(|service| !wanted.is_empty() || runs_on(service));
-    if !wanted.is_empty() && !arguments.no_deps {
-        let named: BTreeSet<String> = wanted.iter().cloned().collect();
-        let follows = |service: &Value| {
-            let needs = service.at("Spec.Labels").get(LABEL_NEEDS).and_then(Value::as_str);
-            needs.is_some_and(|needs| restarts_with(needs, &named)) && !named.contains(project::key(service))
-        };
-        let others = project::services(&name, context).await?;
-        chosen.extend(others.into_iter().filter(follows));
+    let services = async || arguments.services(&name, context).await;
+    let change = |stored: &Value, service: &mut Component| {
+        give_containers(stored, &mut service.spec);
+        service.recreate = Recreate::Always;
+    };
+    redeploy(
+        &Deployments::new(&name, is_quiet, context),
+        IfRunning::Wait,
+        arguments.timeout,
+        services,
+        change,
+        context,
+    )
+    .await
+}
+
+impl Arguments {
+    /// Returns the services to restart.
+    async fn services(&self, name: &str, context: &Context) -> Result<Vec<Value>> {
+        let named = &self.which.services;
+        let mut chosen = project::chosen(name, named, context).await?;
+        if named.is_empty() {
+            // A service that has completed runs again only if it is named.
+            chosen.retain(|service| service.text("Spec.TaskTemplate.RestartPolicy.Condition") != "none");
+        } else if !self.no_deps {
+            let follows = |service: &Value| {
+                let dependencies =
+                    read_spec(service).map(|spec| stored_dependencies(&spec)).unwrap_or_default();
+                dependencies.iter().any(|(other, on)| on.restart && named.contains(other))
+                    && !named.iter().any(|key| key == project::key(service))
+            };
+            chosen.extend(project::services(name, context).await?.into_iter().filter(follows));
+        }
+        Ok(chosen)
     }
-    for service in &chosen {
-        let mut spec = update::read_spec(service)?;
-        give_containers(service, &mut spec);
-        spec.task_template.force_update += 1;
-        grace_period::give(service.text("ID"), arguments.timeout, context).await?;
-        let query = Query::new().set("version", service.int("Version.Index")).set("registryAuthFrom", "spec");
-        update::send(service.text("ID"), &spec, query, None, context).await?;
-    }
-    let keys = chosen.iter().map(|service| project::key(service).to_owned()).collect();
-    rollout::wait(&name, keys, is_quiet, context).await
 }

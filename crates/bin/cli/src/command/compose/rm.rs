@@ -2,6 +2,7 @@
 //! other services stay. `gantry up` makes them again.
 
 use super::containers::Nodes;
+use super::deployment::{Deployments, IfRunning};
 use super::report::Report;
 use super::{Files, down, grace_period, project};
 use crate::client::{Call, segment};
@@ -40,7 +41,7 @@ const TERMINAL_STATES: [&str; 6] = ["complete", "shutdown", "failed", "rejected"
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = files.is_quiet();
     let name = project::name(files, context).await?;
-    let _turn = project::lock(&name, true, context).await?;
+    Deployments::new(&name, is_quiet, context).idle(IfRunning::Wait).await?;
     let mut chosen = project::chosen(&name, &arguments.services, context).await?;
     if !arguments.stop {
         let tasks: Value =

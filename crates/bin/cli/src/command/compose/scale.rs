@@ -1,5 +1,6 @@
 //! `gantry compose scale`: another number of containers, until the next `gantry up`.
 
+use super::deployment::{Deployments, IfRunning};
 use super::{Files, project};
 use crate::command::service::scale;
 use crate::context::Context;
@@ -21,7 +22,7 @@ pub struct Arguments {
 /// Scales the services, and waits until they have so many containers.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
-    let _turn = project::lock(&name, true, context).await?;
+    Deployments::new(&name, false, context).idle(IfRunning::Wait).await?;
     let scale = |text: &String| match text.split_once('=') {
         Some((service, count)) => format!("{}={count}", service_name(&name, service)),
         None => text.clone(),

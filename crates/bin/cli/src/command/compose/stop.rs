@@ -1,8 +1,8 @@
 //! `gantry compose stop` and `start`: end the containers of services, and run them again. Everything else stays.
 
-use super::deployment::Deployment;
-use super::rollout::RolloutOptions;
-use super::{Files, project, rollout};
+use super::deployment::{Deployments, IfRunning};
+use super::labels::stored_dependencies;
+use super::{Files, grace_period, project};
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::Result;
@@ -10,8 +10,9 @@ use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::LABEL_SCALE;
 use gantry_model::service::{STOPPED_CONSTRAINT, ServiceMode, ServiceSpec};
+use gantry_resources::application::Component;
+use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
@@ -34,28 +35,31 @@ pub struct ServiceSelection {
     pub services: Vec<String>,
 }
 
-/// Ends the containers. `gantry up` runs them again, too.
+/// Stops the containers. `gantry up` starts them again, too.
 pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()> {
-    let Stop { timeout, which: arguments } = arguments;
-    let is_quiet = arguments.quiet || files.is_quiet();
+    let Stop { timeout, which } = arguments;
+    let is_quiet = which.quiet || files.is_quiet();
     let name = project::name(files, context).await?;
-    let _turn = project::lock(&name, true, context).await?;
-    let specs = specs(&name, &arguments, context, |_, spec| take_containers(spec)).await?;
-    // Nobody waits for the others when he ends.
-    let course = RolloutOptions { is_quiet, grace: timeout, ..RolloutOptions::default() };
-    rollout::deploy(&name, Deployment::at_once(specs.keys().cloned()), &specs, &course, context)
+    let if_running = if which.services.is_empty() { IfRunning::Cancel } else { IfRunning::Wait };
+    let services = async || without_jobs(project::chosen(&name, &which.services, context).await);
+    let change = |_: &Value, service: &mut Component| take_containers(&mut service.spec);
+    redeploy(&Deployments::new(&name, is_quiet, context), if_running, timeout, services, change, context)
         .await
-        .map(drop)
 }
 
-/// Runs as many containers as there were before the stop, in the order of the application.
+/// Starts as many containers as there were before the stop, in dependency order.
 pub async fn start(arguments: ServiceSelection, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let name = project::name(files, context).await?;
-    let _turn = project::lock(&name, true, context).await?;
-    let specs = specs(&name, &arguments, context, give_containers).await?;
-    let course = RolloutOptions { is_quiet, ..RolloutOptions::default() };
-    rollout::deploy(&name, Deployment::again(&specs), &specs, &course, context).await.map(drop)
+    let services = async || without_jobs(project::chosen(&name, &arguments.services, context).await);
+    let change = |stored: &Value, service: &mut Component| {
+        give_containers(stored, &mut service.spec);
+        service.depends_on = stored_dependencies(&service.spec);
+        // Services that run stay as they are.
+        service.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
+    };
+    redeploy(&Deployments::new(&name, is_quiet, context), IfRunning::Wait, None, services, change, context)
+        .await
 }
 
 /// Stops a replicated or a global service.
@@ -78,24 +82,40 @@ pub fn give_containers(service: &Value, spec: &mut ServiceSpec) {
     }
 }
 
-/// The specifications of the services, each after a change.
-async fn specs(
-    name: &str,
-    arguments: &ServiceSelection,
-    context: &Context,
-    change: impl Fn(&Value, &mut ServiceSpec),
-) -> Result<BTreeMap<String, ServiceSpec>> {
-    let mut specs = BTreeMap::new();
-    for service in project::chosen(name, &arguments.services, context).await? {
-        let key = project::key(&service).to_owned();
-        let mut spec = update::read_spec(&service)?;
-        // Each change would run it again.
-        if spec.mode.is_job() {
-            eprintln!("service {key} runs once, to its end: `gantry compose rm --stop {key}` removes it");
-            continue;
-        }
-        change(&service, &mut spec);
-        specs.insert(key, spec);
+/// Leaves out the services that run to completion, because each change would run them again.
+fn without_jobs(services: Result<Vec<Value>>) -> Result<Vec<Value>> {
+    let is_job = |service: &Value| update::read_spec(service).is_ok_and(|spec| spec.mode.is_job());
+    let (jobs, others): (Vec<Value>, _) = services?.into_iter().partition(is_job);
+    for key in jobs.iter().map(project::key) {
+        eprintln!("service {key} runs once, to its end: `gantry compose rm --stop {key}` removes it");
     }
-    Ok(specs)
+    Ok(others)
+}
+
+/// Deploys existing services with a change, and waits for the result. `timeout` replaces the grace period of their
+/// containers.
+pub async fn redeploy(
+    deployments: &Deployments<'_>,
+    if_running: IfRunning,
+    timeout: Option<i64>,
+    services: impl AsyncFn() -> Result<Vec<Value>>,
+    change: impl Fn(&Value, &mut Component),
+    context: &Context,
+) -> Result<()> {
+    loop {
+        let mut request =
+            DeployRequest { generation: deployments.idle(if_running).await?, ..DeployRequest::default() };
+        for stored in services().await? {
+            let mut service = Component::from(update::read_spec(&stored)?);
+            change(&stored, &mut service);
+            grace_period::give(stored.text("ID"), timeout, context).await?;
+            request.services.insert(project::key(&stored).to_owned(), service);
+        }
+        if request.services.is_empty() {
+            return Ok(());
+        }
+        if let Some(submitted) = deployments.submit(request).await? {
+            return deployments.follow(&submitted).await.map(drop);
+        }
+    }
 }

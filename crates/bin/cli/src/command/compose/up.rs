@@ -1,32 +1,37 @@
 //! `gantry up`: makes the cluster run what the Compose files say.
 //!
-//! ```text
-//! files ─► project ─► what is impossible? ─► images ─► rehearsal ─► networks, secrets, configs ─► services, in order ─► all run?
-//! ```
+//! The client loads the files, builds or pulls the images, and has the managers check the deployment. Then it creates
+//! networks, secrets and configs, submits the deployment, and follows it.
 
-use super::change::{mark, mark_network};
-use super::create::{create, without_containers};
-use super::deployment::Deployment;
-use super::dry_run::dry_run_deploy;
+use super::create::without_containers;
+use super::deployment::{Deployments, IfRunning, summary};
 use super::exit_condition::ExitCondition;
 use super::images::{self, ImageOptions};
+use super::labels::{dependencies, mark, mark_network};
 use super::output::Output;
 use super::project::{self, key};
 use super::releases::{self, Origin};
-use super::rollout::{RolloutOptions, deploy, summary};
 use super::stop::give_containers;
-use super::{Files, models, ports, preview, provider, resources, rm, unsupported::refuse, watch};
+use super::{
+    Files, grace_period, models, ports, preview, provider, resources, rm, unsupported::refuse, watch,
+};
 use crate::command::service::update::read_spec;
 use crate::command::{fault, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::terminal::interrupted;
+use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, Facts, application};
 use gantry_model::secret::DataSpec;
+use gantry_model::service::ServiceSpec;
+use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
+use gantry_resources::application::{Component, Recreate, SecretKey};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+/// How many bytes of secrets and configs a check carries. The daemon accepts twice as much in one request.
+const MAX_DATA_SIZE: usize = 4 << 20;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -64,9 +69,12 @@ pub struct Arguments {
     /// Give up if not everything runs after so many seconds [default: never]
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
-    /// Fail if somebody else is changing the application, instead of waiting
+    /// Fail if a deployment of the application is running, instead of waiting for it
     #[arg(long)]
     no_wait_for_others: bool,
+    /// Cancel a running deployment of the application, instead of waiting for it
+    #[arg(long, conflicts_with = "no_wait_for_others")]
+    replace: bool,
     /// Show nothing but errors
     #[arg(short, long)]
     quiet: bool,
@@ -177,111 +185,165 @@ async fn run_project(
         project.disabled.extend::<BTreeMap<_, _>>(others);
     }
     scale(&mut project, &arguments.scale)?;
+    let name = project.name.clone();
+    let deployments = Deployments::new(&name, arguments.quiet, context).with_files(&project);
     if arguments.dry_run {
-        let course = arguments.rollout_options(&project);
-        let narrow =
-            |application: &mut Application, known: &[Value]| arguments.narrow(application, &course, known);
-        return preview::run(&mut project, &course, arguments.remove_orphans, narrow, context).await;
+        return dry_run(&arguments, &mut project, &deployments, context).await;
     }
-    let _turn = project::lock(&project.name, !arguments.no_wait_for_others, context).await?;
-    let draft = DeployInputs::gather(&mut project, &arguments.image_options()?, context).await?;
-    let course = arguments.rollout_options(&project);
-    let known = project::services(&project.name, context).await?;
-    let removed = resources::lost(&project, &known, arguments.remove_orphans);
-    let wanted = |project: &Project| {
-        let mut application = draft.application(project)?;
-        application.services.iter_mut().for_each(|(key, spec)| mark(key, spec, project));
-        arguments.narrow(&mut application, &course, &known);
-        Ok::<_, Error>(application)
-    };
-    let mut application = wanted(&*provider::as_before(&project, &known)?)?;
-    warn(&application, arguments.quiet);
-    let deployment = Deployment::new(&project.services);
-    let moves = dry_run_deploy(&application, &deployment, &known, &removed, &course, context).await?;
-    // From here on, things change.
-    if project.services.values().any(|service| service.provider.is_some()) {
-        provider::provide(&mut project, arguments.quiet).await?;
-        application = wanted(&project)?;
-    }
-    resources::make(&application, context).await?;
-    if arguments.renew_anon_volumes {
-        rm::remove_nameless(&project, arguments.timeout, context).await?;
-    }
-    let work = async {
-        moves.make(&project.name, context).await?;
-        resources::remove_services(&removed, context).await?;
-        let services = &application.services;
-        match arguments.no_start {
-            true => create(&project.name, services, &course, context).await.map(|()| BTreeSet::new()),
-            false => deploy(&project.name, deployment, services, &course, context).await,
+    let facts = gather_facts(&mut project, &arguments.image_options()?, context).await?;
+    let mut up =
+        Up { arguments: &arguments, project, facts, origin: &origin, deployments: &deployments, context };
+    let Submitted { response, application, existing, removed } = loop {
+        if let Some(submitted) = up.submit().await? {
+            break submitted;
         }
     };
-    let changed = tokio::select! {
-        done = work => done.inspect_err(|_| if moves.writes().next().is_some() {
-            eprintln!("Ports have moved between services. `gantry rollback` gives them back.");
-        })?,
-        error = interrupted() => {
-            eprintln!("What has begun goes on. The same command again does the rest.");
-            return Err(error);
-        }
-    };
-    if arguments.no_start {
+    let changed = deployments.follow(&response).await?;
+    if response.release.is_some() {
+        fault::follow_file(&name, &application.faults, arguments.quiet, context).await?;
+    }
+    if arguments.quiet || arguments.no_start {
         return Ok(());
     }
-    // Only the whole application is something to which one can return. An `up` that was killed has not recorded it.
-    let mut release = None;
-    if arguments.services.is_empty() && !arguments.no_recreate {
-        release = Some(releases::record(&project.name, &application.services, &origin, context).await?);
-        fault::follow_file(&project.name, &application.faults, arguments.quiet, context).await?;
-    }
-    if !changed.is_empty() {
-        resources::forget_old_data(&project.name, context).await?;
-    }
-    if arguments.quiet {
-        return Ok(());
-    }
-    let release = release.map(|number| format!(" as release {number}")).unwrap_or_default();
-    eprintln!("{} runs{release}: {}", project.name, summary(&changed, &known, &removed));
+    let release = response.release.map(|number| format!(" as release {number}")).unwrap_or_default();
+    eprintln!("{name} runs{release}: {}", summary(&changed, &existing, &removed));
     // `gantry deploy` prints a URL.
-    if origin.has_made_file { Ok(()) } else { ports::report_addresses(&project.name, context).await }
+    if origin.has_made_file { Ok(()) } else { ports::report_addresses(&name, context).await }
 }
 
-/// All that is known of a project before anything of it is made.
-struct DeployInputs {
+/// A `gantry up` whose images are ready.
+struct Up<'a> {
+    arguments: &'a Arguments,
+    project: Project,
     facts: Facts,
-    /// The config for the key of its secrets, if there is none yet.
-    key: Option<DataSpec>,
+    origin: &'a Origin,
+    deployments: &'a Deployments<'a>,
+    context: &'a Context,
 }
 
-impl DeployInputs {
-    /// Asks the daemon, and gets the images.
-    async fn gather(
-        project: &mut Project,
-        options: &ImageOptions,
-        context: &Context,
-    ) -> Result<DeployInputs> {
-        project::add_credentials(project, context)?;
-        let (mut facts, mut key) = (project::facts(project, context).await?, None);
-        // What can't work is said before an image is pulled.
-        application(project, &facts)?;
-        models::provide(project, options.quiet).await?;
-        facts.images = images::find(project, options, context).await?;
-        facts.mounted = images::find_mounted(project, options, context).await?;
-        project::check_free(&project.name, context).await?;
-        project::ensure_cluster(context).await?;
-        if project.secrets.values().any(|secret| !secret.external) {
-            (facts.key, key) = resources::key(&project.name, context).await?;
-        }
-        resources::check_external(project, context).await?;
-        Ok(DeployInputs { facts, key })
-    }
+/// A deployment that the managers have accepted.
+struct Submitted {
+    response: DeployResponse,
+    application: Application,
+    /// The services that the application had before.
+    existing: Vec<Value>,
+    /// The names of those that are removed.
+    removed: Vec<String>,
+}
 
-    fn application(&self, project: &Project) -> Result<Application> {
-        let mut application = application(project, &self.facts)?;
-        application.networks.iter_mut().for_each(mark_network);
-        application.configs.extend(self.key.clone());
-        Ok(application)
+impl Up<'_> {
+    /// Checks and submits the deployment. Returns `None` if another one came first.
+    async fn submit(&mut self) -> Result<Option<Submitted>> {
+        let Self { arguments, deployments, context, .. } = *self;
+        let generation = deployments.idle(arguments.if_running()).await?;
+        let secret_key = load_secret_key(&self.project, &mut self.facts, deployments).await?;
+        let existing = project::services(&self.project.name, context).await?;
+        let removed = resources::lost(&self.project, &existing, arguments.remove_orphans);
+        let without_providers = provider::as_before(&self.project, &existing)?;
+        let (mut application, mut request) =
+            arguments.request(&without_providers, &self.facts, &existing, &removed)?;
+        warn(&application, arguments.quiet);
+        resources::check_networks(&application, deployments, context).await?;
+        let plan = deployments.check(&request).await?;
+
+        // From here on, things change.
+        if self.project.services.values().any(|service| service.provider.is_some()) {
+            provider::provide(&mut self.project, arguments.quiet).await?;
+            (application, request) = arguments.request(&self.project, &self.facts, &existing, &removed)?;
+        }
+        resources::make(&application, context).await?;
+        let is_replaced = |service: &&Value| {
+            plan.services.get(key(service)).is_some_and(|change| *change != ServiceChange::Keep)
+        };
+        for service in existing.iter().filter(is_replaced) {
+            grace_period::give(service.text("ID"), arguments.timeout, context).await?;
+        }
+        if arguments.renew_anon_volumes {
+            rm::remove_nameless(&self.project, arguments.timeout, context).await?;
+        }
+        let releases = match &mut request.release_source {
+            Some(source) => {
+                source.clone_from(&self.origin.text);
+                releases::all(&self.project.name, context).await?
+            }
+            None => Vec::new(),
+        };
+        let Some(response) = deployments.submit(DeployRequest { generation, secret_key, ..request }).await?
+        else {
+            return Ok(None);
+        };
+        releases::update_image_tags(&self.project.name, &releases, &response, context).await;
+        Ok(Some(Submitted { response, application, existing, removed }))
     }
+}
+
+/// Prints what `up` would do. Fails if it would be refused.
+async fn dry_run(
+    arguments: &Arguments,
+    project: &mut Project,
+    deployments: &Deployments<'_>,
+    context: &Context,
+) -> Result<()> {
+    project::add_credentials(project, context)?;
+    let mut facts = project::facts(project, context).await?;
+    let missing = images::present(project, &mut facts, context).await?;
+    load_secret_key(project, &mut facts, deployments).await?;
+    // A node that is in no cluster has no services yet.
+    let existing = project::services(&project.name, context).await.unwrap_or_default();
+    let providers = project.services.iter().filter(|(_, service)| service.provider.is_some());
+    let project = &*provider::as_before(project, &existing)?;
+    let removed = resources::lost(project, &existing, arguments.remove_orphans);
+    let (application, request) = arguments.request(project, &facts, &existing, &removed)?;
+    warn(&application, false);
+    project::check_free(&project.name, context).await?;
+    resources::check_external(project, context).await?;
+    resources::check_networks(&application, deployments, context).await?;
+    let plan = deployments.check(&request).await?;
+    plan.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    missing.iter().for_each(|(name, action)| println!("{action} image {name}"));
+    providers.for_each(|(key, _)| println!("call   the provider of {key}"));
+    preview::report_new_resources(&application, context).await;
+    preview::print_services(&plan, &existing, &removed, |key| {
+        missing.contains_key(&images::name(project, key))
+    });
+    Ok(())
+}
+
+/// Asks the daemon what the files do not say, and builds or pulls the images.
+async fn gather_facts(project: &mut Project, options: &ImageOptions, context: &Context) -> Result<Facts> {
+    project::add_credentials(project, context)?;
+    let mut facts = project::facts(project, context).await?;
+    // Report what cannot work before any image is pulled.
+    application(project, &facts)?;
+    models::provide(project, options.quiet).await?;
+    facts.images = images::find(project, options, context).await?;
+    facts.mounted = images::find_mounted(project, options, context).await?;
+    project::check_free(&project.name, context).await?;
+    project::ensure_cluster(context).await?;
+    resources::check_external(project, context).await?;
+    Ok(facts)
+}
+
+/// Puts the application's secret key into the facts, if the project needs it. Returns the key if it is new, and else
+/// an empty one.
+async fn load_secret_key(
+    project: &Project,
+    facts: &mut Facts,
+    deployments: &Deployments<'_>,
+) -> Result<SecretKey> {
+    if project.secrets.values().all(|secret| secret.external) {
+        return Ok(SecretKey::default());
+    }
+    let stored = deployments.secret_key().await?;
+    let new = if stored.0.is_empty() { resources::new_secret_key()? } else { SecretKey::default() };
+    facts.key = if stored.0.is_empty() { new.0.clone() } else { stored.0 };
+    Ok(new)
+}
+
+fn objects(project: &Project, facts: &Facts) -> Result<Application> {
+    let mut application = application(project, facts)?;
+    application.networks.iter_mut().for_each(mark_network);
+    Ok(application)
 }
 
 fn warn(application: &Application, is_quiet: bool) {
@@ -290,54 +352,115 @@ fn warn(application: &Application, is_quiet: bool) {
     }
 }
 
-/// Makes everything that the services of a project need.
+/// Creates everything that the services of a project need, but no service.
 pub async fn prepare(
     project: &mut Project,
     options: &ImageOptions,
     context: &Context,
 ) -> Result<Application> {
-    let draft = DeployInputs::gather(project, options, context).await?;
+    let mut facts = gather_facts(project, options, context).await?;
     provider::provide(project, options.quiet).await?;
-    let application = draft.application(project)?;
+    let deployments = Deployments::new(&project.name, true, context).with_files(project);
+    loop {
+        let secret_key = load_secret_key(project, &mut facts, &deployments).await?;
+        if secret_key.0.is_empty() {
+            break;
+        }
+        // An empty deployment stores the new key.
+        let generation = deployments.idle(IfRunning::Wait).await?;
+        deployments.submit(DeployRequest { generation, secret_key, ..DeployRequest::default() }).await?;
+    }
+    let application = objects(project, &facts)?;
     warn(&application, options.quiet);
-    resources::check_networks(&application, &RolloutOptions::for_project(project), context).await?;
+    resources::check_networks(&application, &deployments, context).await?;
     resources::make(&application, context).await?;
     Ok(application)
 }
 
 impl Arguments {
-    /// Leaves out the services that are to stay as they are, and the containers that are not to run.
-    fn narrow(&self, application: &mut Application, course: &RolloutOptions, known: &[Value]) {
-        if self.no_recreate || self.no_start {
-            application.services.retain(|name, spec| {
-                let old = known.iter().find(|one| key(one) == name).filter(|_| !course.forced.contains(name));
-                let Some(old) = old else { return true };
-                // One that is stopped starts as it is.
-                let Some(stopped) = read_spec(old).ok().filter(|old| old.is_stopped() && !spec.is_stopped())
-                else {
-                    return false;
-                };
-                *spec = stopped;
-                give_containers(old, spec);
-                !self.no_start
-            });
+    /// Returns the objects of a project, and the deployment of its services.
+    fn request(
+        &self,
+        project: &Project,
+        facts: &Facts,
+        existing: &[Value],
+        removed: &[String],
+    ) -> Result<(Application, DeployRequest)> {
+        let mut application = objects(project, facts)?;
+        let mut specs = std::mem::take(&mut application.services);
+        for (key, spec) in &mut specs {
+            // In a dry run, an image that is yet to be built may have no name.
+            let unnamed =
+                spec.task_template.container_spec.iter_mut().filter(|container| container.image.is_empty());
+            unnamed.for_each(|container| container.image = images::name(project, key));
+            mark(key, spec, project);
+        }
+        self.keep_existing(&mut specs, existing);
+        let component = |(key, spec): (String, _)| {
+            let depends_on =
+                project.services.get(&key).filter(|_| !self.no_start).map(dependencies).unwrap_or_default();
+            let recreate = match self.is_forced(&key) {
+                true => Recreate::Always,
+                false if self.no_recreate => Recreate::Never,
+                false => Recreate::IfNeeded,
+            };
+            (key, Component { spec, depends_on, recreate, ..Component::default() })
+        };
+        // The size of each was checked with the files, so a check can do without large contents.
+        let size: usize =
+            application.secrets.iter().chain(&application.configs).map(|it| it.data.len()).sum();
+        let light = |it: &DataSpec| DataSpec {
+            data: if size > MAX_DATA_SIZE { DataSpec::encoded(b"-") } else { it.data.clone() },
+            ..it.clone()
+        };
+        // Only the whole application is something to roll back to.
+        let is_release = self.services.is_empty() && !self.no_recreate && !self.no_start;
+        let request = DeployRequest {
+            services: specs.into_iter().map(component).collect(),
+            remove_first: removed.to_vec(),
+            release_source: is_release.then(String::new),
+            prune: !self.no_start,
+            timeout: self.wait_timeout,
+            networks: application.networks.clone(),
+            secrets: application.secrets.iter().map(light).collect(),
+            configs: application.configs.iter().map(light).collect(),
+            ..DeployRequest::default()
+        };
+        Ok((application, request))
+    }
+
+    /// Applies `--no-recreate` and `--no-start`.
+    fn keep_existing(&self, specs: &mut BTreeMap<String, ServiceSpec>, existing: &[Value]) {
+        for stored in existing
+            .iter()
+            .filter(|_| self.no_recreate || self.no_start)
+            .filter(|it| !self.is_forced(key(it)))
+        {
+            if self.no_start {
+                specs.remove(key(stored));
+            } else if let (Some(spec), Ok(mut old)) = (specs.get_mut(key(stored)), read_spec(stored)) {
+                // A stopped service starts as it is.
+                if old.is_stopped() && !spec.is_stopped() {
+                    give_containers(stored, &mut old);
+                }
+                *spec = old;
+            }
         }
         if self.no_start {
-            without_containers(&mut application.services);
+            without_containers(specs);
         }
     }
 
-    fn rollout_options(&self, project: &Project) -> RolloutOptions {
-        let is_forced = |key: &&String| match self.services.contains(key) || self.services.is_empty() {
-            true => self.force_recreate,
-            false => self.always_recreate_deps,
-        };
-        RolloutOptions {
-            forced: project.services.keys().filter(is_forced).cloned().collect(),
-            is_quiet: self.quiet,
-            limit: self.wait_timeout,
-            grace: self.timeout,
-            ..RolloutOptions::for_project(project)
+    fn is_forced(&self, key: &str) -> bool {
+        let is_named = self.services.is_empty() || self.services.iter().any(|named| named == key);
+        if is_named { self.force_recreate } else { self.always_recreate_deps }
+    }
+
+    fn if_running(&self) -> IfRunning {
+        match (self.no_wait_for_others, self.replace) {
+            (true, _) => IfRunning::Fail,
+            (_, true) => IfRunning::Cancel,
+            _ => IfRunning::Wait,
         }
     }
 

@@ -45,7 +45,11 @@ pub async fn update(
             Rollback::No => {
                 let mut spec = validate::service_spec(state, spec.clone(), Some(&service))?;
                 validate::job_times(&spec, Some(&service), now)?;
-                inherit_auth(&mut spec, &service, auth);
+                let credentials = match auth {
+                    RegistryAuthFrom::Spec => Some(&service.spec),
+                    RegistryAuthFrom::PreviousSpec => service.previous_spec.as_deref(),
+                };
+                edit::inherit_pull_auth(&mut spec, credentials);
                 edit::service_updated(&service, version, spec, now)?
             }
         };
@@ -61,21 +65,6 @@ pub async fn update(
         Ok((vec![Change::replace(Object::Service(Box::new(updated)))], reply))
     })
     .await
-}
-
-/// Clients do not see credentials, so they cannot send back the present ones.
-fn inherit_auth(spec: &mut ServiceSpec, service: &Service, auth: RegistryAuthFrom) {
-    let source = match auth {
-        RegistryAuthFrom::Spec => Some(&service.spec),
-        RegistryAuthFrom::PreviousSpec => service.previous_spec.as_deref(),
-    };
-    let old =
-        source.and_then(|spec| spec.task_template.container_spec.as_ref()).and_then(|c| c.pull_auth.clone());
-    if let Some(container) = &mut spec.task_template.container_spec
-        && container.pull_auth.is_none()
-    {
-        container.pull_auth = old;
-    }
 }
 
 /// Removes a service. The planner ends its tasks.

@@ -1,7 +1,11 @@
 //! Settings that only Gantry has, and clients that don't know them: they read a specification, change something else in it, and
 //! send it back without them. A database would be published on all addresses because somebody has scaled it.
 
+use gantry_http_server::ApiError;
+use gantry_model::job::is_transient;
+use gantry_model::reference::Reference;
 use gantry_model::service::{ContainerSpec, PortConfig, Service, ServiceMode, ServiceSpec};
+use gantry_resources::application::LABEL_HASH;
 
 /// Shows the number of tasks that the service keeps now in place of the user's. Such a client waits until there are as many as it
 /// reads there.
@@ -11,9 +15,14 @@ pub fn show_scale(service: &mut Service) {
     }
 }
 
-/// Gives a specification from such a client the settings that the service has now.
-pub fn complete(spec: &mut ServiceSpec, service: &Service) {
-    let now = &service.spec;
+/// Adds the service's own values of those settings to a spec from such a client. Returns warnings.
+///
+/// # Errors
+///
+/// Refuses to set a scheduled job to 0 replicas. Such a client reads 0 for every job, so the request cannot be told
+/// from one that changes nothing.
+pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>, ApiError> {
+    let (now, requested_mode, mut warnings) = (&service.spec, spec.mode, Vec::new());
     if let (Some(kept), ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas }) =
         (service.replicas(), now.mode, &mut spec.mode)
         && *replicas == kept
@@ -23,7 +32,15 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) {
     if let (Some(new), Some(old)) =
         (&mut spec.task_template.container_spec, &now.task_template.container_spec)
     {
-        complete_container(new, old);
+        // `docker stack deploy` does not read the service. It sends all that its file says, and no Compose hash.
+        if now.labels.contains_key(LABEL_HASH) && !spec.labels.contains_key(LABEL_HASH) {
+            let has_lost =
+                (old.host.is_some() && new.host.is_none()) || (old.hooks.is_some() && new.hooks.is_none());
+            let name = &now.name;
+            warnings.extend(has_lost.then(|| format!("service {name} loses the settings that only `gantry up` supports, such as privileged, devices and hooks")));
+        } else {
+            complete_container(new, old);
+        }
     }
     for network in spec.task_template.networks.iter_mut().filter(|network| network.addresses.is_empty()) {
         if let Some(old) = now.task_template.networks.iter().find(|old| old.target == network.target) {
@@ -36,6 +53,22 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) {
             port.host_ip = port.host_ip.or(old.host_ip);
         }
     }
+    if is_transient(now) && requested_mode != spec.mode && is_same_request(spec, now) {
+        return Err(ApiError::bad_request(format!(
+            "scale job {0} to 0: this client shows every job with 0 replicas, so the request is ambiguous. Stop the job with `gantry job pause {0}` or `gantry service scale {0}=0`",
+            now.name
+        )));
+    }
+    Ok(warnings)
+}
+
+/// Whether a spec equals the stored one in all that such a client can send.
+fn is_same_request(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
+    let (mut template, old) = (spec.task_template.clone(), &stored.task_template);
+    // The leader derives these from labels.
+    (template.class, template.owner, template.calls) = (old.class.clone(), old.owner.clone(), old.calls);
+    (template.singleton, template.handover) = (old.singleton, old.handover.clone());
+    ServiceSpec { task_template: template, ..spec.clone() } == *stored
 }
 
 fn complete_container(new: &mut ContainerSpec, old: &ContainerSpec) {
@@ -51,7 +84,12 @@ fn complete_container(new: &mut ContainerSpec, old: &ContainerSpec) {
         new.container_name.clone_from(&old.container_name);
     }
     // These are about the image, and the client may have named another one.
-    if new.image == old.image && new.image_id.is_empty() {
+    let normalized = |image: &str| Reference::parse(image).map(Reference::with_default_tag).ok();
+    let is_same_image = new.image == old.image
+        || normalized(&new.image).is_some_and(|new| Some(new) == normalized(&old.image));
+    if is_same_image && new.image_id.is_empty() {
+        // Docker's client adds `:latest`.
+        new.image.clone_from(&old.image);
         new.image_id.clone_from(&old.image_id);
         new.ready_ports.clone_from(&old.ready_ports);
     }
@@ -65,7 +103,7 @@ fn is_same(a: &PortConfig, b: &PortConfig) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::service::{EndpointSpec, Hooks, PullPolicy, Scale, TaskSpec};
+    use gantry_model::service::{EndpointSpec, Hooks, HostOptions, PullPolicy, Scale, TaskSpec};
 
     fn service(container: ContainerSpec, port: PortConfig) -> ServiceSpec {
         ServiceSpec {
@@ -90,11 +128,11 @@ mod tests {
         let spec = service(own, PortConfig { host_ip: "127.0.0.1".parse().ok(), ..port.clone() });
         let now = Service { spec, ..Service::default() };
         let mut scaled = service(known.clone(), port.clone());
-        complete(&mut scaled, &now);
+        complete(&mut scaled, &now).unwrap();
         assert_eq!(scaled, now.spec);
         let other = ContainerSpec { image: "postgres:17".to_owned(), ..known };
         let mut updated = service(other, port);
-        complete(&mut updated, &now);
+        complete(&mut updated, &now).unwrap();
         let container = updated.task_template.container_spec.expect("a container");
         assert_eq!((container.image_id.as_str(), container.pull_policy), ("", Some(PullPolicy::Never)));
     }
@@ -107,7 +145,50 @@ mod tests {
         let mut shown = now.clone();
         show_scale(&mut shown);
         assert_eq!(shown.spec.mode, ServiceMode::Replicated { replicas: 3 });
-        complete(&mut shown.spec, &now);
+        complete(&mut shown.spec, &now).unwrap();
         assert_eq!(shown.spec, now.spec);
+    }
+
+    fn deployed(container: ContainerSpec) -> Service {
+        let mut spec = service(container, PortConfig::default());
+        spec.labels.insert(LABEL_HASH.to_owned(), "1".to_owned());
+        Service { spec, ..Service::default() }
+    }
+
+    #[test]
+    fn another_spelling_of_the_image_keeps_its_id() {
+        let now = deployed(ContainerSpec {
+            image: "app-web".into(),
+            image_id: "sha256:1".into(),
+            ..ContainerSpec::default()
+        });
+        let mut sent =
+            deployed(ContainerSpec { image: "app-web:latest".into(), ..ContainerSpec::default() }).spec;
+        complete(&mut sent, &now).unwrap();
+        assert_eq!(sent, now.spec);
+    }
+
+    #[test]
+    fn a_stack_deploy_keeps_no_privileges_and_says_so() {
+        let host = Some(Box::new(HostOptions { privileged: true, ..HostOptions::default() }));
+        let now =
+            deployed(ContainerSpec { host, container_name: "app-web-1".into(), ..ContainerSpec::default() });
+        let mut sent = service(ContainerSpec::default(), PortConfig::default());
+        assert!(complete(&mut sent, &now).unwrap()[0].contains("loses the settings"));
+        assert_eq!(sent.task_template.container_spec, Some(ContainerSpec::default()));
+    }
+
+    #[test]
+    fn scaling_a_job_to_zero_is_refused_but_other_changes_keep_it_running() {
+        let labels = [(format!("{}schedule", gantry_model::job::PREFIX), "@daily".to_owned())].into();
+        let spec =
+            ServiceSpec { labels, mode: ServiceMode::Replicated { replicas: 1 }, ..ServiceSpec::default() };
+        let now = Service { spec, ..Service::default() };
+        let mut shown = now.clone();
+        show_scale(&mut shown);
+        assert!(complete(&mut shown.spec.clone(), &now).unwrap_err().message.contains("gantry job pause"));
+        shown.spec.labels.insert("other".into(), "change".into());
+        complete(&mut shown.spec, &now).unwrap();
+        assert_eq!(shown.spec.mode, now.spec.mode);
     }
 }

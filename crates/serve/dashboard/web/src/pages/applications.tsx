@@ -110,6 +110,14 @@ function changes(release: Release, before: Release | undefined): string {
   return [...changed, ...gone.map((key) => `${key} removed`)].join(", ");
 }
 
+const hasSucceeded = (release: Release) => release.State === "succeeded";
+
+/** The state of a release as `gantry releases` shows it, with the reason for a failure. */
+function state(release: Release, all: Release[]): string {
+  if (release === all.find(hasSucceeded)) return "current";
+  return release.State === "running" ? "deploying" : [release.State, release.Reason].filter(Boolean).join(": ");
+}
+
 function Releases({ name }: { name: string }) {
   const [all, error, again] = usePolled((signal) => releases(name, signal), 5_000, name);
   const back = async (number: number, say: (words: string) => void) => {
@@ -119,10 +127,11 @@ function Releases({ name }: { name: string }) {
   return (
     <Card title={all ? many(all.length, "release") : "Releases"}>
       <Trouble text={error} />
-      <List label="releases" none="None. `gantry up` makes one each time that it changes something." head={["Release", "When", "Source", "Changed", "Action"]}
+      <List label="releases" none="None. `gantry up` makes one each time that it changes something." head={["Release", "State", "When", "User", "Source", "Changed", "Action"]}
         rows={all?.map((release, place) => ({
           key: String(release.Number),
-          cells: [String(release.Number), ago(release.Created), release.Origin, changes(release, all[place + 1]), place > 0 && (
+          cells: [String(release.Number), state(release, all), ago(release.Created), release.User, release.Source,
+            changes(release, all.slice(place + 1).find(hasSucceeded)), place > 0 && hasSucceeded(release) && (
             <button type="button" class="small" onClick={() => ask({
               title: `Return to release ${release.Number} of ${name}`, verb: "Roll back", text: "All its services become what they were then. That is a new release.",
               command: () => `gantry rollback --project-name ${quoted(name)} ${release.Number}`,

@@ -1,0 +1,157 @@
+//! Deployments run on the managers, and get along with scale to zero and with Docker's client.
+
+use crate::applications::Fixture;
+use acceptance::children::ChildGuard;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::suite::{Case, case, full};
+use acceptance::wait;
+
+pub const CASES: &[Case<Fixture>] = &[
+    case("a dry run shows old and new values, but no secret", dry_run),
+    full("a service that is scaled to zero is deployed, verified and rolled back", scaled_to_zero),
+    full("Docker's client does not undo a rollback", scale_after_rollback),
+    full("docker stack deploy and gantry up take turns", stack_deploy),
+];
+
+/// Cases for three managers.
+pub const CLUSTER_CASES: &[Case<Fixture>] =
+    &[case("a deployment finishes after the client and the leader are killed", killed)];
+
+fn killed(bench: &Fixture) {
+    // The first service becomes healthy when this case says so.
+    let text = "services:
+  db:
+    image: sample:1
+    command: sleep 1000
+    healthcheck: {test: test -f /ready, interval: 100ms, start_period: 10m, start_interval: 200ms}
+    deploy: {placement: {constraints: [node.hostname == HOST]}}
+  web:
+    image: sample:1
+    depends_on: {db: {condition: service_healthy}}
+    deploy: {placement: {constraints: [node.hostname == HOST]}}
+";
+    let nodes = &bench.nodes;
+    let file = bench.write("compose.yaml", &text.replace("HOST", &nodes.hostname(2)));
+    let client = ChildGuard(vec![bench.gantry().spawn(&format!("up -f {}", file.display()))]);
+    wait::until("the first container runs", WAIT_TIMEOUT, || {
+        wait::that(nodes.docker(2).ok("ps --format {{.Names}}") == "app-db-1", "it does not")
+    });
+    assert_eq!(nodes.docker(1).ok("node inspect --format {{.ManagerStatus.Leader}} self"), "true");
+    assert_eq!(nodes.cli(3).ok("releases -p app --format {{.State}}"), "deploying");
+    drop(client);
+    nodes.kill_daemon(1);
+    nodes.docker(2).ok("exec app-db-1 touch /ready");
+    wait::until("the next leader finishes the deployment", WAIT_TIMEOUT, || {
+        let answer = nodes.cli(3).try_run(["releases", "-p", "app", "--format", "{{.State}}"]);
+        wait::that(answer.out.trim() == "current", answer.out + &answer.err)
+    });
+    assert_eq!(nodes.docker(2).ok("exec app-web-1 echo runs"), "runs");
+    nodes.start_daemon(1);
+}
+
+fn dry_run(bench: &Fixture) {
+    let write = |version: u32| {
+        bench.write("password", &format!("hunter{version}"));
+        let environment = format!("[VERSION={version}, DB_PASSWORD=hunter{version}]");
+        let service = format!(
+            "{{image: sample:1, environment: {environment}, secrets: [db], mem_limit: {version}00m}}"
+        );
+        bench.write(
+            "compose.yaml",
+            &format!("services: {{web: {service}}}\nsecrets: {{db: {{file: password}}}}"),
+        );
+    };
+    write(1);
+    bench.done(&["up"]);
+    write(2);
+    let shown = bench.done(&["up", "--dry-run"]);
+    let lines = [
+        "environment.VERSION: 1 -> 2",
+        "deploy.resources.limits.memory: 100m -> 200m",
+        "environment.DB_PASSWORD: (hidden)",
+    ];
+    assert!(lines.iter().all(|line| shown.contains(line)) && !shown.contains("hunter"), "{shown}");
+    bench.done(&["up"]);
+    let back = bench.compose(&["rollback", "--dry-run"]);
+    assert!(
+        back.out.contains("roll back to release 1") && back.out.contains("environment.VERSION: 2 -> 1"),
+        "{back:?}"
+    );
+    assert!(back.err.contains("service web gets an earlier version of the secret"), "{back:?}");
+    assert_eq!(bench.done(&["releases", "-q"]), "2\n1");
+    let secrets = bench.nodes.docker(1).ok("secret ls -q").replace('\n', " ");
+    let refusal = bench.nodes.docker(1).fails(&format!("secret rm {secrets}")).err;
+    assert!(refusal.contains("gantry resource rm release app.release-1"), "{refusal}");
+    assert_eq!(
+        bench.nodes.docker(1).ok("config ls -q"),
+        "",
+        "`docker config rm` cannot reach releases or the secret key"
+    );
+}
+
+fn scaled_to_zero(bench: &Fixture) {
+    let text = |more: &str| {
+        let autoscale = "{min: 0, max: 1, at-once: 10, idle: 1s, calm: 1s}";
+        format!(
+            "services: {{web: {{image: sample:1, expose: ['80'], x-gantry: {{host: a.test, autoscale: {autoscale}}}, {more}}}}}"
+        )
+    };
+    let docker = bench.nodes.docker(1);
+    let asleep = || {
+        wait::until("it is scaled to zero", WAIT_TIMEOUT, || {
+            wait::that(docker.ok("ps -q").is_empty(), "it runs")
+        })
+    };
+    bench.up(&text("user: root"));
+    asleep();
+    let told = bench.up(&text("user: root"));
+    assert!(told.contains("web: up to date (scaled to zero)"), "{told}");
+    let failed = bench.try_up(&text("command: ['false']"), &[]);
+    assert!(failed.code == 1 && failed.err.contains("the old one is back"), "{}", failed.err);
+    asleep();
+    docker.ok("service update -d --args false app_web");
+    wait::until("an update by Docker's client is rolled back, too", WAIT_TIMEOUT, || {
+        let seen = docker.ok("service inspect --format {{.UpdateStatus.State}}{{.Spec.TaskTemplate.ContainerSpec.Args}} app_web");
+        wait::that(seen.starts_with("rollback_completed") && !seen.contains("false"), seen)
+    });
+    bench.up(&text("hostname: second"));
+    asleep();
+    bench.done(&["rollback"]);
+}
+
+fn scale_after_rollback(bench: &Fixture) {
+    for version in ["good", "bad"] {
+        bench.write("Dockerfile", &format!("FROM sample:1\nRUN echo {version} > /version\n"));
+        assert_eq!(bench.try_up("services: {web: {build: .}}", &["--build"]).code, 0);
+    }
+    bench.done(&["rollback"]);
+    let docker = bench.nodes.docker(1);
+    docker.ok("service scale app_web=2");
+    docker.ok("service update --env-add A=b app_web");
+    for container in ["app-web-1", "app-web-2"] {
+        assert_eq!(docker.ok(&format!("exec {container} cat /version")), "good");
+    }
+}
+
+fn stack_deploy(bench: &Fixture) {
+    bench.ensure_swarm();
+    let docker = bench.nodes.docker(1);
+    let await_privileged = |wanted: &str| {
+        wait::until("one container runs", WAIT_TIMEOUT, || {
+            let ids = docker.ok("ps -q");
+            let seen = docker
+                .try_run(["inspect", "--format", "{{.HostConfig.Privileged}}"].into_iter().chain(ids.lines()))
+                .out;
+            wait::that(seen.trim() == wanted, seen)
+        });
+    };
+    let privileged = "services: {web: {image: sample:1, privileged: true}}";
+    bench.up(privileged);
+    let file =
+        bench.write("stack.yaml", "version: '3'\nservices: {web: {image: 'sample:1'}}").display().to_string();
+    let answer = docker.try_run(["stack", "deploy", "--resolve-image", "never", "-c", &file, "app"]);
+    assert!(answer.code == 0 && answer.err.contains("loses the settings"), "{answer:?}");
+    await_privileged("false");
+    bench.up(privileged);
+    await_privileged("true");
+}

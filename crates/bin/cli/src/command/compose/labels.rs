@@ -1,0 +1,100 @@
+//! The labels of docker compose that say where a service came from, and what it depends on.
+
+use gantry_compose::application::{LABEL_HASH, LABEL_NEEDS};
+use gantry_compose::model::{self, Requirement};
+use gantry_compose::{Project, Service};
+use gantry_model::digest::Digest;
+use gantry_model::network::NetworkSpec;
+use gantry_model::service::ServiceSpec;
+use gantry_resources::application::{Condition, Dependencies, Dependency};
+use serde::Serialize;
+
+/// The label with the directory of a project, which `docker compose ls` shows.
+const LABEL_DIR: &str = "com.docker.compose.project.working_dir";
+/// The label with its files.
+pub const LABEL_FILES: &str = "com.docker.compose.project.config_files";
+
+fn digest(wanted: &impl Serialize) -> String {
+    Digest::from_content(&serde_json::to_vec(wanted).unwrap_or_default()).hex()
+}
+
+/// Adds the labels to a service. By its hash, a later deployment sees whether the files have changed.
+pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
+    let needs = project.services.get(key).map(dependency_label).unwrap_or_default();
+    let labels = [
+        (LABEL_HASH, digest(spec)),
+        (LABEL_DIR, project.dir.clone()),
+        (LABEL_FILES, project.files.join(",")),
+        (LABEL_NEEDS, needs),
+    ];
+    spec.labels.extend(labels.map(|(name, value)| (name.to_owned(), value)));
+}
+
+/// Adds the hash to a network.
+pub fn mark_network(network: &mut NetworkSpec) {
+    network.labels.insert(LABEL_HASH.to_owned(), digest(network));
+}
+
+fn dependency_label(service: &Service) -> String {
+    let entries = service
+        .depends_on
+        .iter()
+        .map(|(name, on)| format!("{name}:{}:{}", on.condition.as_str(), on.restart));
+    entries.collect::<Vec<_>>().join(",")
+}
+
+/// Returns the dependencies of a service in a Compose file.
+pub fn dependencies(service: &Service) -> Dependencies {
+    let dependency = |on: &model::Dependency| Dependency {
+        condition: condition(on.condition.as_str()),
+        optional: on.required == Requirement::Optional,
+        restart: on.restart,
+    };
+    service.depends_on.iter().map(|(name, on)| (name.clone(), dependency(on))).collect()
+}
+
+/// Returns the dependencies of a stored service. Its label does not say which of them are optional.
+pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
+    let dependency = |entry: &str| {
+        let mut parts = entry.split(':');
+        let (name, condition) = (parts.next()?, condition(parts.next()?));
+        Some((
+            name.to_owned(),
+            Dependency { condition, optional: false, restart: parts.next() == Some("true") },
+        ))
+    };
+    spec.labels.get(LABEL_NEEDS).iter().flat_map(|label| label.split(',')).filter_map(dependency).collect()
+}
+
+fn condition(text: &str) -> Condition {
+    match text {
+        "service_healthy" => Condition::Healthy,
+        "service_completed_successfully" => Condition::Completed,
+        _ => Condition::Started,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dependencies_are_read_back_from_the_label() {
+        let on =
+            |condition, restart| model::Dependency { condition, restart, ..model::Dependency::default() };
+        let depends_on = [
+            ("db".to_owned(), on(model::Condition::Healthy, true)),
+            ("job".to_owned(), on(model::Condition::Completed, false)),
+        ];
+        let service = Service { depends_on: depends_on.into(), ..Service::default() };
+        let spec = ServiceSpec {
+            labels: [(LABEL_NEEDS.to_owned(), dependency_label(&service))].into(),
+            ..ServiceSpec::default()
+        };
+        assert_eq!(stored_dependencies(&spec), dependencies(&service));
+        assert_eq!(
+            dependencies(&service)["db"],
+            Dependency { condition: Condition::Healthy, optional: false, restart: true }
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! Carries out the deployments of applications. [`Deployer`] makes the decisions.
+
+use gantry_cluster::Result;
+use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
+use gantry_planner::application::Deployer;
+use gantry_planner::resource::Resources;
+use gantry_planner::{Ids, State};
+use jiff::Timestamp;
+use std::convert::Infallible;
+
+/// The deployment controller.
+pub struct DeploymentController {
+    term: Term,
+    deployer: Deployer,
+    /// The resources at the last plan.
+    seen: Resources,
+}
+
+impl DeploymentController {
+    /// Creates the controller for a term.
+    pub fn new(term: &Term) -> Self {
+        Self { term: term.clone(), deployer: Deployer::default(), seen: Resources::default() }
+    }
+}
+
+impl Controller for DeploymentController {
+    const NAME: &'static str = "deployments";
+    const IS_CPU_BOUND: bool = true;
+    // Services are checked against quotas and ports, as when a client writes them.
+    const IS_EXCLUSIVE: bool = true;
+    type Observation = Ids;
+    type Effect = Infallible;
+
+    async fn observe(&mut self, term: &Term) -> Result<Ids> {
+        term.ids()
+    }
+
+    fn plan(&mut self, state: &State, mut ids: Ids, now: Timestamp) -> Step<Infallible> {
+        self.seen = state.resources().clone();
+        self.deployer.plan(state, now, &mut ids).into()
+    }
+
+    /// Without a running deployment, only a change of resources matters. So other writes never wait for a plan.
+    async fn changed(&mut self, store: &mut StoreWatch) {
+        store.changed().await;
+        while self.deployer.is_idle() && self.term.state().resources().is_same(&self.seen) {
+            store.changed().await;
+        }
+    }
+}

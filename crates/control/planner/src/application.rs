@@ -1,0 +1,118 @@
+//! Deployments of applications, and their releases.
+//!
+//! The API server admits a deployment, and the leader stores it with [`submit`]. From then on [`Deployer`] needs only
+//! the store, so the deployment finishes even if the client and the leader are gone.
+
+mod deployer;
+pub mod order;
+pub mod ports;
+mod releases;
+mod rollout;
+mod service_state;
+
+pub use deployer::Deployer;
+pub use releases::releases;
+pub use rollout::with_progress;
+
+use crate::change::Change;
+use crate::error::ValidationError;
+use crate::state::{State, upgrade};
+use gantry_model::id::ResourceId;
+use gantry_model::service::Service;
+use gantry_resources::application::{Application, DeploymentStatus, LABEL_STACK, SecretKey};
+use gantry_resources::release::Release;
+use gantry_resources::{RawResource, Resource, ResourceKey};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How many deployments the status of an application keeps.
+const MAX_DEPLOYMENTS: usize = 4;
+
+/// A deployment that was admitted.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Submission {
+    /// The name of the application.
+    pub name: String,
+    /// The labels for a new application or release. They decide who may read them.
+    pub labels: BTreeMap<String, String>,
+    /// The application's generation when the client read it.
+    pub generation: u64,
+    /// Who submits it.
+    pub user: String,
+    /// The deployment.
+    pub spec: Application,
+    /// The release to record, without its number.
+    pub release: Option<Release>,
+    /// Ids for a new application and a new release.
+    pub ids: [ResourceId; 2],
+}
+
+/// Returns the services and jobs of an application.
+pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s Arc<Service>> {
+    state
+        .services()
+        .iter()
+        .filter(move |service| service.spec.labels.get(LABEL_STACK).is_some_and(|own| own == name))
+}
+
+/// Returns the secret key of an application, or an empty one.
+pub fn secret_key(state: &State, name: &str) -> SecretKey {
+    match state.resources().get::<Application>(name) {
+        Some(application) => application.spec.secret_key.clone(),
+        // Without a service, nothing says who may have the key.
+        None if services(state, name).next().is_none() => SecretKey::default(),
+        None => SecretKey(upgrade::secret_key(state, name)),
+    }
+}
+
+/// Returns the changes that start a deployment. Its generation is the next one.
+///
+/// # Errors
+///
+/// Fails with [`ValidationError::OutOfSequence`] if another deployment is running, or was submitted since the client
+/// read the application.
+pub fn submit(
+    state: &State,
+    submission: &Submission,
+    now: Timestamp,
+) -> Result<Vec<Change>, ValidationError> {
+    let Submission { name, labels, generation, user, ids: [id, release_id], .. } = submission;
+    let old = state.resources().get::<Application>(name);
+    let mut status = old.map(|old| old.status.clone()).unwrap_or_default();
+    if status.running().is_some() || status.generation() != *generation {
+        return Err(ValidationError::OutOfSequence);
+    }
+    let mut spec = submission.spec.clone();
+    if let Some(key) = Some(secret_key(state, name)).filter(|key| !key.0.is_empty()) {
+        spec.secret_key = key;
+    }
+    let mut changes = Vec::new();
+    let release = submission
+        .release
+        .as_ref()
+        .map(|new| releases::record(state, submission, new, release_id, &mut changes));
+    let deployment = DeploymentStatus {
+        generation: generation + 1,
+        user: user.clone(),
+        started_at: now,
+        release,
+        ..DeploymentStatus::default()
+    };
+    status.deployments.push(deployment);
+    status.deployments.drain(..status.deployments.len().saturating_sub(MAX_DEPLOYMENTS));
+
+    let mut new = RawResource::new(Application::KIND, name, &spec).with_status(&status);
+    // A stored value that no longer parses is replaced, so that it does not block deployments.
+    let stored = state.resources().raw(&ResourceKey::new(Application::KIND, name));
+    match stored {
+        Some(stored) => new.metadata = stored.metadata.clone(),
+        None => new.metadata.id = id.clone(),
+    }
+    if stored.is_none() || release.is_some() {
+        new.metadata.labels.clone_from(labels);
+    }
+    changes.push(if stored.is_some() { Change::replace(new.into()) } else { Change::create(new.into()) });
+    Ok(changes)
+}

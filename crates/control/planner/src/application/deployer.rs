@@ -1,0 +1,295 @@
+//! The decisions of the deployment controller.
+
+use super::rollout::Rollout;
+use super::{ports, releases};
+use crate::change::Change;
+use crate::draft::Plan;
+use crate::error::ValidationError;
+use crate::ids::Ids;
+use crate::object::{Object, ObjectRef};
+use crate::resource::Typed;
+use crate::state::State;
+use crate::{edit, validate};
+use gantry_model::id::{ResourceId, ServiceId};
+use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
+use gantry_resources::application::{
+    Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, is_unchanged,
+    service_key,
+};
+use jiff::{SignedDuration, Timestamp};
+use std::collections::BTreeMap;
+
+/// A service fails if it has a task without a node for this long.
+const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
+/// All services must be settled for this long, because a program that cannot work usually exits at once.
+const STABLE_PERIOD: SignedDuration = SignedDuration::from_millis(150);
+/// How long moving ports may take to become free. After that, the write that needs one says who has it.
+const PORT_RELEASE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
+/// How many services one batch writes. Clients' writes wait meanwhile.
+const MAX_WRITES: usize = 100;
+
+/// Advances running deployments. It remembers only timers, which a new leader starts again.
+#[derive(Debug, Default)]
+pub struct Deployer {
+    /// By application and generation.
+    timers: BTreeMap<(ResourceId, u64), Timers>,
+}
+
+#[derive(Debug, Default)]
+struct Timers {
+    /// Since when it waits for ports to become free.
+    ports_held: Option<Timestamp>,
+    /// Since when services have a task without a node.
+    unschedulable: BTreeMap<String, Timestamp>,
+    /// Since when all services are settled.
+    settled: Option<Timestamp>,
+}
+
+impl Deployer {
+    /// Returns the next step of one deployment, or when to plan again.
+    pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
+        let running =
+            state.resources().all::<Application>().filter_map(|it| Some((it, it.status.running()?)));
+        let running: BTreeMap<_, _> =
+            running.map(|it| ((it.0.metadata.id.clone(), it.1.generation), it)).collect();
+        self.timers.retain(|key, _| running.contains_key(key));
+        let mut plan = Plan { changes: releases::finish(state), wake_at: None };
+        for (key, (application, status)) in running {
+            let timers = self.timers.entry(key).or_default();
+            if plan.changes.is_empty() {
+                let mut step = Step {
+                    state: state.clone(),
+                    status: status.clone(),
+                    application,
+                    now,
+                    ids,
+                    plan: &mut plan,
+                };
+                let advanced = step.advance(timers);
+                step.write_status(advanced);
+            }
+        }
+        plan
+    }
+
+    /// Whether no deployment was running at the last plan.
+    pub fn is_idle(&self) -> bool {
+        self.timers.is_empty()
+    }
+}
+
+/// One step of one deployment. The writes and the new status are one batch, so no write is lost or repeated when the
+/// leader changes.
+struct Step<'a> {
+    /// The state with the changes so far, so that each write is checked against those before it.
+    state: State,
+    status: DeploymentStatus,
+    application: Typed<'a, Application>,
+    now: Timestamp,
+    ids: &'a mut Ids,
+    plan: &'a mut Plan,
+}
+
+impl Step<'_> {
+    /// Fails with a service whose write was refused.
+    fn advance(&mut self, timers: &mut Timers) -> Result<(), Failure> {
+        let spec = self.application.spec;
+        if self.status.stage == Stage::ReleasePorts {
+            self.set_ports(&spec.port_moves.release)?;
+            self.status.stage = Stage::AcquirePorts;
+        }
+        // Each stage that writes is a batch of its own. A second write of a service would expect the wrong version.
+        if self.status.stage == Stage::AcquirePorts && self.plan.changes.is_empty() {
+            if ports::are_held(&self.state, &spec.port_moves)
+                && !self.has_passed(*timers.ports_held.get_or_insert(self.now) + PORT_RELEASE_TIMEOUT)
+            {
+                return Ok(());
+            }
+            self.set_ports(&spec.port_moves.acquire)?;
+            self.remove(&spec.remove_first);
+            self.status.stage = Stage::Services;
+        }
+        if self.plan.changes.is_empty() { self.advance_services(timers) } else { Ok(()) }
+    }
+
+    fn advance_services(&mut self, timers: &mut Timers) -> Result<(), Failure> {
+        let (spec, status) = (self.application.spec, self.status.clone());
+        let mut rollout = Rollout::new(&self.state, spec, &status);
+        let is_stuck = |key: &str| {
+            status.applied.contains(key) && rollout.services.get(key).is_some_and(|it| it.is_unschedulable)
+        };
+        timers.unschedulable.retain(|key, _| is_stuck(key));
+        for key in status.applied.iter().filter(|key| is_stuck(key)) {
+            timers.unschedulable.entry(key.clone()).or_insert(self.now);
+        }
+        for (key, since) in &timers.unschedulable {
+            if let Some(service) = rollout
+                .services
+                .get_mut(key.as_str())
+                .filter(|_| self.has_passed(*since + UNSCHEDULABLE_TIMEOUT))
+            {
+                service.verdict.get_or_insert("no node can run it now. It starts when one can");
+            }
+        }
+
+        let due = rollout.due();
+        for key in &due {
+            let is_needed =
+                rollout.follows_change(key) || rollout.services.get(key).is_some_and(|it| it.needs_restart());
+            if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
+                self.apply_service(key, wanted, wanted.recreate.applies(is_needed))
+                    .map_err(|error| refusal(key, &error))?;
+            }
+        }
+        let unfinished = rollout.unfinished();
+        if !unfinished.is_empty() {
+            timers.settled = None;
+            if due.is_empty() && spec.deadline.is_some_and(|deadline| self.has_passed(deadline)) {
+                self.status.error = format!("not everything runs in time: {}", unfinished.join(", "));
+                self.end(&rollout, DeploymentState::Failed);
+            }
+        } else if !rollout.failures().is_empty() {
+            self.end(&rollout, DeploymentState::Failed);
+        } else if status.changed.is_empty()
+            || self.has_passed(*timers.settled.get_or_insert(self.now) + STABLE_PERIOD)
+        {
+            self.remove(&spec.remove_last);
+            if !status.changed.is_empty() {
+                self.plan.changes.extend(releases::remove_unused_data(
+                    &self.state,
+                    &self.application.metadata.name,
+                    spec,
+                ));
+            }
+            self.end(&rollout, DeploymentState::Succeeded);
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, rollout: &Rollout<'_>, state: DeploymentState) {
+        rollout.report(&self.state, &mut self.status, self.now);
+        (self.status.state, self.status.failures) = (state, rollout.failures());
+        if self.status.error.is_empty() {
+            let runs =
+                |key: &String| rollout.services.get(key.as_str()).is_some_and(|service| service.running > 0);
+            (self.status.not_updated, self.status.not_started) =
+                rollout.waiting().map(str::to_owned).partition(runs);
+        }
+    }
+
+    /// Creates or updates a service, unless it is as wanted.
+    fn apply_service(&mut self, key: &str, wanted: &Component, force: bool) -> Result<(), ValidationError> {
+        let old = self.state.service_named(&wanted.spec.name).cloned();
+        let mut spec = wanted.spec.clone();
+        match (&wanted.write, old) {
+            (Write::Update(id) | Write::Scale(id), Some(old)) if old.id == *id => {
+                if matches!(wanted.write, Write::Scale(_)) {
+                    spec = ServiceSpec { mode: spec.mode, ..old.spec.clone() };
+                }
+                if !force && is_unchanged(&old.spec, &spec) {
+                    self.status.applied.insert(key.to_owned());
+                    // An earlier deployment has begun the update to this spec, and it can still fail.
+                    if old.update_status.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+                    {
+                        self.status.changed.insert(key.to_owned());
+                    }
+                    return Ok(());
+                }
+                // The counter is not in the Compose files, and another value replaces all tasks.
+                spec.task_template.force_update =
+                    old.spec.task_template.force_update.wrapping_add(force.into());
+                self.update(&old, spec)?;
+            }
+            (Write::Replace(id), Some(old)) if old.id == *id => {
+                self.remove(std::slice::from_ref(id));
+                self.create(spec)?;
+            }
+            (Write::Create | Write::Replace(_), None) => self.create(spec)?,
+            (_, old) => {
+                let action = if old.is_some() { "created" } else { "removed" };
+                return Err(ValidationError::Precondition(format!(
+                    "somebody else has {action} service {} meanwhile: deploy again",
+                    spec.name
+                )));
+            }
+        }
+        self.status.applied.insert(key.to_owned());
+        self.status.changed.insert(key.to_owned());
+        Ok(())
+    }
+
+    fn create(&mut self, spec: ServiceSpec) -> Result<(), ValidationError> {
+        let spec = validate::service_spec(&self.state, spec, None)?;
+        validate::job_times(&spec, None, self.now)?;
+        let service = Service {
+            trace: self.application.spec.trace.clone(),
+            ..edit::service_created(self.ids.service(), spec)
+        };
+        self.push(Change::create(Object::Service(Box::new(service))))
+    }
+
+    fn update(&mut self, old: &Service, spec: ServiceSpec) -> Result<(), ValidationError> {
+        let mut spec = validate::service_spec(&self.state, spec, Some(old))?;
+        validate::job_times(&spec, Some(old), self.now)?;
+        edit::inherit_pull_auth(&mut spec, Some(&old.spec));
+        let service = Service {
+            trace: self.application.spec.trace.clone(),
+            ..edit::service_updated(old, old.version, spec, self.now)?
+        };
+        self.push(Change::replace(Object::Service(Box::new(service))))
+    }
+
+    fn set_ports(&mut self, services: &BTreeMap<ServiceId, Vec<PortConfig>>) -> Result<(), Failure> {
+        for (id, wanted) in services {
+            let Some(old) = self.state.service(id).cloned() else { continue };
+            self.update(&old, ports::with_ports(&old.spec, wanted))
+                .map_err(|error| refusal(service_key(&old.spec), &error))?;
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, services: &[ServiceId]) {
+        for id in services {
+            if self.state.service(id).is_some() {
+                // The store refuses no removal without a precondition.
+                drop(self.push(Change::delete(ObjectRef::Service(id.clone()))));
+            }
+        }
+    }
+
+    fn push(&mut self, change: Change) -> Result<(), ValidationError> {
+        self.state = self.state.preview(self.now, std::slice::from_ref(&change))?;
+        self.plan.changes.push(change);
+        Ok(())
+    }
+
+    /// Whether a time has come. If not, the plan wakes then.
+    fn has_passed(&mut self, time: Timestamp) -> bool {
+        if self.now < time {
+            self.plan.wake_at = Some(self.plan.wake_at.map_or(time, |other| other.min(time)));
+        }
+        self.now >= time
+    }
+
+    fn write_status(mut self, advanced: Result<(), Failure>) {
+        if let Err(refusal) = advanced {
+            (self.status.state, self.status.failures) = (DeploymentState::Failed, vec![refusal]);
+        }
+        if self.application.status.running() == Some(&self.status) {
+            return;
+        }
+        let mut status = self.application.status.clone();
+        status.deployments.pop();
+        status.deployments.push(self.status);
+        let written = Change::replace(self.application.raw.with_status(&status).into());
+        // A client that sees the end of the deployment must see that of its release.
+        let next =
+            status.running().is_none().then(|| self.state.preview(self.now, std::slice::from_ref(&written)));
+        self.plan.changes.push(written);
+        self.plan.changes.extend(next.into_iter().flatten().flat_map(|next| releases::finish(&next)));
+    }
+}
+
+fn refusal(service: &str, error: &ValidationError) -> Failure {
+    Failure { service: service.to_owned(), reason: error.to_string(), ..Failure::default() }
+}

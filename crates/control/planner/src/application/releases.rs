@@ -1,0 +1,117 @@
+//! Records releases, and removes what no release needs any more.
+
+use super::{Submission, services};
+use crate::change::Change;
+use crate::object::ObjectRef;
+use crate::resource::Typed;
+use crate::state::{State, upgrade};
+use gantry_model::id::ResourceId;
+use gantry_resources::application::{Application, DeploymentState, LABEL_STACK, without_added_labels};
+use gantry_resources::release::{Release, ReleaseStatus};
+use gantry_resources::{RawResource, Resource, ResourceKey};
+use std::collections::BTreeSet;
+
+/// How many releases are kept. Unsuccessful ones are counted separately, so that they never displace a good one.
+const MAX_RELEASES: usize = 10;
+
+/// Returns the releases of an application, oldest first.
+pub fn releases<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Release>> {
+    let all = state.resources().all::<Release>();
+    let mut own: Vec<_> = all.filter(|release| application_of(*release) == name).collect();
+    own.sort_by_key(|release| release.spec.number);
+    own
+}
+
+fn application_of(release: Typed<'_, Release>) -> &str {
+    release.metadata.labels.get(LABEL_STACK).map_or("", String::as_str)
+}
+
+/// Adds the changes that record a release, unless it equals the latest one and that has succeeded. Returns its number.
+pub(super) fn record(
+    state: &State,
+    submission: &Submission,
+    new: &Release,
+    id: &ResourceId,
+    changes: &mut Vec<Change>,
+) -> u64 {
+    let (name, all) = (&submission.name, releases(state, &submission.name));
+    let has_succeeded = |release: &&Typed<'_, Release>| release.status.state == DeploymentState::Succeeded;
+    if let Some(last) = all.last().filter(has_succeeded).filter(|last| has_same_services(last.spec, new)) {
+        return last.spec.number;
+    }
+    let (good, bad): (Vec<&Typed<'_, Release>>, Vec<_>) = all.iter().rev().partition(has_succeeded);
+    let expired = good.into_iter().skip(MAX_RELEASES - 1).chain(bad.into_iter().skip(MAX_RELEASES));
+    changes.extend(expired.map(|release| Change::delete(ObjectRef::Resource(release.raw.key()))));
+
+    let mut number = all.last().map_or(1, |last| last.spec.number.wrapping_add(1));
+    let key = |number| ResourceKey::new(Release::KIND, &format!("{name}.release-{number}"));
+    // A release that no longer parses still has its name.
+    while state.resources().raw(&key(number)).is_some() {
+        number = number.wrapping_add(1);
+    }
+    let mut resource = RawResource::new(Release::KIND, &key(number).name, &Release { number, ..new.clone() });
+    let metadata = &mut resource.metadata;
+    (metadata.id, metadata.labels) = (id.clone(), submission.labels.clone());
+    metadata.owner = Some(ResourceKey::new(Application::KIND, name));
+    changes.push(Change::create(resource.with_status(&ReleaseStatus::default()).into()));
+    number
+}
+
+fn has_same_services(stored: &Release, new: &Release) -> bool {
+    let has = |(key, wanted)| {
+        stored.services.get(key).is_some_and(|spec| without_added_labels(spec, wanted) == *wanted)
+    };
+    stored.services.len() == new.services.len() && new.services.iter().all(has)
+}
+
+/// Returns the changes that give each release the result of its deployment, if that has ended.
+pub(super) fn finish(state: &State) -> Vec<Change> {
+    let unfinished =
+        state.resources().all::<Release>().filter(|release| release.status.state == DeploymentState::Running);
+    let finish = |release: Typed<'_, Release>| {
+        if upgrade::is_number_taken(state, release.raw) {
+            return Some(Change::delete(ObjectRef::Resource(release.raw.key())));
+        }
+        let application = state.resources().get::<Application>(application_of(release));
+        let mut deployments =
+            application.iter().flat_map(|application| application.status.deployments.iter().rev());
+        let status = match deployments.find(|deployment| deployment.release == Some(release.spec.number)) {
+            Some(deployment) => ReleaseStatus { state: deployment.state, reason: deployment.reason() },
+            None => ReleaseStatus {
+                state: DeploymentState::Cancelled,
+                reason: "its deployment is gone".to_owned(),
+            },
+        };
+        (status.state != DeploymentState::Running)
+            .then(|| Change::replace(release.raw.with_status(&status).into()))
+    };
+    unfinished.filter_map(finish).collect()
+}
+
+/// Returns the changes that remove the removable secrets and configs that no service, rollback or release needs.
+pub(super) fn remove_unused_data(state: &State, name: &str, application: &Application) -> Vec<Change> {
+    let specs = services(state, name)
+        .flat_map(|service| service.previous_spec.as_deref().into_iter().chain([&service.spec]));
+    let containers = specs.filter_map(|spec| spec.task_template.container_spec.as_ref());
+    let (mut secrets, mut configs) = (BTreeSet::new(), BTreeSet::new());
+    for container in
+        containers.chain(releases(state, name).into_iter().flat_map(|release| release.spec.containers()))
+    {
+        secrets.extend(container.secrets.iter().map(|secret| &secret.secret_name));
+        configs.extend(container.configs.iter().map(|config| &config.config_name));
+    }
+    let key_config = upgrade::needed_key_config(state, name);
+    configs.extend(&key_config);
+    // Services of other applications may use them, too.
+    let unused_secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
+    let unused_secrets = unused_secrets
+        .filter(|it| !secrets.contains(&it.spec.name) && crate::validate::secret_remove(state, it).is_ok());
+    let unused_configs = application.removable_configs.iter().filter_map(|id| state.config(id));
+    let unused_configs = unused_configs
+        .filter(|it| !configs.contains(&it.spec.name) && crate::validate::config_remove(state, it).is_ok());
+    let unused_secrets = unused_secrets.map(|secret| ObjectRef::Secret(secret.id.clone()));
+    unused_secrets
+        .chain(unused_configs.map(|config| ObjectRef::Config(config.id.clone())))
+        .map(Change::delete)
+        .collect()
+}

@@ -1,0 +1,414 @@
+//! Deployments of applications: their order, failures and releases, and changes of the leader in between.
+
+use crate::resources::write_config;
+use crate::simulation::{Rng, seeds};
+use crate::world::{World, global, replicated, set_image};
+use gantry_model::service::{
+    FailureAction, PortConfig, RestartCondition, Scale, Service, ServiceSpec, UpdateConfig, UpdateOrder,
+};
+use gantry_planner::application::{self, Deployer, Submission, ports};
+use gantry_planner::validate::ValidationError;
+use gantry_planner::{Change, Object, Planner, upgrade};
+use gantry_resources::application::{
+    Application, Component, Condition, Dependency, DeploymentState, DeploymentStatus, LABEL_HASH,
+    LABEL_STACK, Write,
+};
+use gantry_resources::release::Release;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+type Services = BTreeMap<String, Component>;
+
+/// A world with a deployment controller.
+struct Cluster {
+    world: World,
+    deployer: Deployer,
+}
+
+impl Cluster {
+    /// A cluster that may still return to the previous release.
+    fn upgraded() -> Self {
+        let mut cluster = Self::new(1);
+        cluster.world.lower_feature_version();
+        cluster
+    }
+
+    fn new(nodes: usize) -> Self {
+        let mut world = World::new(nodes);
+        world.broken.insert("broken".into());
+        world.short.extend((1..30).map(|version| format!("migrate:{version}")));
+        Self { world, deployer: Deployer::default() }
+    }
+
+    /// Submits a release as the API server does.
+    fn submit(&mut self, mut services: Services) -> Result<(), ValidationError> {
+        let world = &mut self.world;
+        let specs = services.values().map(|service| &service.spec);
+        let changes =
+            specs.clone().filter_map(|spec| Some((&**world.state.service_named(&spec.name)?, spec)));
+        let port_moves = ports::moves(
+            &changes.collect::<Vec<_>>(),
+            &specs.flat_map(ServiceSpec::ports).collect::<Vec<_>>(),
+        );
+        for service in services.values_mut().filter(|service| service.write == Write::Create) {
+            let existing = world.state.service_named(&service.spec.name);
+            service.write = existing.map_or(Write::Create, |existing| Write::Update(existing.id.clone()));
+        }
+        let specs = services.iter().map(|(key, service)| (key.clone(), service.spec.clone())).collect();
+        let submission = Submission {
+            name: "shop".into(),
+            labels: [(LABEL_STACK.to_owned(), "shop".to_owned())].into(),
+            generation: world
+                .state
+                .resources()
+                .get::<Application>("shop")
+                .map_or(0, |it| it.status.generation()),
+            user: "alice".into(),
+            spec: Application { services, port_moves, ..Application::default() },
+            release: Some(Release { services: specs, ..Release::default() }),
+            ids: [world.ids.resource(), world.ids.resource()],
+        };
+        let changes = application::submit(&world.state, &submission, world.now)?;
+        world.write(changes);
+        Ok(())
+    }
+
+    /// Lets the controller write all that it can. The orchestrator does not run in between, as may happen.
+    fn plan(&mut self) {
+        for _ in 0..20 {
+            let plan = self.deployer.plan(&self.world.state, self.world.now, &mut self.world.ids);
+            if plan.changes.is_empty() {
+                return;
+            }
+            self.world.write(plan.changes);
+        }
+        panic!("the controller does not come to rest");
+    }
+
+    fn cancel(&mut self) {
+        let stored = self.world.state.resources().get::<Application>("shop").unwrap();
+        let mut status = stored.status.clone();
+        assert!(status.cancel("bob"));
+        let cancelled = stored.raw.with_status(&status);
+        self.world.write(vec![Change::replace(cancelled.into())]);
+    }
+
+    fn status(&self) -> DeploymentStatus {
+        let found = self.world.state.resources().get("shop").expect("the application");
+        application::with_progress(&self.world.state, found, self.world.now)
+            .deployments
+            .pop()
+            .expect("a deployment")
+    }
+
+    /// Runs until the deployment has ended. `each` is called after each plan.
+    fn finish_with(&mut self, mut each: impl FnMut(&mut Self)) -> DeploymentStatus {
+        for _ in 0..200 {
+            self.plan();
+            each(self);
+            if self.status().state != DeploymentState::Running {
+                return self.status();
+            }
+            self.world.step();
+        }
+        panic!("the deployment does not end: {:#?}\n{}", self.status(), self.world.table());
+    }
+
+    fn deploy(&mut self, services: Services) -> DeploymentStatus {
+        self.submit(services).expect("no other deployment");
+        self.finish_with(|_| ())
+    }
+
+    fn service(&self, name: &str) -> Option<&Service> {
+        self.world.state.service_named(name).map(AsRef::as_ref)
+    }
+
+    fn image(&self, name: &str) -> &str {
+        self.service(name)
+            .and_then(|it| it.spec.task_template.container_spec.as_ref())
+            .map_or("", |it| &it.image)
+    }
+
+    fn releases(&self) -> Vec<(u64, &'static str)> {
+        application::releases(&self.world.state, "shop")
+            .iter()
+            .map(|it| (it.spec.number, it.status.state.as_str()))
+            .collect()
+    }
+
+    /// Fails if `web` has a new image before the migration of the same version has completed.
+    fn check_order(&self, version: u32) {
+        let migrate = self.service("migrate");
+        let mut tasks = migrate.iter().flat_map(|it| {
+            self.world.state.tasks_of_service(&it.id).filter(|task| task.spec_version == it.spec_version)
+        });
+        let has_completed = self.image("migrate") == format!("migrate:{version}")
+            && tasks.any(|task| task.status.state.is_terminal());
+        assert!(has_completed || self.image("web") != format!("web:{version}"), "{}", self.world.table());
+    }
+}
+
+fn component(mut spec: ServiceSpec, image: &str, depends_on: &[(&str, Condition)]) -> (String, Component) {
+    set_image(&mut spec, image);
+    spec.labels.extend(
+        [(LABEL_STACK, "shop"), (LABEL_HASH, image)].map(|(key, value)| (key.to_owned(), value.to_owned())),
+    );
+    if image.starts_with("migrate") {
+        spec.task_template.restart_policy.get_or_insert_default().condition = Some(RestartCondition::Never);
+    } else {
+        let (failure_action, order) = (Some(FailureAction::Rollback), Some(UpdateOrder::StartFirst));
+        spec.update_config = Some(UpdateConfig { failure_action, order, ..UpdateConfig::standard() });
+    }
+    let depends_on = depends_on.iter().map(|(key, condition)| {
+        ((*key).to_owned(), Dependency { condition: *condition, ..Dependency::default() })
+    });
+    (spec.name.clone(), Component { depends_on: depends_on.collect(), ..spec.into() })
+}
+
+fn single(image: &str) -> Services {
+    [component(replicated("web", 1), image, &[])].into()
+}
+
+fn shop(version: u32) -> Services {
+    Services::from([
+        component(replicated("db", 1), "db:1", &[]),
+        component(replicated("migrate", 1), &format!("migrate:{version}"), &[("db", Condition::Healthy)]),
+        component(replicated("web", 2), &format!("web:{version}"), &[("migrate", Condition::Completed)]),
+    ])
+}
+
+#[test]
+fn services_are_written_in_dependency_order_and_only_if_changed() {
+    let mut cluster = Cluster::new(2);
+    cluster.submit(shop(1)).unwrap();
+    cluster.plan();
+    assert_eq!(cluster.status().progress["web"].message, "waits for migrate");
+    assert_eq!(cluster.submit(shop(2)), Err(ValidationError::OutOfSequence));
+    let first = cluster.finish_with(|cluster| cluster.check_order(1));
+    assert_eq!(
+        (first.state, first.progress["migrate"].message.as_str()),
+        (DeploymentState::Succeeded, "done")
+    );
+    let again = cluster.deploy(shop(1));
+    assert_eq!((again.changed.len(), again.release), (0, Some(1)));
+    assert_eq!(Vec::from_iter(cluster.deploy(shop(2)).changed), ["migrate", "web"]);
+    assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "succeeded")]);
+}
+
+#[test]
+fn a_rollback_waits_for_a_migration_that_has_completed_in_an_earlier_release() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(shop(1));
+    cluster.deploy(shop(2));
+    cluster.submit(shop(1)).unwrap();
+    cluster.plan();
+    assert_eq!(cluster.finish_with(|cluster| cluster.check_order(1)).state, DeploymentState::Succeeded);
+}
+
+#[test]
+fn a_failure_holds_up_only_the_services_that_require_it() {
+    let mut cluster = Cluster::new(1);
+    let mut services = Services::from([
+        component(replicated("cache", 1), "broken", &[]),
+        component(replicated("strict", 1), "app", &[("cache", Condition::Healthy)]),
+        component(replicated("lenient", 1), "app", &[("cache", Condition::Healthy)]),
+    ]);
+    services.get_mut("lenient").unwrap().depends_on.values_mut().for_each(|on| on.optional = true);
+    let ended = cluster.deploy(services);
+    assert_eq!((ended.state, ended.failures[0].service.as_str()), (DeploymentState::Failed, "cache"));
+    assert_eq!((ended.not_started, cluster.image("lenient")), (vec!["strict".to_owned()], "app"));
+}
+
+#[test]
+fn a_service_that_has_completed_is_not_healthy() {
+    let services = [
+        component(replicated("db", 1), "migrate:1", &[]),
+        component(replicated("web", 1), "app", &[("db", Condition::Healthy)]),
+    ];
+    let mut cluster = Cluster::new(1);
+    cluster.submit(services.into()).unwrap();
+    cluster.plan();
+    cluster.world.steps(10);
+    assert_eq!(
+        cluster.finish_with(|_| ()).reason(),
+        "service db: it has ended, and web waits until it is healthy"
+    );
+}
+
+#[test]
+fn failed_releases_are_listed_and_never_displace_the_good_one() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    for _ in 0..15 {
+        assert!(cluster.deploy(single("broken")).failures[0].rolled_back);
+    }
+    let releases = application::releases(&cluster.world.state, "shop");
+    assert_eq!(
+        (releases.len(), cluster.releases()[0], cluster.image("web")),
+        (12, (1, "succeeded"), "web:1")
+    );
+    assert!(
+        releases[11]
+            .status
+            .reason
+            .starts_with("service web: the new version failed, and the old one is back")
+    );
+}
+
+#[test]
+fn a_service_that_is_scaled_to_zero_proves_its_new_version() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let asleep = Service { scale: Some(Scale::default()), ..cluster.service("web").unwrap().clone() };
+    cluster.world.apply(&[Change::replace(Object::Service(Box::new(asleep)))]);
+    cluster.world.steps(3);
+    assert_eq!(cluster.deploy(single("web:1")).progress["web"].message, "up to date (scaled to zero)");
+    assert_eq!(
+        (cluster.deploy(single("broken")).state, cluster.image("web")),
+        (DeploymentState::Failed, "web:1")
+    );
+    assert_eq!(
+        (cluster.deploy(single("web:2")).state, cluster.image("web")),
+        (DeploymentState::Succeeded, "web:2")
+    );
+}
+
+#[test]
+fn a_name_that_somebody_else_takes_meanwhile_is_left_alone() {
+    let mut cluster = Cluster::new(1);
+    cluster.submit(shop(1)).unwrap();
+    cluster.plan();
+    cluster.world.create(replicated("web", 1));
+    let reason = cluster.finish_with(|_| ()).reason();
+    assert_eq!(
+        (reason.as_str(), cluster.image("web")),
+        ("service web: somebody else has created service web meanwhile: deploy again", "app:1")
+    );
+}
+
+#[test]
+fn nobody_waits_for_a_node_that_is_down_or_for_ever_for_one_that_does_not_exist() {
+    let mut cluster = Cluster::new(2);
+    cluster.world.lose(2);
+    let ended = cluster.deploy([component(global("agent"), "app", &[])].into());
+    assert_eq!((ended.state, ended.down_nodes), (DeploymentState::Succeeded, vec!["host2".to_owned()]));
+    let mut nowhere = replicated("web", 1);
+    nowhere.task_template.placement.constraints.push("node.hostname==other".into());
+    assert!(
+        cluster.deploy([component(nowhere, "app", &[])].into()).reason().contains("no node can run it now")
+    );
+}
+
+#[test]
+fn a_cancelled_deployment_writes_no_more_services() {
+    let mut cluster = Cluster::new(1);
+    cluster.submit(shop(1)).unwrap();
+    cluster.plan();
+    cluster.cancel();
+    cluster.world.steps(10);
+    cluster.plan();
+    assert_eq!((cluster.image("migrate"), cluster.releases()), ("", vec![(1, "cancelled")]));
+}
+
+#[test]
+fn releases_and_the_secret_key_of_the_previous_release_are_taken_over() {
+    let mut cluster = Cluster::upgraded();
+    cluster.world.create(single("web:0").remove("web").unwrap().spec);
+    let old = json!({"Number": 7, "Created": "2025-12-01T00:00:00Z", "Origin": "/srv/shop", "Services": {}});
+    write_config(
+        &mut cluster.world,
+        "shop.release-7",
+        &[(LABEL_STACK, "shop"), ("gantry.release", "7")],
+        &old.to_string(),
+    );
+    write_config(&mut cluster.world, "shop.key", &[(LABEL_STACK, "shop")], "salt");
+    let key = application::secret_key(&cluster.world.state, "shop");
+    cluster.deploy(single("web:1"));
+    cluster.deploy(single("broken"));
+    let expected = [(7, "succeeded"), (8, "succeeded"), (9, "failed")];
+    assert_eq!(cluster.releases(), expected);
+    // The previous release must not offer the failed one for a rollback.
+    let snapshot = serde_json::to_value(&cluster.world.state).unwrap();
+    let labels = snapshot["configs"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|it| it["Spec"]["Labels"]["gantry.release"].as_str());
+    assert_eq!(labels.collect::<std::collections::BTreeSet<_>>(), ["7", "8"].into());
+
+    cluster.world.write(upgrade::raise(&cluster.world.state).unwrap());
+    cluster.world.collect_garbage();
+    assert_eq!(cluster.releases(), expected);
+    assert_eq!(application::releases(&cluster.world.state, "shop")[0].spec.source, "/srv/shop");
+    assert!(!key.0.is_empty() && application::secret_key(&cluster.world.state, "shop") == key);
+}
+
+#[test]
+fn deployments_keep_their_order_and_end_while_leaders_change() {
+    for seed in 0..seeds().div_ceil(3) {
+        let (mut cluster, mut dice) = (Cluster::new(3), Rng(seed));
+        let mut last = 0;
+        for _ in 0..5 {
+            let version = 1 + (last + dice.roll(2) as u32) % 3;
+            let runs = |cluster: &Cluster| cluster.service("migrate").map_or(0, |it| it.spec_version);
+            let before = runs(&cluster);
+            cluster.submit(shop(version)).unwrap();
+            let ended = cluster.finish_with(|cluster| {
+                cluster.check_order(version);
+                if dice.roll(3) == 0 {
+                    (cluster.deployer, cluster.world.planner) = (Deployer::default(), Planner::default());
+                }
+            });
+            assert_eq!(
+                (ended.state, runs(&cluster)),
+                (DeploymentState::Succeeded, before + 1),
+                "seed {seed}"
+            );
+            last = version;
+        }
+    }
+}
+
+#[test]
+fn an_update_that_a_cancelled_deployment_began_can_fail_the_next_one() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    cluster.submit(single("broken")).unwrap();
+    cluster.plan();
+    cluster.cancel();
+    assert_eq!(cluster.deploy(single("broken")).state, DeploymentState::Failed);
+}
+
+#[test]
+fn ports_move_also_if_the_first_step_comes_late() {
+    let with_ports = |ports: [u16; 2]| -> Services {
+        let service = |(name, published_port): (&str, u16)| {
+            let mut spec = replicated(name, 1);
+            spec.endpoint_spec.get_or_insert_default().ports.push(PortConfig {
+                published_port,
+                target_port: 80,
+                ..PortConfig::default()
+            });
+            component(spec, &format!("app:{published_port}"), &[])
+        };
+        ["a", "b"].into_iter().zip(ports).map(service).collect()
+    };
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(with_ports([8080, 8081]));
+    cluster.submit(with_ports([8081, 8080])).unwrap();
+    cluster.world.now += jiff::SignedDuration::from_mins(5);
+    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Succeeded);
+    assert_eq!(cluster.service("a").unwrap().endpoint.ports[0].published_port, 8081);
+}
+
+#[test]
+fn a_user_who_may_only_scale_does_not_undo_a_later_change() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let id = cluster.service("web").unwrap().id.clone();
+    let (key, scaled) = component(replicated("web", 2), "web:1", &[]);
+    cluster.submit([(key, Component { write: Write::Scale(id.clone()), ..scaled })].into()).unwrap();
+    cluster.world.update(&id, |spec| set_image(spec, "web:patched"));
+    cluster.finish_with(|_| ());
+    assert_eq!((cluster.image("web"), cluster.world.running(&id).len()), ("web:patched", 2));
+}

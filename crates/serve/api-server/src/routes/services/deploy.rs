@@ -1,0 +1,440 @@
+//! Admits deployments of applications.
+//!
+//! The leader writes the services later, without a client. So everything is admitted here, with the permissions of
+//! the submitter, and the stored deployment names existing objects by id.
+
+use super::dry_run::DryRun;
+use super::preflight::Preflight;
+use super::{check_host, clean, conflicts, http_ingress_warnings, without_effect};
+use crate::daemon::{Daemon, Shared};
+use crate::routes::settings::state;
+use axum::extract::Path;
+use gantry_auth::resource::Resource;
+use gantry_auth::{Principal, admission};
+use gantry_cluster::ErrorKind;
+use gantry_http_server::{ApiError, Json, Reply, stream};
+use gantry_model::id::ServiceId;
+use gantry_model::secret::DataSpec;
+use gantry_model::service::{PortConfig, Service, ServiceSpec};
+use gantry_model::team::OWNER_LABEL;
+use gantry_planner::application::{self, Submission, order, ports};
+use gantry_planner::{State, find, validate};
+use gantry_rbac::{Kind, Labels, Verb};
+use gantry_resources::Resource as _;
+use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
+use gantry_resources::application::{
+    Application, Component, LABEL_STACK, Recreate, Write, is_other_mode, is_unchanged, without_added_labels,
+};
+use gantry_resources::release::Release;
+use http::StatusCode;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Each write is checked against those before it, so their number is limited.
+const MAX_WRITES: usize = 5000;
+
+/// `POST /gantry/applications/{name}/check`: says what a deployment would change, or why it would be refused. It also
+/// asks the nodes whether they could run the new tasks.
+pub async fn check(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(mut request): Json<DeployRequest>,
+) -> Reply {
+    let state = state(&daemon).await?;
+    check_request(&name, &request)?;
+    let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
+    for spec in std::mem::take(&mut request.networks) {
+        let about = about("network", &spec.name);
+        admission.copy.network(spec).map_err(about)?;
+    }
+    for spec in std::mem::take(&mut request.secrets) {
+        let about = about("secret", &spec.name);
+        admission.copy.secret(spec).map_err(about)?;
+    }
+    for spec in std::mem::take(&mut request.configs) {
+        let about = about("config", &spec.name);
+        admission.copy.config(spec).map_err(about)?;
+    }
+    admission.run(&request).await?;
+    let (mut preflight, after) = (Preflight::new(&daemon), &admission.copy.state);
+    for spec in &admission.new_tasks {
+        conflicts::check_ports(after, spec)
+            .map_err(ApiError::bad_request)
+            .map_err(about("service", &spec.name))?;
+        preflight.run(after, spec).await.map_err(about("service", &spec.name))?;
+    }
+    stream::json(&admission.response)
+}
+
+/// `POST /gantry/applications/{name}/deploy`: starts a deployment, and returns at once.
+pub async fn submit(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    Json(request): Json<DeployRequest>,
+) -> Reply {
+    let state = daemon.cluster.state().await?;
+    check_request(&name, &request)?;
+    let mut admission = Admission::new(&daemon, &principal, &state, &name, false);
+    admission.run(&request).await?;
+    let removed = [request.remove_first.as_slice(), &request.remove_last].concat();
+    let submission = admission.submission(request)?;
+    principal.audit_event.is_about("deploy", Application::KIND, &name);
+    let changed = admission.response.services.iter().filter(|(_, change)| **change != ServiceChange::Keep);
+    let changed: Vec<&str> = changed.map(|(key, _)| key.as_str()).collect();
+    principal.audit_event.has_result(&format!(
+        "changes: {}; removes: {}",
+        changed.join(", "),
+        removed.join(", ")
+    ));
+    let generation = submission.generation.saturating_add(1);
+    daemon.cluster.deploy(submission).await.map_err(|error| match error.kind {
+        ErrorKind::OutOfSequence => {
+            ApiError::conflict(format!("somebody else is changing the application {name}"))
+        }
+        _ => error.into(),
+    })?;
+    let state = daemon.cluster.known_state().unwrap_or_default();
+    let stored = state.resources().get::<Application>(&name);
+    let deployment =
+        stored.iter().flat_map(|it| &it.status.deployments).find(|it| it.generation == generation);
+    let response =
+        DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response };
+    stream::with_status(StatusCode::ACCEPTED, &response)
+}
+
+/// Checks what does not depend on the cluster.
+fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
+    let invalid = |field: String, reason: &str| {
+        Err(ApiError::bad_request(format!("invalid deployment of {name}: {field}: {reason}")))
+    };
+    let is_name =
+        name.len() <= 255 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
+    if !is_name {
+        return invalid(
+            "name".to_owned(),
+            "expected up to 255 letters, digits, dots, dashes and underscores",
+        );
+    }
+    let DeployRequest { networks, secrets, configs, remove_first, remove_last, services, .. } = request;
+    if networks.len()
+        + secrets.len()
+        + configs.len()
+        + remove_first.len()
+        + remove_last.len()
+        + services.len()
+        > MAX_WRITES
+    {
+        return invalid(
+            "Services".to_owned(),
+            &format!("a deployment may have at most {MAX_WRITES} objects"),
+        );
+    }
+    let mut names: BTreeSet<&String> = remove_first.iter().chain(remove_last).collect();
+    for (key, Component { spec, .. }) in services {
+        if spec.labels.get(LABEL_STACK).is_none_or(|label| label != name) {
+            return invalid(format!("Services.{key}.Spec.Labels"), &format!("expected {LABEL_STACK}={name}"));
+        }
+        if !names.insert(&spec.name) {
+            return invalid(
+                format!("Services.{key}.Spec.Name"),
+                "the deployment also writes or removes this service elsewhere",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Clients locate a refusal in their files by this prefix.
+fn about(kind: &str, name: &str) -> impl FnOnce(ApiError) -> ApiError + use<> {
+    let object = format!("{kind} {name}");
+    move |error| ApiError { message: format!("{object}: {}", error.message), ..error }
+}
+
+/// The admission of one deployment. It makes the writes in the order in which the leader will.
+struct Admission<'a> {
+    daemon: &'a Daemon,
+    principal: &'a Principal,
+    name: &'a str,
+    is_dry_run: bool,
+    /// The state before the deployment.
+    before: &'a State,
+    copy: DryRun<'a>,
+    /// What was admitted so far.
+    spec: Application,
+    /// The keys of the services that have their stored spec there, and not the requested one.
+    kept: BTreeSet<String>,
+    response: DeployResponse,
+    /// The stored specs of the services that get other containers.
+    new_tasks: Vec<ServiceSpec>,
+}
+
+impl<'a> Admission<'a> {
+    fn new(
+        daemon: &'a Daemon,
+        principal: &'a Principal,
+        before: &'a State,
+        name: &'a str,
+        is_dry_run: bool,
+    ) -> Self {
+        let (copy, spec, response) =
+            (DryRun::new(daemon, principal, before), Application::default(), DeployResponse::default());
+        Self {
+            daemon,
+            principal,
+            name,
+            is_dry_run,
+            before,
+            copy,
+            spec,
+            kept: BTreeSet::new(),
+            response,
+            new_tasks: Vec::new(),
+        }
+    }
+
+    /// Returns a service of this application. A deployment never touches others.
+    fn existing(&self, service: &str) -> Option<&'a Service> {
+        let found = self.before.service_named(service).map(AsRef::as_ref);
+        found.filter(|found| found.spec.labels.get(LABEL_STACK).is_some_and(|label| label == self.name))
+    }
+
+    async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
+        let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
+        admission::application::require(self.principal, self.before, self.name, verb)?;
+        let order = order::sorted(&request.services).map_err(|keys| {
+            let keys = keys.join(", ");
+            ApiError::bad_request(format!(
+                "invalid deployment of {}: DependsOn: there is a cycle among {keys}",
+                self.name
+            ))
+        })?;
+        let existing =
+            |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
+        let (first, last) = (existing(&request.remove_first), existing(&request.remove_last));
+        self.move_ports(request, &first)?;
+        for service in first {
+            if self.copy.state.service(&service.id).is_some() {
+                self.copy.remove(service).map_err(about("service", &service.spec.name))?;
+                self.spec.remove_first.push(service.id.clone());
+            }
+        }
+        for key in order {
+            let wanted = &request.services[key];
+            self.service(key, wanted.clone()).map_err(about("service", &wanted.spec.name))?;
+            // An application may have hundreds of services, and other requests wait for this thread.
+            tokio::task::yield_now().await;
+        }
+        for service in last {
+            self.copy.admit_removal(service).map_err(about("service", &service.spec.name))?;
+            self.spec.remove_last.push(service.id.clone());
+        }
+        Ok(())
+    }
+
+    fn move_ports(&mut self, request: &DeployRequest, removed: &[&'a Service]) -> Result<(), ApiError> {
+        let (nothing, specs) =
+            (ServiceSpec::default(), request.services.values().map(|service| &service.spec));
+        let updated = specs.clone().filter_map(|spec| Some((self.existing(&spec.name)?, spec)));
+        let changes: Vec<_> = updated.chain(removed.iter().map(|service| (*service, &nothing))).collect();
+        let mut moves = ports::moves(&changes, &specs.flat_map(ServiceSpec::ports).collect::<Vec<_>>());
+        for (id, ports) in moves.release.iter_mut().chain(&mut moves.acquire) {
+            let Some(service) = self.before.service(id) else { continue };
+            let verb =
+                if removed.iter().any(|removed| removed.id == *id) { Verb::Delete } else { Verb::Update };
+            let admitted = self.principal.require(&Resource::service(service).operation(verb));
+            admitted
+                .and_then(|()| self.set_ports(id, ports))
+                .map_err(about("service", &service.spec.name))?;
+        }
+        self.response.moves_ports = !moves.ports.is_empty();
+        self.spec.port_moves = moves;
+        Ok(())
+    }
+
+    fn set_ports(&mut self, id: &ServiceId, wanted: &mut Vec<PortConfig>) -> Result<(), ApiError> {
+        let Some(old) = self.copy.state.service(id) else { return Ok(()) };
+        let mut spec = ports::with_ports(&old.spec, wanted);
+        self.copy.choose_ports(&mut spec, Some(old))?;
+        *wanted = spec.ports().to_vec();
+        self.copy.write(spec, Some(id)).map(drop)
+    }
+
+    fn service(&mut self, key: &str, mut wanted: Component) -> Result<(), ApiError> {
+        let spec = &mut wanted.spec;
+        let existing = self.existing(&spec.name);
+        let old = existing.filter(|old| !is_other_mode(&old.spec, spec));
+        wanted.write = match (existing, old) {
+            (_, Some(old)) => Write::Update(old.id.clone()),
+            (Some(other), None) => self.copy.remove(other).map(|()| Write::Replace(other.id.clone()))?,
+            (None, None) => Write::Create,
+        };
+        let credentials = spec.task_template.container_spec.as_mut().and_then(|it| it.pull_auth.take());
+        // Its ports may have moved.
+        let current = old.and_then(|old| self.copy.state.service(&old.id)).cloned();
+        let limited = old.filter(|_| !self.principal.is_unlimited());
+        let is_kept = |old: &&Service| {
+            wanted.recreate != Recreate::Always
+                && current.as_deref() == Some(*old)
+                && is_unchanged(&old.spec, spec)
+        };
+        if let Some(old) = limited.filter(is_kept) {
+            // Admission could add labels, and so replace its containers.
+            spec.clone_from(&old.spec);
+            clean(spec);
+            self.kept.insert(key.to_owned());
+        }
+        if self.copy.admit(spec, old)? == Verb::Operate
+            && let Some(old) = limited
+        {
+            wanted.write = Write::Scale(old.id.clone());
+        }
+        self.copy.choose_ports(spec, current.as_deref())?;
+        let has_changed =
+            |other: &String| self.response.services.get(other).is_some_and(|it| *it != ServiceChange::Keep);
+        let change = match current.filter(|current| is_unchanged(&current.spec, spec)) {
+            None => self.write(spec, existing, old)?,
+            Some(_)
+                if wanted.recreate.applies(
+                    wanted.depends_on.iter().any(|(other, on)| on.restart && has_changed(other)),
+                ) =>
+            {
+                ServiceChange::Restart
+            }
+            Some(_) => ServiceChange::Keep,
+        };
+        spec.task_template.container_spec.iter_mut().for_each(|it| it.pull_auth.clone_from(&credentials));
+        self.response.services.insert(key.to_owned(), change);
+        self.spec.services.insert(key.to_owned(), wanted);
+        Ok(())
+    }
+
+    /// Checks a spec that differs from the stored one. `existing` is either `old`, or a service that is replaced.
+    fn write(
+        &mut self,
+        spec: &ServiceSpec,
+        existing: Option<&Service>,
+        old: Option<&Service>,
+    ) -> Result<ServiceChange, ApiError> {
+        check_host(self.daemon, spec)?;
+        let stored = self.copy.write(spec.clone(), old.map(|old| &old.id))?;
+        let (after, warnings) = (&self.copy.state, &mut self.response.warnings);
+        warnings.extend(
+            [
+                without_effect(spec),
+                http_ingress_warnings(self.daemon, spec),
+                validate::service_warnings(after, &stored),
+            ]
+            .concat(),
+        );
+        let has_same_tasks = |old: &ServiceSpec| {
+            !old.is_stopped() && old.task_template == stored.task_template && old.ports() == stored.ports()
+        };
+        if self.is_dry_run && !old.is_some_and(|old| has_same_tasks(&old.spec)) {
+            conflicts::check(after, &stored).map_err(ApiError::bad_request)?;
+            self.new_tasks.push(stored.clone());
+        }
+        let Some(existing) = existing else { return Ok(ServiceChange::Create) };
+        if !self.is_dry_run || !self.principal.may(&Resource::service(existing).operation(Verb::Read)) {
+            return Ok(ServiceChange::Update(Vec::new()));
+        }
+        let network_name = |target: &str| {
+            find::network(after, target).map_or_else(|_| target.to_owned(), |it| it.network.spec.name.clone())
+        };
+        Ok(ServiceChange::Update(gantry_compose::application::diff(
+            &without_added_labels(&existing.spec, &stored),
+            &stored,
+            network_name,
+        )))
+    }
+
+    /// Returns what the leader stores.
+    fn submission(&mut self, mut request: DeployRequest) -> Result<Submission, ApiError> {
+        let (principal, name, mut spec) = (self.principal, self.name, std::mem::take(&mut self.spec));
+        // A release may contain only what was admitted, now or earlier: a rollback has the permissions of another user.
+        let earlier = application::releases(self.before, name);
+        for (key, requested) in request.services.iter_mut().filter(|(key, _)| self.kept.contains(*key)) {
+            let stored = &spec.services[key].spec;
+            let released = earlier
+                .iter()
+                .rev()
+                .filter_map(|release| release.spec.services.get(key))
+                .find(|it| is_unchanged(stored, it));
+            requested.spec.clone_from(released.unwrap_or(stored));
+        }
+        let release = request.release_source.map(|source| Release {
+            user: principal.name(),
+            source,
+            ..release(request.services, &spec)
+        });
+        let is_removable = |kind, data: &DataSpec| {
+            request.prune
+                && data.labels.get(LABEL_STACK).is_some_and(|label| label == name)
+                && principal.may(&Resource::data(kind, "", data).operation(Verb::Delete))
+        };
+        spec.removable_secrets = self
+            .before
+            .secrets()
+            .iter()
+            .filter(|it| is_removable(Kind::Secret, &it.spec))
+            .map(|it| it.id.clone())
+            .collect();
+        spec.removable_configs = self
+            .before
+            .configs()
+            .iter()
+            .filter(|it| is_removable(Kind::Config, &it.spec))
+            .map(|it| it.id.clone())
+            .collect();
+        if !request.secret_key.0.is_empty() {
+            admission::application::require(principal, self.before, name, Verb::Update)?;
+            spec.secret_key = request.secret_key;
+        }
+        spec.deadline = request
+            .timeout
+            .and_then(|seconds| self.daemon.cluster.now().checked_add(Duration::from_secs(seconds)).ok());
+        spec.trace = gantry_telemetry::span::current();
+
+        let services: Vec<&Labels> =
+            application::services(&self.copy.state, name).map(|service| &service.spec.labels).collect();
+        let mut labels = common_labels(&services);
+        labels.insert(LABEL_STACK.to_owned(), name.to_owned());
+        if services.is_empty() && self.before.resources().get::<Application>(name).is_none() {
+            principal.claim(Verb::Create, Kind::Service, name, &mut labels)?;
+        }
+        let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
+        Ok(Submission { name, labels, generation, user, spec, release, ..Submission::default() })
+    }
+}
+
+/// Returns the release of the requested services, with the labels that admission has added. Without those, a team
+/// would lose its services when an administrator rolls back.
+fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Release {
+    let mut release = Release::default();
+    for (key, Component { mut spec, depends_on, .. }) in requested {
+        let Some(admitted) = admitted.services.get(&key).map(|service| &service.spec) else { continue };
+        spec.labels.clone_from(&admitted.labels);
+        if let (Some(own), Some(admitted)) =
+            (&mut spec.task_template.container_spec, &admitted.task_template.container_spec)
+        {
+            (own.labels, own.mounts, own.pull_auth) =
+                (admitted.labels.clone(), admitted.mounts.clone(), None);
+        }
+        release.dependencies.extend((!depends_on.is_empty()).then(|| (key.clone(), depends_on)));
+        release.services.insert(key, spec);
+    }
+    release
+}
+
+/// Returns the labels that all services have, except those that only configure a service.
+fn common_labels(services: &[&Labels]) -> Labels {
+    let is_setting = |key: &str| {
+        key != OWNER_LABEL
+            && ["com.docker.compose.", "gantry.", "traefik."].iter().any(|prefix| key.starts_with(prefix))
+    };
+    let mut labels = services.first().copied().cloned().unwrap_or_default();
+    labels
+        .retain(|key, value| !is_setting(key) && services.iter().all(|other| other.get(key) == Some(value)));
+    labels
+}
