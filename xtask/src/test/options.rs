@@ -147,7 +147,7 @@ impl Options {
         match unmatched {
             None => Ok(()),
             Some(Filter::Area(area)) => {
-                Err(format!("the area {area:?} has no test{hint}. ARCHITECTURE.md lists the areas"))
+                Err(format!("the area {area:?} has no test{hint}. docs/internals/tests.md lists the areas"))
             }
             Some(Filter::Contains(text)) => Err(format!("{text:?} matches no test{hint}")),
             Some(Filter::Exact(name)) => Err(format!(
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(check(&["--area", "cluster", "--area", "planner", "join"]), Ok(()));
         assert!(check(&["join", "jion"]).unwrap_err().contains("\"jion\" matches no test"));
         let error = check(&["--area", "jobs"]).expect_err("a module of a crate is not an area");
-        assert!(error.contains("ARCHITECTURE.md lists the areas"));
+        assert!(error.contains("docs/internals/tests.md lists the areas"));
         assert!(check(&["--exact", "cluster::nodes"]).is_err());
         assert_eq!(
             check(&["--exact", "cluster::nodes join", "--exact", "cluster::nodes join [full]"]),
