@@ -109,7 +109,15 @@ impl Step<'_> {
             self.remove(&spec.remove_first);
             self.status.stage = Stage::Services;
         }
-        if self.plan.changes.is_empty() { self.advance_services(timers) } else { Ok(()) }
+        // Unchanged services need no write, so their dependents follow in the same step.
+        while self.plan.changes.is_empty() && self.status.state == DeploymentState::Running {
+            let applied = self.status.applied.len();
+            self.advance_services(timers)?;
+            if self.status.applied.len() == applied {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn advance_services(&mut self, timers: &mut Timers) -> Result<(), Failure> {

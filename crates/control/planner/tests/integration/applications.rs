@@ -189,7 +189,9 @@ fn services_are_written_in_dependency_order_and_only_if_changed() {
         (first.state, first.progress["migrate"].message.as_str()),
         (DeploymentState::Succeeded, "done")
     );
+    let index = cluster.world.state.index();
     let again = cluster.deploy(shop(1));
+    assert_eq!(cluster.world.state.index(), index + 2, "one batch submits it, and one ends it");
     assert_eq!((again.changed.len(), again.release), (0, Some(1)));
     assert_eq!(Vec::from_iter(cluster.deploy(shop(2)).changed), ["migrate", "web"]);
     assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "succeeded")]);

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The status is polled less often the longer a deployment takes, within these bounds.
-const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(200)];
+const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(200)];
 /// How long the managers may be unavailable, as during an election, before the client stops following.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
