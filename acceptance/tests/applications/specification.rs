@@ -244,7 +244,10 @@ networks:
     let other = bench.exec("b", &["ip", "addr", "show", "eth0"]);
     let last =
         other.split("inet 10.96.1.").nth(1).and_then(|rest| rest.split('/').next()?.parse::<u8>().ok());
-    assert!(last.is_some_and(|last| (66..128).contains(&last)), "{other}");
+    let last = last.filter(|last| (64..128).contains(last) && *last != 65).expect(&other);
+    let virtual_ips =
+        bench.nodes.docker(1).ok("service inspect --format {{.Endpoint.VirtualIPs}} app_a app_b");
+    assert!(virtual_ips.contains("10.96.1.") && !virtual_ips.contains(&format!("10.96.1.{last}/")));
     assert!(other.contains("fd00:96::"), "{other}");
     assert_ne!(bench.exec("b", &["/sample-server", "dns", "other"]), "");
 }
