@@ -1,6 +1,7 @@
 //! A container's endpoint in a network: the request for it, and the actual one while the container runs.
 
 use crate::container::Link;
+use crate::id::{EndpointId, NetworkId};
 use crate::overlay::{IpFamily, Subnet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,9 +31,9 @@ pub struct EndpointSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Endpoint id (64 hex digits).
-    pub id: String,
+    pub id: EndpointId,
     /// Id of the network.
-    pub network_id: String,
+    pub network_id: NetworkId,
     /// Name of the network.
     pub network_name: String,
     /// Interface inside the sandbox: `eth0`, `eth1`, …
@@ -85,7 +86,7 @@ pub type Memberships = BTreeMap<String, Box<Membership>>;
 #[serde(default)]
 pub struct Membership {
     /// Id of the network; empty while only the cluster knows it.
-    pub network_id: String,
+    pub network_id: NetworkId,
     /// The container's settings for the network.
     pub wanted: EndpointSpec,
     /// The actual endpoint, while the container runs.

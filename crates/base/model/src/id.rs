@@ -1,6 +1,7 @@
 //! Ids in the formats that Docker's clients expect: 64 hex digits for containers, and 25 characters in base
 //! 36 for cluster objects.
 
+use crate::digest::Digest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -25,12 +26,7 @@ macro_rules! hex_id {
         impl $name {
             /// Makes an id from 32 random bytes.
             pub fn from_random(bytes: [u8; 32]) -> Self {
-                let mut text = String::with_capacity(64);
-                for byte in bytes {
-                    text.push(char::from_digit(u32::from(byte >> 4), 16).unwrap_or('0'));
-                    text.push(char::from_digit(u32::from(byte & 15), 16).unwrap_or('0'));
-                }
-                Self(text)
+                Self(hex(bytes))
             }
 
             /// Parses 64 lower-case hex digits.
@@ -91,8 +87,8 @@ hex_id!(
 /// its 32.
 const MAX_INLINE_LEN: usize = 30;
 
-/// The text of a cluster object's id. A million tasks contain the ids of their service and node, and each
-/// change copies them. So texts of the usual length need no allocation.
+/// The text of an id without a fixed format. A million tasks contain the ids of their service and node, and
+/// each change copies them. So texts of the usual length need no allocation.
 #[derive(Clone)]
 enum IdString {
     Short { len: u8, bytes: [u8; MAX_INLINE_LEN] },
@@ -194,7 +190,9 @@ impl<'de> Deserialize<'de> for IdString {
     }
 }
 
-macro_rules! cluster_id {
+/// Defines an id without a fixed format. Deserialization accepts any text, because one rejected id would make
+/// a whole stored record or Raft entry unreadable.
+macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Default)]
@@ -202,11 +200,6 @@ macro_rules! cluster_id {
         pub struct $name(IdString);
 
         impl $name {
-            /// Makes an id of 25 base-36 characters from 17 random bytes.
-            pub fn from_random(bytes: [u8; 17]) -> Self {
-                Self(base36(bytes))
-            }
-
             /// Accepts a text from a client or the store: any non-empty sequence of `[0-9a-z]`, `-` and `_`.
             pub fn parse(text: &str) -> Result<Self, InvalidId> {
                 let good = !text.is_empty()
@@ -225,6 +218,12 @@ macro_rules! cluster_id {
                 self.0.as_str()
             }
 
+            /// The first twelve characters, as the command line shows them.
+            pub fn short(&self) -> &str {
+                let id = self.as_str();
+                id.get(..12).unwrap_or(id)
+            }
+
             /// Whether there is no id. Docker's JSON uses the empty string for that.
             #[inline]
             pub fn is_empty(&self) -> bool {
@@ -235,6 +234,19 @@ macro_rules! cluster_id {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(self.as_str())
+            }
+        }
+    };
+}
+
+macro_rules! cluster_id {
+    ($(#[$doc:meta])* $name:ident, $kind:literal) => {
+        text_id!($(#[$doc])* $name, $kind);
+
+        impl $name {
+            /// Makes an id of 25 base-36 characters from 17 random bytes.
+            pub fn from_random(bytes: [u8; 17]) -> Self {
+                Self(base36(bytes))
             }
         }
     };
@@ -280,6 +292,65 @@ cluster_id!(
     ClusterId,
     "cluster"
 );
+
+text_id!(
+    /// The id of a sandbox's endpoint in a network.
+    EndpointId,
+    "endpoint"
+);
+text_id!(
+    /// The id of a network sandbox: that of its container, or of the task that created a shared sandbox. The
+    /// creator of a standalone sandbox chooses its id.
+    SandboxId,
+    "sandbox"
+);
+text_id!(
+    /// A container's id as a node or a client has reported it to the cluster. Unlike a [`ContainerId`], it is
+    /// not validated and may be empty, so it must not become part of a path.
+    ReportedContainerId,
+    "container"
+);
+
+impl NetworkId {
+    /// Makes the id of a local network, 64 hex digits, from 32 random bytes.
+    pub fn local_from_random(bytes: [u8; 32]) -> Self {
+        Self(IdString::new(&hex(bytes)))
+    }
+
+    /// Accepts any text, like deserialization.
+    pub(crate) fn unchecked(text: &str) -> Self {
+        Self(IdString::new(text))
+    }
+}
+
+impl EndpointId {
+    /// Makes an id of 64 hex digits from 32 random bytes.
+    pub fn from_random(bytes: [u8; 32]) -> Self {
+        Self(IdString::new(&hex(bytes)))
+    }
+}
+
+impl From<&ContainerId> for SandboxId {
+    fn from(container: &ContainerId) -> Self {
+        Self(IdString::new(container.as_str()))
+    }
+}
+
+impl From<&TaskId> for SandboxId {
+    fn from(task: &TaskId) -> Self {
+        Self(task.0.clone())
+    }
+}
+
+impl From<&ContainerId> for ReportedContainerId {
+    fn from(container: &ContainerId) -> Self {
+        Self(IdString::new(container.as_str()))
+    }
+}
+
+fn hex(bytes: [u8; 32]) -> String {
+    Digest::from_bytes(bytes).hex()
+}
 
 /// Converts 136 random bits to 25 base-36 digits (which hold 129 bits), like SwarmKit's ids. The division
 /// yields six digits at a time, because their value fits into 32 bits.
@@ -371,6 +442,15 @@ mod tests {
         assert!(ids.is_sorted());
         assert!(std::mem::size_of::<TaskId>() <= 32);
         assert!(NetworkId::parse(&"f".repeat(65)).is_err());
+    }
+
+    #[test]
+    fn a_reported_container_id_keeps_any_text() {
+        for json in [r#""""#, r#""../x""#] {
+            let id: ReportedContainerId = serde_json::from_str(json).expect("an id");
+            assert_eq!(serde_json::to_string(&id).expect("JSON"), json);
+            assert!(serde_json::from_str::<ContainerId>(json).is_err());
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Networks in the form of the Docker Engine API.
 
+use crate::id::NetworkId;
 use crate::list::Keyed;
 use crate::nullable;
 use crate::subnet::{IpFamily, Subnet};
@@ -100,7 +101,7 @@ pub struct IpamConfig {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Network {
     /// Id.
-    pub id: String,
+    pub id: NetworkId,
     /// Creation time (RFC 3339).
     pub created: String,
     /// The specification, with the defaults filled in.
@@ -133,9 +134,9 @@ impl NetworkSpec {
 }
 
 impl Keyed for Network {
-    type Key = String;
+    type Key = NetworkId;
 
-    fn key(&self) -> String {
+    fn key(&self) -> NetworkId {
         self.id.clone()
     }
 }

@@ -21,7 +21,7 @@ pub use resources::{ResourceRequirements, TaskResources};
 pub use update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 
 use crate::duration::nanos;
-use crate::id::ServiceId;
+use crate::id::{NetworkId, ReportedContainerId, ServiceId};
 use crate::string_enum::string_enum;
 use crate::time::Time;
 use crate::{empty_as_none, is_zero, nullable};
@@ -260,7 +260,7 @@ string_enum! {
 pub struct NetworkAttachmentSpec {
     /// Id of the container.
     #[serde(rename = "ContainerID")]
-    pub container_id: String,
+    pub container_id: ReportedContainerId,
     /// Its DNS names (only in Gantry).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
@@ -377,6 +377,12 @@ pub struct NetworkAttachmentConfig {
 impl NetworkAttachmentConfig {
     /// Before the name of a network that only the node knows.
     pub const NODE_LOCAL_PREFIX: &'static str = "node/";
+
+    /// The target as the id in a task's attachment. Managers have replaced the name of a cluster network with
+    /// its id. For a network that each node has by itself (`host`, `node/NAME`), the target serves as the id.
+    pub fn network_id(&self) -> NetworkId {
+        NetworkId::unchecked(&self.target)
+    }
 }
 
 /// Log driver of tasks.
@@ -411,7 +417,7 @@ pub struct Endpoint {
 pub struct VirtualIp {
     /// Id of the network.
     #[serde(rename = "NetworkID")]
-    pub network_id: String,
+    pub network_id: NetworkId,
     /// The address with its prefix length: `10.0.1.2/24`.
     pub addr: String,
 }

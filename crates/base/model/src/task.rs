@@ -8,7 +8,7 @@
 //!                                                                        │         shutdown, failed, rejected, orphaned, remove
 //! ```
 
-use crate::id::{NodeId, ServiceId, TaskId};
+use crate::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId};
 use crate::job::{ResidentCall, RunId, WorkItem};
 use crate::list::Keyed;
 use crate::service::{GenericResource, PortConfig, TaskSpec, Version};
@@ -253,7 +253,7 @@ pub struct TaskStatus {
 pub struct TaskContainerStatus {
     /// Id.
     #[serde(rename = "ContainerID")]
-    pub container_id: String,
+    pub container_id: ReportedContainerId,
     /// Process id on the node.
     #[serde(rename = "PID")]
     pub pid: i64,
@@ -269,8 +269,7 @@ impl TaskContainerStatus {
     /// The DNS names of the container besides the task's name: its host name, and its short id, which is also
     /// the default host name.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        let short = self.container_id.get(..12).unwrap_or(&self.container_id);
-        [self.hostname.as_str(), short].into_iter().filter(|name| !name.is_empty())
+        [self.hostname.as_str(), self.container_id.short()].into_iter().filter(|name| !name.is_empty())
     }
 }
 
@@ -289,7 +288,7 @@ pub struct PortStatus {
 pub struct NetworkAttachment {
     /// Id of the network.
     #[serde(rename = "GantryNetworkID")]
-    pub network_id: String,
+    pub network_id: NetworkId,
     /// Addresses with their prefix length: `10.0.1.7/24`.
     #[serde(deserialize_with = "nullable")]
     pub addresses: Vec<String>,

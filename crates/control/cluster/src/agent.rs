@@ -29,7 +29,7 @@ use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{Empty, Payload};
 use crate::request::{AttachRequest, Attachment, Reply};
 use crate::rpc::leader::LeaderClient;
-use gantry_model::id::{NetworkId, NodeId, TaskId};
+use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::NodeRole;
 use gantry_model::task::{Goal, Task};
 use gantry_planner::Assignment;
@@ -186,7 +186,7 @@ impl Agent {
         let place = |task: &gantry_model::shared::Shared<Task>| {
             let spec = task.spec.network_attachment_spec.clone()?;
             let id = &task.networks_attachments.first()?.network_id;
-            let name = networks.iter().find(|network| network.id.as_str() == id).map(|n| n.name.as_str());
+            let name = networks.iter().find(|network| network.id == *id).map(|n| n.name.as_str());
             Some(attachment(task, id, name.unwrap_or_default(), spec.container_id, spec.names))
         };
         held.filter_map(place).collect()
@@ -264,10 +264,16 @@ impl Agent {
     }
 }
 
-fn attachment(task: &Task, id: &str, name: &str, container_id: String, names: Vec<String>) -> Attachment {
+fn attachment(
+    task: &Task,
+    id: &NetworkId,
+    name: &str,
+    container_id: ReportedContainerId,
+    names: Vec<String>,
+) -> Attachment {
     Attachment {
         task: task.id.clone(),
-        network_id: NetworkId::parse(id).unwrap_or_default(),
+        network_id: id.clone(),
         network_name: name.to_owned(),
         container_id,
         addresses: task.networks_attachments.first().map(|place| place.addresses.clone()).unwrap_or_default(),

@@ -4,7 +4,7 @@
 use crate::config::Rotate;
 use crate::config::store_spec::StoreSpec;
 use crate::error::Error;
-use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use gantry_model::id::{ConfigId, NetworkId, NodeId, ReportedContainerId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::NodeSpec;
@@ -169,7 +169,7 @@ pub struct AttachRequest {
     /// Id or name of the network.
     pub network: String,
     /// Id of the container.
-    pub container_id: String,
+    pub container_id: ReportedContainerId,
     /// Name, aliases and short id of the container.
     pub names: Vec<String>,
     /// Requested IPv4 address, or empty.
@@ -189,7 +189,7 @@ pub struct Attachment {
     /// Name of the network.
     pub network_name: String,
     /// Id of the container.
-    pub container_id: String,
+    pub container_id: ReportedContainerId,
     /// Addresses with the prefix length: `10.0.1.7/24`.
     pub addresses: Vec<String>,
     /// The container's names in the network.

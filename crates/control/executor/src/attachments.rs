@@ -7,7 +7,7 @@ use gantry_cluster::{AttachRequest, Attachment, Cluster, ErrorKind};
 use gantry_engine::error::Cause;
 use gantry_engine::{BoxFuture, ClusterAttachment, Engine, NetworkSource};
 use gantry_model::endpoint::EndpointSpec;
-use gantry_model::id::{ContainerId, TaskId};
+use gantry_model::id::{ContainerId, NetworkId, TaskId};
 use gantry_model::overlay::{IpFamily, Subnet};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
@@ -43,7 +43,7 @@ impl ClusterNetworks {
         given_back.retain(|task| places.iter().any(|place| place.task == *task));
         places.into_iter().find(|place| {
             !given_back.contains(&place.task)
-                && place.container_id == container.as_str()
+                && place.container_id.as_str() == container.as_str()
                 && networks.iter().any(|n| *n == place.network_id.as_str() || *n == place.network_name)
         })
     }
@@ -63,7 +63,7 @@ impl ClusterNetworks {
         let text = |ip: Option<&IpAddr>| ip.map(ToString::to_string).unwrap_or_default();
         let request = AttachRequest {
             network: network.to_owned(),
-            container_id: container.to_string(),
+            container_id: container.into(),
             names,
             address: text(asked(IpFamily::V4)),
             ipv6_address: text(asked(IpFamily::V6)),
@@ -87,7 +87,7 @@ impl ClusterNetworks {
 fn given(place: &Attachment) -> ClusterAttachment {
     let addresses = place.addresses.iter().filter_map(|cidr| Subnet::parse(cidr).ok());
     ClusterAttachment {
-        network_id: place.network_id.to_string(),
+        network_id: place.network_id.clone(),
         addresses: addresses.map(Subnet::address).collect(),
     }
 }
@@ -105,26 +105,26 @@ impl NetworkSource for ClusterNetworks {
 
     fn rename<'a>(
         &'a self,
-        network_id: &'a str,
+        network_id: &'a NetworkId,
         container: &'a ContainerId,
         names: Vec<String>,
     ) -> BoxFuture<'a, Result<(), Cause>> {
         Box::pin(async move {
-            if self.held(container, &[network_id]).is_none_or(|place| place.names == names) {
+            if self.held(container, &[network_id.as_str()]).is_none_or(|place| place.names == names) {
                 return Ok(());
             }
-            let (network, container_id) = (network_id.to_owned(), container.to_string());
+            let (network, container_id) = (network_id.to_string(), container.into());
             let request = AttachRequest { network, container_id, names, ..AttachRequest::default() };
             self.cluster.attach_network(request).await.map(drop).map_err(Cause::from)
         })
     }
 
-    fn detach<'a>(&'a self, network_id: &'a str, container: &'a ContainerId) -> BoxFuture<'a, ()> {
+    fn detach<'a>(&'a self, network_id: &'a NetworkId, container: &'a ContainerId) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let Some(place) = self.held(container, &[network_id]) else { return };
+            let Some(place) = self.held(container, &[network_id.as_str()]) else { return };
             self.given_back().insert(place.task.clone());
             if let Err(error) = self.cluster.detach_network(&place.task).await {
-                tracing::warn!(container = container.short(), network_id, %error, "a place in a cluster network is given back later");
+                tracing::warn!(container = container.short(), %network_id, %error, "a place in a cluster network is given back later");
             }
         })
     }
@@ -149,9 +149,9 @@ pub async fn release_unused(cluster: Cluster, engine: Engine, stop: Cancellation
 }
 
 fn in_use(engine: &Engine, place: &Attachment) -> bool {
-    let Ok(container) = engine.containers.get(&place.container_id) else { return false };
+    let Ok(container) = engine.containers.get(place.container_id.as_str()) else { return false };
     let mut networks = container.network.networks.iter();
-    networks.any(|(name, e)| *name == place.network_name || e.network_id == place.network_id.as_str())
+    networks.any(|(name, e)| *name == place.network_name || e.network_id == place.network_id)
 }
 
 /// The attachments that were unused at the last check. A single check proves nothing: a container that is
@@ -170,7 +170,7 @@ impl UnusedCandidates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::NetworkId;
+    use gantry_model::id::ReportedContainerId;
 
     #[test]
     fn a_place_has_its_addresses_without_their_prefixes() {
@@ -178,12 +178,15 @@ mod tests {
             task: TaskId::parse("t").unwrap(),
             network_id: NetworkId::parse("net1").unwrap(),
             network_name: "front".into(),
-            container_id: "c".into(),
+            container_id: ReportedContainerId::parse("c").unwrap(),
             addresses: vec!["10.0.1.7/24".into(), "fd00::7/64".into()],
             names: Vec::new(),
         };
         let addresses = ["10.0.1.7", "fd00::7"].map(|ip| ip.parse().unwrap()).to_vec();
-        assert_eq!(given(&place), ClusterAttachment { network_id: "net1".to_owned(), addresses });
+        assert_eq!(
+            given(&place),
+            ClusterAttachment { network_id: NetworkId::parse("net1").unwrap(), addresses }
+        );
     }
 
     #[test]

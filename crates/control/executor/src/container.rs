@@ -407,7 +407,7 @@ fn network_endpoints(
         .filter(of_cluster)
         .zip(priorities)
         .map(|(attachment, priority)| {
-            let options = asked.iter().find(|asked| asked.target == attachment.network_id);
+            let options = asked.iter().find(|asked| asked.target == attachment.network_id.as_str());
             // The managers give no addresses in networks that only the node knows.
             let asked = options.map(|asked| &asked.addresses).filter(|_| attachment.addresses.is_empty());
             let given = attachment.addresses.iter().chain(asked.into_iter().flatten());
@@ -424,7 +424,7 @@ fn network_endpoints(
                 options,
                 ..EndpointSpec::default()
             };
-            (known_here(&attachment.network_id).to_owned(), wanted)
+            (known_here(attachment.network_id.as_str()).to_owned(), wanted)
         })
         .collect()
 }
@@ -432,7 +432,7 @@ fn network_endpoints(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::{NodeId, SecretId, ServiceId, TaskId};
+    use gantry_model::id::{NetworkId, NodeId, SecretId, ServiceId, TaskId};
     use gantry_model::secret::{DataSpec, Secret};
     use gantry_model::service::{FileTarget, PortConfig, SecretReference, TaskResources};
     use gantry_model::task::Task;
@@ -468,7 +468,7 @@ mod tests {
         task.spec.resources.limits =
             Some(TaskResources { memory_bytes: 1 << 20, ..TaskResources::default() });
         task.networks_attachments = vec![NetworkAttachment {
-            network_id: "net1".into(),
+            network_id: NetworkId::parse("net1").unwrap(),
             addresses: vec!["10.0.1.7/24".into()],
             aliases: vec!["w".into()],
         }];

@@ -87,7 +87,7 @@ pub(crate) struct Controller {
     run_logs: RunLogs,
     context: TaskContext,
     /// Id of the container once it is known, which saves searching through all containers.
-    known: Mutex<Option<String>>,
+    known: Mutex<Option<ContainerId>>,
     /// Held while the engine creates the container. The engine goes on when a runner gives up, so whoever removes the task
     /// waits for the container first.
     creating: Arc<tokio::sync::Mutex<()>>,
@@ -219,18 +219,18 @@ impl Controller {
         }
     }
 
-    fn remember(&self, id: &str) {
-        *self.known.lock() = Some(id.to_owned());
+    fn remember(&self, id: &ContainerId) {
+        *self.known.lock() = Some(id.clone());
     }
 
     /// The present state of the container.
     fn view(&self) -> Option<ContainerView> {
         let known = self.known.lock().clone();
         if let Some(id) = known {
-            return self.engine.containers.get(&id).ok();
+            return self.engine.containers.get(id.as_str()).ok();
         }
         let view = find(&self.engine, &self.context.task.id)?;
-        self.remember(view.id.as_str());
+        self.remember(&view.id);
         Some(view)
     }
 
@@ -288,7 +288,7 @@ impl Controller {
     }
 
     /// Waits until the container is healthy. Returns at once if it has no health check.
-    async fn healthy(&self, id: &str) -> Result<(), TaskError> {
+    async fn healthy(&self, id: &ContainerId) -> Result<(), TaskError> {
         let mut changes = self.changes(id)?;
         loop {
             let view = self.needed()?;
@@ -314,10 +314,13 @@ impl Controller {
     }
 
     /// Events of the container.
-    fn changes(&self, id: &str) -> Result<gantry_engine::ResultStream<gantry_engine::Event>, TaskError> {
+    fn changes(
+        &self,
+        id: &ContainerId,
+    ) -> Result<gantry_engine::ResultStream<gantry_engine::Event>, TaskError> {
         let filters = BTreeMap::from([
             ("type".to_owned(), vec!["container".to_owned()]),
-            ("container".to_owned(), vec![id.to_owned()]),
+            ("container".to_owned(), vec![id.to_string()]),
         ]);
         self.engine.events(None, None, filters).map_err(TaskError::from)
     }
@@ -340,11 +343,11 @@ impl Controller {
     }
 
     /// Waits for the container's end. `docker restart` is none.
-    async fn ended(&self, id: &str) -> Result<TaskExit, TaskError> {
+    async fn ended(&self, id: &ContainerId) -> Result<TaskExit, TaskError> {
         loop {
-            let wait = self.engine.containers.wait(id, WaitCondition::NotRunning)?;
+            let wait = self.engine.containers.wait(id.as_str(), WaitCondition::NotRunning)?;
             let exit = wait.done().await?;
-            let is_there = self.engine.containers.restarted(id).await.is_ok();
+            let is_there = self.engine.containers.restarted(id.as_str()).await.is_ok();
             if is_there && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running) {
                 continue;
             }
@@ -352,7 +355,7 @@ impl Controller {
                 Some(error) if !error.is_empty() => Err(Failure::Recorded(error).into()),
                 _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
                 // The managers did not want that, so it is no success, whatever the exit code says.
-                _ if self.engine.containers.was_stopped(id) => Err(Failure::Stopped.into()),
+                _ if self.engine.containers.was_stopped(id.as_str()) => Err(Failure::Stopped.into()),
                 _ => Ok(TaskExit { code: i64::from(exit.code) }),
             };
         }
@@ -365,7 +368,7 @@ impl Controller {
     }
 
     /// Returns when the container becomes unhealthy. One that would not be replaced is left alone.
-    async fn unhealthy(&self, id: &str) -> Box<ContainerView> {
+    async fn unhealthy(&self, id: &ContainerId) -> Box<ContainerView> {
         if self.runs_once() {
             return std::future::pending().await;
         }
@@ -483,7 +486,7 @@ impl Controller {
                 created => break created?,
             }
         };
-        self.remember(created.id.as_str());
+        self.remember(&created.id);
         Ok(())
     }
 
@@ -508,7 +511,7 @@ impl Controller {
         match self.engine.containers.start(view.id.as_str()).await {
             Ok(()) => {
                 let hooks = self.hooks().map_or(&[][..], |hooks| &hooks.post_start);
-                hooks::after_start(&self.engine, view.id.as_str(), hooks).await?;
+                hooks::after_start(&self.engine, &view.id, hooks).await?;
             }
             Err(error) if error.kind() == ErrorKind::NotModified => {}
             Err(error) => return Err(error.into()),
@@ -526,7 +529,7 @@ impl Controller {
             // Nobody else has the state now, so it serves whatever its health check will say.
             return Ok(());
         }
-        step("wait until it serves", &[], self.serving(view.id.as_str())).await
+        step("wait until it serves", &[], self.serving(&view.id)).await
     }
 
     /// Removes the container, and what only it has needed.
@@ -539,7 +542,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn serving(&self, id: &str) -> Result<(), TaskError> {
+    async fn serving(&self, id: &ContainerId) -> Result<(), TaskError> {
         let served = async {
             self.healthy(id).await?;
             match self.spec() {
@@ -624,8 +627,8 @@ impl TaskController for Controller {
         drop(view);
         // Whoever stops the container must not see that as its own end.
         let exit = tokio::select! {
-            exit = self.ended(id.as_str()) => exit,
-            view = self.unhealthy(id.as_str()), if has_check => Err(Box::pin(self.give_up(&view)).await),
+            exit = self.ended(&id) => exit,
+            view = self.unhealthy(&id), if has_check => Err(Box::pin(self.give_up(&view)).await),
             () = self.abandoned(&owners) => {
                 Box::pin(self.stop_unneeded(&id)).await;
                 Err(Failure::Abandoned.into())
@@ -638,7 +641,7 @@ impl TaskController for Controller {
     async fn stop(&self) -> Result<(), TaskError> {
         drop(self.creating.lock().await);
         let Some(view) = self.view() else { return Ok(()) };
-        if self.engine.containers.is_held(view.id.as_str()) && view.state.status != ContainerStatus::Exited {
+        if self.engine.containers.is_held(&view.id) && view.state.status != ContainerStatus::Exited {
             // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
             drop(self.engine.containers.kill(view.id.as_str(), None).await);
         }
@@ -650,7 +653,7 @@ impl TaskController for Controller {
             && !self.said_goodbye.swap(true, Ordering::Relaxed)
         {
             let grace = view.spec.program.stop_timeout;
-            hooks::before_stop(&self.engine, view.id.as_str(), &hooks.pre_stop, grace).await;
+            hooks::before_stop(&self.engine, &view.id, &hooks.pre_stop, grace).await;
         }
         let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
         self.return_name().await;
@@ -689,7 +692,7 @@ impl TaskController for Controller {
     async fn container(&self) -> Option<TaskContainerStatus> {
         let view = self.view()?;
         Some(TaskContainerStatus {
-            container_id: view.id.to_string(),
+            container_id: (&view.id).into(),
             pid: i64::from(view.state.pid),
             exit_code: i64::from(view.state.exit_code),
             hostname: view.spec.hostname.clone(),

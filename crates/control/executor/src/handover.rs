@@ -41,9 +41,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Gives the container of a task its berth and the folder of its slot, if it has them.
 pub(crate) fn complete(spec: &mut Spec, task: &Task) {
     let handover = &task.spec.handover;
-    spec.shared_sandbox = task
-        .shared_sandbox()
-        .map(|id| SharedSandbox { id: id.to_string(), sockets: handover.sockets.clone() });
+    spec.shared_sandbox =
+        task.shared_sandbox().map(|id| SharedSandbox { id: id.into(), sockets: handover.sockets.clone() });
     // A service must not name the folder of another one.
     spec.program.labels.remove(LABEL_DIR);
     let Some(transfer) = &handover.state else { return };

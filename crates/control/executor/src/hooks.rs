@@ -5,6 +5,7 @@ use futures_util::StreamExt;
 use gantry_cluster::executor::TaskError;
 use gantry_engine::{Engine, ExecSpec, ExecStart};
 use gantry_model::container::StopTimeout;
+use gantry_model::id::ContainerId;
 use gantry_model::service::Hook;
 use std::time::Duration;
 
@@ -22,7 +23,11 @@ pub(crate) fn time_of(grace: Option<StopTimeout>) -> Duration {
 }
 
 /// Runs the programs one after the other. The first one that fails ends the task.
-pub(crate) async fn after_start(engine: &Engine, container: &str, hooks: &[Hook]) -> Result<(), TaskError> {
+pub(crate) async fn after_start(
+    engine: &Engine,
+    container: &ContainerId,
+    hooks: &[Hook],
+) -> Result<(), TaskError> {
     for hook in hooks {
         run(engine, container, hook).await?;
     }
@@ -33,7 +38,7 @@ pub(crate) async fn after_start(engine: &Engine, container: &str, hooks: &[Hook]
 /// stopping.
 pub(crate) async fn before_stop(
     engine: &Engine,
-    container: &str,
+    container: &ContainerId,
     hooks: &[Hook],
     grace: Option<StopTimeout>,
 ) {
@@ -41,16 +46,16 @@ pub(crate) async fn before_stop(
     let all = async {
         for hook in hooks {
             if let Err(error) = run(engine, container, hook).await {
-                tracing::warn!(container, error = error.to_string(), "a program before the end of a task");
+                tracing::warn!(%container, error = error.to_string(), "a program before the end of a task");
             }
         }
     };
     if tokio::time::timeout(grace, all).await.is_err() {
-        tracing::warn!(container, "the programs before the end of a task took longer than its grace period");
+        tracing::warn!(%container, "the programs before the end of a task took longer than its grace period");
     }
 }
 
-async fn run(engine: &Engine, container: &str, hook: &Hook) -> Result<(), TaskError> {
+async fn run(engine: &Engine, container: &ContainerId, hook: &Hook) -> Result<(), TaskError> {
     let line = hook.command.join(" ");
     let failed = |source| Failure::Hook { line: line.clone(), source };
     let spec = ExecSpec {
@@ -63,7 +68,7 @@ async fn run(engine: &Engine, container: &str, hook: &Hook) -> Result<(), TaskEr
         attach_stderr: true,
         ..ExecSpec::default()
     };
-    let exec = engine.processes.create(container, spec).await.map_err(failed)?;
+    let exec = engine.processes.create(container.as_str(), spec).await.map_err(failed)?;
     let how = ExecStart::Attached { console_size: None };
     let attached = engine.processes.start(&exec, how).await.map_err(failed)?;
     let mut said = Vec::new();

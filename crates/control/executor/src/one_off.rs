@@ -37,7 +37,7 @@ pub fn request(
         container.container_name.clear();
     }
     let networks = template.networks.iter().map(|network| NetworkAttachment {
-        network_id: network.target.clone(),
+        network_id: network.network_id(),
         aliases: network.aliases.clone(),
         ..NetworkAttachment::default()
     });

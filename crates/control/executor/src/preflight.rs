@@ -118,7 +118,7 @@ fn request(service: ServiceSpec, socket: Option<&Path>) -> Result<CreateRequest,
     let configs = configs.map(|one| Config { id: one.config_id.clone(), ..Config::default() }).collect();
     let networks = template.networks.iter();
     let networks =
-        networks.map(|one| NetworkAttachment { network_id: one.target.clone(), ..Default::default() });
+        networks.map(|one| NetworkAttachment { network_id: one.network_id(), ..Default::default() });
     let task = Task {
         service_name: service.name,
         service_labels: service.labels,

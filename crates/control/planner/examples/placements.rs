@@ -199,7 +199,7 @@ fn network(number: u64) -> ClusterNetwork {
     let mut network = ClusterNetwork::default();
     network.network.spec =
         NetworkSpec { name: id.clone(), driver: "overlay".into(), ipam, ..NetworkSpec::default() };
-    network.network.id = id;
+    network.network.id = NetworkId::parse(&id).unwrap_or_default();
     network
 }
 

@@ -14,7 +14,7 @@ use crate::allocator::is_of_node;
 use crate::state::State;
 use crate::table::Keyed;
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
-use gantry_model::id::{ConfigId, NodeId, SecretId, TaskId};
+use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, TaskId};
 use gantry_model::network::Network;
 use gantry_model::overlay::{IngressState, OverlayNetwork, OverlayState};
 use gantry_model::secret::{Config, Secret};
@@ -73,14 +73,14 @@ pub fn http_ingress_services(state: &State) -> Vec<Shared<HttpIngressService>> {
 #[derive(Debug)]
 pub struct Assigner {
     state: Arc<State>,
-    networks: HashMap<String, SharedNetwork>,
+    networks: HashMap<NetworkId, SharedNetwork>,
     ingress: Option<Shared<IngressState>>,
     ingress_revision: u64,
     http_ingress: http_ingress::HttpIngressServices,
     http_ingress_revision: u64,
     rbac: RbacRecords,
     /// The networks of each node's tasks, with the index at which these tasks last changed.
-    joined: HashMap<NodeId, (u64, BTreeSet<String>)>,
+    joined: HashMap<NodeId, (u64, BTreeSet<NetworkId>)>,
     revisions: u64,
 }
 
@@ -181,11 +181,11 @@ impl Assigner {
     }
 
     /// Returns the networks that have changed.
-    fn follow_networks(&mut self, state: &State) -> BTreeSet<String> {
+    fn follow_networks(&mut self, state: &State) -> BTreeSet<NetworkId> {
         let mut changed = BTreeSet::new();
         let changes = network::Changes::between(&self.state, state);
         for (id, shared) in &mut self.networks {
-            let now = match (&changes, &shared.network, state.networks().get(id)) {
+            let now = match (&changes, &shared.network, state.network(id)) {
                 (Some(changes), Some(before), Some(network)) => Some(changes.follow(before, network)),
                 (Some(_), _, _) => None,
                 (None, _, _) => seen(state, id),
@@ -248,7 +248,7 @@ impl Assigner {
             overlay: self.overlay(node, &networks),
             networks: networks
                 .iter()
-                .filter_map(|id| self.state.networks().get(id).filter(|network| network.is_of_nodes()))
+                .filter_map(|id| self.state.network(id).filter(|network| network.is_of_nodes()))
                 .map(|network| network.network.clone())
                 .collect(),
             front: self.http_ingress.values().cloned().collect(),
@@ -257,17 +257,17 @@ impl Assigner {
         }
     }
 
-    fn overlay(&mut self, node: &NodeId, networks: &BTreeSet<String>) -> Option<OverlayState> {
+    fn overlay(&mut self, node: &NodeId, networks: &BTreeSet<NetworkId>) -> Option<OverlayState> {
         let node_address = data_address(self.state.node(node)?)?;
-        let networks = networks.iter().filter(|id| !is_of_node(id));
+        let networks = networks.iter().filter(|id| !is_of_node(id.as_str()));
         let networks = networks.filter_map(|id| self.shared(id).network.clone()).collect();
         Some(OverlayState { node_id: node.clone(), node_address, networks, ingress: self.ingress.clone() })
     }
 
     /// A network as its nodes see it. It is made on the first request.
-    fn shared(&mut self, id: &str) -> &SharedNetwork {
+    fn shared(&mut self, id: &NetworkId) -> &SharedNetwork {
         let state = &self.state;
-        self.networks.entry(id.to_owned()).or_insert_with(|| {
+        self.networks.entry(id.clone()).or_insert_with(|| {
             self.revisions += 1;
             SharedNetwork { revision: self.revisions, network: seen(state, id) }
         })
@@ -275,17 +275,17 @@ impl Assigner {
 }
 
 /// A network as the nodes see it, made from a state alone.
-fn seen(state: &State, id: &str) -> Option<Shared<OverlayNetwork>> {
-    state.networks().get(id).and_then(|network| network::whole(state, network)).map(Shared::from)
+fn seen(state: &State, id: &NetworkId) -> Option<Shared<OverlayNetwork>> {
+    state.network(id).and_then(|network| network::whole(state, network)).map(Shared::from)
 }
 
 /// Whether a network was removed. The networks that each node has by itself never are.
-fn is_gone(state: &State, id: &str) -> bool {
-    !is_of_node(id) && !state.networks().contains(id)
+fn is_gone(state: &State, id: &NetworkId) -> bool {
+    !is_of_node(id.as_str()) && state.network(id).is_none()
 }
 
 /// The networks of the tasks that have not ended.
-fn networks_of<'t>(tasks: impl Iterator<Item = &'t Task>) -> BTreeSet<String> {
+fn networks_of<'t>(tasks: impl Iterator<Item = &'t Task>) -> BTreeSet<NetworkId> {
     tasks
         .filter(|task| !task.status.state.is_terminal())
         .flat_map(|task| &task.networks_attachments)

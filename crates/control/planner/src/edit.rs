@@ -3,7 +3,7 @@
 
 use crate::allocator::is_reached_by_nodes;
 use crate::error::ValidationError;
-use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::service::{
     JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode, Service, ServiceSpec,
@@ -115,9 +115,9 @@ fn task_ports(spec: &ServiceSpec) -> (Vec<&PortConfig>, bool) {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AttachmentRequest {
     /// Id of the network.
-    pub network: String,
+    pub network: NetworkId,
     /// Id of the container.
-    pub container_id: String,
+    pub container_id: ReportedContainerId,
     /// Its name and aliases.
     pub names: Vec<String>,
     /// The addresses that it requests. It gets any free address of a family without a request.
@@ -129,7 +129,7 @@ pub struct AttachmentRequest {
 /// deletes it.
 pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Timestamp) -> Task {
     let network = NetworkAttachmentConfig {
-        target: request.network,
+        target: request.network.to_string(),
         addresses: request.addresses,
         ..NetworkAttachmentConfig::default()
     };

@@ -11,7 +11,7 @@ use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
-use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::job::{self, JobSpec, Run};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
@@ -343,16 +343,16 @@ impl Indexes {
         }
     }
 
-    fn network_use(&mut self, network: &str) -> &mut NetworkUse {
-        self.networks.entry(network, NetworkUse::new)
+    fn network_use(&mut self, network: &NetworkId) -> &mut NetworkUse {
+        self.networks.entry(network.as_str(), NetworkUse::new)
     }
 
     fn leave(&mut self, handle: Handle, task: &Task) {
         for attachment in &task.networks_attachments {
-            if let Some(network) = self.networks.get_mut(&attachment.network_id) {
+            if let Some(network) = self.networks.get_mut(attachment.network_id.as_str()) {
                 network.members.remove(handle);
                 if network.members.is_empty() && network.addresses.is_empty() {
-                    self.networks.remove(&attachment.network_id);
+                    self.networks.remove(attachment.network_id.as_str());
                 }
             }
         }
@@ -479,7 +479,7 @@ impl Indexes {
         match new {
             None => {
                 if let Some(old) = old {
-                    self.networks.remove(&old.network.id);
+                    self.networks.remove(old.network.id.as_str());
                 }
             }
             Some(new) => {
@@ -501,14 +501,14 @@ impl Indexes {
         }
     }
 
-    fn mark(&mut self, network: &str, address: &str, mark: Mark) {
+    fn mark(&mut self, network: &NetworkId, address: &str, mark: Mark) {
         let Some(address) = address_of(address) else { return };
         match mark {
             Mark::Use => {
                 self.network_use(network).addresses.insert(address);
             }
             Mark::Free => {
-                if let Some(network) = self.networks.get_mut(network) {
+                if let Some(network) = self.networks.get_mut(network.as_str()) {
                     network.addresses.remove(address);
                 }
             }

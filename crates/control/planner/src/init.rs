@@ -35,8 +35,5 @@ fn ingress_network(id: NetworkId, default_pools: bool) -> ClusterNetwork {
         },
         ..NetworkSpec::default()
     };
-    ClusterNetwork {
-        network: Network { id: id.as_str().to_owned(), spec, ..Network::default() },
-        ..ClusterNetwork::default()
-    }
+    ClusterNetwork { network: Network { id, spec, ..Network::default() }, ..ClusterNetwork::default() }
 }

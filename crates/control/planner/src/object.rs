@@ -38,11 +38,6 @@ impl ClusterNetwork {
     /// The drivers with which every node can make a network of the cluster itself.
     pub(crate) const NODE_LOCAL_DRIVERS: [&str; 3] = ["macvlan", "ipvlan", "bridge"];
 
-    /// The id as a type of its own, for the indexes.
-    pub fn id(&self) -> NetworkId {
-        NetworkId::parse(&self.network.id).unwrap_or_default()
-    }
-
     /// Whether each node makes this network itself, with its own addresses, as for macvlan. Then there is
     /// nothing to allocate, and services have no virtual address in it.
     pub fn is_of_nodes(&self) -> bool {
@@ -132,7 +127,7 @@ impl Object {
             Self::Node(node) => ObjectRef::Node(node.id.clone()),
             Self::Service(service) => ObjectRef::Service(service.id.clone()),
             Self::Task(task) => ObjectRef::Task(task.id.clone()),
-            Self::Network(network) => ObjectRef::Network(network.id()),
+            Self::Network(network) => ObjectRef::Network(network.network.id.clone()),
             Self::Secret(secret) => ObjectRef::Secret(secret.id.clone()),
             Self::Config(config) => ObjectRef::Config(config.id.clone()),
             Self::Job(job) => ObjectRef::Job(job.id.clone()),
@@ -219,7 +214,7 @@ keyed!(Node, Service, Task, Secret, Config, JobRecord, Run);
 
 impl Keyed for ClusterNetwork {
     fn key(&self) -> &str {
-        &self.network.id
+        self.network.id.as_str()
     }
 }
 

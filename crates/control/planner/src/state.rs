@@ -245,13 +245,13 @@ impl State {
     }
 
     /// The tasks with an address in a network that have not ended.
-    pub fn members_of(&self, network: &str) -> impl Iterator<Item = &Arc<Task>> {
-        self.listed(self.indexes.networks.get(network).map(|network| &network.members))
+    pub fn members_of(&self, network: &NetworkId) -> impl Iterator<Item = &Arc<Task>> {
+        self.listed(self.indexes.networks.get(network.as_str()).map(|network| &network.members))
     }
 
     /// The addresses of a network that are in use.
-    pub fn addresses_of(&self, network: &str) -> Option<&AddressSet> {
-        self.indexes.networks.get(network).map(|network| &network.addresses)
+    pub fn addresses_of(&self, network: &NetworkId) -> Option<&AddressSet> {
+        self.indexes.networks.get(network.as_str()).map(|network| &network.addresses)
     }
 
     /// Applies a batch as a whole, or not at all. Sets the version of every written object to `index`, its

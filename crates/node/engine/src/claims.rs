@@ -2,6 +2,7 @@
 //! run's folder before the process exists, so a later engine finds it.
 
 use crate::error::{Result, io};
+use gantry_model::id::ContainerId;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,10 +51,10 @@ pub(crate) struct Claim {
 
 /// The claims of all runs, by container id.
 #[derive(Debug, Default)]
-pub(crate) struct Claims(Mutex<BTreeMap<String, Claim>>);
+pub(crate) struct Claims(Mutex<BTreeMap<ContainerId, Claim>>);
 
 impl Claims {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Claim>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Claim>> {
         self.0.lock()
     }
 
@@ -61,7 +62,7 @@ impl Claims {
     /// meanwhile.
     pub fn add<T>(
         &self,
-        (id, name): (&str, &str),
+        (id, name): (&ContainerId, &str),
         dir: &Path,
         decide: impl FnOnce(&mut Claim, &[&Claim]) -> Result<T>,
     ) -> Result<T> {
@@ -73,23 +74,23 @@ impl Claims {
         let path = dir.join(FILE);
         let text = serde_json::to_vec(&own).map_err(std::io::Error::from);
         text.and_then(|text| std::fs::write(&path, text)).map_err(io("write", &path))?;
-        all.insert(id.to_owned(), own);
+        all.insert(id.clone(), own);
         Ok(decided)
     }
 
     /// Takes up the claim that an earlier engine has written. Half a file belongs to a start that got no process.
-    pub fn resume(&self, id: &str, dir: &Path) {
+    pub fn resume(&self, id: &ContainerId, dir: &Path) {
         let claim = std::fs::read(dir.join(FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        self.lock().extend(claim.map(|claim| (id.to_owned(), claim)));
+        self.lock().extend(claim.map(|claim| (id.clone(), claim)));
     }
 
     /// Ends the claim of a run.
-    pub fn release(&self, id: &str) {
+    pub fn release(&self, id: &ContainerId) {
         self.lock().remove(id);
     }
 
     /// What the root of a run is on the host, if its ids are shifted.
-    pub fn root_of(&self, id: &str) -> Option<u32> {
+    pub fn root_of(&self, id: &ContainerId) -> Option<u32> {
         self.lock().get(id)?.root
     }
 

@@ -12,7 +12,7 @@ use crate::record::Record;
 use crate::request::{Exit, WaitCondition};
 use crate::run::Run;
 use gantry_model::container::ContainerStatus;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, ExecId};
 use parking_lot::{Mutex, MutexGuard};
 use state::Step;
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ pub(crate) struct Container {
     /// Clients that attached before the start.
     pub pending: Mutex<Vec<Client>>,
     pub restart: Mutex<RestartState>,
-    pub execs: Mutex<BTreeSet<String>>,
+    pub execs: Mutex<BTreeSet<ExecId>>,
     /// Set while the user restarts the container, so that its end does not remove it.
     pub keep: watch::Sender<bool>,
 }

@@ -62,7 +62,8 @@ use addresses::FormerAddresses;
 use exits::Exits;
 use gantry_images::Store;
 use gantry_model::container::{ContainerMount, ContainerStatus, MountSource as Source};
-use gantry_model::id::ContainerId;
+use gantry_model::digest::ImageId;
+use gantry_model::id::{ContainerId, SandboxId};
 use parking_lot::{Mutex, MutexGuard};
 use shared_sandbox::SharedSandboxes;
 use std::path::PathBuf;
@@ -186,7 +187,7 @@ impl Containers {
             path: words.first().cloned().unwrap_or_default(),
             args: words.into_iter().skip(1).collect(),
             network: NetworkView {
-                sandbox_id: if has_sandbox { record.id.to_string() } else { String::new() },
+                sandbox_id: if has_sandbox { SandboxId::from(&record.id) } else { SandboxId::default() },
                 sandbox_key: record.sandbox_key,
                 ports: record.ports,
                 networks: record.networks,
@@ -246,12 +247,13 @@ impl Containers {
     }
 
     /// The containers that were created from an image or mount it, by the image's id.
-    pub fn users_of_image(&self, image_id: &str) -> Vec<ContainerId> {
+    pub fn users_of_image(&self, image_id: &ImageId) -> Vec<ContainerId> {
+        let wanted = Some(*image_id);
         let mounts =
-            |mount: &ContainerMount| matches!(&mount.source, Source::Image { id, .. } if id == image_id);
+            |mount: &ContainerMount| matches!(&mount.source, Source::Image { id, .. } if *id == wanted);
         let uses = |c: &Arc<Container>| {
             let record = c.record();
-            record.image_id == image_id || record.mounts.iter().any(mounts)
+            record.image_id == wanted || record.mounts.iter().any(mounts)
         };
         self.index.all().iter().filter(|c| uses(c)).map(|c| c.id.clone()).collect()
     }
@@ -259,14 +261,14 @@ impl Containers {
 
 /// Whether a container's image is the one that the filter names, or a descendant of it.
 fn is_ancestor(images: &Store, container: &ContainerView, value: &str) -> bool {
-    if container.spec.image == value || container.image_id == value {
+    if container.spec.image == value || container.image_id.is_some_and(|id| id.to_string() == value) {
         return true;
     }
     let Ok(wanted) = images.get(value) else { return false };
-    if wanted.id.to_string() == container.image_id {
+    if container.image_id == Some(wanted.id) {
         return true;
     }
-    let Ok(own) = images.get(&container.image_id) else { return false };
+    let Some(own) = container.image_id.and_then(|id| images.image(&id).ok()) else { return false };
     own.config.rootfs.diff_ids.starts_with(&wanted.config.rootfs.diff_ids)
 }
 

@@ -11,7 +11,7 @@ use crate::start_limiter::StartLimiter;
 use crate::view::Confinement;
 use gantry_images::Store;
 use gantry_images::trash::Trash;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, ExecId};
 use gantry_runtime::monitor::RuntimeChoice;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -49,11 +49,16 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Generates 64 random hex digits.
 pub(crate) fn random_id() -> Result<String> {
+    Ok(ContainerId::from_random(random_bytes()?).into())
+}
+
+/// Generates the random bytes of an id.
+pub(crate) fn random_bytes() -> Result<[u8; 32]> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| {
         io("draw a random id from", "/dev/urandom")(std::io::Error::other(error.to_string()))
     })?;
-    Ok(ContainerId::from_random(bytes).into())
+    Ok(bytes)
 }
 
 fn open_trash(dir: &Path) -> Result<Trash> {
@@ -123,8 +128,8 @@ impl Context {
 
     /// The folder of a container's monitor. It is named by half of the id, so that the socket's path stays
     /// within 108 bytes.
-    pub fn run_dir(&self, id: &str) -> PathBuf {
-        self.config.run_dir.join("c").join(&id[..32.min(id.len())])
+    pub fn run_dir(&self, id: &ContainerId) -> PathBuf {
+        self.config.run_dir.join("c").join(&id.as_str()[..32])
     }
 
     /// The file of the node's lease.
@@ -133,8 +138,8 @@ impl Context {
     }
 
     /// The folder of an exec's monitor.
-    pub fn exec_dir(&self, id: &str) -> PathBuf {
-        self.config.run_dir.join("x").join(&id[..32.min(id.len())])
+    pub fn exec_dir(&self, id: &ExecId) -> PathBuf {
+        self.config.run_dir.join("x").join(&id.as_str()[..32])
     }
 
     /// The json-file log of a container.

@@ -65,8 +65,8 @@ impl Engine {
     pub fn image_name(&self, container: &crate::ContainerView) -> String {
         let named = &container.spec.image;
         match self.context.images.resolve(named) {
-            Ok(id) if id.to_string() == container.image_id => named.clone(),
-            _ => container.image_id.clone(),
+            Ok(id) if Some(id) == container.image_id => named.clone(),
+            _ => container.image_id.map(|id| id.to_string()).unwrap_or_default(),
         }
     }
 

@@ -188,10 +188,9 @@ fn one_key(
         "ancestor" => any(&|v| ancestors(c, v)),
         "volume" => any(&|v| c.mounts.iter().any(|m| m.name == v || m.destination == v || m.source == v)),
         "network" => any(&|v| {
-            c.network
-                .networks
-                .iter()
-                .any(|(name, endpoint)| name == v || (!v.is_empty() && endpoint.network_id.starts_with(v)))
+            c.network.networks.iter().any(|(name, endpoint)| {
+                name == v || (!v.is_empty() && endpoint.network_id.as_str().starts_with(v))
+            })
         }),
         "publish" => any(&|v| published(c, v)),
         "expose" => any(&|v| exposed(c, v)),
@@ -295,7 +294,7 @@ mod tests {
             args: Vec::new(),
             spec: Spec { program, ..Spec::default() },
             state: StateView { status, exit_code: i32::from(number), ..StateView::default() },
-            image_id: String::new(),
+            image_id: None,
             platform: String::new(),
             mounts: Vec::new(),
             network: NetworkView { ports, ..NetworkView::default() },

@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::record::{CommitMode, Record, Table};
 use gantry_model::container::{ContainerStatus, NetworkMode};
+use gantry_model::id::ContainerId;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub(crate) struct ContainerIndex {
 struct Entries {
     by_id: BTreeMap<String, Arc<Container>>,
     /// Names in use, including those of containers that are being created.
-    names: HashMap<String, String>,
+    names: HashMap<String, ContainerId>,
 }
 
 impl ContainerIndex {
@@ -49,7 +50,7 @@ impl ContainerIndex {
         if let Some(container) = index.by_id.get(reference) {
             return Ok(Arc::clone(container));
         }
-        if let Some(container) = index.names.get(reference).and_then(|id| index.by_id.get(id)) {
+        if let Some(container) = index.names.get(reference).and_then(|id| index.by_id.get(id.as_str())) {
             return Ok(Arc::clone(container));
         }
         let missing = || Error::NoSuchContainer(reference.to_owned());
@@ -83,12 +84,12 @@ impl ContainerIndex {
     }
 
     /// Reserves a name for a container that is being created or renamed.
-    pub fn take_name(&self, name: &str, id: &str) -> Result<()> {
+    pub fn take_name(&self, name: &str, id: &ContainerId) -> Result<()> {
         let mut index = self.write();
         match index.names.get(name) {
-            Some(other) => Err(Error::NameInUse { name: name.to_owned(), id: other.clone() }),
+            Some(other) => Err(Error::NameInUse { name: name.to_owned(), id: other.to_string() }),
             None => {
-                index.names.insert(name.to_owned(), id.to_owned());
+                index.names.insert(name.to_owned(), id.clone());
                 Ok(())
             }
         }
@@ -103,7 +104,7 @@ impl ContainerIndex {
     pub fn insert(&self, container: Arc<Container>) {
         let name = container.name();
         let mut index = self.write();
-        index.names.insert(name, container.id.to_string());
+        index.names.insert(name, container.id.clone());
         index.by_id.insert(container.id.to_string(), container);
     }
 

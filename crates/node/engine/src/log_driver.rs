@@ -101,7 +101,7 @@ pub(crate) fn origin(record: &Record) -> Origin {
         name: format!("/{}", record.name),
         program: words.next().unwrap_or_default(),
         arguments: words.collect(),
-        image_id: record.image_id.clone(),
+        image_id: record.image_reference(),
         image: record.spec.image.clone(),
         created: record.created,
         env: record.spec.program.env.clone(),

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::index::ContainerIndex;
 use exec::Exec;
 use gantry_logging::Forwarders;
+use gantry_model::id::ExecId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 pub struct Processes {
     context: Arc<Context>,
     index: Arc<ContainerIndex>,
-    execs: Arc<Mutex<HashMap<String, Arc<Exec>>>>,
+    execs: Arc<Mutex<HashMap<ExecId, Arc<Exec>>>>,
     /// They send logs to receivers.
     pub(crate) forwarders: Forwarders,
 }

@@ -12,8 +12,9 @@ use crate::view::{Confinement, StateView};
 use format::FormatError;
 use gantry_database::Database;
 use gantry_model::container::{BoundAddress, ContainerMount, Port, Spec};
+use gantry_model::digest::ImageId;
 use gantry_model::endpoint::Memberships;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, NetworkId, SandboxId};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use redb::{ReadableTable, TableDefinition};
@@ -38,7 +39,9 @@ pub(crate) struct Record {
     #[serde(default)]
     pub is_unnamed: bool,
     pub created: Timestamp,
-    pub image_id: String,
+    /// `None` for a transient process.
+    #[serde(with = "gantry_model::empty_as_none")]
+    pub image_id: Option<ImageId>,
     pub platform: String,
     pub spec: Spec,
     /// Its networks, by name.
@@ -64,7 +67,7 @@ pub(crate) struct Record {
     pub files: Vec<(String, PathBuf)>,
     /// Its last addresses in each network, by network id.
     #[serde(default, deserialize_with = "lists")]
-    pub addresses: BTreeMap<String, Vec<IpAddr>>,
+    pub addresses: BTreeMap<NetworkId, Vec<IpAddr>>,
     #[serde(default, skip_serializing_if = "Confinement::is_none")]
     pub confinement: Confinement,
     /// What its root is on the host, if it has ids of its own. They are chosen at its first start.
@@ -81,7 +84,7 @@ impl Record {
             name,
             is_unnamed: false,
             created: Timestamp::now(),
-            image_id: String::new(),
+            image_id: None,
             platform: "linux".to_owned(),
             spec,
             networks: BTreeMap::new(),
@@ -101,9 +104,17 @@ impl Record {
         }
     }
 
+    /// The id of its image as text, for lookups and logs; empty for a transient process.
+    pub fn image_reference(&self) -> String {
+        self.image_id.map(|id| id.to_string()).unwrap_or_default()
+    }
+
     /// The id of its sandbox, if it has one.
-    pub fn sandbox_id(&self) -> &str {
-        self.spec.shared_sandbox.as_ref().map_or(self.id.as_str(), |shared_sandbox| &shared_sandbox.id)
+    pub fn sandbox_id(&self) -> SandboxId {
+        self.spec
+            .shared_sandbox
+            .as_ref()
+            .map_or_else(|| SandboxId::from(&self.id), |shared| shared.id.clone())
     }
 
     /// Whether it is a transient process, which is a builder's step. Only those have no name.
@@ -120,11 +131,11 @@ impl Record {
 /// Reads lists of addresses. In older records, there is a single address instead of each list.
 fn lists<'de, D: Deserializer<'de>>(
     source: D,
-) -> std::result::Result<BTreeMap<String, Vec<IpAddr>>, D::Error> {
+) -> std::result::Result<BTreeMap<NetworkId, Vec<IpAddr>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(transparent)]
     struct List(#[serde(with = "gantry_model::one_or_many")] Vec<IpAddr>);
-    let lists: BTreeMap<String, List> = Deserialize::deserialize(source)?;
+    let lists: BTreeMap<NetworkId, List> = Deserialize::deserialize(source)?;
     Ok(lists.into_iter().map(|(network, list)| (network, list.0)).collect())
 }
 
@@ -167,7 +178,7 @@ pub(crate) struct VolumeRecord {
     pub anonymous: bool,
     /// The container for which it was created, and with which it is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub owner: Option<String>,
+    pub owner: Option<ContainerId>,
     /// When its last container let go of it, if it was created for a container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<Timestamp>,
@@ -192,7 +203,7 @@ fn local() -> String {
 /// The record of a standalone sandbox.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SandboxRecord {
-    pub id: String,
+    pub id: SandboxId,
     pub name: String,
     pub created: Timestamp,
 }

@@ -3,8 +3,9 @@
 use crate::view::{ContainerView, StateView};
 use bytes::Bytes;
 use gantry_model::container::{ProcessConfig, Resources, RestartPolicy, Spec, StopTimeout};
+use gantry_model::digest::ImageId;
 use gantry_model::endpoint::EndpointSpec;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, ExecId};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -44,7 +45,7 @@ pub struct ImportRequest {
     /// When it was created.
     pub created: Timestamp,
     /// The id of its image here.
-    pub image_id: String,
+    pub image_id: ImageId,
     /// Its specification, merged with the image's configuration.
     pub spec: Spec,
     /// Settings for its networks, by name.
@@ -268,7 +269,7 @@ pub struct ExecSpec {
 #[derive(Debug, Clone)]
 pub struct ExecView {
     /// Its id.
-    pub id: String,
+    pub id: ExecId,
     /// Id of the container.
     pub container: ContainerId,
     /// The request.

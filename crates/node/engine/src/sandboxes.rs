@@ -8,7 +8,7 @@ use crate::error::{Cause, Conflict, Error, Result};
 use crate::record::{SandboxRecord, Table};
 use futures_util::future::BoxFuture;
 use gantry_model::endpoint::{Endpoint, EndpointSpec};
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, NetworkId, SandboxId};
 use gantry_network::{Attachment, NetworkError, Networks, Sandbox, SandboxSpec};
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -31,20 +31,20 @@ pub trait NetworkSource: Send + Sync + 'static {
     /// Changes the names of an attached container.
     fn rename<'a>(
         &'a self,
-        network_id: &'a str,
+        network_id: &'a NetworkId,
         container: &'a ContainerId,
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>>;
 
     /// Returns the attachment.
-    fn detach<'a>(&'a self, network_id: &'a str, container: &'a ContainerId) -> BoxFuture<'a, ()>;
+    fn detach<'a>(&'a self, network_id: &'a NetworkId, container: &'a ContainerId) -> BoxFuture<'a, ()>;
 }
 
 /// An attachment to a network of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterAttachment {
     /// The network.
-    pub network_id: String,
+    pub network_id: NetworkId,
     /// The container's addresses there, one in each family of the network.
     pub addresses: Vec<IpAddr>,
 }
@@ -59,14 +59,14 @@ struct Inner {
     context: Arc<Context>,
     networks: Arc<Networks>,
     source: RwLock<Option<Arc<dyn NetworkSource>>>,
-    standalone: Mutex<BTreeMap<String, StandaloneSandbox>>,
+    standalone: Mutex<BTreeMap<SandboxId, StandaloneSandbox>>,
 }
 
 /// A standalone sandbox.
 struct StandaloneSandbox {
     name: String,
     /// Containers that run in it.
-    users: BTreeSet<String>,
+    users: BTreeSet<ContainerId>,
 }
 
 impl std::fmt::Debug for Sandboxes {
@@ -90,7 +90,7 @@ impl Sandboxes {
         Self { inner: Arc::new(Inner { context, networks, source: RwLock::default(), standalone }) }
     }
 
-    fn standalone(&self) -> MutexGuard<'_, BTreeMap<String, StandaloneSandbox>> {
+    fn standalone(&self) -> MutexGuard<'_, BTreeMap<SandboxId, StandaloneSandbox>> {
         self.inner.standalone.lock()
     }
 
@@ -107,7 +107,7 @@ impl Sandboxes {
         {
             let mut standing = self.standalone();
             if standing.contains_key(&record.id) {
-                return Err(Conflict::SandboxExists(record.id).into());
+                return Err(Conflict::SandboxExists(record.id.to_string()).into());
             }
             standing.insert(
                 record.id.clone(),
@@ -117,65 +117,65 @@ impl Sandboxes {
         // The record is written first. A record without a sandbox counts as not ready, but a sandbox without
         // a record would be removed.
         let records = &self.inner.context.records;
-        let made = match records.put(Table::Sandboxes, &record.id, &record).await {
+        let made = match records.put(Table::Sandboxes, record.id.as_str(), &record).await {
             Ok(()) => self.begin(spec).await,
             Err(error) => Err(error),
         };
         if made.is_err() {
             self.standalone().remove(&record.id);
-            drop(records.remove(Table::Sandboxes, &record.id));
+            drop(records.remove(Table::Sandboxes, record.id.as_str()));
         }
         made
     }
 
     /// A standalone sandbox. It is also an error if the machine was restarted since its creation. Then it
     /// must be created again.
-    pub fn get(&self, id: &str) -> Result<Sandbox> {
+    pub fn get(&self, id: &SandboxId) -> Result<Sandbox> {
         if !self.standalone().contains_key(id) {
-            return Err(Error::NoSuchSandbox(id.to_owned()));
+            return Err(Error::NoSuchSandbox(id.to_string()));
         }
         self.find(id)
     }
 
     /// Ids and names of the standalone sandboxes.
-    pub fn list(&self) -> Vec<(String, String)> {
+    pub fn list(&self) -> Vec<(SandboxId, String)> {
         self.standalone().iter().map(|(id, sandbox)| (id.clone(), sandbox.name.clone())).collect()
     }
 
     /// Removes a standalone sandbox in which no container runs.
-    pub async fn remove(&self, id: &str) -> Result<()> {
+    pub async fn remove(&self, id: &SandboxId) -> Result<()> {
         let sandbox = {
             let mut standing = self.standalone();
-            let sandbox = standing.get(id).ok_or_else(|| Error::NoSuchSandbox(id.to_owned()))?;
+            let sandbox = standing.get(id).ok_or_else(|| Error::NoSuchSandbox(id.to_string()))?;
             if let Some(user) = sandbox.users.first() {
                 return Err(
-                    Conflict::SandboxInUse { sandbox: id.to_owned(), container: user.to_string() }.into()
+                    Conflict::SandboxInUse { sandbox: id.to_string(), container: user.to_string() }.into()
                 );
             }
             // From now on, no container can join.
             standing.remove(id)
         };
         let ended = match self.end(id).await {
-            Ok(()) => self.inner.context.records.remove(Table::Sandboxes, id).await,
+            Ok(()) => self.inner.context.records.remove(Table::Sandboxes, id.as_str()).await,
             Err(error) => Err(error),
         };
         if ended.is_err() {
-            self.standalone().extend(sandbox.map(|sandbox| (id.to_owned(), sandbox)));
+            self.standalone().extend(sandbox.map(|sandbox| (id.clone(), sandbox)));
         }
         ended
     }
 
     /// Registers a container that starts to run in a standalone sandbox.
-    pub(crate) fn join(&self, id: &str, container: &str) -> Result<Sandbox> {
+    pub(crate) fn join(&self, id: &SandboxId, container: &ContainerId) -> Result<Sandbox> {
         let mut standing = self.standalone();
-        let sandbox = standing.get_mut(id).ok_or_else(|| Error::NoSuchSandbox(id.to_owned()))?;
+        let sandbox = standing.get_mut(id).ok_or_else(|| Error::NoSuchSandbox(id.to_string()))?;
         let found = self.find(id)?;
-        sandbox.users.insert(container.to_owned());
+        sandbox.users.insert(container.clone());
         Ok(found)
     }
 
     /// Unregisters a container whose run is over.
-    pub(crate) fn leave(&self, id: &str, container: &str) {
+    pub(crate) fn leave(&self, id: &SandboxId, container: &ContainerId) {
         if let Some(sandbox) = self.standalone().get_mut(id) {
             sandbox.users.remove(container);
         }
@@ -194,7 +194,7 @@ impl Sandboxes {
     }
 
     /// Name and id of a network that this node itself knows.
-    pub(crate) fn network(&self, reference: &str) -> Option<(String, String)> {
+    pub(crate) fn network(&self, reference: &str) -> Option<(String, NetworkId)> {
         self.inner.networks.inspect(reference).ok().map(|network| (network.spec.name, network.id))
     }
 
@@ -203,7 +203,7 @@ impl Sandboxes {
     }
 
     /// One sandbox.
-    pub(crate) fn find(&self, id: &str) -> Result<Sandbox> {
+    pub(crate) fn find(&self, id: &SandboxId) -> Result<Sandbox> {
         self.inner.networks.sandbox(id).map_err(error)
     }
 
@@ -222,14 +222,14 @@ impl Sandboxes {
     }
 
     /// Removes a sandbox.
-    pub(crate) async fn end(&self, id: &str) -> Result<()> {
-        let id = id.to_owned();
+    pub(crate) async fn end(&self, id: &SandboxId) -> Result<()> {
+        let id = id.clone();
         self.change("removing a sandbox", move |networks| networks.remove_sandbox(&id)).await
     }
 
     /// Connects it to another network. Returns the endpoint and the changed sandbox.
-    pub(crate) async fn connect(&self, id: &str, place: Attachment) -> Result<(Endpoint, Sandbox)> {
-        let id = id.to_owned();
+    pub(crate) async fn connect(&self, id: &SandboxId, place: Attachment) -> Result<(Endpoint, Sandbox)> {
+        let id = id.clone();
         self.change("joining a network", move |networks| {
             let endpoint = networks.connect(&id, &place)?;
             Ok((endpoint, networks.sandbox(&id)?))
@@ -238,18 +238,18 @@ impl Sandboxes {
     }
 
     /// Disconnects it from networks. Returns the changed sandbox.
-    pub(crate) async fn disconnect(&self, id: &str, left: Vec<String>) -> Result<Sandbox> {
-        let id = id.to_owned();
+    pub(crate) async fn disconnect(&self, id: &SandboxId, left: Vec<NetworkId>) -> Result<Sandbox> {
+        let id = id.clone();
         self.change("leaving a network", move |networks| {
-            left.iter().try_for_each(|network| networks.disconnect(&id, network))?;
+            left.iter().try_for_each(|network| networks.disconnect(&id, network.as_str()))?;
             networks.sandbox(&id)
         })
         .await
     }
 
     /// Publishes a container's new name. Returns its sandbox, if it has one.
-    pub(crate) async fn rename(&self, id: &str, name: &str) -> Result<Option<Sandbox>> {
-        let (id, name) = (id.to_owned(), name.to_owned());
+    pub(crate) async fn rename(&self, id: &SandboxId, name: &str) -> Result<Option<Sandbox>> {
+        let (id, name) = (id.clone(), name.to_owned());
         self.change("renaming in networks", move |networks| {
             networks.rename(&id, &name)?;
             Ok(networks.sandbox(&id).ok())
@@ -258,8 +258,8 @@ impl Sandboxes {
     }
 
     /// Removes the sandboxes of containers that no longer run.
-    pub(crate) async fn retain(&self, alive: BTreeSet<String>) -> Result<()> {
-        let standing: BTreeSet<String> = self.standalone().keys().cloned().collect();
+    pub(crate) async fn retain(&self, alive: BTreeSet<SandboxId>) -> Result<()> {
+        let standing: BTreeSet<SandboxId> = self.standalone().keys().cloned().collect();
         self.change("looking through sandboxes", move |networks| {
             networks.retain_sandboxes(|id| alive.contains(id) || standing.contains(id))
         })

@@ -1,8 +1,9 @@
 //! The engine's view of a container at one moment: its specification, state, names, mounts and networks.
 
 use gantry_model::container::{BoundAddress, ContainerStatus, Port, Spec};
+use gantry_model::digest::ImageId;
 use gantry_model::endpoint::Memberships;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, ExecId, SandboxId};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,8 +28,8 @@ pub struct ContainerView {
     pub spec: Spec,
     /// State.
     pub state: StateView,
-    /// Image id, `sha256:…`.
-    pub image_id: String,
+    /// Image id. Only transient processes have none.
+    pub image_id: Option<ImageId>,
     /// `linux`.
     pub platform: String,
     /// Mount points.
@@ -46,7 +47,7 @@ pub struct ContainerView {
     /// How often the restart policy started it again.
     pub restart_count: u32,
     /// Execs that have not ended.
-    pub exec_ids: Vec<String>,
+    pub exec_ids: Vec<ExecId>,
     /// Read-only layers of its file system, topmost first.
     pub lower: Vec<PathBuf>,
     /// Its writable layer.
@@ -208,7 +209,7 @@ pub struct MountPoint {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct NetworkView {
     /// Id of the sandbox; empty if it does not run.
-    pub sandbox_id: String,
+    pub sandbox_id: SandboxId,
     /// Path of the network namespace; empty if it does not run.
     pub sandbox_key: PathBuf,
     /// Ports with the host addresses on which they are published now. Ports that are only exposed have none.

@@ -29,6 +29,7 @@ use crate::locks::Locks;
 use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
 use gantry_model::container::check_volume_name;
+use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -42,7 +43,7 @@ const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 pub(crate) const LOCAL: &str = "local";
 
 /// The containers that use each volume.
-type Users = BTreeMap<String, BTreeSet<String>>;
+type Users = BTreeMap<String, BTreeSet<ContainerId>>;
 
 /// The volumes of one engine. Cloning is cheap.
 #[derive(Clone)]
@@ -166,7 +167,7 @@ impl Volumes {
         name: String,
         request: VolumeRequest,
         anonymous: bool,
-        owner: Option<&str>,
+        owner: Option<&ContainerId>,
     ) -> Result<VolumeRecord> {
         let check_owner =
             |other: &VolumeRecord| label_guard::check("volume", &name, &other.labels, &request.labels);
@@ -190,7 +191,7 @@ impl Volumes {
             anonymous: labels.contains_key(ANONYMOUS_LABEL),
             labels,
             options: request.options,
-            owner: owner.map(str::to_owned),
+            owner: owner.cloned(),
             ..found.unwrap_or_else(|| VolumeRecord::bare(name.clone(), driver, Timestamp::now()))
         };
         match self.external(&record.driver) {
@@ -276,7 +277,10 @@ impl Volumes {
             return if force { Ok(()) } else { Err(Error::NoSuchVolume(name.to_owned())) };
         };
         if let Some(users) = self.users().remove(name) {
-            return Err(Error::VolumeInUse { name: name.to_owned(), users: users.into_iter().collect() });
+            return Err(Error::VolumeInUse {
+                name: name.to_owned(),
+                users: users.into_iter().map(String::from).collect(),
+            });
         }
         match self.drop_unused(record.clone()).await {
             Err(Error::Plugin(error)) if force || self.is_lost(&record, &error).await => {
@@ -396,7 +400,7 @@ impl Volumes {
         for DiscoveredVolume { name, created } in driver.found(&is_known)? {
             tracing::warn!(volume = name, "a folder without a record is taken for a volume");
             // The engine gives names of this form to anonymous volumes.
-            let anonymous = gantry_model::id::ContainerId::parse(&name).is_ok();
+            let anonymous = ContainerId::parse(&name).is_ok();
             let record = VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
             self.inner.context.records.put(Table::Volumes, &record.name, &record).await?;
             self.know(record);
@@ -408,7 +412,7 @@ impl Volumes {
     /// volume without its container was about to be removed too, or belonged to a creation that failed.
     pub(crate) async fn release_orphans(
         &self,
-        is_container: impl Fn(&str) -> bool,
+        is_container: impl Fn(&ContainerId) -> bool,
         runs: impl Fn(&str) -> bool,
     ) {
         self.inner.is_open.store(true, Ordering::Relaxed);

@@ -24,6 +24,7 @@ use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::link::{Change, Mac, change, close_port};
 use gantry_linux::netns::{self, NetNs};
 use gantry_linux::sysctl;
+use gantry_model::id::SandboxId;
 use gantry_model::overlay::{IpFamily, Subnet};
 use rustix::io::Errno;
 use std::net::IpAddr;
@@ -38,10 +39,9 @@ struct NamespaceSockets {
 impl Networks {
     /// Creates a sandbox.
     pub fn create_sandbox(&self, spec: SandboxSpec) -> Result<Sandbox> {
-        if spec.id.is_empty()
-            || !spec.id.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
-        {
-            return Err(NetworkError::Invalid(format!("invalid container id {:?}", spec.id)));
+        // The id becomes a file name, and may be the default or come from unvalidated JSON.
+        if SandboxId::parse(spec.id.as_str()).is_err() {
+            return Err(NetworkError::Invalid(format!("invalid container id {:?}", spec.id.as_str())));
         }
         let id = spec.id.clone();
         let (record, planned) = self.plan(spec)?;
@@ -50,7 +50,7 @@ impl Networks {
             Err(error) => {
                 if let Err(undo) = self.remove_sandbox(&id) {
                     tracing::warn!(
-                        container = id,
+                        container = %id,
                         cause = crate::chain(&undo),
                         "a half-made sandbox was not removed"
                     );
@@ -70,10 +70,10 @@ impl Networks {
     }
 
     /// Gives back the addresses of an endpoint that has not come about.
-    fn settle_unplanned(&self, id: &str, wanted: &Attachment) {
+    fn settle_unplanned(&self, id: &SandboxId, wanted: &Attachment) {
         let network = find(&self.lock(), &wanted.network).map(|local| local.network.id.clone());
         if let Ok(network) = network
-            && !self.members(&network).iter().any(|member| member.container_id == id)
+            && !self.members(&network).iter().any(|member| member.sandbox_id == *id)
         {
             self.settle_endpoint(id, &network);
         }
@@ -117,7 +117,7 @@ impl Networks {
         let (id, sysctls) = (&record.spec.id.clone(), record.spec.sysctls.clone());
         let needs_dns = self.needs_resolver(&record);
         let is_of_cluster =
-            |plan: &PlannedEndpoint| self.overlay.network(&plan.record.endpoint.network_id).is_some();
+            |plan: &PlannedEndpoint| self.overlay.network(plan.record.endpoint.network_id.as_str()).is_some();
         let has_services = planned.iter().any(is_of_cluster);
         let inside = || -> Result<NamespaceSockets> {
             let mut socket = Socket::route().map_err(kernel("of a sandbox"))?;
@@ -170,7 +170,7 @@ impl Networks {
     }
 
     /// Marks the sandbox as complete. From now on, changes of rules and names apply to it too.
-    fn begin_names(&self, id: &str, sockets: Option<SandboxSockets>) {
+    fn begin_names(&self, id: &SandboxId, sockets: Option<SandboxSockets>) {
         self.locks.hold(id, || {
             let record = {
                 let mut inner = self.lock();
@@ -185,12 +185,12 @@ impl Networks {
 
     /// Sends the present names of a sandbox to the resolver. A sandbox that is being created is skipped,
     /// because its creator does this.
-    pub(crate) fn send_names(&self, id: &str) -> Result<()> {
+    pub(crate) fn send_names(&self, id: &SandboxId) -> Result<()> {
         self.send_names_with(id, &mut InheritedSockets::new())
     }
 
     /// The same. If the resolver needs sockets, it gets inherited ones rather than new ones.
-    pub(crate) fn send_names_with(&self, id: &str, inherited: &mut InheritedSockets) -> Result<()> {
+    pub(crate) fn send_names_with(&self, id: &SandboxId, inherited: &mut InheritedSockets) -> Result<()> {
         self.locks.hold(id, || {
             let record = {
                 let inner = self.lock();
@@ -216,7 +216,7 @@ impl Networks {
     /// Creates bridge and tunnel of an overlay network for its first container on this node.
     fn ensure_overlay(&self, plan: &PlannedEndpoint) -> Result<()> {
         let Wiring::Veth { bridge, .. } = &plan.wiring else { return Ok(()) };
-        if self.overlay.network(&plan.record.endpoint.network_id).is_none()
+        if self.overlay.network(plan.record.endpoint.network_id.as_str()).is_none()
             || self.overlay.has_link(&self.host, bridge)?
         {
             return Ok(());
@@ -311,11 +311,11 @@ impl Networks {
     }
 
     /// One sandbox.
-    pub fn sandbox(&self, id: &str) -> Result<Sandbox> {
+    pub fn sandbox(&self, id: &SandboxId) -> Result<Sandbox> {
         let (record, host_gateways) = {
             let inner = self.lock();
             let record =
-                inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_owned()))?;
+                inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_string()))?;
             let bridge = find(&inner, "bridge").ok();
             let gateways = bridge.into_iter().flat_map(|local| local.driven.layouts());
             let mut gateways: Vec<IpAddr> = gateways.filter_map(|layout| layout.gateway).collect();
@@ -335,7 +335,7 @@ impl Networks {
         };
         let addresses: Vec<IpAddr> = addresses_of(&record).map(|e| e.address).collect();
         Ok(Sandbox {
-            id: id.to_owned(),
+            id: id.clone(),
             netns: self.store.netns(id),
             resolv_conf,
             hosts: etc_files::hosts(&record.spec, &addresses, &host_gateways),
@@ -345,22 +345,23 @@ impl Networks {
     }
 
     /// Ids of all sandboxes.
-    pub fn sandboxes(&self) -> Vec<String> {
+    pub fn sandboxes(&self) -> Vec<SandboxId> {
         self.lock().sandboxes.keys().cloned().collect()
     }
 
     /// Connects a running sandbox to another network.
-    pub fn connect(&self, id: &str, wanted: &Attachment) -> Result<Endpoint> {
+    pub fn connect(&self, id: &SandboxId, wanted: &Attachment) -> Result<Endpoint> {
         let connected = self.lease_addresses(id, wanted).and_then(|leased| self.connect_leased(id, &leased));
         connected.inspect_err(|_| self.settle_unplanned(id, wanted))
     }
 
-    fn connect_leased(&self, id: &str, attachment: &Attachment) -> Result<Endpoint> {
-        let netns = NetNs::open(&self.store.netns(id)).map_err(|_| NetworkError::NoSandbox(id.to_owned()))?;
+    fn connect_leased(&self, id: &SandboxId, attachment: &Attachment) -> Result<Endpoint> {
+        let netns =
+            NetNs::open(&self.store.netns(id)).map_err(|_| NetworkError::NoSandbox(id.to_string()))?;
         let (mut record, mut planned, ports) = {
             let mut inner = self.lock();
             let mut record =
-                inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_owned()))?;
+                inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_string()))?;
             let planned = self.plan_endpoint(&mut inner, &record, attachment)?;
             record.spec.networks.push(attachment.recorded());
             record.endpoints.push(planned.record.clone());
@@ -377,7 +378,7 @@ impl Networks {
                     return Err(error);
                 }
             };
-            inner.sandboxes.insert(id.to_owned(), record.clone());
+            inner.sandboxes.insert(id.clone(), record.clone());
             (record, planned, ports)
         };
         let joined = self.join_plugins(&mut record, std::slice::from_mut(&mut planned));
@@ -385,9 +386,9 @@ impl Networks {
             .and_then(|()| self.wire_running(&netns, &record, &planned))
             .and_then(|()| self.publish(&ports));
         if let Err(error) = result {
-            if let Err(undo) = self.disconnect(id, &planned.record.endpoint.network_id) {
+            if let Err(undo) = self.disconnect(id, planned.record.endpoint.network_id.as_str()) {
                 tracing::warn!(
-                    container = id,
+                    container = %id,
                     cause = crate::chain(&undo),
                     "a half-made endpoint was not removed"
                 );
@@ -408,7 +409,7 @@ impl Networks {
     }
 
     /// Renames a container in DNS. Does nothing if it is not running.
-    pub fn rename(&self, id: &str, name: &str) -> Result<()> {
+    pub fn rename(&self, id: &SandboxId, name: &str) -> Result<()> {
         self.change_names(id, |spec| name.clone_into(&mut spec.name))
     }
 
@@ -421,7 +422,7 @@ impl Networks {
         self.sandbox(&id)
     }
 
-    fn change_names(&self, id: &str, change: impl FnOnce(&mut SandboxSpec)) -> Result<()> {
+    fn change_names(&self, id: &SandboxId, change: impl FnOnce(&mut SandboxSpec)) -> Result<()> {
         {
             let mut inner = self.lock();
             let Some(mut record) = inner.sandboxes.get(id).cloned() else { return Ok(()) };
@@ -432,27 +433,28 @@ impl Networks {
             }
             for EndpointRecord { endpoint, .. } in &mut record.endpoints {
                 let asked = record.spec.networks.iter().find(|asked| {
-                    asked.network == endpoint.network_id || asked.network == endpoint.network_name
+                    asked.network == endpoint.network_id.as_str() || asked.network == endpoint.network_name
                 });
                 endpoint.names = dns_names(&record.spec, &asked.cloned().unwrap_or_default());
             }
             self.store.keep_sandbox(&record)?;
-            inner.sandboxes.insert(id.to_owned(), record);
+            inner.sandboxes.insert(id.clone(), record);
         }
         self.send_names(id)
     }
 
     /// Disconnects a running sandbox from a network.
-    pub fn disconnect(&self, id: &str, network: &str) -> Result<()> {
-        let netns = NetNs::open(&self.store.netns(id)).map_err(|_| NetworkError::NoSandbox(id.to_owned()))?;
+    pub fn disconnect(&self, id: &SandboxId, network: &str) -> Result<()> {
+        let netns =
+            NetNs::open(&self.store.netns(id)).map_err(|_| NetworkError::NoSandbox(id.to_string()))?;
         let (record, gone) = {
             let mut inner = self.lock();
             let mut record =
-                inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_owned()))?;
+                inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_string()))?;
             let network_id = find(&inner, network).map(|local| local.network.id.clone()).ok();
             let fits = |e: &EndpointRecord| {
                 Some(&e.endpoint.network_id) == network_id.as_ref()
-                    || e.endpoint.network_id == network
+                    || e.endpoint.network_id.as_str() == network
                     || e.endpoint.network_name == network
             };
             let Some(place) = record.endpoints.iter().position(fits) else {
@@ -464,11 +466,10 @@ impl Networks {
             record.endpoints[place].leaving = true;
             self.store.keep_sandbox(&record)?;
             let gone = record.endpoints.remove(place);
-            record
-                .spec
-                .networks
-                .retain(|a| a.network != gone.endpoint.network_id && a.network != gone.endpoint.network_name);
-            inner.sandboxes.insert(id.to_owned(), record.clone());
+            record.spec.networks.retain(|a| {
+                a.network != gone.endpoint.network_id.as_str() && a.network != gone.endpoint.network_name
+            });
+            inner.sandboxes.insert(id.clone(), record.clone());
             (record, gone)
         };
         self.unwire(&netns, &record, std::slice::from_ref(&gone))?;
@@ -479,7 +480,7 @@ impl Networks {
             let ports = self.settle_ports(&mut inner, &mut record)?;
             self.store.keep_sandbox(&record)?;
             if inner.sandboxes.contains_key(id) {
-                inner.sandboxes.insert(id.to_owned(), record);
+                inner.sandboxes.insert(id.clone(), record);
             }
             release(&mut inner, &gone.endpoint);
             ports
@@ -497,9 +498,9 @@ impl Networks {
             return Ok(());
         }
         record.spec.networks.retain(|asked| {
-            !leaving
-                .iter()
-                .any(|e| asked.network == e.endpoint.network_id || asked.network == e.endpoint.network_name)
+            !leaving.iter().any(|e| {
+                asked.network == e.endpoint.network_id.as_str() || asked.network == e.endpoint.network_name
+            })
         });
         self.unwire(netns, record, &leaving)?;
         self.forget_addresses(leaving.iter().flat_map(|e| e.endpoint.ips()).collect());
@@ -507,7 +508,7 @@ impl Networks {
     }
 
     /// Removes a sandbox: ports, names, namespace. It is not an error if some of them no longer exist.
-    pub fn remove_sandbox(&self, id: &str) -> Result<()> {
+    pub fn remove_sandbox(&self, id: &SandboxId) -> Result<()> {
         let record = {
             let mut inner = self.lock();
             inner.building.remove(id);
@@ -531,7 +532,8 @@ impl Networks {
         failure = netns::delete(&self.store.netns(id)).err().map(NetworkError::from).or(failure);
         failure = self.store.forget_sandbox(id).err().or(failure);
         let addresses: Vec<IpAddr> = addresses_of(&record).map(|e| e.address).collect();
-        let overlay = record.endpoints.iter().any(|e| self.overlay.network(&e.endpoint.network_id).is_some());
+        let overlay =
+            record.endpoints.iter().any(|e| self.overlay.network(e.endpoint.network_id.as_str()).is_some());
         give_back(&mut self.lock(), &record);
         record.endpoints.iter().for_each(|e| self.settle_endpoint(id, &e.endpoint.network_id));
         if !ports.is_empty() || overlay {
@@ -581,7 +583,7 @@ impl Networks {
 
     /// Removes every sandbox that `keep` rejects: those of containers that ended while the daemon was not
     /// running.
-    pub fn retain_sandboxes(&self, keep: impl Fn(&str) -> bool) -> Result<()> {
+    pub fn retain_sandboxes(&self, keep: impl Fn(&SandboxId) -> bool) -> Result<()> {
         let mut failure = None;
         for id in self.sandboxes().into_iter().filter(|id| !keep(id)) {
             failure = self.remove_sandbox(&id).err().or(failure);
@@ -623,7 +625,7 @@ fn configure<'a>(netns: &NetNs, settings: impl Iterator<Item = (String, &'a Stri
     Ok(())
 }
 
-fn check_is_new(inner: &Inner, id: &str) -> Result<()> {
+fn check_is_new(inner: &Inner, id: &SandboxId) -> Result<()> {
     match inner.sandboxes.contains_key(id) {
         true => Err(NetworkError::Refused(format!("container {id} has a network sandbox already"))),
         false => Ok(()),

@@ -15,6 +15,7 @@ use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::Socket;
 use gantry_linux::netns::NetNs;
 use gantry_linux::nft::{ChainKind, Family, Hook, Rule, Transaction};
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::overlay::OverlayNetwork;
 use gantry_model::shared::Shared;
 use parking_lot::{Mutex, MutexGuard};
@@ -126,7 +127,7 @@ pub(crate) enum Connectivity {
 }
 
 /// Cluster networks by id, whose names the resolver gets.
-type ClusterNetworks = BTreeMap<String, Shared<OverlayNetwork>>;
+type ClusterNetworks = BTreeMap<NetworkId, Shared<OverlayNetwork>>;
 
 /// The daemon's connection to the resolver.
 #[derive(Debug)]
@@ -141,7 +142,7 @@ pub struct Dns {
 
 #[derive(Debug, Default)]
 struct State {
-    served: BTreeSet<String>,
+    served: BTreeSet<SandboxId>,
     cluster: ClusterNetworks,
     /// Whether the resolver was started or found. Before that nothing is sent; afterwards it gets everything
     /// at once.
@@ -170,7 +171,7 @@ impl Dns {
     }
 
     /// Whether the resolver has the sockets of a sandbox.
-    pub(crate) fn serves(&self, id: &str) -> bool {
+    pub(crate) fn serves(&self, id: &SandboxId) -> bool {
         self.lock().served.contains(id)
     }
 
@@ -200,7 +201,7 @@ impl Dns {
     }
 
     /// Resends the names of the cluster, and unregisters the `served` sandboxes that are not in `records`.
-    pub(crate) fn resync(&self, served: &[String], records: &[SandboxRecord]) -> Result<()> {
+    pub(crate) fn resync(&self, served: &[SandboxId], records: &[SandboxRecord]) -> Result<()> {
         self.lock().served = served.iter().cloned().collect();
         self.forget_sent();
         self.send_cluster()?;
@@ -250,7 +251,7 @@ impl Dns {
     pub(crate) fn connect(
         &self,
         spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
-    ) -> Result<Vec<String>> {
+    ) -> Result<Vec<SandboxId>> {
         let Some(resolver) = &self.resolver else { return Ok(Vec::new()) };
         let started = resolver.start(spawn);
         started
@@ -288,7 +289,7 @@ impl Dns {
             Ok(()) => {}
             // The background thread starts the resolver again and registers every sandbox.
             Err(error) => {
-                tracing::warn!(container = id, cause = crate::chain(&error), "the resolver was not told")
+                tracing::warn!(container = %id, cause = crate::chain(&error), "the resolver was not told")
             }
         }
     }
@@ -307,11 +308,11 @@ impl Dns {
     }
 
     /// Unregisters a sandbox. Otherwise the resolver's sockets would keep its namespace alive.
-    pub(crate) fn remove(&self, id: &str) {
+    pub(crate) fn remove(&self, id: &SandboxId) {
         if self.lock().served.remove(id)
-            && let Err(error) = self.send(&Request::Remove(id.to_owned()), &[])
+            && let Err(error) = self.send(&Request::Remove(id.clone()), &[])
         {
-            tracing::warn!(container = id, cause = crate::chain(&error), "the resolver was not told");
+            tracing::warn!(container = %id, cause = crate::chain(&error), "the resolver was not told");
         }
     }
 
@@ -322,7 +323,7 @@ impl Dns {
         }
         let begun = {
             let mut state = self.lock();
-            state.cluster = networks.iter().map(|n| (n.id.as_str().to_owned(), n.clone())).collect();
+            state.cluster = networks.iter().map(|n| (n.id.clone(), n.clone())).collect();
             state.begun
         };
         if begun && let Err(error) = self.send_cluster() {
@@ -355,7 +356,7 @@ impl Dns {
 }
 
 /// The difference between the names of two sets of networks.
-fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<String, Option<ZoneChange>> {
+fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<NetworkId, Option<ZoneChange>> {
     let gone = old.keys().filter(|id| !new.contains_key(*id)).map(|id| (id.clone(), None));
     let changed = new.iter().filter_map(|(id, network)| {
         let change = match old.get(id) {
@@ -393,7 +394,6 @@ fn presence(record: &crate::store::EndpointRecord) -> EndpointNames {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::NetworkId;
     use gantry_model::overlay::OverlayEndpoint;
 
     fn endpoints(count: u32) -> Vec<Shared<OverlayEndpoint>> {
@@ -406,9 +406,13 @@ mod tests {
         (1..=count).map(|n| endpoint(n).into()).collect()
     }
 
+    fn network_id(text: &str) -> NetworkId {
+        NetworkId::parse(text).expect("an id")
+    }
+
     fn networks(ids: &[&str], endpoints: &[Shared<OverlayEndpoint>]) -> ClusterNetworks {
         let network = |id: &str| OverlayNetwork {
-            id: NetworkId::parse(id).expect("an id"),
+            id: network_id(id),
             name: "net".into(),
             vni: 1,
             subnets: vec![],
@@ -418,7 +422,7 @@ mod tests {
             endpoints: endpoints.to_vec(),
             services: vec![],
         };
-        ids.iter().map(|id| ((*id).to_owned(), network(id).into())).collect()
+        ids.iter().map(|id| (network_id(id), network(id).into())).collect()
     }
 
     #[test]
@@ -438,8 +442,8 @@ mod tests {
     fn networks_that_went_are_told_and_those_that_stayed_are_not() {
         let all = endpoints(2);
         let (old, mut new) = (networks(&["a", "b"], &all), networks(&["b", "c"], &[]));
-        new.insert("b".into(), old["b"].clone());
+        new.insert(network_id("b"), old[&network_id("b")].clone());
         let changes = zone_changes(&old, &new);
-        assert_eq!(changes, [("a".to_owned(), None), ("c".to_owned(), Some(ZoneChange::default()))].into());
+        assert_eq!(changes, [(network_id("a"), None), (network_id("c"), Some(ZoneChange::default()))].into());
     }
 }

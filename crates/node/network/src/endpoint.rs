@@ -5,7 +5,7 @@ use crate::drivers::Wiring;
 use crate::error::{NetworkError, Result};
 use crate::firewall::PortRule;
 use crate::host::Sublink;
-use crate::id::random_id;
+use crate::id::random_bytes;
 use crate::ipam::{Addresses, AllocationError};
 use crate::local::find;
 use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, port_rules};
@@ -13,6 +13,7 @@ use crate::options;
 use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec, SandboxSpec};
 use crate::store::{EndpointRecord, PortRecord, SandboxRecord};
 use gantry_linux::netlink::link::{Mac, Port};
+use gantry_model::id::{EndpointId, NetworkId};
 use gantry_model::overlay::{IpFamily, OverlayNetwork, Subnet};
 use std::net::IpAddr;
 
@@ -95,14 +96,14 @@ impl Networks {
         wanted: &Attachment,
     ) -> Result<PlannedEndpoint> {
         let container = &record.spec;
-        let base = |network_id: &str, network_name: &str, prefix: &str| -> Result<Endpoint> {
-            if record.endpoints.iter().any(|e| e.endpoint.network_id == network_id) {
+        let base = |network_id: &NetworkId, network_name: &str, prefix: &str| -> Result<Endpoint> {
+            if record.endpoints.iter().any(|e| e.endpoint.network_id == *network_id) {
                 let (container, network) = (container.name.clone(), network_name.to_owned());
                 return Err(NetworkError::AlreadyConnected { container, network });
             }
             Ok(Endpoint {
-                id: random_id()?,
-                network_id: network_id.to_owned(),
+                id: EndpointId::from_random(random_bytes()?),
+                network_id: network_id.clone(),
                 network_name: network_name.to_owned(),
                 interface: interface(record, wanted, prefix)?,
                 addresses: Vec::new(),
@@ -118,7 +119,7 @@ impl Networks {
                 let Some(network) = self.overlay.network(&wanted.network) else {
                     return Err(NetworkError::NotFound(wanted.network.clone()));
                 };
-                let endpoint = base(network.id.as_str(), &network.name, "eth")?;
+                let endpoint = base(&network.id, &network.name, "eth")?;
                 return self.plan_overlay(inner, endpoint, &network, wanted);
             }
             Err(error) => return Err(error),
@@ -162,8 +163,7 @@ impl Networks {
                     network.name
                 )));
             };
-            let taken =
-                |e: crate::networks::EndpointRef<'_>| e.network == network.id.as_str() && e.address == ip;
+            let taken = |e: crate::networks::EndpointRef<'_>| *e.network == network.id && e.address == ip;
             if inner.sandboxes.values().flat_map(addresses_of).any(taken) {
                 let (address, network) = (ip.to_string(), network.name.clone());
                 return Err(NetworkError::AddressTaken { address, network });
@@ -259,7 +259,7 @@ fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget
 
 fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> PlannedEndpoint {
     let link = match wiring {
-        Wiring::Veth { .. } => format!("veth{}", endpoint.id.get(..8).unwrap_or_default()),
+        Wiring::Veth { .. } => format!("veth{}", endpoint.id.as_str().get(..8).unwrap_or_default()),
         Wiring::Sublink { .. } | Wiring::Plugin { .. } | Wiring::Nothing => String::new(),
     };
     let record = EndpointRecord { endpoint, link, lent: String::new(), leaving: false };
@@ -286,7 +286,7 @@ pub(crate) fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &st
 
 /// The DNS names of a container in a network.
 pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<String> {
-    let short = container.id.get(..12).unwrap_or(&container.id).to_owned();
+    let short = container.id.short().to_owned();
     let mut names = Vec::new();
     for name in std::iter::once(&container.name).chain(&wanted.names).chain([&short, &container.hostname]) {
         if !name.is_empty() && !names.contains(name) {

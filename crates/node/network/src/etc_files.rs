@@ -96,8 +96,7 @@ pub fn hosts(spec: &SandboxSpec, addresses: &[IpAddr], host_gateways: &[IpAddr])
     if !crate::options::turns_ipv6_off(spec.sysctls.iter().map(|(name, value)| (name.clone(), value)), "lo") {
         text += "::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\tip6-localnet\nff00::\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
     }
-    let hostname =
-        if spec.hostname.is_empty() { spec.id.get(..12).unwrap_or(&spec.id) } else { &spec.hostname };
+    let hostname = if spec.hostname.is_empty() { spec.id.short() } else { &spec.hostname };
     let whole = match spec.domainname.as_str() {
         "" => hostname.to_owned(),
         domain => format!("{hostname}.{domain}"),

@@ -1,11 +1,16 @@
-//! Random ids for networks, endpoints and files.
+//! Randomness for the ids of networks and endpoints, and for file names.
 
 use crate::error::{NetworkError, Result};
 
-/// Generates a random id of 64 hex digits.
-pub(crate) fn random_id() -> Result<String> {
+/// Generates the random bytes of an id.
+pub(crate) fn random_bytes() -> Result<[u8; 32]> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes)
         .map_err(|error| NetworkError::Random(std::io::Error::other(error.to_string())))?;
-    Ok(gantry_model::id::ContainerId::from_random(bytes).into())
+    Ok(bytes)
+}
+
+/// Generates 64 random hex digits.
+pub(crate) fn random_hex() -> Result<String> {
+    Ok(gantry_model::digest::Digest::from_bytes(random_bytes()?).hex())
 }

@@ -4,13 +4,14 @@ use crate::config::AddressPool;
 use crate::definition;
 use crate::drivers;
 use crate::error::{NetworkError, Result};
-use crate::id::random_id;
+use crate::id::random_bytes;
 use crate::ipam::{self, DEFAULT_IPAM, NULL_IPAM};
 use crate::networks::{Inner, LocalNetworkState, Networks, addresses_of, bridge_link};
 use crate::options;
 use crate::settings;
 use crate::store::SandboxRecord;
 use gantry_linux::netns::NetNs;
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::unique_local;
@@ -18,8 +19,8 @@ use gantry_model::subnet::unique_local;
 /// A container in a network, for the network's list of containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Container.
-    pub container_id: String,
+    /// The container's sandbox.
+    pub sandbox_id: SandboxId,
     /// Its name.
     pub container_name: String,
     /// Endpoint.
@@ -42,7 +43,7 @@ impl Networks {
                 spec.name
             )));
         }
-        self.make(random_id()?, now(), spec, &self.host.used_subnets()?)
+        self.make(NetworkId::local_from_random(random_bytes()?), now(), spec, &self.host.used_subnets()?)
     }
 
     /// Creates a network of another engine, with its id. It has worked beside the host's routes, so it may overlap them.
@@ -80,12 +81,12 @@ impl Networks {
         let adopted = |local: &&LocalNetworkState| {
             local.network.spec.scope == "swarm" && !keep.iter().any(|kept| kept.id == local.network.id)
         };
-        let gone: Vec<String> =
+        let gone: Vec<NetworkId> =
             self.lock().networks.values().filter(adopted).map(|local| local.network.id.clone()).collect();
         for id in gone {
-            if let Err(error) = self.undefine(&id).map(|_| self.settle_network_later(&id)) {
+            if let Err(error) = self.undefine(id.as_str()).map(|_| self.settle_network_later(&id)) {
                 tracing::debug!(
-                    network = id,
+                    network = %id,
                     cause = crate::chain(&error),
                     "a network of the cluster stays for now"
                 );
@@ -94,7 +95,7 @@ impl Networks {
     }
 
     /// `used` are the subnets of the host that it must leave alone.
-    fn make(&self, id: String, created: String, spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
+    fn make(&self, id: NetworkId, created: String, spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
         let made = self.make_with_plugins(Network { id: id.clone(), created, spec }, used);
         if made.is_err() && !self.lock().networks.contains_key(&id) {
             self.settle_network(&id);
@@ -203,20 +204,20 @@ impl Networks {
     }
 
     /// The containers in a network (local or overlay).
-    pub fn members(&self, network_id: &str) -> Vec<Member> {
+    pub fn members(&self, network_id: &NetworkId) -> Vec<Member> {
         let inner = self.lock();
         let mut members: Vec<Member> = inner
             .sandboxes
             .values()
             .flat_map(|record| record.endpoints.iter().map(move |e| (record, e)))
-            .filter(|(_, e)| e.endpoint.network_id == network_id)
+            .filter(|(_, e)| e.endpoint.network_id == *network_id)
             .map(|(record, e)| Member {
-                container_id: record.spec.id.clone(),
+                sandbox_id: record.spec.id.clone(),
                 container_name: record.spec.name.clone(),
                 endpoint: e.endpoint.clone(),
             })
             .collect();
-        members.sort_by(|a, b| a.container_id.cmp(&b.container_id));
+        members.sort_by(|a, b| a.sandbox_id.cmp(&b.sandbox_id));
         members
     }
 
@@ -283,7 +284,7 @@ impl Networks {
                 scope: "local".into(),
                 ..NetworkSpec::default()
             };
-            let id = random_id()?;
+            let id = NetworkId::local_from_random(random_bytes()?);
             if name == "bridge" {
                 definition::complete_families(&mut spec)?;
                 self.configure_default_bridge(&id, &mut spec)?;
@@ -297,7 +298,7 @@ impl Networks {
 
     /// Applies the settings to the default bridge. This happens at each start. Its subnets stay the same, because
     /// containers have addresses in them.
-    pub(crate) fn configure_default_bridge(&self, id: &str, spec: &mut NetworkSpec) -> Result<()> {
+    pub(crate) fn configure_default_bridge(&self, id: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         if wanted.is_off && self.may_switch_off(id)? {
             spec.driver = "null".into();
@@ -355,7 +356,7 @@ impl Networks {
     }
 
     /// Containers outlive the daemon, and keep their network. The default bridge then stays until a later start.
-    fn may_switch_off(&self, id: &str) -> Result<bool> {
+    fn may_switch_off(&self, id: &NetworkId) -> Result<bool> {
         let is_connected =
             |sandbox: &SandboxRecord| addresses_of(sandbox).any(|endpoint| endpoint.network == id);
         let sandboxes = self.store.sandboxes()?.into_iter().filter(is_connected);
@@ -382,7 +383,7 @@ impl Networks {
     }
 
     /// Gives the default bridge a subnet in each of its families that has none.
-    fn add_subnets(&self, id: &str, spec: &mut NetworkSpec) -> Result<()> {
+    fn add_subnets(&self, id: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         for family in spec.families() {
             if settings::config_of(spec, family)?.is_some() {
@@ -404,7 +405,7 @@ impl Networks {
     }
 
     /// Fills in driver, scope and addresses, and refuses overlapping subnets.
-    fn complete(&self, inner: &Inner, id: &str, spec: &mut NetworkSpec, used: &[Subnet]) -> Result<()> {
+    fn complete(&self, inner: &Inner, id: &NetworkId, spec: &mut NetworkSpec, used: &[Subnet]) -> Result<()> {
         if spec.driver.is_empty() {
             spec.driver = "bridge".into();
         }
@@ -455,12 +456,12 @@ impl Networks {
 
     /// The pools for subnets of a family. Without other settings, IPv6 has a unique local network for this
     /// node. It is derived from the id of the default network, which is random and does not change.
-    fn pools(&self, inner: &Inner, id: &str, family: IpFamily) -> Vec<AddressPool> {
+    fn pools(&self, inner: &Inner, id: &NetworkId, family: IpFamily) -> Vec<AddressPool> {
         let mut pools = self.config.pools.clone();
         pools.retain(|pool| pool.base.family() == family);
         if pools.is_empty() && family == IpFamily::V6 {
             let node = find(inner, "bridge").map_or(id, |bridge| &bridge.network.id);
-            pools.push(AddressPool { base: unique_local(node), size: 64 });
+            pools.push(AddressPool { base: unique_local(node.as_str()), size: 64 });
         }
         pools
     }
@@ -507,9 +508,7 @@ fn check_unused(inner: &Inner, local: &LocalNetworkState) -> Result<()> {
         .sandboxes
         .values()
         .filter(|record| record.endpoints.iter().any(|e| e.endpoint.network_id == *id))
-        .map(|record| {
-            format!("name:{:?} id:{:?}", record.spec.name, record.spec.id.get(..12).unwrap_or_default())
-        })
+        .map(|record| format!("name:{:?} id:{:?}", record.spec.name, record.spec.id.short()))
         .collect();
     if !users.is_empty() {
         return Err(NetworkError::InUse { name: name.clone(), endpoints: users.join(", ") });
@@ -580,7 +579,7 @@ fn check_link(inner: &Inner, new: &LocalNetworkState) -> Result<()> {
 /// Finds a network by id, name, or unique prefix of the id, in this order.
 pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a LocalNetworkState> {
     let reference = if reference == "default" { "bridge" } else { reference };
-    if let Some(local) = inner.networks.get(reference) {
+    if let Some(local) = NetworkId::parse(reference).ok().and_then(|id| inner.networks.get(&id)) {
         return Ok(local);
     }
     if let Some(local) = inner.networks.values().find(|local| local.network.spec.name == reference) {
@@ -589,7 +588,7 @@ pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a LocalNet
     let hits: Vec<&LocalNetworkState> = inner
         .networks
         .iter()
-        .filter(|(id, _)| !reference.is_empty() && id.starts_with(reference))
+        .filter(|(id, _)| !reference.is_empty() && id.as_str().starts_with(reference))
         .map(|(_, l)| l)
         .collect();
     match hits.as_slice() {

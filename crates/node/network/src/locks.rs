@@ -3,6 +3,7 @@
 //! The thread derives them from the newest state *while it holds the lock*. So an older state never
 //! overwrites a newer one.
 
+use gantry_model::id::SandboxId;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use std::sync::Arc;
 /// The locks of all sandboxes. A lock exists only while a thread uses it.
 #[derive(Debug, Default)]
 pub(crate) struct SandboxLocks {
-    open: Mutex<HashMap<String, Arc<Mutex<()>>>>,
+    open: Mutex<HashMap<SandboxId, Arc<Mutex<()>>>>,
 }
 
 impl SandboxLocks {
     /// Runs `work` while no other thread holds this sandbox's lock.
-    pub fn hold<T>(&self, sandbox: &str, work: impl FnOnce() -> T) -> T {
+    pub fn hold<T>(&self, sandbox: &SandboxId, work: impl FnOnce() -> T) -> T {
         let lock = {
             let mut open = self.open.lock();
-            Arc::clone(open.entry(sandbox.to_owned()).or_default())
+            Arc::clone(open.entry(sandbox.clone()).or_default())
         };
         let result = {
             let _alone = lock.lock();
@@ -43,11 +44,12 @@ mod tests {
     #[test]
     fn one_at_a_time_passes_and_nothing_stays() {
         let (locks, inside) = (SandboxLocks::default(), AtomicUsize::new(0));
+        let [a, b, c] = ["a", "b", "c"].map(|id| SandboxId::parse(id).unwrap());
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for _ in 0..200 {
-                        locks.hold("a", || {
+                        locks.hold(&a, || {
                             assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
                             std::thread::yield_now();
                             inside.fetch_sub(1, Ordering::SeqCst);
@@ -55,7 +57,7 @@ mod tests {
                     }
                 });
             }
-            scope.spawn(|| locks.hold("b", || locks.hold("c", || ())));
+            scope.spawn(|| locks.hold(&b, || locks.hold(&c, || ())));
         });
         assert!(locks.open.lock().is_empty());
     }

@@ -22,6 +22,7 @@ use crate::ports::Ports;
 use crate::shaping::Shaping;
 use crate::store::{SandboxRecord, Store};
 use gantry_linux::netns::{self, NetNs};
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::Network;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -54,12 +55,12 @@ pub struct Networks {
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
     /// Local networks by id.
-    pub networks: BTreeMap<String, LocalNetworkState>,
+    pub networks: BTreeMap<NetworkId, LocalNetworkState>,
     /// Sandboxes by container id.
-    pub sandboxes: HashMap<String, SandboxRecord>,
+    pub sandboxes: HashMap<SandboxId, SandboxRecord>,
     /// The sandboxes that are still being created. Other threads cannot write to their namespaces yet. The
     /// creator writes everything at the end.
-    pub building: HashSet<String>,
+    pub building: HashSet<SandboxId>,
     /// Host ports.
     pub ports: Ports,
 }
@@ -92,8 +93,8 @@ impl LocalNetworkState {
 }
 
 /// Name of the bridge of a user's network.
-pub fn bridge_link(id: &str) -> String {
-    format!("br-{}", id.get(..12).unwrap_or(id))
+pub fn bridge_link(id: &NetworkId) -> String {
+    format!("br-{}", id.short())
 }
 
 impl Networks {
@@ -209,9 +210,10 @@ impl Networks {
         self.load_networks()?;
         self.load_sandboxes()?;
         self.settle_strays();
-        for name in self.store.netns_ids()? {
-            if !self.lock().sandboxes.contains_key(&name) {
-                netns::delete(&self.store.netns(&name))?;
+        let known: HashSet<_> = self.lock().sandboxes.keys().map(|id| self.store.netns(id)).collect();
+        for file in self.store.netns_files()? {
+            if !known.contains(&file) {
+                netns::delete(&file)?;
             }
         }
         self.host.remove_draft()?;
@@ -289,7 +291,7 @@ impl Networks {
                 Err(error) => {
                     // The records do not survive a restart of the machine, so the namespace was there a moment ago.
                     tracing::warn!(
-                        container = id,
+                        container = %id,
                         cause = crate::chain(&error),
                         "the network of a container is not mounted here, and is given up; does this daemon run in a mount namespace of its own (PrivateTmp=, PrivateMounts=)?"
                     );
@@ -314,7 +316,7 @@ impl Networks {
             if let Err(error) = self.settle_ports(&mut inner, &mut record) {
                 // If someone else has the port by now, that must not stop the node.
                 let cause = crate::chain(&error);
-                tracing::error!(container = id, cause, "the published ports of a container lead nowhere");
+                tracing::error!(container = %id, cause, "the published ports of a container lead nowhere");
             }
             if record.ports != before {
                 self.store.keep_sandbox(&record)?;
@@ -329,7 +331,7 @@ impl Networks {
         let prefix = format!("{}:", self.config.table);
         let links = self.host.route("links", |socket| socket.links())?;
         let is_needed = |id: &str| {
-            locals.iter().any(|local| local.network.id == id && local.network.spec.driver != "null")
+            locals.iter().any(|local| local.network.id.as_str() == id && local.network.spec.driver != "null")
         };
         let gone: Vec<String> = links
             .into_iter()
@@ -432,7 +434,7 @@ pub(crate) fn port_rules(record: &SandboxRecord) -> Vec<PortRule> {
 /// An address of a sandbox in a network.
 pub(crate) struct EndpointRef<'a> {
     /// Network id.
-    pub network: &'a str,
+    pub network: &'a NetworkId,
     /// Address.
     pub address: IpAddr,
 }

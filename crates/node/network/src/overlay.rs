@@ -27,6 +27,7 @@ use crate::error::Result;
 use crate::firewall::{BridgeRules, MeshRules};
 use crate::host::Host;
 use gantry_linux::netlink::address::Address;
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::overlay::{OverlayNetwork, OverlayState, Subnet};
 use gantry_model::shared::Shared;
 use links::Links;
@@ -73,9 +74,9 @@ struct OverlayCache {
     state: Option<Arc<OverlayState>>,
     underlay_mtu: Option<u32>,
     /// The services of each network. If they do not change, the same object is kept.
-    services: HashMap<String, Arc<Services>>,
+    services: HashMap<NetworkId, Arc<Services>>,
     /// The tables of sandboxes. A table that is being written is not in here.
-    tables: HashMap<String, SandboxTable>,
+    tables: HashMap<SandboxId, SandboxTable>,
     /// The addresses of this node's leaving tasks that are being stopped.
     closed: BTreeSet<IpAddr>,
 }
@@ -110,7 +111,7 @@ impl Overlay {
             before.iter().flat_map(|state| &state.networks).any(|before| before.is_same(network))
         };
         let services = state.iter().flat_map(|state| &state.networks).map(|network| {
-            let id = network.id.as_str();
+            let id = &network.id;
             let old = old.get(id);
             let services = match old.filter(|_| is_as_before(network)) {
                 Some(same) => Arc::clone(same),
@@ -119,7 +120,7 @@ impl Overlay {
                     old.filter(|old| ***old == new).cloned().unwrap_or_else(|| Arc::new(new))
                 }
             };
-            (id.to_owned(), services)
+            (id.clone(), services)
         });
         known.services = services.collect();
         let address = |state: Option<&OverlayState>| state.map(|state| state.node_address);

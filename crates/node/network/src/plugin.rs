@@ -11,17 +11,18 @@ pub(crate) use driver::{move_in, return_links};
 use crate::error::{NetworkError, Result};
 use crate::ipam::{DEFAULT_IPAM, NULL_IPAM};
 use crate::networks::Networks;
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::NetworkSpec;
 use gantry_plugin::{Kind, PendingCleanups, Plugin};
 
 const NETWORK: &str = "network ";
 const ENDPOINT: &str = "endpoint ";
 
-fn network_holder(network: &str) -> String {
+fn network_holder(network: &NetworkId) -> String {
     format!("{NETWORK}{network}")
 }
 
-fn endpoint_holder(sandbox: &str, network: &str) -> String {
+fn endpoint_holder(sandbox: &SandboxId, network: &NetworkId) -> String {
     format!("{ENDPOINT}{sandbox} {network}")
 }
 
@@ -52,7 +53,7 @@ impl Networks {
     }
 
     /// Whether a plug-in drives the network with this id. It gets all options of an endpoint.
-    pub fn is_of_plugin(&self, network: &str) -> bool {
+    pub fn is_of_plugin(&self, network: &NetworkId) -> bool {
         self.lock()
             .networks
             .get(network)
@@ -60,17 +61,17 @@ impl Networks {
     }
 
     /// Gives back what plug-ins have given a network. Blocks.
-    pub(crate) fn settle_network(&self, network: &str) {
+    pub(crate) fn settle_network(&self, network: &NetworkId) {
         self.pending_cleanups().release(&network_holder(network));
     }
 
     /// The same without waiting.
-    pub(crate) fn settle_network_later(&self, network: &str) {
-        self.pending_cleanups().release_orphans(NETWORK, |other| other != network);
+    pub(crate) fn settle_network_later(&self, network: &NetworkId) {
+        self.pending_cleanups().release_orphans(NETWORK, |other| other != network.as_str());
     }
 
     /// Gives back what plug-ins have given a sandbox in a network. Blocks.
-    pub(crate) fn settle_endpoint(&self, sandbox: &str, network: &str) {
+    pub(crate) fn settle_endpoint(&self, sandbox: &SandboxId, network: &NetworkId) {
         self.pending_cleanups().release(&endpoint_holder(sandbox, network));
     }
 
@@ -79,9 +80,12 @@ impl Networks {
         let inner = self.lock();
         self.pending_cleanups().release_orphans(ENDPOINT, |holder| {
             let (sandbox, network) = holder.split_once(' ').unwrap_or_default();
-            let endpoints = inner.sandboxes.get(sandbox).into_iter().flat_map(|record| &record.endpoints);
-            endpoints.into_iter().any(|it| it.endpoint.network_id == network)
+            let record = SandboxId::parse(sandbox).ok().and_then(|id| inner.sandboxes.get(&id));
+            let endpoints = record.into_iter().flat_map(|record| &record.endpoints);
+            endpoints.into_iter().any(|it| it.endpoint.network_id.as_str() == network)
         });
-        self.pending_cleanups().release_orphans(NETWORK, |network| inner.networks.contains_key(network));
+        self.pending_cleanups().release_orphans(NETWORK, |network| {
+            NetworkId::parse(network).is_ok_and(|id| inner.networks.contains_key(&id))
+        });
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::ipam::ReservedAddresses;
 pub use gantry_model::endpoint::{Endpoint, EndpointAddress};
+use gantry_model::id::SandboxId;
 use gantry_model::one_or_many;
 use gantry_model::overlay::Transport;
 use gantry_model::qos_class::NetworkQos;
@@ -14,8 +15,8 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SandboxSpec {
-    /// The container's id (64 hex digits).
-    pub id: String,
+    /// The sandbox's id.
+    pub id: SandboxId,
     /// The container's name, for messages and the network's list of containers.
     pub name: String,
     /// Host name.
@@ -132,8 +133,8 @@ pub struct BoundPort {
 /// An existing sandbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sandbox {
-    /// The container's id.
-    pub id: String,
+    /// The sandbox's id.
+    pub id: SandboxId,
     /// File on which the namespace is mounted, for the OCI configuration.
     pub netns: PathBuf,
     /// Its endpoints, one for each network.

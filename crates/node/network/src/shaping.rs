@@ -20,6 +20,7 @@ use gantry_linux::netlink::classifier::{AttachPoint, Classifier, Rule};
 use gantry_linux::netlink::link::{Change, Kind, Link, NewLink, change};
 use gantry_linux::netlink::qdisc::{self, Handle, HtbClass, Qdisc};
 use gantry_linux::netlink::{Batch, Message, Socket};
+use gantry_model::id::SandboxId;
 use gantry_model::qos_class::{Bandwidth, NetworkQos, Priority};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ struct ShapingState {
     /// The link for what leaves, and the ifb for what arrives.
     links: [u32; 2],
     /// The sandbox of each index.
-    indexes: BTreeMap<u16, String>,
+    indexes: BTreeMap<u16, SandboxId>,
 }
 
 fn class(index: u16) -> Handle {
@@ -102,7 +103,7 @@ impl ShapingState {
     }
 
     /// The index of a sandbox. One with a class gets its own at the first call.
-    fn index(&mut self, host: &Host, id: &str, rates: NetworkQos) -> Result<u16> {
+    fn index(&mut self, host: &Host, id: &SandboxId, rates: NetworkQos) -> Result<u16> {
         if (rates.inward.promised, rates.outward.promised, rates.priority) == (0, 0, Priority::Normal) {
             return Ok(UNCLASSIFIED_INDEX);
         }
@@ -113,12 +114,12 @@ impl ShapingState {
             (UNCLASSIFIED_INDEX + 1..u16::MAX - FIRST_CLASS).find(|index| !self.indexes.contains_key(index));
         let index = index
             .ok_or_else(|| NetworkError::Refused("this node has no room for another class".to_owned()))?;
-        self.indexes.insert(index, id.to_owned());
+        self.indexes.insert(index, id.clone());
         send(host, self.add_class(index, rates)).map(|()| index)
     }
 
     /// Leads the packets of one veth pair to the class of its sandbox.
-    fn lead(&mut self, host: &Host, id: &str, rates: NetworkQos, veth: u32) -> Result<()> {
+    fn lead(&mut self, host: &Host, id: &SandboxId, rates: NetworkQos, veth: u32) -> Result<()> {
         let index = self.index(host, id, rates)?;
         let (tag, divert) = (
             load(Rule::Tag(index))?,
@@ -195,7 +196,7 @@ impl Shaping {
         &self,
         host: &Host,
         inside: &mut Socket,
-        id: &str,
+        id: &SandboxId,
         rates: NetworkQos,
         endpoint: &EndpointRecord,
     ) -> Result<()> {
@@ -233,7 +234,7 @@ impl Shaping {
     }
 
     /// Removes the classes of a sandbox.
-    pub fn forget(&self, host: &Host, id: &str) -> Result<()> {
+    pub fn forget(&self, host: &Host, id: &SandboxId) -> Result<()> {
         let mut shared = self.lock();
         let Some(shared) = &mut *shared else { return Ok(()) };
         let gone = shared.indexes.extract_if(.., |_, owner| owner == id);

@@ -7,6 +7,7 @@ use crate::error::{NetworkError, Result};
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
 use gantry_model::format::{FormatError, NewerFormatError};
+use gantry_model::id::SandboxId;
 use gantry_model::network::Network;
 pub(crate) use overlay::SavedOverlay;
 use serde::de::DeserializeOwned;
@@ -115,13 +116,14 @@ impl Store {
     }
 
     /// The file on which a sandbox's namespace is mounted.
-    pub fn netns(&self, id: &str) -> PathBuf {
-        self.netns_dir().join(id)
+    pub fn netns(&self, id: &SandboxId) -> PathBuf {
+        self.netns_dir().join(id.as_str())
     }
 
-    /// The names in the folder of namespaces.
-    pub fn netns_ids(&self) -> Result<Vec<String>> {
-        names(&self.netns_dir())
+    /// The files in the directory of namespaces.
+    pub fn netns_files(&self) -> Result<Vec<PathBuf>> {
+        let dir = self.netns_dir();
+        Ok(names(&dir)?.into_iter().map(|name| dir.join(name)).collect())
     }
 
     /// The networks; `None` before the first start.
@@ -158,7 +160,7 @@ impl Store {
     }
 
     /// Deletes the record of a sandbox.
-    pub fn forget_sandbox(&self, id: &str) -> Result<()> {
+    pub fn forget_sandbox(&self, id: &SandboxId) -> Result<()> {
         remove(&self.sandbox_dir().join(format!("{id}.json")))
     }
 }

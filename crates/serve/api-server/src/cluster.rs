@@ -5,6 +5,7 @@ use crate::daemon::Daemon;
 use gantry_api::network::{PeerInfo, ServiceInfo, ServiceTask};
 use gantry_cluster::LocalInfo;
 use gantry_http_server::ApiError;
+use gantry_model::id::NetworkId;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeMap;
@@ -42,13 +43,13 @@ impl Daemon {
 
     /// Removes a network of the cluster.
     pub async fn remove_cluster_network(&self, network: &Network) -> Result<(), ApiError> {
-        Ok(self.cluster.remove_network(&network.id).await?)
+        Ok(self.cluster.remove_network(network.id.as_str()).await?)
     }
 
     /// The nodes of an overlay network and, on request, its services.
     pub async fn overlay_details(
         &self,
-        network: &str,
+        network: &NetworkId,
         verbose: bool,
     ) -> (Option<Vec<PeerInfo>>, Option<BTreeMap<String, ServiceInfo>>) {
         if !self.is_manager() {
@@ -75,7 +76,7 @@ impl Daemon {
         for service in self.cluster.services().await.unwrap_or_default() {
             let own = inside.iter().filter(|task| task.service_id == service.id);
             let tasks: Vec<ServiceTask> = own.map(|task| service_task(task, network)).collect();
-            let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network_id == network);
+            let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network_id == *network);
             if tasks.is_empty() && vip.is_none() {
                 continue;
             }
@@ -94,12 +95,12 @@ fn bare(cidr: &str) -> &str {
     cidr.split('/').next().unwrap_or(cidr)
 }
 
-fn address_in<'a>(task: &'a Task, network: &str) -> Option<&'a str> {
-    let place = task.networks_attachments.iter().find(|place| place.network_id == network)?;
+fn address_in<'a>(task: &'a Task, network: &NetworkId) -> Option<&'a str> {
+    let place = task.networks_attachments.iter().find(|place| place.network_id == *network)?;
     place.addresses.first().map(|cidr| bare(cidr))
 }
 
-fn service_task(task: &Task, network: &str) -> ServiceTask {
+fn service_task(task: &Task, network: &NetworkId) -> ServiceTask {
     let slot = if task.slot == 0 { task.node_id.to_string() } else { task.slot.to_string() };
     ServiceTask {
         name: format!("{}.{slot}.{}", task.service_name, task.id),

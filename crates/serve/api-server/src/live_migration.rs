@@ -127,7 +127,8 @@ impl LiveMigration<'_> {
 
     /// Sends a request about the container of a task to its node. Returns the body of a good answer.
     async fn ask(&self, task: &Task, method: Method, query: &str, body: Body) -> Result<Body, ApiError> {
-        let container = task.status.container_status.as_ref().map_or("", |status| &status.container_id);
+        let container =
+            task.status.container_status.as_ref().map_or("", |status| status.container_id.as_str());
         // A node has reported the id, and it becomes part of a path.
         let container =
             gantry_model::id::ContainerId::parse(container).map_err(|e| ApiError::internal(e.to_string()))?;

@@ -189,7 +189,8 @@ async fn require(
             admission::resource(authorizer, principal, verb, &resource)?;
             if subject == ResourceParam::Exec {
                 // Somebody else may have created it.
-                if authorizer.node.engine.processes.get(named)?.spec.privileged {
+                let exec = gantry_engine::Processes::parse_id(named)?;
+                if authorizer.node.engine.processes.get(&exec)?.spec.privileged {
                     principal.require(&Operation::named(Verb::Use, Kind::Privileged, "mode"))?;
                 }
             } else if !principal.is_unlimited() {

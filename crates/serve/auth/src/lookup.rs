@@ -3,6 +3,7 @@
 use crate::Authorizer;
 use gantry_http_server::ApiError;
 use gantry_images::Store;
+use gantry_model::id::NetworkId;
 use gantry_model::network::Network;
 use gantry_model::reference::Reference;
 use gantry_network::ErrorKind;
@@ -42,7 +43,7 @@ pub async fn network(
 /// Finds a network of the cluster. A worker knows only those that it has joined.
 pub async fn cluster_network(authorizer: &Authorizer, reference: &str) -> Result<Option<Network>, ApiError> {
     if !authorizer.node.cluster.info().control_available {
-        let matches = |network: &Network| network.spec.name == reference || network.id == reference;
+        let matches = |network: &Network| network.spec.name == reference || network.id.as_str() == reference;
         return Ok(authorizer.node.networks.overlays().into_iter().find(matches));
     }
     match authorizer.node.cluster.network(reference).await {
@@ -55,11 +56,11 @@ pub async fn cluster_network(authorizer: &Authorizer, reference: &str) -> Result
 /// The networks `host`, `none` and `bridge` for services. Each task uses that of its own node, so the name
 /// serves as the id.
 fn of_every_node(authorizer: &Authorizer, reference: &str) -> Result<Option<Network>, ApiError> {
-    if !matches!(reference, "host" | "none" | "bridge") {
+    let ("host" | "none" | "bridge", Ok(id)) = (reference, NetworkId::parse(reference)) else {
         return Ok(None);
-    }
+    };
     let mut network = authorizer.node.networks.inspect(reference)?;
-    network.id = reference.to_owned();
+    network.id = id;
     network.spec.scope = "swarm".to_owned();
     Ok(Some(network))
 }

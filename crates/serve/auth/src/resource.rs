@@ -68,7 +68,7 @@ impl Resource {
 
     /// A network.
     pub fn network(network: &Network) -> Self {
-        Self::new(Kind::Network, &network.id, &network.spec.name, &network.spec.labels)
+        Self::new(Kind::Network, network.id.as_str(), &network.spec.name, &network.spec.labels)
     }
 
     /// A service or a job.
@@ -173,13 +173,11 @@ impl ResourceParam {
         let refused = |error| ApiError::from(gantry_cluster::Error::from(error));
         Ok(match self {
             Self::Container => Resource::container(&authorizer.node.engine.containers.get(reference)?),
-            Self::Exec => Resource::container(
-                &authorizer
-                    .node
-                    .engine
-                    .containers
-                    .get(authorizer.node.engine.processes.get(reference)?.container.as_str())?,
-            ),
+            Self::Exec => {
+                let engine = &authorizer.node.engine;
+                let exec = engine.processes.get(&gantry_engine::Processes::parse_id(reference)?)?;
+                Resource::container(&engine.containers.get(exec.container.as_str())?)
+            }
             Self::Volume => Resource::volume(&authorizer.node.engine.volumes.inspect(reference).await?),
             Self::Network => Resource::network(&crate::lookup::network(authorizer, reference, scope).await?),
             Self::Service => {

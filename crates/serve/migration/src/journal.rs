@@ -11,6 +11,7 @@ use crate::files;
 use crate::plan::ExecutionPlan;
 use gantry_api::migration::{Phase, Status};
 use gantry_model::container::ContainerStatus;
+use gantry_model::id::NetworkId;
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,7 @@ pub struct Journal {
     /// Ids.
     pub containers: Vec<String>,
     /// Ids.
-    pub networks: Vec<String>,
+    pub networks: Vec<NetworkId>,
     /// All local networks of Docker, taken or not.
     pub theirs: Vec<NetworkSpec>,
     pub volumes: Vec<String>,

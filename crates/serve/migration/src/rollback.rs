@@ -211,13 +211,15 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
             member.container_name
         ));
     }
-    join_all(members.iter().map(|member| node.engine.containers.stop(&member.container_id, None, None)))
-        .await;
+    join_all(
+        members.iter().map(|member| node.engine.containers.stop(member.sandbox_id.as_str(), None, None)),
+    )
+    .await;
     let (node, networks, reports) = (Arc::clone(node), networks(node, journal), reports.clone());
     blocking(move || {
         for network in networks {
             node.networks
-                .remove(&network.id)
+                .remove(network.id.as_str())
                 .map_err(failed(format!("give back network {}", network.spec.name)))?;
         }
         if let Some(Err(error)) = before.map(|subnets| node.networks.renumber_default(subnets)) {

@@ -64,7 +64,7 @@ async fn set_ingress(cluster: &Cluster, theirs: Option<NetworkSpec>) -> gantry_c
         return Ok(());
     }
     if let Some(own) = own {
-        cluster.remove_network(&own.id).await?;
+        cluster.remove_network(own.id.as_str()).await?;
     }
     match theirs {
         Some(spec) => cluster.create_network(spec).await.map(drop),

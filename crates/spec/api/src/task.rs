@@ -60,6 +60,7 @@ fn network_object(network: &Network) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gantry_model::id::NetworkId;
     use gantry_model::network::NetworkSpec;
     use gantry_model::service::Version;
     use gantry_model::task::NetworkAttachment;
@@ -67,7 +68,7 @@ mod tests {
     #[test]
     fn attachments_hold_the_network_and_slots_of_jobs_begin_at_nothing() {
         let attachment = |id: &str| NetworkAttachment {
-            network_id: id.into(),
+            network_id: NetworkId::parse(id).unwrap(),
             addresses: vec!["10.0.1.7/24".into()],
             aliases: vec![],
         };
@@ -77,7 +78,7 @@ mod tests {
             ..Task::default()
         };
         let spec = NetworkSpec { name: "front".into(), driver: "overlay".into(), ..NetworkSpec::default() };
-        let networks = [Network { id: "n1".into(), spec, ..Network::default() }];
+        let networks = [Network { id: NetworkId::parse("n1").unwrap(), spec, ..Network::default() }];
         let shown = view(&task, &networks).unwrap();
         let first = &shown["NetworksAttachments"][0];
         assert_eq!(

@@ -1,5 +1,6 @@
 //! A mount of a container: its source, its destination, and its options.
 
+use crate::digest::ImageId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -60,8 +61,9 @@ pub enum MountSource {
     Image {
         /// Name of the image in the request.
         name: String,
-        /// Its id; empty until the container is created.
-        id: String,
+        /// Its id; `None` until the container is created.
+        #[serde(with = "crate::empty_as_none")]
+        id: Option<ImageId>,
         /// The part of the image to mount.
         subpath: String,
     },

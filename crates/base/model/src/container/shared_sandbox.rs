@@ -1,6 +1,7 @@
 //! A berth: a network namespace and listening sockets that containers have one after the other, or side by side.
 
 use super::Port;
+use crate::id::SandboxId;
 use serde::{Deserialize, Serialize};
 
 /// A container's berth. The first container that starts makes it, from its own settings for networks and ports. It lasts
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedSandbox {
     /// Containers with the same id share it. It consists of letters, digits, `-` and `_`.
-    pub id: String,
+    pub id: SandboxId,
     /// The sockets that this container gets, from descriptor 3 on (sd_listen_fds(3)).
     pub sockets: Vec<ListeningSocket>,
 }

@@ -3,6 +3,7 @@
 use super::{
     ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, SharedSandbox, UserNamespace,
 };
+use crate::id::SandboxId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -192,7 +193,7 @@ pub enum NetworkMode {
     /// The network of another container, by id or name.
     Container(String),
     /// A standalone sandbox, by id. It can hold several containers, and outlives them.
-    Sandbox(String),
+    Sandbox(SandboxId),
     /// A network with this name or id.
     Named(String),
 }

@@ -2,7 +2,7 @@
 
 use super::Settings;
 use super::record::RequestCounts;
-use crate::id::{ResourceId, ServiceId, TaskId};
+use crate::id::{NetworkId, ReportedContainerId, ResourceId, SandboxId, ServiceId, TaskId};
 use crate::subnet::Subnet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 #[serde(default, rename_all = "PascalCase")]
 pub struct Victim {
     /// The container's id; `None`: the node itself.
-    pub container: Option<String>,
+    pub container: Option<ReportedContainerId>,
     /// Its name for people.
     pub name: String,
 }
@@ -83,7 +83,7 @@ pub struct NodeInventory {
 pub struct ObservedContainer {
     /// Id.
     #[serde(rename = "ID")]
-    pub id: String,
+    pub id: ReportedContainerId,
     /// Name.
     pub name: String,
     /// The task whose container it is.
@@ -95,7 +95,7 @@ pub struct ObservedContainer {
     /// Whether it runs, and has passed its health check if it has one.
     pub is_healthy: bool,
     /// The id of the container or sandbox whose network namespace it has, if that is not its own.
-    pub network_of: Option<String>,
+    pub network_of: Option<SandboxId>,
     /// Its addresses.
     pub addresses: Vec<ObservedAddress>,
 }
@@ -105,7 +105,7 @@ pub struct ObservedContainer {
 #[serde(rename_all = "PascalCase")]
 pub struct ObservedAddress {
     /// The network's id.
-    pub network: String,
+    pub network: NetworkId,
     /// The address.
     #[serde(rename = "IP")]
     pub ip: IpAddr,

@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Removes a network that nothing uses.
     pub async fn remove_network(&self, reference: &str) -> Result<()> {
-        let id = find::network(self.state().await?.as_ref(), reference)?.id();
+        let id = find::network(self.state().await?.as_ref(), reference)?.network.id.clone();
         self.write(Request::RemoveNetwork { id }).await.map(drop)
     }
 

@@ -7,6 +7,7 @@ use gantry_cluster::{
     AttachRequest, ErrorKind, InitRequest, LocalNodeState, LogMessages, LogOptions, RegistryAuthFrom,
     Rollback, Rotate, Timing,
 };
+use gantry_model::id::ReportedContainerId;
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::{Availability, NodeRole, NodeState, Reachability};
 use gantry_model::secret::DataSpec;
@@ -120,7 +121,7 @@ async fn any_manager_answers_and_tasks_spread_over_all_nodes(store: Store) {
     two.cluster.create_network(network).await.expect("network");
     let request = AttachRequest {
         network: "back".into(),
-        container_id: "c".into(),
+        container_id: ReportedContainerId::parse("c").expect("an id"),
         names: vec!["n".into()],
         ..Default::default()
     };

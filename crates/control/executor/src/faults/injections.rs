@@ -12,7 +12,7 @@ use gantry_model::fault::{
     Entry, FaultEvent, Injection, InjectionRequest, NodeInventory, ObservedAddress, ObservedContainer,
     RequestCounts,
 };
-use gantry_model::id::{ResourceId, TaskId};
+use gantry_model::id::{ResourceId, SandboxId, TaskId};
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,7 +195,8 @@ fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Opti
         return None;
     }
     let network_of = match spec.network {
-        NetworkMode::Container(id) | NetworkMode::Sandbox(id) => Some(id),
+        NetworkMode::Container(id) => SandboxId::parse(&id).ok(),
+        NetworkMode::Sandbox(id) => Some(id),
         _ => None,
     };
     let compose_service = labels
@@ -207,7 +208,7 @@ fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Opti
     let addresses =
         endpoints.flat_map(|one| one.ips().map(|ip| ObservedAddress { network: one.network_id.clone(), ip }));
     Some(ObservedContainer {
-        id: id.to_string(),
+        id: (&id).into(),
         name,
         task,
         compose_service,

@@ -6,6 +6,7 @@ use crate::LABEL_TASK_ID;
 use gantry_engine::{ContainerView, Event};
 use gantry_injector::{Container, InjectRequest, Process, Reply};
 use gantry_model::fault::{Effect, FaultEvent, Injection, Policy};
+use gantry_model::id::ReportedContainerId;
 use gantry_model::subnet::Subnet;
 use std::fs;
 use std::io;
@@ -116,13 +117,13 @@ fn build_request(agent: &FaultAgent, injection: &Injection) -> Result<InjectRequ
         .map_err(|error| format!("read the fault: {error}"))?
         .effect;
     let containers = &agent.engine.containers;
-    let container = |id: &String| {
-        let view = containers.get(id).map_err(|error| error.to_string())?;
+    let container = |id: &ReportedContainerId| {
+        let view = containers.get(id.as_str()).map_err(|error| error.to_string())?;
         if matches!(effect, Effect::DiskSlow { .. }) && has_disk_limits(&view) {
             return Err("the container has limits of its own for disks".to_owned());
         }
         let process = Process::with_pid(view.state.pid).ok_or("the container does not run")?;
-        Ok(Container { process, cgroup: containers.cgroup(id).map_err(|error| error.to_string())? })
+        Ok(Container { process, cgroup: containers.cgroup(id.as_str()).map_err(|error| error.to_string())? })
     };
     let container = injection.victim.container.as_ref().map(container).transpose()?;
     let dying = if effect == Effect::NodeDown { containers.list() } else { Vec::new() };

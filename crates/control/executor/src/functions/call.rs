@@ -7,6 +7,7 @@ use gantry_engine::{
     AttachOptions, Attachment, CreateRequest, Engine, Exit, RemoveOptions, StdStream, Wait, WaitCondition,
 };
 use gantry_model::function::IoFormat;
+use gantry_model::id::ContainerId;
 use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -39,7 +40,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A container for one call. Dropping it removes the container.
 pub struct Call {
     engine: Engine,
-    id: String,
+    id: ContainerId,
     attachment: Attachment,
     exit: Option<Wait>,
     is_over: bool,
@@ -54,7 +55,7 @@ impl std::fmt::Debug for Call {
 impl Call {
     /// Starts a container. Its program runs and waits for input.
     pub async fn begin(engine: &Engine, request: CreateRequest) -> gantry_engine::Result<Self> {
-        let id = engine.containers.create(request).await?.id.to_string();
+        let id = engine.containers.create(request).await?.id;
         let options = AttachOptions {
             stdin: true,
             stdout: true,
@@ -62,22 +63,22 @@ impl Call {
             stream: true,
             ..AttachOptions::default()
         };
-        let attachment = match engine.processes.attach(&id, options).await {
+        let attachment = match engine.processes.attach(id.as_str(), options).await {
             Ok(attachment) => attachment,
             Err(error) => {
                 remove(engine, &id).await;
                 return Err(error);
             }
         };
-        let exit = engine.containers.wait(&id, WaitCondition::NextExit).ok();
+        let exit = engine.containers.wait(id.as_str(), WaitCondition::NextExit).ok();
         let call = Self { engine: engine.clone(), id, attachment, exit, is_over: false };
-        call.engine.containers.start(&call.id).await?;
+        call.engine.containers.start(call.id.as_str()).await?;
         Ok(call)
     }
 
     /// Whether its program has ended already.
     pub fn is_over(&self) -> bool {
-        self.engine.containers.get(&self.id).map_or(true, |view| view.state.pid == 0)
+        self.engine.containers.get(self.id.as_str()).map_or(true, |view| view.state.pid == 0)
     }
 
     /// How its program has ended.
@@ -93,16 +94,16 @@ impl Drop for Call {
     fn drop(&mut self) {
         // One that has ended removes itself.
         if !self.is_over {
-            let (engine, id) = (self.engine.clone(), std::mem::take(&mut self.id));
+            let (engine, id) = (self.engine.clone(), self.id.clone());
             gantry_task::spawn(async move { remove(&engine, &id).await });
         }
     }
 }
 
-async fn remove(engine: &Engine, id: &str) {
+async fn remove(engine: &Engine, id: &ContainerId) {
     let options = RemoveOptions { force: true, volumes: true, link: false };
-    if let Err(error) = engine.containers.remove(id, options).await {
-        tracing::debug!(container = id, error = error.full_message(), "remove the container of a call");
+    if let Err(error) = engine.containers.remove(id.as_str(), options).await {
+        tracing::debug!(container = %id, error = error.full_message(), "remove the container of a call");
     }
 }
 

@@ -5,6 +5,7 @@ use super::{is_of_node, joined_by, needs_ingress_address, network_of};
 use crate::allocator::subnets_of;
 use crate::object::ClusterNetwork;
 use crate::state::State;
+use gantry_model::id::NetworkId;
 use gantry_model::overlay::Subnet;
 use gantry_model::service::{NetworkAttachmentConfig, Service};
 use gantry_model::task::{NetworkAttachment, Task};
@@ -16,7 +17,7 @@ pub struct TaskNetworks(Vec<TaskNetwork>);
 
 enum TaskNetwork {
     /// A network that each node has by itself. The node assigns the address.
-    OfNode { id: String, aliases: Vec<String> },
+    OfNode { id: NetworkId, aliases: Vec<String> },
     /// A network of the cluster.
     OfCluster { network: Arc<ClusterNetwork>, pools: Vec<Pool>, asked: Vec<String>, aliases: Vec<String> },
 }
@@ -32,7 +33,7 @@ impl TaskNetworks {
         if service.is_some_and(|service| needs_ingress_address(state, service))
             && let Some(network) = state.ingress_network()
         {
-            let target = network.network.id.clone();
+            let target = network.network.id.to_string();
             let config = NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() };
             places.push(TaskNetwork::resolve(state, task, &config)?);
         }
@@ -48,7 +49,7 @@ impl TaskNetworks {
 impl TaskNetwork {
     fn resolve(state: &State, task: &Task, config: &NetworkAttachmentConfig) -> Result<Self, String> {
         if is_of_node(&config.target) {
-            return Ok(Self::OfNode { id: config.target.clone(), aliases: config.aliases.clone() });
+            return Ok(Self::OfNode { id: config.network_id(), aliases: config.aliases.clone() });
         }
         let network = network_of(state, &config.target)
             .ok_or_else(|| format!("network {} not found", config.target))?;

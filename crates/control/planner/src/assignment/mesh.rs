@@ -6,6 +6,7 @@ use crate::autoscaler::sleeps;
 use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
+use gantry_model::id::NetworkId;
 use gantry_model::overlay::{IngressPort, IngressState, IngressTask, MeshNode};
 use gantry_model::service::{PublishMode, Service};
 use gantry_model::task::{NetworkAttachment, Task};
@@ -92,7 +93,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
 /// The task's addresses in the network that gives it its default gateway: the first one that is not internal.
 pub fn gateway_addresses(state: &State, task: &Task) -> Option<Vec<IpAddr>> {
     let has_way_out =
-        |id: &str| state.networks().get(id).is_some_and(|n| !n.network.spec.internal && !n.is_of_nodes());
+        |id: &NetworkId| state.network(id).is_some_and(|n| !n.network.spec.internal && !n.is_of_nodes());
     let attachment =
         task.networks_attachments.iter().find(|attachment| has_way_out(&attachment.network_id))?;
     Some(addresses_of(attachment))

@@ -79,14 +79,14 @@ pub fn finishes(state: &State, task: &Task) -> bool {
         && answers(state, &task.node_id)
 }
 
-fn addresses_in(task: &Task, network: &str) -> Vec<IpAddr> {
-    let here = task.networks_attachments.iter().find(|attachment| attachment.network_id == network);
+fn addresses_in(task: &Task, network: &NetworkId) -> Vec<IpAddr> {
+    let here = task.networks_attachments.iter().find(|attachment| attachment.network_id == *network);
     here.iter().flat_map(|here| &here.addresses).filter_map(|address| address_of(address)).collect()
 }
 
 /// The addresses of a task in a network, and the address of its node's tunnel endpoint. None before the task
 /// has a node, while another task still has them before a move, and after it has ended.
-fn location_of(state: &State, task: &Task, network: &str) -> Option<(Vec<IpAddr>, IpAddr)> {
+fn location_of(state: &State, task: &Task, network: &NetworkId) -> Option<(Vec<IpAddr>, IpAddr)> {
     if !is_placed(task) || task.status.state.is_terminal() || holder(state, task).is_some() {
         return None;
     }
@@ -113,7 +113,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     members.dedup_by(|(a, _), (b, _)| a.addresses == b.addresses);
     let endpoints: Vec<Shared<OverlayEndpoint>> = members.into_iter().map(|(one, _)| one.into()).collect();
     Some(OverlayNetwork {
-        id: NetworkId::parse(id).ok()?,
+        id: id.clone(),
         name: spec.name.clone(),
         vni: network.vni,
         subnets: spec.subnets().map(|(subnet, _)| subnet).collect(),
@@ -158,7 +158,7 @@ impl<'s> Changes<'s> {
 
     /// A network in the new state, made from its form in the old state.
     pub fn follow(&self, seen: &Shared<OverlayNetwork>, network: &ClusterNetwork) -> Shared<OverlayNetwork> {
-        let id = network.network.id.as_str();
+        let id = &network.network.id;
         let services = self.services_of(network);
         let mut called: BTreeSet<&str> = BTreeSet::new();
         for (name, now) in &services {
@@ -213,7 +213,7 @@ impl<'s> Changes<'s> {
     /// The members that may have changed in a network, by their addresses.
     fn endpoints_of(
         &self,
-        network: &str,
+        network: &NetworkId,
         others: &[&Task],
         taken: &HashSet<&str>,
     ) -> BTreeMap<Vec<IpAddr>, Option<OverlayEndpoint>> {
@@ -261,7 +261,12 @@ fn names_of_services(services: &[Shared<ServiceVip>]) -> HashSet<&str> {
 }
 
 /// A member of a network. `taken` are the names that belong to services.
-fn endpoint(state: &State, task: &Task, network: &str, taken: &HashSet<&str>) -> Option<OverlayEndpoint> {
+fn endpoint(
+    state: &State,
+    task: &Task,
+    network: &NetworkId,
+    taken: &HashSet<&str>,
+) -> Option<OverlayEndpoint> {
     let (addresses, node_address) = location_of(state, task, network)?;
     let names_of = |task: &Task| endpoint_names(state, task, network, taken);
     let mut names: Vec<String> = match task.shared_sandbox() {
@@ -275,7 +280,7 @@ fn endpoint(state: &State, task: &Task, network: &str, taken: &HashSet<&str>) ->
 
 /// The DNS names of one container. A node that does not answer keeps its tunnel entries, because perhaps only
 /// its managers cannot reach it, and replies must still arrive. But its containers lose their names.
-fn endpoint_names(state: &State, task: &Task, network: &str, taken: &HashSet<&str>) -> Vec<String> {
+fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashSet<&str>) -> Vec<String> {
     let shows = task.desired_state <= TaskState::Complete && task.status.state >= TaskState::Starting;
     if !answers(state, &task.node_id) || (!shows && !task.service_id.is_empty()) {
         return Vec::new();
@@ -286,7 +291,7 @@ fn endpoint_names(state: &State, task: &Task, network: &str, taken: &HashSet<&st
     let mut names: Vec<String> = container.filter(|name| !taken.contains(name)).map(str::to_owned).collect();
     names.extend(task.asked_name().filter(|name| !taken.contains(name.as_str())));
     if task.service_id.is_empty() {
-        let here = task.networks_attachments.iter().filter(|attachment| attachment.network_id == network);
+        let here = task.networks_attachments.iter().filter(|attachment| attachment.network_id == *network);
         names.extend(here.flat_map(|attachment| attachment.aliases.iter().cloned()));
     }
     let own = task.container_name();

@@ -37,11 +37,11 @@ struct Target<'s> {
 
 impl<'s> Target<'s> {
     fn key(self) -> &'s str {
-        self.member.map_or(self.host.id.as_str(), |member| &member.seen.id)
+        self.member.map_or(self.host.id.as_str(), |member| member.seen.id.as_str())
     }
 
     fn has(self, injection: &Injection) -> bool {
-        injection.victim.container.as_deref() == self.member.map(|member| member.seen.id.as_str())
+        injection.victim.container.as_ref() == self.member.map(|member| &member.seen.id)
     }
 
     fn for_injection(host: &'s NodeSnapshot, injection: &Injection) -> Option<Self> {

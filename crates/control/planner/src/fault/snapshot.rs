@@ -3,7 +3,7 @@
 use crate::State;
 use crate::status::{serves, service_status};
 use gantry_model::fault::{EXEMPT_LABEL, Injection, NodeInventory, ObservedContainer, Policy, Selector};
-use gantry_model::id::NodeId;
+use gantry_model::id::{NetworkId, NodeId, SandboxId};
 use gantry_model::node::{Node, NodeRole};
 use gantry_model::subnet::{IpFamily, Subnet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub(super) struct ContainerSnapshot {
 impl ContainerSnapshot {
     /// The same for all containers of a node that share a network namespace.
     pub fn network(&self) -> &str {
-        self.seen.network_of.as_deref().unwrap_or(&self.seen.id)
+        self.seen.network_of.as_ref().map_or(self.seen.id.as_str(), SandboxId::as_str)
     }
 
     /// The name of the containers that do the same work; `None` if it stands alone.
@@ -157,7 +157,7 @@ impl ClusterSnapshot {
             };
             // Each node's bridges have the same addresses.
             let is_shared =
-                |network: &String| victim.seen.addresses.iter().any(|own| own.network == *network);
+                |network: &NetworkId| victim.seen.addresses.iter().any(|own| own.network == *network);
             let addresses = self.members().filter(is_peer).flat_map(|(_, member)| &member.seen.addresses);
             peers.extend(
                 addresses.filter(|address| is_shared(&address.network)).map(|address| one(&address.ip)),

@@ -5,7 +5,7 @@ use super::*;
 use gantry_model::fault::{
     EXEMPT_LABEL, Entry, FaultEvent, Injection, ObservedAddress, ObservedContainer, RequestCounts, Settings,
 };
-use gantry_model::id::NodeId;
+use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, SandboxId};
 use std::collections::BTreeSet;
 
 fn at(seconds: u64) -> Timestamp {
@@ -29,13 +29,16 @@ fn snapshot() -> ClusterSnapshot {
     let host = |n: u8| {
         let member = |service: &str, last: u8| {
             let name = format!("{service}{n}");
-            let address = |network: String, ip: [u8; 4]| ObservedAddress { network, ip: ip.into() };
+            let address = |network: &str, ip: [u8; 4]| ObservedAddress {
+                network: NetworkId::parse(network).unwrap(),
+                ip: ip.into(),
+            };
             let addresses = vec![
-                address("town".into(), [10, 0, n, last]),
-                address(format!("bridge{n}"), [172, 17, 0, last + n * 10]),
+                address("town", [10, 0, n, last]),
+                address(&format!("bridge{n}"), [172, 17, 0, last + n * 10]),
             ];
             let seen = ObservedContainer {
-                id: name.clone(),
+                id: ReportedContainerId::parse(&name).unwrap(),
                 name,
                 is_healthy: true,
                 addresses,
@@ -155,7 +158,7 @@ fn only_mild_faults_hit_most_managers() {
 #[test]
 fn an_exempt_container_protects_its_network_and_a_late_label_frees_a_victim() {
     let (mut scene, cut) = (snapshot(), [fault("f", "target container=web1; cut")]);
-    scene.hosts[0].members[0].seen.network_of = Some("db1".into());
+    scene.hosts[0].members[0].seen.network_of = Some(SandboxId::parse("db1").unwrap());
     let first = decide(&scene, &cut, at(1));
     obey(&mut scene, &first);
     scene.hosts[0].members[1].seen.labels.insert(EXEMPT_LABEL.into(), String::new());

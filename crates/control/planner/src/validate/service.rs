@@ -281,7 +281,7 @@ fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) ->
             let name = &network.network.spec.name;
             return spec(format!("Service cannot be explicitly attached to the ingress network {name:?}"));
         }
-        config.target.clone_from(&network.network.id);
+        config.target = network.network.id.to_string();
     }
     // A network may be named twice, by name and by id or with different aliases. A task joins it once, with
     // all of these aliases.

@@ -1,7 +1,7 @@
 //! The numbers that the allocator assigns, and what nodes learn about networks.
 
 use crate::world::{World, node, replicated};
-use gantry_model::id::ServiceId;
+use gantry_model::id::{NetworkId, ReportedContainerId, ServiceId};
 use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, NetworkSpec};
 use gantry_model::node::NodeState;
 use gantry_model::overlay::{OverlayState, Transport};
@@ -57,8 +57,7 @@ fn networks_get_identifiers_and_subnets_that_do_not_overlap() {
     let all: Vec<(String, String)> = ids
         .iter()
         .map(|id| {
-            let config =
-                world.state.networks().get(id).expect("the network").network.spec.ipam.config[0].clone();
+            let config = world.state.network(id).expect("the network").network.spec.ipam.config[0].clone();
             (config.subnet, config.gateway)
         })
         .collect();
@@ -77,11 +76,11 @@ fn subnets_are_looked_for_where_no_node_is() {
     let mut world = World::new(2);
     world.change_node(1, |node| node.status.addr = "10.0.3.7:2377".into());
     world.change_node(2, |node| node.data_path_addr = "10.2.0.5".into());
-    let ids: Vec<String> =
+    let ids: Vec<NetworkId> =
         ["a", "b"].into_iter().map(|name| world.create_network(name, NetworkSpec::default())).collect();
     world.settle();
-    let subnet_of = |world: &World, id: &str| {
-        world.state.networks().get(id).expect("the network").network.spec.ipam.config[0].subnet.clone()
+    let subnet_of = |world: &World, id: &NetworkId| {
+        world.state.network(id).expect("the network").network.spec.ipam.config[0].subnet.clone()
     };
     assert_eq!([subnet_of(&world, &ids[0]), subnet_of(&world, &ids[1])], ["10.1.0.0/24", "10.1.1.0/24"]);
     let refused = gantry_planner::validate::network_spec(
@@ -97,11 +96,11 @@ fn tasks_are_found_by_the_host_name_and_the_short_id_of_their_containers() {
     let mut world = World::new(1);
     let net = world.create_network("net", NetworkSpec::default());
     world.settle();
-    let web = world.create(joined("web", 1, &net));
+    let web = world.create(joined("web", 1, net.as_str()));
     world.until("a task", |world| world.running(&web).len() == 1);
     let task = world.running(&web)[0].clone();
     let container_status = Some(TaskContainerStatus {
-        container_id: "0123456789abcdef".into(),
+        container_id: ReportedContainerId::parse("0123456789abcdef").expect("an id"),
         hostname: "front-1".into(),
         ..TaskContainerStatus::default()
     });
@@ -111,7 +110,7 @@ fn tasks_are_found_by_the_host_name_and_the_short_id_of_their_containers() {
     assert_eq!(names, [format!("web.1.{}", task.id), "0123456789ab".to_owned(), "front-1".to_owned()]);
     // The tasks of a stack's service often have the service's own name as their host name. That name then
     // means the service.
-    let mut spec = joined("front", 1, &net);
+    let mut spec = joined("front", 1, net.as_str());
     spec.task_template.networks[0].aliases = vec!["front-1".into()];
     world.create(spec);
     world.settle();
@@ -199,7 +198,7 @@ fn a_silent_node_keeps_the_requests_that_nobody_else_can_answer() {
     let mut world = World::new(2);
     let net = world.create_network("net", NetworkSpec::default());
     world.settle();
-    let mut spec = joined("db", 1, &net);
+    let mut spec = joined("db", 1, net.as_str());
     publish(&mut spec, &[(5432, 5432)]);
     spec.task_template.placement.constraints = vec![format!("node.id=={}", node(2))];
     let db = world.create(spec);
@@ -226,7 +225,7 @@ fn tasks_that_were_told_to_stop_leave_when_they_have_stopped() {
     let mut world = World::new(1);
     let net = world.create_network("net", NetworkSpec::default());
     world.settle();
-    let mut spec = joined("web", 2, &net);
+    let mut spec = joined("web", 2, net.as_str());
     publish(&mut spec, &[(8080, 80)]);
     let web = world.create(spec);
     world.until("2 tasks", |world| world.running(&web).len() == 2);
@@ -339,12 +338,12 @@ fn an_address_that_was_freed_is_not_given_again_soon() {
     let mut world = World::new(2);
     let net = world.create_network("net", NetworkSpec::default());
     world.settle();
-    let keep = world.create(joined("keep", 1, &net));
+    let keep = world.create(joined("keep", 1, net.as_str()));
     world.until("it runs", |world| world.running(&keep).len() == 1);
     let vip = |world: &World, id: &ServiceId| world.service(id).endpoint.virtual_ips[0].addr.clone();
     let mut given = BTreeSet::from([vip(&world, &keep)]);
     for round in 0..8 {
-        let service = world.create(joined(&format!("a{round}"), 1, &net));
+        let service = world.create(joined(&format!("a{round}"), 1, net.as_str()));
         world.until("it runs", |world| world.running(&service).len() == 1);
         let addresses = world.running(&service)[0].networks_attachments[0].addresses.clone();
         for address in addresses.into_iter().chain([vip(&world, &service)]) {
@@ -354,7 +353,7 @@ fn an_address_that_was_freed_is_not_given_again_soon() {
         world.steps(3);
         // What is written again keeps its address, and gives none back to the others.
         world.update(&keep, |spec| drop(spec.labels.insert("round".into(), round.to_string())));
-        let network = world.state.networks().get(&net).expect("the network").as_ref().clone();
+        let network = world.state.network(&net).expect("the network").as_ref().clone();
         world.apply(&[Change::replace(Object::Network(Box::new(network)))]);
     }
 }
@@ -425,7 +424,7 @@ fn a_network_that_is_named_twice_is_joined_once_under_all_names() {
     let mut world = World::new(2);
     let network = world.create_network("front", NetworkSpec::default());
     let mut spec = joined("web", 2, "front");
-    let again = joined("other", 1, &network).task_template.networks.clone();
+    let again = joined("other", 1, network.as_str()).task_template.networks.clone();
     spec.task_template.networks.extend(again);
     let web = world.create(spec);
     world.until("2 tasks", |world| world.running(&web).len() == 2);

@@ -1,7 +1,7 @@
 //! Replicated and global services: numbers, restarts, lost and drained nodes, histories.
 
 use crate::world::{World, global, node, replicated, set_image};
-use gantry_model::id::TaskId;
+use gantry_model::id::{NetworkId, ReportedContainerId, TaskId};
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::Availability;
 use gantry_model::service::{
@@ -199,17 +199,17 @@ fn networks_beside_the_template_stay_there_and_unknown_preferences_are_told() {
         |text: &str| PlacementPreference { spread: Some(SpreadOver { spread_descriptor: text.into() }) };
     spec.task_template.placement.preferences = vec![spread("com.x"), spread("node.labels.zone")];
     let spec = validate::service_spec(&world.state, spec, None).expect("taken");
-    assert_eq!(spec.networks.as_ref().expect("as given")[0].target, first);
+    assert_eq!(spec.networks.as_ref().expect("as given")[0].target, first.as_str());
     assert!(spec.task_template.networks.is_empty());
     let warnings = validate::service_warnings(&world.state, &spec);
     assert!(warnings.len() == 1 && warnings[0].contains("com.x"), "{warnings:?}");
     let web = world.create(spec);
-    let networks = |world: &World| -> Vec<String> {
+    let networks = |world: &World| -> Vec<NetworkId> {
         let running = world.running(&web);
         running.iter().flat_map(|task| &task.networks_attachments).map(|a| a.network_id.clone()).collect()
     };
     world.until("it runs", |world| networks(world) == [first.clone()]);
-    world.update(&web, |spec| spec.networks = Some(vec![at(&second)]));
+    world.update(&web, |spec| spec.networks = Some(vec![at(second.as_str())]));
     world.until("it is in the other network", |world| networks(world) == [second.clone()]);
 }
 
@@ -424,7 +424,7 @@ fn an_attachment_gets_its_address_on_its_node_and_goes_when_its_container_has_go
     let network = world.create_network("front", gantry_model::network::NetworkSpec::default());
     let request = gantry_planner::edit::AttachmentRequest {
         network: network.clone(),
-        container_id: "c1".into(),
+        container_id: ReportedContainerId::parse("c1").expect("an id"),
         names: vec!["shell".into(), "sh".into()],
         addresses: Vec::new(),
     };

@@ -177,7 +177,7 @@ fn networks_secrets_and_nodes_are_checked() {
     spec.task_template.networks =
         vec![NetworkAttachmentConfig { target: "front".into(), ..Default::default() }];
     let web = world.create(spec);
-    let used = world.state.networks().get(&front).expect("the network").clone();
+    let used = world.state.network(&front).expect("the network").clone();
     let in_use = validate::network_remove(&world.state, &used).expect_err("a refusal");
     assert_eq!(in_use.to_string(), format!("network {front} is in use by service {web}"));
     assert_eq!(in_use.kind(), Kind::FailedPrecondition);
@@ -248,7 +248,7 @@ fn objects_are_found_by_id_name_and_unique_beginning() {
     assert_eq!(find::service(&world.state, "x").expect_err("none").to_string(), "service x not found");
     assert_eq!(find::service(&world.state, "").expect_err("none").kind(), Kind::NotFound);
     assert_eq!(find::node(&world.state, "host12").expect("by host name").id, node(12));
-    assert_eq!(find::network(&world.state, "ingress").expect("by name").network.id, "ingress-id");
+    assert_eq!(find::network(&world.state, "ingress").expect("by name").network.id.as_str(), "ingress-id");
     world.settle();
     let task = world.state.tasks_of_service(&web).next().cloned().expect("a task");
     assert_eq!(find::task(&world.state, &task.container_name()).expect("by name").id, task.id);

@@ -298,8 +298,8 @@ impl World {
         self.apply(&[Change::delete(ObjectRef::Service(id.clone()))]);
     }
 
-    pub fn create_network(&mut self, name: &str, spec: NetworkSpec) -> String {
-        let id = format!("net-{name}");
+    pub fn create_network(&mut self, name: &str, spec: NetworkSpec) -> NetworkId {
+        let id = NetworkId::parse(&format!("net-{name}")).expect("an id");
         let spec = validate::network_spec(&self.state, NetworkSpec { name: name.into(), ..spec })
             .expect("a good network");
         let mut network = ClusterNetwork::default();

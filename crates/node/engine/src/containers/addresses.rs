@@ -7,6 +7,7 @@
 use super::Containers;
 use crate::container::Container;
 use crate::record::Record;
+use gantry_model::id::NetworkId;
 use gantry_network::Attachment;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -16,11 +17,11 @@ const MAX_FORMER_NAMES: usize = 200;
 
 /// The addresses of containers that were removed or renamed, by their former names, the newest last.
 #[derive(Debug, Default)]
-pub(crate) struct FormerAddresses(VecDeque<(String, BTreeMap<String, Vec<IpAddr>>)>);
+pub(crate) struct FormerAddresses(VecDeque<(String, BTreeMap<NetworkId, Vec<IpAddr>>)>);
 
 impl FormerAddresses {
     /// Remembers the addresses of a container under this name.
-    pub fn remember(&mut self, name: &str, addresses: &BTreeMap<String, Vec<IpAddr>>) {
+    pub fn remember(&mut self, name: &str, addresses: &BTreeMap<NetworkId, Vec<IpAddr>>) {
         if addresses.is_empty() {
             return;
         }
@@ -31,7 +32,7 @@ impl FormerAddresses {
         self.0.push_back((name.to_owned(), addresses.clone()));
     }
 
-    fn get(&self, name: &str, network: &str) -> Vec<IpAddr> {
+    fn get(&self, name: &str, network: &NetworkId) -> Vec<IpAddr> {
         let known = self.0.iter().find(|(known, _)| known == name);
         known.and_then(|(_, addresses)| addresses.get(network).cloned()).unwrap_or_default()
     }
@@ -48,7 +49,7 @@ impl Containers {
         {
             let departed = self.former_addresses();
             for place in places.iter_mut() {
-                let network = place.network.as_str();
+                let Ok(network) = &NetworkId::parse(&place.network) else { continue };
                 let last = own.addresses.get(network).cloned();
                 place.last = last.unwrap_or_else(|| departed.get(&own.name, network));
                 let others = departed.0.iter().filter(|(name, _)| *name != own.name);
@@ -64,11 +65,12 @@ impl Containers {
 fn claims_of(other: &Container, places: &mut [Attachment]) {
     let record = other.record();
     for place in places {
-        place.kept.last.extend(record.addresses.get(&place.network).into_iter().flatten());
+        let last = record.addresses.iter().find(|(id, _)| id.as_str() == place.network);
+        place.kept.last.extend(last.into_iter().flat_map(|(_, addresses)| addresses));
         let here = record
             .networks
             .iter()
-            .filter(|(name, one)| one.network_id == place.network || **name == place.network);
+            .filter(|(name, one)| one.network_id.as_str() == place.network || **name == place.network);
         place.kept.fixed.extend(here.flat_map(|(_, one)| &one.wanted.addresses));
     }
 }
@@ -80,15 +82,16 @@ mod tests {
     #[test]
     fn only_the_newest_departed_are_remembered() {
         let mut departed = FormerAddresses::default();
-        let address = |n: u8| BTreeMap::from([("net".to_owned(), vec![IpAddr::from([10, 0, 0, n])])]);
+        let [net, other] = ["net", "other"].map(|id| NetworkId::parse(id).unwrap());
+        let address = |n: u8| BTreeMap::from([(net.clone(), vec![IpAddr::from([10, 0, 0, n])])]);
         departed.remember("web", &address(1));
         departed.remember("web", &address(2));
         departed.remember("bare", &BTreeMap::new());
-        assert_eq!(departed.get("web", "net"), [IpAddr::from([10, 0, 0, 2])]);
-        assert!(departed.get("web", "other").is_empty() && departed.get("bare", "net").is_empty());
+        assert_eq!(departed.get("web", &net), [IpAddr::from([10, 0, 0, 2])]);
+        assert!(departed.get("web", &other).is_empty() && departed.get("bare", &net).is_empty());
         for n in 0..MAX_FORMER_NAMES {
             departed.remember(&format!("c{n}"), &address(3));
         }
-        assert_eq!((departed.0.len(), departed.get("web", "net")), (MAX_FORMER_NAMES, vec![]));
+        assert_eq!((departed.0.len(), departed.get("web", &net)), (MAX_FORMER_NAMES, vec![]));
     }
 }

@@ -311,7 +311,7 @@ impl Containers {
             if container.status() != ContainerStatus::Paused {
                 return Err(Conflict::NotPaused(container.id.clone()).into());
             }
-            if this.is_held(container.id.as_str()) {
+            if this.is_held(&container.id) {
                 return Err(super::refused("unpause", &container, "it is moving to another node"));
             }
             this.thaw(&container).await?;
@@ -346,7 +346,7 @@ impl Containers {
         if old == name {
             return Err(parameter("Renaming a container with the same name as its current name"));
         }
-        self.index.take_name(&name, container.id.as_str())?;
+        self.index.take_name(&name, &container.id)?;
         container.record().name.clone_from(&name);
         let was_unnamed = std::mem::take(&mut container.record().is_unnamed);
         if let Err(error) = self.index.save(container).await {

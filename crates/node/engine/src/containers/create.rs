@@ -6,7 +6,7 @@ use super::{Containers, image_config, image_error, init_layer, merge, mounts, re
 use crate::cdi::Devices;
 use crate::config::EngineConfig;
 use crate::container::Container;
-use crate::context::{blocking, random_id};
+use crate::context::{blocking, random_bytes};
 use crate::error::{Error, Result, io, parameter, rejected};
 use crate::log_driver;
 use crate::record::{Record, Rootfs};
@@ -17,6 +17,7 @@ use gantry_model::container::{
     ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, ProcessConfig, Resources, Spec, VolumesFrom,
     check_name,
 };
+use gantry_model::digest::ImageId;
 use gantry_model::id::ContainerId;
 use gantry_model::names;
 use gantry_model::platform::Platform;
@@ -72,7 +73,7 @@ impl Containers {
         let name = self.choose_name(request.name.as_deref(), &id)?;
         let record = Record {
             is_unnamed: request.name.as_deref().is_none_or(str::is_empty),
-            image_id: image.id,
+            image_id: Some(image.id),
             platform: image.os,
             networks,
             mounts,
@@ -125,8 +126,8 @@ impl Containers {
         })
         .await?;
         let (id, lower) = (record.id.clone(), record.rootfs.lower.clone());
-        self.hold_images(id.as_str(), &mut record.mounts).await?;
-        self.volumes.prepare(id.as_str(), &mut record.mounts, &lower).await?;
+        self.hold_images(&id, &mut record.mounts).await?;
+        self.volumes.prepare(&id, &mut record.mounts, &lower).await?;
         let container = Arc::new(Container::new(record));
         self.index.save(&container).await?;
         self.index.insert(Arc::clone(&container));
@@ -140,7 +141,7 @@ impl Containers {
             gantry_images::Error::NoSuchImage(_) => Error::NoSuchImage(with_tag(&record.spec.image)),
             other => image_error(other),
         };
-        let image = images.resolve(&record.image_id).map_err(gone)?;
+        let image = images.resolve(&record.image_reference()).map_err(gone)?;
         let rootfs = images.prepare_rootfs(record.id.as_str(), &image).map_err(gone)?;
         let rootfs = Rootfs { lower: rootfs.lower, upper: rootfs.upper, work: rootfs.work };
         self.with_init_layer(rootfs, init_layer::LayerKind::Container)
@@ -167,7 +168,7 @@ impl Containers {
         let removed = blocking("taking back a half-made container", move || {
             let rootfs = this.context.images.remove_rootfs(gone.as_str()).map_err(image_error);
             let dir = this.context.discard(&this.context.container_dir(&gone));
-            rootfs.and(dir).and(this.remove_files(gone.as_str()))
+            rootfs.and(dir).and(this.remove_files(&gone))
         });
         if let Err(error) = removed.await {
             // The next opening of the engine removes the rest.
@@ -177,8 +178,8 @@ impl Containers {
                 "take back a half-made container"
             );
         }
-        self.volumes.release(id.as_str());
-        self.volumes.drop_of(id.as_str()).await;
+        self.volumes.release(id);
+        self.volumes.drop_of(id).await;
     }
 
     pub(super) fn image_for(&self, name: &str, platform: Option<&str>) -> Result<ResolvedImage> {
@@ -213,7 +214,7 @@ impl Containers {
                  and no specific platform was requested"
             )
         });
-        Ok(ResolvedImage { id: image.id.to_string(), os: own.os, program, warning })
+        Ok(ResolvedImage { id: image.id, os: own.os, program, warning })
     }
 
     /// Names other containers by their ids, and fills in the engine's defaults.
@@ -292,7 +293,7 @@ impl Containers {
     fn choose_name(&self, asked: Option<&str>, id: &ContainerId) -> Result<String> {
         if let Some(asked) = asked.filter(|name| !name.is_empty()) {
             let name = check_name(asked).map_err(rejected)?;
-            self.index.take_name(name, id.as_str())?;
+            self.index.take_name(name, id)?;
             return Ok(name.to_owned());
         }
         for attempt in 0..NAME_ATTEMPTS {
@@ -300,19 +301,19 @@ impl Containers {
             // Without randomness, the names only repeat sooner.
             let _ = getrandom::fill(&mut random);
             let name = names::pick(random, attempt);
-            if self.index.take_name(&name, id.as_str()).is_ok() {
+            if self.index.take_name(&name, id).is_ok() {
                 return Ok(name);
             }
         }
         let name = id.short().to_owned();
-        self.index.take_name(&name, id.as_str())?;
+        self.index.take_name(&name, id)?;
         Ok(name)
     }
 }
 
 /// The data that a container takes from its image.
 pub(super) struct ResolvedImage {
-    pub id: String,
+    pub id: ImageId,
     os: String,
     pub program: ProcessConfig,
     warning: Option<String>,
@@ -320,8 +321,7 @@ pub(super) struct ResolvedImage {
 
 /// Generates a new id.
 pub(super) fn new_id() -> Result<ContainerId> {
-    ContainerId::parse(&random_id()?)
-        .map_err(|error| io("draw an id for", "container")(std::io::Error::other(error)))
+    random_bytes().map(ContainerId::from_random)
 }
 
 /// Whether a name can only be an image id, which is not a valid reference.

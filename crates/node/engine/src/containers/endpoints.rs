@@ -6,6 +6,7 @@ use crate::record::Record;
 use crate::sandboxes::error;
 use gantry_model::container::{BoundAddress, HostAddress, HostPort, NetworkMode, Port, Spec};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership, Memberships};
+use gantry_model::id::NetworkId;
 use gantry_model::overlay::Transport;
 use gantry_network::{Attachment, DnsSettings, PortSpec, Sandbox, options};
 use std::collections::BTreeMap;
@@ -19,10 +20,11 @@ pub(crate) fn memberships(
     first: &NetworkMode,
     asked: &BTreeMap<String, EndpointSpec>,
     mac: &str,
-    canonical: impl Fn(&str) -> Option<(String, String)>,
+    canonical: impl Fn(&str) -> Option<(String, NetworkId)>,
 ) -> Result<Memberships> {
-    let named =
-        |reference: &str| canonical(reference).unwrap_or_else(|| (reference.to_owned(), String::new()));
+    let named = |reference: &str| {
+        canonical(reference).unwrap_or_else(|| (reference.to_owned(), NetworkId::default()))
+    };
     let mut all = BTreeMap::new();
     for (reference, wanted) in asked {
         let (name, network_id) = named(reference);
@@ -177,7 +179,7 @@ pub(crate) fn attachment(name: &str, membership: &Membership) -> Result<Attachme
     let driver = options::endpoint(&wanted.options).map_err(error)?;
     let id = &membership.network_id;
     Ok(Attachment {
-        network: if id.is_empty() { name.to_owned() } else { id.clone() },
+        network: if id.is_empty() { name.to_owned() } else { id.to_string() },
         addresses: wanted.addresses.clone(),
         mac: wanted.mac.clone(),
         names: wanted.aliases.clone(),
@@ -208,7 +210,7 @@ pub(crate) fn place_links(spec: &Spec, memberships: &mut Memberships) -> Result<
     };
     let main = memberships
         .iter()
-        .find(|(name, membership)| *name == first || membership.network_id == *first)
+        .find(|(name, membership)| *name == first || membership.network_id.as_str() == first)
         .or(memberships.first_key_value());
     let Some(main) = main.map(|(name, _)| name.clone()) else { return Ok(()) };
     let links = &mut memberships.entry(main).or_default().wanted.links;
@@ -239,7 +241,7 @@ pub(crate) fn keep_endpoint(memberships: &mut Memberships, endpoint: &Endpoint) 
 /// Whether an endpoint belongs to the network of a membership.
 pub(crate) fn belongs(name: &str, membership: &Membership, endpoint: &Endpoint) -> bool {
     name == endpoint.network_name
-        || name == endpoint.network_id
+        || name == endpoint.network_id.as_str()
         || membership.network_id == endpoint.network_id
 }
 
@@ -283,7 +285,7 @@ mod tests {
     use super::*;
     use gantry_model::container::Link;
 
-    fn none(_: &str) -> Option<(String, String)> {
+    fn none(_: &str) -> Option<(String, NetworkId)> {
         None
     }
 

@@ -162,14 +162,15 @@ impl Containers {
                     }
                     path
                 }
-                Source::Image { id, subpath, .. } => {
+                Source::Image { name, id, subpath } => {
+                    let id = id.as_ref().ok_or_else(|| Error::NoSuchImage(name.clone()))?;
                     let (path, fd) = self.image_source(record, number, id, subpath)?;
                     held.extend(fd.map(Arc::new));
                     path
                 }
                 Source::Volume { name, subpath, .. } => {
-                    let (path, fd) = self.volumes.mount(name, subpath, record.id.as_str())?;
-                    self.volumes.report_mount(name, record.id.as_str(), mount);
+                    let (path, fd) = self.volumes.mount(name, subpath, &record.id)?;
+                    self.volumes.report_mount(name, &record.id, mount);
                     held.extend(fd.map(Arc::new));
                     path
                 }
@@ -185,8 +186,8 @@ impl Containers {
             let record = container.record();
             (record.mounts.clone(), record.spec.ipc.clone())
         };
-        self.volumes.unmount(&mounts, container.id.as_str());
-        self.volumes.report_unmounts(&mounts, container.id.as_str());
+        self.volumes.unmount(&mounts, &container.id);
+        self.volumes.report_unmounts(&mounts, &container.id);
         self.release_images(container);
         if ipc == Some(IpcMode::Shareable) {
             let path = self.context.container_dir(&container.id).join("shm");

@@ -16,8 +16,8 @@ static FILES_LOCK: Mutex<()> = Mutex::new(());
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 impl Containers {
-    fn files_dir(&self, id: &str) -> PathBuf {
-        self.context.config.run_dir.join("f").join(&id[..32.min(id.len())])
+    fn files_dir(&self, id: &ContainerId) -> PathBuf {
+        self.context.config.run_dir.join("f").join(&id.as_str()[..32])
     }
 
     /// Secrets must not be written to a disk. If the run folder is not in memory, this mounts a tmpfs for
@@ -38,14 +38,17 @@ impl Containers {
     }
 
     /// Removes a container's files in memory. The tmpfs is unmounted with the last of them.
-    pub(crate) fn remove_files(&self, id: &str) -> Result<()> {
+    pub(crate) fn remove_files(&self, id: &ContainerId) -> Result<()> {
+        self.remove_files_dir(&self.files_dir(id))
+    }
+
+    pub(super) fn remove_files_dir(&self, dir: &Path) -> Result<()> {
         let parent = self.context.config.run_dir.join("f");
-        let dir = self.files_dir(id);
         if !dir.exists() {
             return Ok(());
         }
         let _alone = FILES_LOCK.lock();
-        remove_small(&dir)?;
+        remove_small(dir)?;
         let empty = std::fs::read_dir(&parent).is_ok_and(|mut entries| entries.next().is_none());
         if empty && is_mount_point(&parent) {
             // It may be in use again by now. Then it stays until the next removal.
@@ -63,7 +66,7 @@ impl Containers {
         if files.is_empty() {
             return Ok(Vec::new());
         }
-        let dir = self.files_dir(id.as_str());
+        let dir = self.files_dir(id);
         let _alone = FILES_LOCK.lock();
         self.keep_files_in_memory()?;
         std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create folder", &dir))?;

@@ -14,6 +14,7 @@ use gantry_linux::mount::{Depth, DetachedMount};
 use gantry_linux::root::{Links, Root};
 use gantry_model::container::{ContainerMount, MountSource as Source};
 use gantry_model::digest::ImageId;
+use gantry_model::id::ContainerId;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,12 +25,16 @@ const DIR: &str = "images";
 impl Containers {
     /// Finds the images that the mounts name, and protects their layers for the container. Its root must
     /// already exist.
-    pub(crate) async fn hold_images(&self, container: &str, mounts: &mut [ContainerMount]) -> Result<()> {
+    pub(crate) async fn hold_images(
+        &self,
+        container: &ContainerId,
+        mounts: &mut [ContainerMount],
+    ) -> Result<()> {
         for mount in mounts {
             let Source::Image { name, id, .. } = &mut mount.source else { continue };
-            let (images, container) = (Arc::clone(&self.context.images), container.to_owned());
+            let (images, container) = (Arc::clone(&self.context.images), container.clone());
             // A mount from another container (`--volumes-from`) already has its image id.
-            let wanted = if id.is_empty() { name.clone() } else { id.clone() };
+            let wanted = id.map_or_else(|| name.clone(), |id| id.to_string());
             let found = blocking("protecting an image", move || {
                 let image = images.resolve(&wanted).map_err(|error| match error.kind() {
                     // After "not found", clients would pull the container's own image.
@@ -38,19 +43,19 @@ impl Containers {
                     }
                     _ => image_error(error),
                 })?;
-                images.hold_image(&container, &image).map_err(image_error)?;
+                images.hold_image(container.as_str(), &image).map_err(image_error)?;
                 Ok(image)
             });
-            *id = found.await?.to_string();
+            *id = Some(found.await?);
         }
         Ok(())
     }
 
     /// Mounts the files of an image read-only, without attaching the mount.
-    pub(crate) fn mount_image(&self, container: &str, id: &str) -> Result<DetachedMount> {
-        let failed = |whole: String| io("mount image", Path::new(id))(std::io::Error::other(whole));
-        let image = ImageId::parse(id).map_err(|error| failed(error.to_string()))?;
-        let dirs = &self.context.images.held_image(container, &image).map_err(image_error)?;
+    pub(crate) fn mount_image(&self, container: &ContainerId, id: &ImageId) -> Result<DetachedMount> {
+        let failed =
+            |whole: String| io("mount image", Path::new(&id.to_string()))(std::io::Error::other(whole));
+        let dirs = &self.context.images.held_image(container.as_str(), id).map_err(image_error)?;
         let mount = match dirs.as_slice() {
             // An overlay without an upper layer needs at least two lower ones.
             [only] => DetachedMount::bind(only, Depth::This),
@@ -65,7 +70,7 @@ impl Containers {
         &self,
         record: &Record,
         number: usize,
-        id: &str,
+        id: &ImageId,
         subpath: &str,
     ) -> Result<(PathBuf, Option<OwnedFd>)> {
         let path = self.context.container_dir(&record.id).join(DIR).join(number.to_string());
@@ -73,7 +78,7 @@ impl Containers {
         // A mount may be left over from a run whose end nobody saw.
         unmount(&path);
         let place = std::fs::File::open(&path).map_err(io("open", &path))?;
-        let mount = self.mount_image(record.id.as_str(), id)?.attach(place.as_fd());
+        let mount = self.mount_image(&record.id, id)?.attach(place.as_fd());
         mount.map_err(|error| {
             io("mount image on", &path)(std::io::Error::other(crate::error::whole(&error)))
         })?;

@@ -55,7 +55,7 @@ impl Containers {
         let (upper, mut warnings) = (request.upper.take(), Vec::new());
         let record = self.imported(request, &mut warnings)?;
         let (this, id) = (self.clone(), record.id.clone());
-        self.index.take_name(&record.name, id.as_str())?;
+        self.index.take_name(&record.name, &id)?;
         let fill = move |record: &mut Record| {
             if let Some(upper) = upper {
                 layer::copy(&upper, &record.rootfs.upper)?;
@@ -81,7 +81,7 @@ impl Containers {
         let addresses = request.addresses.into_iter().filter_map(|(name, had)| Some((find(&name)?.1, had)));
         Ok(Record {
             created: request.created,
-            image_id: request.image_id,
+            image_id: Some(request.image_id),
             networks,
             addresses: addresses.collect(),
             mounts,

@@ -39,7 +39,7 @@ impl Containers {
             if let MountSource::Image { name, id, .. } = &mut mount.source {
                 let image = self.image_for(name, None).map_err(rejected)?;
                 check_image(name, &image.program.labels, own)?;
-                *id = image.id;
+                *id = Some(image.id);
             }
         }
         Ok(())

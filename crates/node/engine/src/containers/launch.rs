@@ -63,7 +63,7 @@ impl Containers {
         if launched.is_err() {
             self.after_run(container).await;
             // After a failed start, the monitor's exit status must not count as the end of a run.
-            if let Err(error) = remove_small(&self.context.run_dir(container.id.as_str())) {
+            if let Err(error) = remove_small(&self.context.run_dir(&container.id)) {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
@@ -77,7 +77,7 @@ impl Containers {
     /// Removes everything that a run has besides its process: network, mounts of volumes and images, shared
     /// memory.
     pub(super) async fn after_run(&self, container: &Arc<Container>) {
-        self.context.claims.release(container.id.as_str());
+        self.context.claims.release(&container.id);
         self.processes.forwarders.end(container.id.as_str());
         self.end_network(container).await;
         let has_mounts = {
@@ -161,7 +161,7 @@ impl Containers {
     /// Writes all files that the monitor reads. Blocks.
     fn prepare(&self, container: &Container, namespaces: Namespaces) -> Result<PreparedLaunch> {
         let Namespaces { network, users } = namespaces;
-        let dir = self.context.run_dir(container.id.as_str());
+        let dir = self.context.run_dir(&container.id);
         let record = container.record().clone();
         let around = self.prepare_environment(container, &record, &network)?;
         let mut spec = spec::build(&record, &around)?;
@@ -192,7 +192,7 @@ impl Containers {
             return Ok(());
         }
         let devices = Devices::read(&self.context.config.device_dirs);
-        let names = self.context.claims.add((record.id.as_str(), &record.name), dir, |own, others| {
+        let names = self.context.claims.add((&record.id, &record.name), dir, |own, others| {
             own.reserved = devices.reserve(reserved, others)?;
             own.shared = devices.choose(requests, others)?;
             Ok(own.reserved.iter().chain(&own.shared).map(|device| device.name.clone()).collect::<Vec<_>>())
@@ -228,7 +228,7 @@ impl Containers {
     }
 
     fn fresh_run_dir(&self, container: &Container) -> Result<PathBuf> {
-        let dir = self.context.run_dir(container.id.as_str());
+        let dir = self.context.run_dir(&container.id);
         remove_small(&dir)?;
         // External runtimes find the mounted file system in this folder.
         let inner = dir.join("rootfs");

@@ -249,7 +249,7 @@ impl Containers {
     /// Removes a runtime's state of a container, and the mount that external runtimes need.
     fn forget_runtime_state(&self, container: &Container) -> Result<()> {
         let runtime = container.record().spec.runtime.clone();
-        let rootfs = self.context.run_dir(container.id.as_str()).join("rootfs");
+        let rootfs = self.context.run_dir(&container.id).join("rootfs");
         // Usually nothing is mounted there, and the call fails with EINVAL.
         let _ = gantry_linux::mount::unmount(&rootfs);
         crate::dirs::remove_small(&self.context.runtime_root(&runtime).join(container.id.as_str()))

@@ -6,6 +6,7 @@ use crate::container::Container;
 use crate::error::{Error, Result, invalid, parameter};
 use crate::links;
 use gantry_model::container::{NetworkMode, Spec};
+use gantry_model::id::SandboxId;
 use std::collections::BTreeMap;
 
 /// Name of the network with these links.
@@ -76,7 +77,7 @@ impl Containers {
             if !is_linked || parent.run().is_none() {
                 continue;
             }
-            let told = self.sandboxes.find(parent.id.as_str());
+            let told = self.sandboxes.find(&SandboxId::from(&parent.id));
             let told =
                 told.and_then(|sandbox| self.write_texts(parent, &sandbox.resolv_conf, &sandbox.hosts));
             if let Err(error) = told {
@@ -112,7 +113,7 @@ impl Containers {
             }
         }
         self.index.save(&parent).await?;
-        if let Ok(sandbox) = self.sandboxes.find(parent.id.as_str()) {
+        if let Ok(sandbox) = self.sandboxes.find(&SandboxId::from(&parent.id)) {
             self.write_texts(&parent, &sandbox.resolv_conf, &sandbox.hosts)?;
         }
         Ok(())

@@ -20,6 +20,7 @@ use gantry_linux::nft::{self, ChainKind, Family, Hook, Rule, Transaction};
 use gantry_linux::process::output_within;
 use gantry_linux::root::Root;
 use gantry_model::container::{ContainerStatus, IpcMode, MountSource, NetworkMode, PidMode};
+use gantry_model::id::ContainerId;
 use gantry_runtime::monitor::{MonitorConfig, Restore, RuntimeChoice};
 use jiff::Timestamp;
 use std::fs::{DirBuilder, File};
@@ -52,7 +53,7 @@ impl Containers {
     pub async fn check_live_migration(&self, reference: &str) -> Result<()> {
         let container = self.index.find(reference)?;
         self.check_migratable(&container)?;
-        if self.is_held(container.id.as_str()) {
+        if self.is_held(&container.id) {
             return Err(refused("move", &container, "it is moving already"));
         }
         let status = format!("/proc/{}/status", self.get(reference)?.state.pid);
@@ -111,7 +112,7 @@ impl Containers {
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             this.check_migratable(&container)?;
             let _operation = container.operation.lock().await;
-            if container.status() != ContainerStatus::Running || this.is_held(container.id.as_str()) {
+            if container.status() != ContainerStatus::Running || this.is_held(&container.id) {
                 return Err(refused("move", &container, "it is paused, has ended, or is moving already"));
             }
             let departed = this.depart_locked(&container, &name, limit).await;
@@ -156,7 +157,7 @@ impl Containers {
             .arg("--image-path")
             .arg(images);
         command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
-        command.stdin(self.lock_held(record.id.as_str())?);
+        command.stdin(self.lock_held(&record.id)?);
         // The log that it names goes with the images.
         let without_log =
             |reason: String| reason.rsplit_once(" (see ").map_or(&*reason, |(reason, _)| reason).to_owned();
@@ -217,7 +218,7 @@ impl Containers {
     }
 
     /// Whether a container is held by a move.
-    pub fn is_held(&self, id: &str) -> bool {
+    pub fn is_held(&self, id: &ContainerId) -> bool {
         self.held_file(id).exists()
     }
 
@@ -234,10 +235,10 @@ impl Containers {
     }
 
     async fn resume_locked(&self, container: &Arc<Container>) -> Result<()> {
-        if !self.is_held(container.id.as_str()) || container.run().is_none() {
+        if !self.is_held(&container.id) || container.run().is_none() {
             return Ok(());
         }
-        let _criu_has_ended = self.lock_held(container.id.as_str())?;
+        let _criu_has_ended = self.lock_held(&container.id)?;
         let (this, record) = (self.clone(), container.record().clone());
         blocking("letting a container go on", move || {
             // An engine that died may have left it.
@@ -251,7 +252,7 @@ impl Containers {
             self.index.event(container, "unpause", &[]);
             self.index.save_soon(container);
         }
-        let held = self.held_file(container.id.as_str());
+        let held = self.held_file(&container.id);
         std::fs::remove_file(&held).map_err(io("remove", &held))
     }
 
@@ -262,7 +263,7 @@ impl Containers {
 
     /// The same, with the name of the move.
     fn departure(&self, container: &Container) -> Option<(Timestamp, String)> {
-        let note = std::fs::read_to_string(self.held_file(container.id.as_str())).ok()?;
+        let note = std::fs::read_to_string(self.held_file(&container.id)).ok()?;
         let (until, name) = note.split_once(' ')?;
         Some((until.parse().ok()?, name.to_owned()))
     }
@@ -286,22 +287,22 @@ impl Containers {
         });
     }
 
-    fn held_file(&self, id: &str) -> PathBuf {
+    fn held_file(&self, id: &ContainerId) -> PathBuf {
         self.context.run_dir(id).join(HOLD_FILE)
     }
 
     /// That file, locked. criu has it as its input, and so keeps the lock until it ends, even if the engine does first. It
     /// freezes the container once more at its end, and is never killed, because that could damage the processes.
-    fn lock_held(&self, id: &str) -> Result<File> {
+    fn lock_held(&self, id: &ContainerId) -> Result<File> {
         let path = self.held_file(id);
         let file = File::open(&path).map_err(io("open", &path))?;
-        let busy = |source| Conflict::CriuAtWork { container: id.to_owned(), source }.into();
+        let busy = |source| Conflict::CriuAtWork { container: id.to_string(), source }.into();
         file.try_lock().map(|()| file).map_err(busy)
     }
 
     /// Blocks.
     fn hold(&self, record: &Record, note: &str) -> Result<()> {
-        let held = self.held_file(record.id.as_str());
+        let held = self.held_file(&record.id);
         std::fs::write(&held, note).map_err(io("write", &held))?;
         inside(record, cut_off)
     }

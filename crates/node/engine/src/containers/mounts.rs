@@ -32,7 +32,7 @@ pub(crate) fn view(mount: &ContainerMount, volume_path: impl FnOnce(&str) -> Pat
         MountSource::Image { name, id, .. } => {
             "image".clone_into(&mut point.r#type);
             point.name.clone_from(name);
-            point.source.clone_from(id);
+            point.source = id.map(|id| id.to_string()).unwrap_or_default();
         }
         MountSource::Tmpfs { .. } => "tmpfs".clone_into(&mut point.r#type),
     }

@@ -10,6 +10,7 @@ use crate::record::Record;
 use crate::sandboxes::ClusterAttachment;
 use gantry_model::container::{HostAddress, NetworkMode};
 use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_network::{DnsSettings, Sandbox, SandboxSpec};
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -49,7 +50,7 @@ impl Containers {
                 return Ok(Network { netns: Some(netns), texts: None });
             }
             NetworkMode::Sandbox(id) => {
-                let sandbox = self.sandboxes.join(id, container.id.as_str())?;
+                let sandbox = self.sandboxes.join(id, &container.id)?;
                 let texts = (sandbox.resolv_conf, sandbox.hosts);
                 return Ok(Network { netns: Some(sandbox.netns), texts: Some(texts) });
             }
@@ -85,7 +86,7 @@ impl Containers {
         self.claim_addresses(record, &mut networks);
         let sysctls = record.spec.sysctls.iter().filter(|(key, _)| key.starts_with("net."));
         Ok(SandboxSpec {
-            id: record.sandbox_id().to_owned(),
+            id: record.sandbox_id(),
             name: record.name.clone(),
             hostname: record.hostname(),
             domainname: record.spec.domainname.clone(),
@@ -166,10 +167,10 @@ impl Containers {
         self.leave_shared_sandbox(container).await;
         match mode {
             NetworkMode::Host | NetworkMode::Container(_) => return,
-            NetworkMode::Sandbox(id) => return self.sandboxes.leave(&id, container.id.as_str()),
+            NetworkMode::Sandbox(id) => return self.sandboxes.leave(&id, &container.id),
             NetworkMode::None | NetworkMode::Named(_) => {}
         }
-        if let Err(error) = self.sandboxes.end(container.id.as_str()).await {
+        if let Err(error) = self.sandboxes.end(&SandboxId::from(&container.id)).await {
             tracing::warn!(
                 container = container.id.short(),
                 error = error.full_message(),
@@ -185,7 +186,7 @@ impl Containers {
     /// published at the next start.
     pub(crate) async fn rename_in_networks(&self, container: &Container) {
         let record = container.record().clone();
-        match self.sandboxes.rename(record.id.as_str(), &record.name).await {
+        match self.sandboxes.rename(&SandboxId::from(&record.id), &record.name).await {
             Ok(sandbox) => {
                 let mut record = container.record();
                 for endpoint in sandbox.iter().flat_map(|sandbox| &sandbox.endpoints) {
@@ -216,7 +217,7 @@ impl Containers {
     fn is_cluster_network(&self, record: &Record, membership: &Membership) -> bool {
         !record.spec.program.labels.contains_key(TASK_LABEL)
             && !membership.network_id.is_empty()
-            && self.sandboxes.network(&membership.network_id).is_none()
+            && self.sandboxes.network(membership.network_id.as_str()).is_none()
     }
 
     /// Repairs a running container's networks after an engine died during a connect, disconnect or rename. An
@@ -225,10 +226,10 @@ impl Containers {
         self.recover_shared_sandbox(container);
         if let NetworkMode::Sandbox(id) = &container.record().spec.network {
             // If the sandbox no longer exists, there is nothing to leave.
-            let _ = self.sandboxes.join(id, container.id.as_str());
+            let _ = self.sandboxes.join(id, &container.id);
             return;
         }
-        let id = &container.record().sandbox_id().to_owned();
+        let id = &container.record().sandbox_id();
         let sandbox = match self.sandboxes.rename(id, &container.name()).await {
             Ok(Some(sandbox)) => sandbox,
             Ok(None) => return,
@@ -271,7 +272,7 @@ impl Containers {
     }
 
     fn network_event(&self, action: &str, endpoint: &Endpoint, container: &Container) {
-        let id = &endpoint.network_id;
+        let id = endpoint.network_id.as_str();
         // Networks that this node does not know come from the cluster.
         let known = self.sandboxes.networks().inspect(id);
         let driver = known.map_or_else(|_| "overlay".to_owned(), |network| network.spec.driver);
@@ -294,7 +295,7 @@ impl Containers {
         }
         check_is_alone(&record)?;
         let (name, network_id) =
-            self.sandboxes.network(network).unwrap_or_else(|| (network.to_owned(), String::new()));
+            self.sandboxes.network(network).unwrap_or_else(|| (network.to_owned(), NetworkId::default()));
         if name == "none" {
             return Err(Forbidden::NoneWithOthers.into());
         }
@@ -318,7 +319,7 @@ impl Containers {
         if container.run().is_some() {
             let mut place = attachment(&name, &given)?;
             self.claim_addresses(&record, std::slice::from_mut(&mut place));
-            let (endpoint, sandbox) = self.sandboxes.connect(container.id.as_str(), place).await?;
+            let (endpoint, sandbox) = self.sandboxes.connect(&SandboxId::from(&container.id), place).await?;
             {
                 let mut record = container.record();
                 record.networks.insert(endpoint.network_name.clone(), Box::new(membership));
@@ -344,7 +345,8 @@ impl Containers {
             let record = container.record();
             check_is_alone(&record)?;
             let fits = |name: &str, one: &Membership| {
-                name == network || (!one.network_id.is_empty() && one.network_id.starts_with(network))
+                name == network
+                    || (!one.network_id.is_empty() && one.network_id.as_str().starts_with(network))
             };
             record
                 .networks
@@ -366,7 +368,7 @@ impl Containers {
             && let Some(endpoint) = &membership.endpoint
         {
             let left = vec![endpoint.network_id.clone()];
-            let sandbox = self.sandboxes.disconnect(container.id.as_str(), left).await?;
+            let sandbox = self.sandboxes.disconnect(&SandboxId::from(&container.id), left).await?;
             {
                 let mut record = container.record();
                 record.networks.remove(&name);
@@ -378,7 +380,7 @@ impl Containers {
         }
         if let Some(source) = self.sandboxes.source()
             && !membership.network_id.is_empty()
-            && self.sandboxes.network(&membership.network_id).is_none()
+            && self.sandboxes.network(membership.network_id.as_str()).is_none()
         {
             source.detach(&membership.network_id, &container.id).await;
         }
@@ -434,7 +436,8 @@ fn in_order(record: &Record) -> Vec<(&String, &Membership)> {
     };
     let mut all: Vec<(&String, &Membership)> =
         record.networks.iter().map(|(name, one)| (name, &**one)).collect();
-    let is_main = |(name, one): &(&String, &Membership)| name.as_str() == main || one.network_id == main;
+    let is_main =
+        |(name, one): &(&String, &Membership)| name.as_str() == main || one.network_id.as_str() == main;
     all.sort_by_key(|entry| (!is_main(entry), Reverse(entry.1.wanted.priority)));
     all
 }

@@ -10,6 +10,7 @@ use crate::stats::{self, BlkioEntry, CpuStats, MemoryStats, Stats};
 use gantry_dockerfile::apply_changes;
 use gantry_images::create::{LayerSource, NewImage, NewLayer};
 use gantry_model::container::ContainerStatus;
+use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl Containers {
     }
 
     /// Creates an image from a container. Returns its id.
-    pub async fn commit(&self, reference: &str, request: CommitRequest) -> Result<String> {
+    pub async fn commit(&self, reference: &str, request: CommitRequest) -> Result<ImageId> {
         let container = self.index.find(reference)?;
         let own = container.record().spec.program.clone();
         // Settings that the request leaves out come from the container.
@@ -111,7 +112,7 @@ impl Containers {
                 comment: request.comment.clone(),
             };
             NewImage {
-                base: Some(self.context.images.resolve(&record.image_id).map_err(image_error)?),
+                base: Some(self.context.images.resolve(&record.image_reference()).map_err(image_error)?),
                 layers: vec![layer],
                 config,
                 platform: None,
@@ -139,7 +140,7 @@ impl Containers {
         let made = blocking("making an image", move || images.create(image).map_err(image_error)).await;
         let thawed = if frozen { self.thaw(&container).await } else { Ok(()) };
         drop(operation);
-        let id = made?.to_string();
+        let id = made?;
         // The image exists, and its id matters more than the container that stays frozen.
         if let Err(error) = thawed {
             tracing::error!(
@@ -152,7 +153,7 @@ impl Containers {
         self.index.event(
             &container,
             "commit",
-            &[("comment", request.comment), ("imageID", id.clone()), ("imageRef", name)],
+            &[("comment", request.comment), ("imageID", id.to_string()), ("imageRef", name)],
         );
         Ok(id)
     }

@@ -133,8 +133,8 @@ impl Containers {
             // The container no longer exists from here on. The next opening of the engine removes any files that
             // are left.
             self.index.forget(container);
-            self.volumes.record_release(container.id.as_str(), used);
-            self.volumes.release(container.id.as_str());
+            self.volumes.record_release(&container.id, used);
+            self.volumes.release(&container.id);
             {
                 let record = container.record();
                 self.former_addresses().remember(&record.name, &record.addresses);
@@ -169,8 +169,8 @@ impl Containers {
             this.context.images.record_container_use(id.as_str(), used);
             let rootfs = this.context.images.remove_rootfs(id.as_str()).map_err(image_error);
             let durable = this.context.discard(&this.context.container_dir(&id));
-            let run = this.context.discard_run(&this.context.run_dir(id.as_str()));
-            rootfs.and(durable).and(run).and(this.remove_files(id.as_str()))
+            let run = this.context.discard_run(&this.context.run_dir(&id));
+            rootfs.and(durable).and(run).and(this.remove_files(&id))
         })
         .await
     }

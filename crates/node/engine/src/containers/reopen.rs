@@ -25,6 +25,7 @@ use crate::request::RemoveOptions;
 use crate::run::{self, LaunchedRun, lost, read_exit};
 use gantry_model::container::ContainerStatus;
 use gantry_model::container::MountSource as Source;
+use gantry_model::id::{ContainerId, SandboxId};
 use gantry_runtime::monitor::ExitStatus;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -40,9 +41,11 @@ impl Containers {
         self.sweep(&known).await?;
         self.processes.forwarders.resume(|id| known.contains(id));
         // A container may run although its record can't be read.
-        known.iter().for_each(|id| self.context.claims.resume(id, &self.context.run_dir(id)));
+        for id in known.iter().filter_map(|key| ContainerId::parse(key).ok()) {
+            self.context.claims.resume(&id, &self.context.run_dir(&id));
+        }
         for record in records {
-            self.volumes.hold(record.id.as_str(), &record.mounts);
+            self.volumes.hold(&record.id, &record.mounts);
             self.index.insert(Arc::new(Container::new(record)));
         }
         let mut to_start = Vec::new();
@@ -54,15 +57,10 @@ impl Containers {
             }
         }
         let runs = |id: &str| self.index.find(id).is_ok_and(|container| container.run().is_some());
-        self.volumes.release_orphans(|id| self.index.find(id).is_ok(), runs).await;
+        self.volumes.release_orphans(|id| self.index.find(id.as_str()).is_ok(), runs).await;
         self.processes.find_again().await;
-        let alive: BTreeSet<String> = self
-            .index
-            .all()
-            .iter()
-            .filter(|c| c.run().is_some())
-            .map(|c| c.record().sandbox_id().to_owned())
-            .collect();
+        let alive: BTreeSet<SandboxId> =
+            self.index.all().iter().filter(|c| c.run().is_some()).map(|c| c.record().sandbox_id()).collect();
         self.sandboxes.retain(alive).await?;
         for container in to_start {
             self.start_again(&container);
@@ -74,7 +72,7 @@ impl Containers {
     async fn settle(&self, container: &Arc<Container>, was: ContainerStatus) {
         let _operation = container.operation.lock().await;
         if was == ContainerStatus::Removing {
-            self.context.claims.release(container.id.as_str());
+            self.context.claims.release(&container.id);
             self.processes.forwarders.end(container.id.as_str());
             let options = RemoveOptions { force: true, volumes: false, link: false };
             // There is no step from "removing" to itself, so the container first becomes an ended one.
@@ -88,7 +86,7 @@ impl Containers {
             }
             return;
         }
-        let dir = self.context.run_dir(container.id.as_str());
+        let dir = self.context.run_dir(&container.id);
         let ran = matches!(was, ContainerStatus::Running | ContainerStatus::Paused);
         if let Some(launched) = run::find(&dir).await {
             self.found_running(container, launched, was);
@@ -97,7 +95,7 @@ impl Containers {
             self.index.save_soon(container);
             return;
         }
-        self.context.claims.release(container.id.as_str());
+        self.context.claims.release(&container.id);
         self.processes.forwarders.end(container.id.as_str());
         match read_exit(&dir) {
             Some(status) if ran || is_unrecorded_exit(&container.record(), &status) => {
@@ -143,7 +141,7 @@ impl Containers {
         let record = container.record().clone();
         for mount in &record.mounts {
             if let Source::Volume { name, .. } = &mount.source
-                && let Err(error) = self.volumes.mount_again(name, record.id.as_str())
+                && let Err(error) = self.volumes.mount_again(name, &record.id)
             {
                 tracing::warn!(volume = name, error = error.full_message(), "hold a volume again");
             }
@@ -238,7 +236,7 @@ impl Containers {
         }
         for name in names(&self.context.config.run_dir.join("f"))? {
             if !short.contains(name.as_str()) {
-                self.remove_files(&name)?;
+                self.remove_files_dir(&self.context.config.run_dir.join("f").join(&name))?;
             }
         }
         let images = Arc::clone(&self.context.images);

@@ -13,6 +13,7 @@ use crate::record::Record;
 use gantry_linux::netns::NetNs;
 use gantry_linux::socket;
 use gantry_model::container::{Port, SharedSandbox};
+use gantry_model::id::{ContainerId, SandboxId};
 use gantry_model::overlay::Transport;
 use gantry_network::{Sandbox, SandboxSpec};
 use gantry_runtime::monitor::{ATTACH_SOCKET, RuntimeChoice};
@@ -30,14 +31,14 @@ use std::sync::Arc;
 pub(super) struct SharedSandboxes {
     /// One container at a time enters or leaves a berth.
     locks: Locks,
-    open: Mutex<BTreeMap<String, SandboxState>>,
+    open: Mutex<BTreeMap<SandboxId, SandboxState>>,
 }
 
 #[derive(Debug, Default)]
 struct SandboxState {
     sockets: BTreeMap<Port, Arc<OwnedFd>>,
     /// The containers that start or run in it, with the ports of their sockets.
-    users: BTreeMap<String, BTreeSet<Port>>,
+    users: BTreeMap<ContainerId, BTreeSet<Port>>,
 }
 
 impl SandboxState {
@@ -49,15 +50,14 @@ impl SandboxState {
 }
 
 impl SharedSandboxes {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<String, SandboxState>> {
+    fn open(&self) -> MutexGuard<'_, BTreeMap<SandboxId, SandboxState>> {
         self.open.lock()
     }
 
     fn enter(&self, container: &Container, shared_sandbox: &SharedSandbox) {
         let mut all = self.open();
         let open = all.entry(shared_sandbox.id.clone()).or_default();
-        open.users
-            .insert(container.id.to_string(), shared_sandbox.sockets.iter().map(|one| one.port).collect());
+        open.users.insert(container.id.clone(), shared_sandbox.sockets.iter().map(|one| one.port).collect());
         open.close_unwanted();
     }
 
@@ -85,7 +85,7 @@ impl Containers {
         shared_sandbox: &SharedSandbox,
         spec: SandboxSpec,
     ) -> Result<Sandbox> {
-        let _alone = self.shared_sandboxes.locks.acquire(&shared_sandbox.id).await;
+        let _alone = self.shared_sandboxes.locks.acquire(shared_sandbox.id.as_str()).await;
         let is_open = self.shared_sandboxes.open().contains_key(&shared_sandbox.id);
         self.shared_sandboxes.enter(container, shared_sandbox);
         match is_open && self.sandboxes.find(&shared_sandbox.id).is_ok() {
@@ -107,7 +107,7 @@ impl Containers {
                 "the runtime {runtime} can't give listening sockets to a container"
             )));
         }
-        let _alone = self.shared_sandboxes.locks.acquire(&shared_sandbox.id).await;
+        let _alone = self.shared_sandboxes.locks.acquire(shared_sandbox.id.as_str()).await;
         self.shared_sandboxes.enter(container, shared_sandbox);
         let (shared_sandboxes, shared_sandbox) = (Arc::clone(&self.shared_sandboxes), shared_sandbox.clone());
         let give = move |port: Port, shared_sandbox: &SharedSandbox| {
@@ -135,14 +135,14 @@ impl Containers {
     /// Takes a container out of its berth, after its run or its removal. The last one removes the berth.
     pub(super) async fn leave_shared_sandbox(&self, container: &Container) {
         let Some(shared_sandbox) = container.record().spec.shared_sandbox.clone() else { return };
-        let _alone = self.shared_sandboxes.locks.acquire(&shared_sandbox.id).await;
+        let _alone = self.shared_sandboxes.locks.acquire(shared_sandbox.id.as_str()).await;
         let waits = |record: &Record| !record.has_run && record.sandbox_id() == shared_sandbox.id;
         let is_awaited =
             self.index.all().iter().any(|other| other.id != container.id && waits(&other.record()));
         {
             let mut all = self.shared_sandboxes.open();
             let Some(open) = all.get_mut(&shared_sandbox.id) else { return };
-            open.users.remove(container.id.as_str());
+            open.users.remove(&container.id);
             open.close_unwanted();
             if is_awaited || !open.users.is_empty() {
                 return;
@@ -151,7 +151,7 @@ impl Containers {
         }
         if let Err(error) = self.sandboxes.end(&shared_sandbox.id).await {
             tracing::warn!(
-                shared_sandbox = shared_sandbox.id,
+                shared_sandbox = %shared_sandbox.id,
                 error = error.full_message(),
                 "remove network sandbox"
             );
@@ -162,7 +162,7 @@ impl Containers {
     pub(super) fn recover_shared_sandbox(&self, container: &Container) {
         let Some(shared_sandbox) = container.record().spec.shared_sandbox.clone() else { return };
         self.shared_sandboxes.enter(container, &shared_sandbox);
-        let dir = self.context.run_dir(container.id.as_str());
+        let dir = self.context.run_dir(&container.id);
         for (number, one) in (3..).zip(&shared_sandbox.sockets) {
             if let Err(error) =
                 self.shared_sandboxes.socket(&shared_sandbox, one.port, || from_monitor(&dir, number))

@@ -164,9 +164,9 @@ impl Containers {
     async fn clear_transient(&self, id: gantry_model::id::ContainerId) {
         let (this, short) = (self.clone(), id.short().to_owned());
         let cleared = blocking("removing a process's files", move || {
-            let run = remove_small(&this.context.run_dir(id.as_str()));
+            let run = remove_small(&this.context.run_dir(&id));
             let dir = this.context.discard(&this.context.container_dir(&id));
-            run.and(dir).and(this.remove_files(id.as_str()))
+            run.and(dir).and(this.remove_files(&id))
         });
         if let Err(error) = cleared.await {
             tracing::warn!(process = short, error = error.full_message(), "remove the files of a process");

@@ -63,7 +63,7 @@ impl Containers {
     fn has_own_users(&self, reference: &str) -> bool {
         let Ok(other) = self.index.find(reference) else { return false };
         let is_private = other.record().spec.users == UserNamespace::Private;
-        is_private || self.context.claims.root_of(other.id.as_str()).is_some()
+        is_private || self.context.claims.root_of(&other.id).is_some()
     }
 
     /// Gives ids to a container that wants its own, and has none yet. The record has them before any file can.
@@ -76,12 +76,12 @@ impl Containers {
             return Ok(());
         }
         let all = self.index.all();
-        let (id, name) = (record.id.as_str(), record.name.as_str());
+        let (id, name) = (&record.id, record.name.as_str());
         let mut taken: BTreeSet<u32> = all.iter().filter_map(|other| other.record().private_root).collect();
         // The claims know what others have chosen since.
         let root = self.context.claims.add((id, name), &self.context.run_dir(id), |own, others| {
             taken.extend(others.iter().filter_map(|other| other.root));
-            Ok(*own.root.insert(ids::unused(id, &taken)?))
+            Ok(*own.root.insert(ids::unused(id.as_str(), &taken)?))
         })?;
         container.record().private_root = Some(root);
         // A process without a name has no record on the disk.
@@ -112,7 +112,7 @@ impl Containers {
     pub(super) fn begin_users(&self, record: &Record) -> Result<UserNs> {
         self.check_users(&record.spec)?;
         let joined = namespace_peer(&record.spec).map(|other| self.users_of(other)).transpose()?;
-        let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
+        let (id, remap) = (&record.id, self.context.config.remap.as_ref());
         let given = joined.as_ref().map(|users| users.shift.clone()).or(record.private_root.map(ids::block));
         // Only a companion that has changed since leaves none.
         let shift = given

@@ -118,7 +118,7 @@ impl Processes {
             let log = Log {
                 path: self.context.log_path(&container.id),
                 max_file,
-                monitor: options.follow.then(|| self.context.run_dir(container.id.as_str())),
+                monitor: options.follow.then(|| self.context.run_dir(&container.id)),
             };
             let closing = self.context.closing.clone();
             let begun = {

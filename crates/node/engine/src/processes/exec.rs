@@ -3,7 +3,7 @@
 
 use super::Processes;
 use crate::container::Container;
-use crate::context::{blocking, random_id};
+use crate::context::{blocking, random_bytes};
 use crate::error::{Conflict, Error, Result, io, parameter};
 use crate::monitor::{self, Client, ClientOptions, ClientStreams, DEFAULT_DETACH_KEYS, JoinOptions};
 use crate::request::{Attachment, ExecSpec, ExecStart, ExecView, Frame, ResultStream, StdStream};
@@ -11,7 +11,7 @@ use crate::run::{self, LaunchedRun, read_exit};
 use crate::spec::{self, limits, security};
 use crate::{dirs, rootfs};
 use gantry_model::container::ContainerStatus;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, ExecId};
 use gantry_runtime::monitor::frame::Subscription;
 use gantry_runtime::monitor::{Failure, MonitorConfig, MonitorKind, Report};
 use gantry_runtime::oci::{self, defaults};
@@ -34,7 +34,7 @@ const EXIT_RETENTION: Duration = Duration::from_secs(300);
 /// One exec.
 #[derive(Debug)]
 pub(crate) struct Exec {
-    id: String,
+    id: ExecId,
     container: ContainerId,
     spec: ExecSpec,
     state: Mutex<State>,
@@ -69,13 +69,13 @@ impl ExecRun {
 /// The data of an exec that is stored in its folder, so that a later engine finds it again.
 #[derive(Serialize, Deserialize)]
 struct ExecRecord {
-    id: String,
+    id: ExecId,
     container: ContainerId,
     spec: ExecSpec,
 }
 
 impl Exec {
-    fn new(id: String, container: ContainerId, spec: ExecSpec) -> Self {
+    fn new(id: ExecId, container: ContainerId, spec: ExecSpec) -> Self {
         Self { id, container, spec, state: Mutex::default(), ended: watch::Sender::new(false) }
     }
 
@@ -93,12 +93,12 @@ impl Exec {
 }
 
 impl Processes {
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<Exec>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<ExecId, Arc<Exec>>> {
         self.execs.lock()
     }
 
     /// Prepares a process for a running container. Returns its id.
-    pub async fn create(&self, reference: &str, spec: ExecSpec) -> Result<String> {
+    pub async fn create(&self, reference: &str, spec: ExecSpec) -> Result<ExecId> {
         let container = self.index.find(reference)?;
         if spec.cmd.is_empty() {
             return Err(parameter("No exec command specified"));
@@ -121,12 +121,12 @@ impl Processes {
                 other => other,
             })?;
         }
-        let id = random_id()?;
+        let id = ExecId::from_random(random_bytes()?);
         let words = spec.cmd.join(" ");
         let exec = Arc::new(Exec::new(id.clone(), container.id.clone(), spec));
         self.lock().insert(id.clone(), exec);
         container.execs.lock().insert(id.clone());
-        self.index.event(&container, &format!("exec_create: {words}"), &[("execID", id.clone())]);
+        self.index.event(&container, &format!("exec_create: {words}"), &[("execID", id.to_string())]);
         Ok(id)
     }
 
@@ -139,13 +139,13 @@ impl Processes {
         }
     }
 
-    fn find(&self, id: &str) -> Result<Arc<Exec>> {
-        self.lock().get(id).cloned().ok_or_else(|| Error::NoSuchExec(id.to_owned()))
+    fn find(&self, id: &ExecId) -> Result<Arc<Exec>> {
+        self.lock().get(id).cloned().ok_or_else(|| Error::NoSuchExec(id.to_string()))
     }
 
     /// Starts a prepared process. If attached, returns a connection to its stdio according to its
     /// specification.
-    pub async fn start(&self, exec: &str, how: ExecStart) -> Result<Option<Attachment>> {
+    pub async fn start(&self, exec: &ExecId, how: ExecStart) -> Result<Option<Attachment>> {
         let exec = self.find(exec)?;
         let container = self.index.find(exec.container.as_str())?;
         self.check(&container)?;
@@ -153,7 +153,7 @@ impl Processes {
             let mut state = exec.state();
             if state.started {
                 return Err(Conflict::ExecStarted {
-                    exec: exec.id.clone(),
+                    exec: exec.id.to_string(),
                     has_ended: state.exit_code.is_some(),
                 }
                 .into());
@@ -161,7 +161,7 @@ impl Processes {
             state.started = true;
         }
         let words = exec.spec.cmd.join(" ");
-        self.index.event(&container, &format!("exec_start: {words}"), &[("execID", exec.id.clone())]);
+        self.index.event(&container, &format!("exec_start: {words}"), &[("execID", exec.id.to_string())]);
         let (client, ends) = self.client(&exec, how);
         let size = match how {
             ExecStart::Attached { console_size: Some(size) } => Some(size),
@@ -234,7 +234,7 @@ impl Processes {
     ) -> Result<(ExecRun, UnixStream)> {
         let dir = self.context.exec_dir(&exec.id);
         std::fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
-        let mut spawned = monitor::spawn(&self.context.monitor_program, &exec.id, &dir)?;
+        let mut spawned = monitor::spawn(&self.context.monitor_program, exec.id.as_str(), &dir)?;
         let kept =
             ExecRecord { id: exec.id.clone(), container: exec.container.clone(), spec: exec.spec.clone() };
         write_json(&dir.join(SPEC_FILE), &kept)?;
@@ -247,7 +247,7 @@ impl Processes {
             sockets: 0,
             restore: None,
             queue: None,
-            id: exec.id.clone(),
+            id: exec.id.to_string(),
             kind: MonitorKind::Exec { container: container.id.to_string(), process: document },
             runtime: self.context.runtime_choice(&runtime)?,
             terminal: exec.spec.tty,
@@ -271,7 +271,10 @@ impl Processes {
                 return Err(Error::ExecStart(Failure { exit_code: dockers_exit_code(&failure), ..failure }));
             }
             Report::Created { .. } => {
-                return Err(Error::Monitor { id: exec.id.clone(), reason: "it reported twice".to_owned() });
+                return Err(Error::Monitor {
+                    id: exec.id.to_string(),
+                    reason: "it reported twice".to_owned(),
+                });
             }
         };
         let exit = match joined {
@@ -371,10 +374,10 @@ impl Processes {
     }
 
     fn ended(&self, container: &Container, exec: &Arc<Exec>, code: i32) {
-        let more = [("execID", exec.id.clone()), ("exitCode", code.to_string())];
+        let more = [("execID", exec.id.to_string()), ("exitCode", code.to_string())];
         self.index.event(container, "exec_die", &more);
         if let Err(error) = self.context.discard_run(&self.context.exec_dir(&exec.id)) {
-            tracing::warn!(exec = exec.id, error = error.full_message(), "remove an exec's folder");
+            tracing::warn!(exec = %exec.id, error = error.full_message(), "remove an exec's folder");
         }
         let (processes, id) = (self.clone(), exec.id.clone());
         gantry_task::spawn(async move {
@@ -386,7 +389,7 @@ impl Processes {
         });
     }
 
-    fn forget(&self, id: &str) {
+    fn forget(&self, id: &ExecId) {
         let Some(exec) = self.lock().remove(id) else { return };
         if let Ok(container) = self.index.find(exec.container.as_str()) {
             container.execs.lock().remove(id);
@@ -394,10 +397,10 @@ impl Processes {
     }
 
     /// The execs of a container that have not ended. Ended ones are kept only for their exit codes.
-    pub(crate) fn open(&self, container: &Container) -> Vec<String> {
+    pub(crate) fn open(&self, container: &Container) -> Vec<ExecId> {
         let ids = container.execs.lock().clone();
         let known = self.lock();
-        let open = |id: &String| known.get(id).is_some_and(|exec| exec.state().exit_code.is_none());
+        let open = |id: &ExecId| known.get(id).is_some_and(|exec| exec.state().exit_code.is_none());
         ids.into_iter().filter(open).collect()
     }
 
@@ -413,8 +416,13 @@ impl Processes {
         }
     }
 
+    /// Parses an exec id from a client. Text that is not an id is reported like an unknown exec.
+    pub fn parse_id(text: &str) -> Result<ExecId> {
+        ExecId::parse(text).map_err(|_| Error::NoSuchExec(text.to_owned()))
+    }
+
     /// The present data of an exec.
-    pub fn get(&self, exec: &str) -> Result<ExecView> {
+    pub fn get(&self, exec: &ExecId) -> Result<ExecView> {
         let exec = self.find(exec)?;
         let state = exec.state();
         Ok(ExecView {
@@ -428,7 +436,7 @@ impl Processes {
     }
 
     /// Waits for the end of an exec. Returns its exit code.
-    pub async fn wait(&self, exec: &str) -> Result<i32> {
+    pub async fn wait(&self, exec: &ExecId) -> Result<i32> {
         let exec = self.find(exec)?;
         let mut ended = exec.ended.subscribe();
         ended.wait_for(|ended| *ended).await.map_err(|_| Error::Cancelled("an exec"))?;
@@ -437,7 +445,7 @@ impl Processes {
     }
 
     /// Kills an exec's process.
-    pub(crate) fn kill(&self, exec: &str) {
+    pub(crate) fn kill(&self, exec: &ExecId) {
         let run = self.find(exec).ok().and_then(|exec| exec.state().run.clone());
         if let Some(run) = run {
             run.kill();
@@ -445,13 +453,13 @@ impl Processes {
     }
 
     /// Sets the size of an exec's terminal.
-    pub async fn resize(&self, exec: &str, rows: u16, columns: u16) -> Result<()> {
+    pub async fn resize(&self, exec: &ExecId, rows: u16, columns: u16) -> Result<()> {
         let exec = self.find(exec)?;
         let dir = {
             let state = exec.state();
             state.run.as_ref().map(|run| run.dir.clone())
         };
-        let dir: PathBuf = dir.ok_or_else(|| Conflict::ExecNotRunning(exec.id.clone()))?;
+        let dir: PathBuf = dir.ok_or_else(|| Conflict::ExecNotRunning(exec.id.to_string()))?;
         monitor::resize(&dir, rows, columns).await.map_err(io("resize the terminal through", &dir))
     }
 

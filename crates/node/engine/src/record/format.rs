@@ -12,6 +12,7 @@ use gantry_linux::netlink::link::Mac;
 use gantry_model::container::ReadOnlyDepth;
 use gantry_model::endpoint::Membership;
 use gantry_model::format::{FormatHeader, NewerFormatError};
+use gantry_model::id::NetworkId;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -68,7 +69,7 @@ fn to_v3(record: &mut Document) -> Result<(), FormatError> {
         if ip.parse().is_ok_and(|ip| Mac::parse(&settings.mac_address) == Some(Mac::of_ip(ip))) {
             settings.mac_address.clear();
         }
-        let network_id = std::mem::take(&mut settings.network_id);
+        let network_id = NetworkId::parse(&std::mem::take(&mut settings.network_id)).unwrap_or_default();
         // The sandbox of a running container has the endpoint.
         let wanted = gantry_api::config::endpoint(settings)?;
         networks.insert(name, Membership { network_id, wanted, endpoint: None });

@@ -134,7 +134,7 @@ impl Volumes {
         check_volume_name(name).map_err(rejected)?;
         let Some(record) = self.known(name) else { return Ok(()) };
         if let Some(users) = self.users().remove(name) {
-            let users = users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
+            let users = users.iter().map(|id| id.short().to_owned()).collect();
             return Err(Conflict::RestoreInUse { volume: name.to_owned(), users }.into());
         }
         if record.driver != LOCAL || !record.options.is_empty() {

@@ -6,6 +6,7 @@ use crate::dirs::{is_mount_point, tree_size};
 use crate::error::Result;
 use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, VolumeView};
+use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 
 /// A volume, with what decides about its collection.
@@ -14,7 +15,7 @@ pub struct VolumeGcInfo {
     /// The volume.
     pub volume: VolumeView,
     /// The ids of the containers that refer to it.
-    pub containers: Vec<String>,
+    pub containers: Vec<ContainerId>,
 }
 
 /// What is in a volume.
@@ -73,7 +74,7 @@ impl Volumes {
 
     /// Notes that a container which is being removed has used volumes that other containers left. It is still their user,
     /// so nobody removes them meanwhile.
-    pub(crate) fn record_release(&self, container: &str, used: Timestamp) {
+    pub(crate) fn record_release(&self, container: &ContainerId, used: Timestamp) {
         let users = self.inner.users.lock();
         let own: Vec<String> = users
             .iter()

@@ -9,6 +9,7 @@ use crate::record::{Table, VolumeRecord};
 use crate::request::VolumeRequest;
 use gantry_linux::root::Root;
 use gantry_model::container::{ContainerMount, MountSource as Source};
+use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::PathBuf;
@@ -19,15 +20,15 @@ impl Volumes {
     }
 
     /// Registers a container as a user of the volumes among its mounts.
-    pub(crate) fn hold(&self, container: &str, mounts: &[ContainerMount]) {
+    pub(crate) fn hold(&self, container: &ContainerId, mounts: &[ContainerMount]) {
         let mut users = self.inner.users.lock();
         for name in mounts.iter().filter_map(volume_of) {
-            users.entry(name.to_owned()).or_default().insert(container.to_owned());
+            users.entry(name.to_owned()).or_default().insert(container.clone());
         }
     }
 
     /// Unregisters a container that was removed or never finished.
-    pub(crate) fn release(&self, container: &str) {
+    pub(crate) fn release(&self, container: &ContainerId) {
         self.inner.users.lock().retain(|_, containers| {
             containers.remove(container);
             !containers.is_empty()
@@ -53,7 +54,7 @@ impl Volumes {
     /// volumes' names to the mounts. From here on, the container counts as a user.
     pub(crate) async fn prepare(
         &self,
-        container: &str,
+        container: &ContainerId,
         mounts: &mut [ContainerMount],
         lower: &[PathBuf],
     ) -> Result<()> {
@@ -80,7 +81,7 @@ impl Volumes {
                 _ => error,
             })?;
             driver.clone_from(&record.driver);
-            self.inner.users.lock().entry(name.clone()).or_default().insert(container.to_owned());
+            self.inner.users.lock().entry(name.clone()).or_default().insert(container.clone());
             if !*no_copy {
                 let content = fill::Content { lower, path: &mount.destination, subpath };
                 self.fill(&record, content).await?;
@@ -90,9 +91,9 @@ impl Volumes {
     }
 
     /// Removes the anonymous volumes of a container whose creation failed.
-    pub(crate) async fn drop_of(&self, container: &str) {
+    pub(crate) async fn drop_of(&self, container: &ContainerId) {
         let known = self.inner.known.lock().clone();
-        for record in known.into_values().filter(|record| record.owner.as_deref() == Some(container)) {
+        for record in known.into_values().filter(|record| record.owner.as_ref() == Some(container)) {
             if let Err(error) = self.remove(&record.name, true).await {
                 let error = error.full_message();
                 tracing::warn!(volume = record.name, error, "remove a volume that nobody got");
@@ -115,11 +116,11 @@ impl Volumes {
         &self,
         name: &str,
         subpath: &str,
-        container: &str,
+        container: &ContainerId,
     ) -> Result<(PathBuf, Option<OwnedFd>)> {
         let record = self.record(name)?;
         self.take_over(&record);
-        let place = self.driver(&record.driver).mount(name, &record.options, container)?;
+        let place = self.driver(&record.driver).mount(name, &record.options, container.as_str())?;
         if subpath.is_empty() && place.inside.as_os_str().is_empty() {
             return Ok((place.root, None));
         }
@@ -129,7 +130,7 @@ impl Volumes {
     }
 
     /// Notes that a container which an earlier engine has started still uses a volume. A plug-in knows that.
-    pub(crate) fn mount_again(&self, name: &str, container: &str) -> Result<()> {
+    pub(crate) fn mount_again(&self, name: &str, container: &ContainerId) -> Result<()> {
         match self.external(&self.record(name)?.driver) {
             Some(_) => Ok(()),
             None => self.mount(name, "", container).map(drop),
@@ -145,9 +146,9 @@ impl Volumes {
     }
 
     /// Unregisters the run of a container. After the last one, a volume is unmounted. Blocks.
-    pub(crate) fn unmount(&self, mounts: &[ContainerMount], container: &str) {
+    pub(crate) fn unmount(&self, mounts: &[ContainerMount], container: &ContainerId) {
         for name in mounts.iter().filter_map(volume_of) {
-            self.unmount_one(name, container);
+            self.unmount_one(name, container.as_str());
         }
     }
 
@@ -164,7 +165,7 @@ impl Volumes {
     }
 
     /// Publishes that a container that starts has mounted a volume.
-    pub(crate) fn report_mount(&self, name: &str, container: &str, mount: &ContainerMount) {
+    pub(crate) fn report_mount(&self, name: &str, container: &ContainerId, mount: &ContainerMount) {
         let event = self
             .use_of("mount", name, container)
             .with("destination", &mount.destination)
@@ -174,15 +175,15 @@ impl Volumes {
     }
 
     /// Publishes that a container that has ended uses its volumes no more.
-    pub(crate) fn report_unmounts(&self, mounts: &[ContainerMount], container: &str) {
+    pub(crate) fn report_unmounts(&self, mounts: &[ContainerMount], container: &ContainerId) {
         for name in mounts.iter().filter_map(volume_of) {
             self.inner.context.publish(self.use_of("unmount", name, container));
         }
     }
 
-    fn use_of(&self, action: &str, name: &str, container: &str) -> Event {
+    fn use_of(&self, action: &str, name: &str, container: &ContainerId) -> Event {
         let driver = self.known(name).map_or_else(String::new, |record| record.driver);
-        Event::local("volume", action, name).with("container", container).with("driver", driver)
+        Event::local("volume", action, name).with("container", container.as_str()).with("driver", driver)
     }
 }
 

@@ -7,7 +7,7 @@ use gantry_engine::error::Cause;
 use gantry_engine::*;
 use gantry_model::container::{ContainerStatus, StopTimeout};
 use gantry_model::endpoint::EndpointSpec;
-use gantry_model::id::ContainerId;
+use gantry_model::id::{ContainerId, NetworkId};
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
 use std::sync::{Arc, Mutex};
 
@@ -46,7 +46,7 @@ impl NetworkSource for Cluster {
 
     fn rename<'a>(
         &'a self,
-        network_id: &'a str,
+        network_id: &'a NetworkId,
         _container: &'a ContainerId,
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>> {
@@ -56,7 +56,7 @@ impl NetworkSource for Cluster {
         })
     }
 
-    fn detach<'a>(&'a self, network_id: &'a str, _container: &'a ContainerId) -> BoxFuture<'a, ()> {
+    fn detach<'a>(&'a self, network_id: &'a NetworkId, _container: &'a ContainerId) -> BoxFuture<'a, ()> {
         Box::pin(async move { self.log.lock().unwrap().push(format!("detach {}", !network_id.is_empty())) })
     }
 }
@@ -142,14 +142,14 @@ impl NetworkSource for ById {
 
     fn rename<'a>(
         &'a self,
-        network_id: &'a str,
+        network_id: &'a NetworkId,
         container: &'a ContainerId,
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>> {
         self.0.rename(network_id, container, names)
     }
 
-    fn detach<'a>(&'a self, network_id: &'a str, container: &'a ContainerId) -> BoxFuture<'a, ()> {
+    fn detach<'a>(&'a self, network_id: &'a NetworkId, container: &'a ContainerId) -> BoxFuture<'a, ()> {
         self.0.detach(network_id, container)
     }
 }

@@ -460,7 +460,7 @@ fn the_image_name_is_kept_and_users_of_it_are_known() {
         let id = node.create("uu", sh("true"), no_network()).await;
         let view = node.engine.containers.get(&id).unwrap();
         assert_eq!(view.spec.image, IMAGE);
-        assert_eq!(node.engine.containers.users_of_image(&view.image_id).len(), 1);
+        assert_eq!(node.engine.containers.users_of_image(&view.image_id.unwrap()).len(), 1);
         let filters = Filters::from([("ancestor".to_owned(), vec![IMAGE.to_owned()])]);
         assert_eq!(node.engine.containers.list_filtered(&filters, true, None).unwrap().len(), 1);
         node

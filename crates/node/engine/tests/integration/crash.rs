@@ -113,7 +113,7 @@ async fn check(node: &Node, round: u32) {
         cgroups_with_processes(&node_cgroup) == wanted
     })
     .await;
-    let sandboxes: BTreeSet<String> = node.networks.sandboxes().into_iter().collect();
+    let sandboxes: BTreeSet<String> = node.networks.sandboxes().iter().map(ToString::to_string).collect();
     assert_eq!(sandboxes, running, "round {round}");
     for container in &list {
         assert!(

@@ -429,7 +429,7 @@ fn a_commit_is_an_image_with_the_changes() {
             changes: vec!["CMD [\"cat\", \"/new\"]".into(), "ENV X=y".into()],
             ..CommitRequest::default()
         };
-        let image = node.engine.containers.commit(&id, request).await.unwrap();
+        let image = node.engine.containers.commit(&id, request).await.unwrap().to_string();
         assert!(image.starts_with("sha256:"));
         let config = gantry_api::config::ContainerConfig { image: "gty-made:1".into(), ..Default::default() };
         assert_eq!(node.output(config, no_network()).await.1, "committed\n");

@@ -4,16 +4,19 @@
 use crate::harness::{self, Node, collect, command, no_network, on_node, refused, sh, within};
 use gantry_engine::{ErrorKind, Result, Rootfs, TransientRequest, VolumeDriver, VolumeRequest};
 use gantry_model::container::{NetworkMode, ProcessConfig, Spec};
+use gantry_model::id::SandboxId;
 use gantry_network::{Attachment, SandboxSpec};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-const POD: &str = "pod1";
+fn pod_id() -> SandboxId {
+    SandboxId::parse("pod1").unwrap()
+}
 
 fn pod() -> SandboxSpec {
     SandboxSpec {
-        id: POD.to_owned(),
+        id: pod_id(),
         name: "front".to_owned(),
         hostname: "front".to_owned(),
         networks: vec![Attachment { network: "bridge".to_owned(), ..Attachment::default() }],
@@ -24,7 +27,7 @@ fn pod() -> SandboxSpec {
 /// Runs a container in the standalone sandbox.
 async fn member(node: &Node, name: &str, config: gantry_api::config::ContainerConfig) -> String {
     let mut request = harness::request(name, config, no_network());
-    request.spec.network = NetworkMode::Sandbox(POD.to_owned());
+    request.spec.network = NetworkMode::Sandbox(pod_id());
     let id: String = node.engine.containers.create(request).await.unwrap().id.into();
     node.engine.containers.start(&id).await.unwrap_or_else(|e| panic!("start {name}: {}", e.full_message()));
     id
@@ -42,16 +45,16 @@ fn a_sandbox_holds_several_containers_and_outlives_them_and_the_engine() {
         node.ended(&server).await;
         let node = node.reopen().await;
         let sandboxes = &node.engine.sandboxes;
-        assert_eq!(sandboxes.list(), [(POD.to_owned(), "front".to_owned())]);
-        assert_eq!(sandboxes.get(POD).unwrap().endpoints, made.endpoints);
-        let (kind, told) = refused(sandboxes.remove(POD).await);
+        assert_eq!(sandboxes.list(), [(pod_id(), "front".to_owned())]);
+        assert_eq!(sandboxes.get(&pod_id()).unwrap().endpoints, made.endpoints);
+        let (kind, told) = refused(sandboxes.remove(&pod_id()).await);
         assert_eq!(kind, ErrorKind::Conflict);
         assert!(told.contains(&client), "{told}");
         node.engine.containers.kill(&client, None).await.unwrap();
         node.ended(&client).await;
-        assert_eq!(sandboxes.get(POD).unwrap().endpoints, made.endpoints);
-        sandboxes.remove(POD).await.unwrap();
-        assert_eq!(refused(sandboxes.get(POD)).0, ErrorKind::NotFound);
+        assert_eq!(sandboxes.get(&pod_id()).unwrap().endpoints, made.endpoints);
+        sandboxes.remove(&pod_id()).await.unwrap();
+        assert_eq!(refused(sandboxes.get(&pod_id())).0, ErrorKind::NotFound);
         assert_eq!(refused(node.engine.containers.start(&client).await).0, ErrorKind::NotFound);
         assert!(!made.netns.exists(), "{}", made.netns.display());
         node

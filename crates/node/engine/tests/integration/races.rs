@@ -5,6 +5,7 @@ use crate::harness::{Node, command, no_network, on_node, sh};
 use gantry_api::config::HostConfig;
 use gantry_engine::*;
 use gantry_model::endpoint::EndpointSpec;
+use gantry_model::id::SandboxId;
 use gantry_model::network::NetworkSpec;
 use gantry_network::Attachment;
 
@@ -107,7 +108,7 @@ fn a_renamed_container_has_its_new_name_in_its_networks_at_once() {
             .names;
         assert!(shown.contains(&"uno".to_owned()) && !shown.contains(&"one".to_owned()), "{shown:?}");
         // This simulates a process that dies after it wrote the record, but before it updated the networks.
-        node.networks.rename(&one, "one").unwrap();
+        node.networks.rename(&SandboxId::parse(&one).unwrap(), "one").unwrap();
         let node = node.reopen().await;
         let names = member_names(&node);
         assert!(names.contains(&"uno".to_owned()) && !names.contains(&"one".to_owned()), "{names:?}");
@@ -126,15 +127,15 @@ fn halves_of_connects_and_disconnects_are_put_in_order_by_the_next_engine() {
         let attachment = |name: &str| Attachment { network: name.into(), ..Attachment::default() };
         // This simulates a connect whose client never got an answer, and a disconnect that is not in the
         // record.
-        node.networks.connect(&one, &attachment("half")).unwrap();
+        node.networks.connect(&SandboxId::parse(&one).unwrap(), &attachment("half")).unwrap();
         let front = node.networks.inspect("front").unwrap().id;
-        node.networks.disconnect(&two, &front).unwrap();
+        node.networks.disconnect(&SandboxId::parse(&two).unwrap(), front.as_str()).unwrap();
         let node = node.reopen().await;
         let networks = |id: &str| -> Vec<String> {
             node.engine.containers.get(id).unwrap().network.networks.into_keys().collect()
         };
         let wired = |id: &str| -> Vec<String> {
-            let endpoints = node.networks.sandbox(id).unwrap().endpoints;
+            let endpoints = node.networks.sandbox(&SandboxId::parse(id).unwrap()).unwrap().endpoints;
             endpoints.into_iter().map(|endpoint| endpoint.network_name).collect()
         };
         assert_eq!(

@@ -4,6 +4,7 @@ use super::Networks;
 use crate::error::Result;
 use crate::overlay::mesh;
 use crate::overlay::vip::Updates;
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{
     IngressPort, IngressTask, IpFamily, OverlayNetwork, OverlayState, Subnet, Transport,
@@ -56,14 +57,14 @@ fn described(network: &OverlayNetwork) -> Network {
     };
     spec.ipam.driver = "default".to_owned();
     spec.ipam.config = network.subnets.iter().map(config).collect();
-    Network { id: network.id.to_string(), created: gantry_model::time::NEVER.to_owned(), spec }
+    Network { id: network.id.clone(), created: gantry_model::time::NEVER.to_owned(), spec }
 }
 
 impl Networks {
     /// The cluster's networks that containers of this node use, as far as a worker knows them.
     pub fn overlays(&self) -> Vec<Network> {
         let Some(state) = self.overlay.state() else { return Vec::new() };
-        let is_used = |network: &&Shared<OverlayNetwork>| !self.members(network.id.as_str()).is_empty();
+        let is_used = |network: &&Shared<OverlayNetwork>| !self.members(&network.id).is_empty();
         state.networks.iter().filter(is_used).map(|network| described(network)).collect()
     }
 
@@ -178,19 +179,19 @@ impl Networks {
     }
 
     /// The ids of the networks that have a sandbox on this node.
-    fn used_networks(&self) -> BTreeSet<String> {
+    fn used_networks(&self) -> BTreeSet<NetworkId> {
         let inner = self.lock();
         let endpoints = inner.sandboxes.values().flat_map(|r| &r.endpoints);
         endpoints.map(|e| e.endpoint.network_id.clone()).collect()
     }
 
     /// Makes a sandbox's table match the services of its present networks.
-    pub(crate) fn update_sandbox(&self, id: &str) -> Result<()> {
-        self.update_sandboxes(&[id.to_owned()])
+    pub(crate) fn update_sandbox(&self, id: &SandboxId) -> Result<()> {
+        self.update_sandboxes(std::slice::from_ref(id))
     }
 
     /// The same for several sandboxes. Continues after a failure, and returns the last one.
-    fn update_sandboxes(&self, ids: &[String]) -> Result<()> {
+    fn update_sandboxes(&self, ids: &[SandboxId]) -> Result<()> {
         let (mut updates, mut failure) = (Updates::default(), None);
         for id in ids.iter().filter(|id| self.is_outdated(id)) {
             failure = self.update_one(id, &mut updates).err().or(failure);
@@ -200,14 +201,14 @@ impl Networks {
 
     /// Whether the table of a sandbox may need an update. A table that is being written counts as unknown, so
     /// that no change is missed.
-    fn is_outdated(&self, id: &str) -> bool {
+    fn is_outdated(&self, id: &SandboxId) -> bool {
         let inner = self.lock();
         inner.sandboxes.get(id).is_some_and(|record| self.overlay.is_outdated(record))
     }
 
     /// Skips sandboxes that are being created, because their creator writes the table, and those that are
     /// being removed.
-    fn update_one(&self, id: &str, updates: &mut Updates) -> Result<()> {
+    fn update_one(&self, id: &SandboxId, updates: &mut Updates) -> Result<()> {
         self.locks.hold(id, || {
             let wanted = {
                 let inner = self.lock();

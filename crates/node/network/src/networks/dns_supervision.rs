@@ -36,7 +36,7 @@ impl Networks {
             if let Err(error) = self.send_names_with(id, &mut inherited)
                 && self.lock().sandboxes.contains_key(id)
             {
-                tracing::warn!(container = id, cause = crate::chain(&error), "the container gets no DNS");
+                tracing::warn!(container = %id, cause = crate::chain(&error), "the container gets no DNS");
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ use crate::host::{self, Host};
 use gantry_linux::netlink::Message;
 use gantry_linux::netlink::link::{Change, Kind, NewLink, OuterFragments, change};
 use gantry_linux::netlink::neighbour::{FdbEntry, Neighbour};
+use gantry_model::id::NetworkId;
 use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
 
@@ -37,12 +38,20 @@ impl Overlay {
 
     /// Makes links, tunnel entries and routes match the state. Writes only the differences if possible.
     /// `used_networks` returns the ids of the networks with a sandbox on this node. It is called with the links locked.
-    pub(crate) fn sync(&self, host: &Host, used_networks: impl FnOnce() -> BTreeSet<String>) -> Result<()> {
+    pub(crate) fn sync(
+        &self,
+        host: &Host,
+        used_networks: impl FnOnce() -> BTreeSet<NetworkId>,
+    ) -> Result<()> {
         self.sync_from(host, &mut self.links(), used_networks)
     }
 
     /// The same, but looks at what the kernel really has. The cost depends on the number of containers.
-    pub(crate) fn check(&self, host: &Host, used_networks: impl FnOnce() -> BTreeSet<String>) -> Result<()> {
+    pub(crate) fn check(
+        &self,
+        host: &Host,
+        used_networks: impl FnOnce() -> BTreeSet<NetworkId>,
+    ) -> Result<()> {
         let mut links = self.links();
         *links = None;
         self.sync_from(host, &mut links, used_networks)
@@ -52,7 +61,7 @@ impl Overlay {
         &self,
         host: &Host,
         links: &mut Option<Links>,
-        used_networks: impl FnOnce() -> BTreeSet<String>,
+        used_networks: impl FnOnce() -> BTreeSet<NetworkId>,
     ) -> Result<()> {
         let state = self.state();
         let local = used_networks();

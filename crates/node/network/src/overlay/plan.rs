@@ -2,6 +2,7 @@
 
 use super::{MESH_LINK, bridge_link, tunnel_link};
 use gantry_linux::netlink::link::{Link, Mac};
+use gantry_model::id::NetworkId;
 use gantry_model::overlay::{
     IngressState, MESH_POOL, MESH_POOL_6, MeshNode, OverlayNetwork, OverlayState, Subnet,
 };
@@ -75,10 +76,10 @@ pub struct Mesh {
 
 /// Derives the desired links. A node with a loopback address is a cluster of its own. It has no tunnels, and so no
 /// open port for them. `local` are the ids of the networks with a container on this node.
-pub fn desired(state: &OverlayState, local: &BTreeSet<String>, tunnel_mtu: u32) -> DesiredLinks {
+pub fn desired(state: &OverlayState, local: &BTreeSet<NetworkId>, tunnel_mtu: u32) -> DesiredLinks {
     let mut desired = DesiredLinks::default();
     let is_alone = state.node_address.is_loopback();
-    for network in state.networks.iter().filter(|network| local.contains(network.id.as_str())) {
+    for network in state.networks.iter().filter(|network| local.contains(&network.id)) {
         let mtu = network.mtu.unwrap_or(tunnel_mtu);
         let bridge = bridge_link(network.vni);
         let mut peers: Vec<Peer> = network
@@ -271,7 +272,7 @@ pub fn plan(desired: &DesiredLinks, observed: &ObservedLinks) -> Vec<Step> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::{NetworkId, NodeId};
+    use gantry_model::id::NodeId;
     use gantry_model::overlay::{IngressPort, IngressTask, OverlayEndpoint, Transport};
 
     fn node(n: u8) -> IpAddr {
@@ -314,8 +315,8 @@ mod tests {
         }
     }
 
-    fn local() -> BTreeSet<String> {
-        ["net1".to_owned()].into()
+    fn local() -> BTreeSet<NetworkId> {
+        [NetworkId::parse("net1").expect("id")].into()
     }
 
     fn seen(desired: &DesiredLinks) -> ObservedLinks {

@@ -14,6 +14,7 @@ use crate::store::SandboxRecord;
 use gantry_linux::netlink::Socket;
 use gantry_linux::netns::NetNs;
 use gantry_linux::nft;
+use gantry_model::id::SandboxId;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -28,13 +29,13 @@ pub(super) struct SandboxTable {
 
 impl Overlay {
     /// Registers a new sandbox, whose namespace has no table yet.
-    pub(crate) fn begin_sandbox(&self, id: &str, mut socket: Socket) {
+    pub(crate) fn begin_sandbox(&self, id: &SandboxId, mut socket: Socket) {
         socket.release_buffer();
-        self.lock().tables.insert(id.to_owned(), SandboxTable { says: VipRules::default(), socket });
+        self.lock().tables.insert(id.clone(), SandboxTable { says: VipRules::default(), socket });
     }
 
     /// Forgets a sandbox. Otherwise the socket would keep its namespace alive.
-    pub(crate) fn forget_sandbox(&self, id: &str) {
+    pub(crate) fn forget_sandbox(&self, id: &SandboxId) {
         let table = self.lock().tables.remove(id);
         drop(table);
     }
@@ -42,8 +43,8 @@ impl Overlay {
     /// The desired content of a sandbox's table.
     pub(crate) fn rules_of(&self, record: &SandboxRecord) -> VipRules {
         let known = self.lock();
-        let networks = record.endpoints.iter().map(|e| e.endpoint.network_id.as_str());
-        let services = networks.filter_map(|id| Some((id.to_owned(), Arc::clone(known.services.get(id)?))));
+        let networks = record.endpoints.iter().map(|e| &e.endpoint.network_id);
+        let services = networks.filter_map(|id| Some((id.clone(), Arc::clone(known.services.get(id)?))));
         VipRules::new(services)
     }
 
@@ -56,7 +57,7 @@ impl Overlay {
     /// Writes the table of the sandbox whose namespace is mounted at `netns`. The caller holds the sandbox's lock.
     pub(crate) fn write_sandbox(
         &self,
-        id: &str,
+        id: &SandboxId,
         netns: &Path,
         wanted: VipRules,
         updates: &mut Updates,
@@ -64,7 +65,7 @@ impl Overlay {
         let table = self.lock().tables.remove(id);
         let (old, mut socket) = match table {
             table if agrees(table.as_ref(), &wanted) => {
-                self.lock().tables.extend(table.map(|table| (id.to_owned(), table)));
+                self.lock().tables.extend(table.map(|table| (id.clone(), table)));
                 return Ok(());
             }
             Some(table) => (Some(table.says), table.socket),
@@ -76,7 +77,7 @@ impl Overlay {
         self.write_table(&mut socket, old.as_ref(), &wanted, updates)?;
         socket.release_buffer();
         let table = (!wanted.is_empty()).then_some(SandboxTable { says: wanted, socket });
-        self.lock().tables.extend(table.map(|table| (id.to_owned(), table)));
+        self.lock().tables.extend(table.map(|table| (id.clone(), table)));
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::ip_bytes;
 use gantry_linux::nft::expr::{R0, Unreachable};
 use gantry_linux::nft::{ChainKind, Element, Expr, Family, Hook, Rule, Set, SetRef, Transaction, Type};
+use gantry_model::id::NetworkId;
 use gantry_model::overlay::{OverlayNetwork, ServiceVip};
 use gantry_model::shared::Shared;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,11 +104,11 @@ impl Services {
 
 /// The content of a sandbox's table: the services of each of its networks.
 #[derive(Debug, Clone, Default)]
-pub struct VipRules(BTreeMap<String, Arc<Services>>);
+pub struct VipRules(BTreeMap<NetworkId, Arc<Services>>);
 
 impl VipRules {
     /// The services of these networks.
-    pub fn new(networks: impl Iterator<Item = (String, Arc<Services>)>) -> Self {
+    pub fn new(networks: impl Iterator<Item = (NetworkId, Arc<Services>)>) -> Self {
         Self(networks.filter(|(_, services)| !services.by_address.is_empty()).collect())
     }
 
@@ -214,7 +215,7 @@ impl Updates {
 
 impl Update {
     fn new(name: &str, old: &VipRules, new: &VipRules) -> Self {
-        let networks: BTreeSet<&String> = old.0.keys().chain(new.0.keys()).collect();
+        let networks: BTreeSet<&NetworkId> = old.0.keys().chain(new.0.keys()).collect();
         let none = Arc::default();
         let sides = networks.into_iter().map(|id| [old, new].map(|rules| rules.0.get(id).unwrap_or(&none)));
         let changed = sides.filter(|[old, new]| !Arc::ptr_eq(old, new));
@@ -343,7 +344,7 @@ mod tests {
     }
 
     fn rules(services: Services) -> VipRules {
-        VipRules::new([("net".to_owned(), Arc::new(services))].into_iter())
+        VipRules::new([(NetworkId::parse("net").expect("id"), Arc::new(services))].into_iter())
     }
 
     #[test]

@@ -3,11 +3,12 @@
 
 use super::{endpoint_holder, ipam_of, network_holder};
 use crate::error::Result;
-use crate::id::random_id;
+use crate::id::random_hex;
 use crate::local::find;
 use crate::networks::Networks;
 use crate::sandbox::Attachment;
 use crate::settings;
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_plugin::{Kind, Plugin, wait};
@@ -59,7 +60,7 @@ fn ask(plugin: &Plugin, method: &str, request: &Value) -> gantry_plugin::Result<
 
 impl Networks {
     /// Fills the subnets of a new network, if a plug-in gives them.
-    pub(crate) fn lease_pools(&self, network: &str, spec: &mut NetworkSpec) -> Result<()> {
+    pub(crate) fn lease_pools(&self, network: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let Some(name) = ipam_of(spec).filter(|_| !spec.config_only) else { return Ok(()) };
         let (plugin, holder) = (self.plugin(Kind::Ipam, name)?, network_holder(network));
         let capabilities = match ask(&plugin, "IpamDriver.GetCapabilities", &Value::Null) {
@@ -157,7 +158,7 @@ impl Networks {
             .sandboxes
             .values()
             .flat_map(crate::networks::addresses_of)
-            .any(|used| used.address == given && holder.ends_with(used.network))
+            .any(|used| used.address == given && holder.ends_with(used.network.as_str()))
         {
             // It must not be released: another container has it.
             return Err(invalid("is in use already"));
@@ -171,7 +172,7 @@ impl Networks {
     }
 
     /// The attachment with addresses from the network's plug-in, if it has one. After an error the endpoint has to be settled.
-    pub(crate) fn lease_addresses(&self, sandbox: &str, wanted: &Attachment) -> Result<Attachment> {
+    pub(crate) fn lease_addresses(&self, sandbox: &SandboxId, wanted: &Attachment) -> Result<Attachment> {
         let mut attachment = wanted.clone();
         let network = find(&self.lock(), &wanted.network).map(|local| local.network.clone());
         let Some((network, name)) = network.as_ref().ok().and_then(|it| Some((it, ipam_of(&it.spec)?)))
@@ -188,7 +189,7 @@ impl Networks {
         let leased: LeasedPools =
             self.pending_cleanups().recall(&network_holder(&network.id)).ok_or_else(lost)?;
         if leased.needs_mac && attachment.mac.is_none() {
-            let digits = random_id()?;
+            let digits = random_hex()?;
             let pairs: Vec<&str> = (0..5).map(|at| &digits[2 * at..2 * at + 2]).collect();
             attachment.mac = Some(format!("02:{}", pairs.join(":")));
         }
@@ -214,7 +215,7 @@ impl Networks {
     fn replay(
         &self,
         plugin: &Plugin,
-        network: &str,
+        network: &NetworkId,
         spec: &NetworkSpec,
         pool: &Pool,
     ) -> gantry_plugin::Result<()> {

@@ -1,17 +1,18 @@
 //! The addresses of each name, as seen from one sandbox. Pure.
 
 use super::protocol::{EndpointNames, SandboxNames, Zone, ZoneChange};
+use gantry_model::id::{NetworkId, SandboxId};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
 /// All names.
 #[derive(Debug, Default)]
 pub struct Names {
-    sandboxes: HashMap<String, SandboxNames>,
+    sandboxes: HashMap<SandboxId, SandboxNames>,
     /// The addresses of this node's sandboxes: by network, name and sandbox.
-    local: HashMap<String, HashMap<String, BTreeMap<String, Vec<IpAddr>>>>,
-    reverse: HashMap<String, HashMap<IpAddr, String>>,
-    cluster: BTreeMap<String, Zone>,
+    local: HashMap<NetworkId, HashMap<String, BTreeMap<SandboxId, Vec<IpAddr>>>>,
+    reverse: HashMap<NetworkId, HashMap<IpAddr, String>>,
+    cluster: BTreeMap<NetworkId, Zone>,
     turn: usize,
 }
 
@@ -47,7 +48,7 @@ impl Names {
     }
 
     /// Forgets a sandbox.
-    pub fn remove(&mut self, id: &str) {
+    pub fn remove(&mut self, id: &SandboxId) {
         let Some(sandbox) = self.sandboxes.remove(id) else { return };
         for place in &sandbox.networks {
             if let Some(names) = self.local.get_mut(&place.network) {
@@ -74,12 +75,12 @@ impl Names {
     }
 
     /// Replaces the names of cluster networks.
-    pub fn set_cluster(&mut self, zones: BTreeMap<String, Zone>) {
+    pub fn set_cluster(&mut self, zones: BTreeMap<NetworkId, Zone>) {
         self.cluster = zones;
     }
 
     /// Applies changes to the names of cluster networks.
-    pub fn change_cluster(&mut self, changes: BTreeMap<String, Option<ZoneChange>>) {
+    pub fn change_cluster(&mut self, changes: BTreeMap<NetworkId, Option<ZoneChange>>) {
         for (network, change) in changes {
             match change {
                 Some(change) => change.apply(self.cluster.entry(network).or_default()),
@@ -89,18 +90,18 @@ impl Names {
     }
 
     /// Ids of all sandboxes.
-    pub fn sandboxes(&self) -> Vec<String> {
+    pub fn sandboxes(&self) -> Vec<SandboxId> {
         self.sandboxes.keys().cloned().collect()
     }
 
     /// One sandbox.
-    pub fn sandbox(&self, id: &str) -> Option<&SandboxNames> {
+    pub fn sandbox(&self, id: &SandboxId) -> Option<&SandboxNames> {
         self.sandboxes.get(id)
     }
 
     /// Looks up a name for a sandbox: in each of its networks in order, then as `NAME.NETWORK`. Several
     /// addresses are returned in a different order each time.
-    pub fn lookup(&mut self, sandbox: &str, name: &str) -> Lookup {
+    pub fn lookup(&mut self, sandbox: &SandboxId, name: &str) -> Lookup {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let Some(from) = self.sandboxes.get(sandbox) else { return Lookup::Unknown };
         let mut found = None;
@@ -134,7 +135,7 @@ impl Names {
         (is_called && tasks.len() <= place.addresses.len()).then(|| place.addresses.clone())
     }
 
-    fn in_network(&self, network: &str, name: &str) -> Option<Vec<IpAddr>> {
+    fn in_network(&self, network: &NetworkId, name: &str) -> Option<Vec<IpAddr>> {
         let cluster = self.cluster.get(network).and_then(|zone| zone.names.get(name));
         let local = self.local.get(network).and_then(|names| names.get(name));
         // The cluster's answer for a name is complete: a service's virtual address must not be mixed with the
@@ -152,7 +153,7 @@ impl Names {
     }
 
     /// The name of an address in one of a sandbox's networks.
-    pub fn reverse(&self, sandbox: &str, address: IpAddr) -> Option<String> {
+    pub fn reverse(&self, sandbox: &SandboxId, address: IpAddr) -> Option<String> {
         let from = self.sandboxes.get(sandbox)?;
         from.networks.iter().find_map(|place| {
             let local = self.reverse.get(&place.network).and_then(|names| names.get(&address));
@@ -166,11 +167,19 @@ impl Names {
 mod tests {
     use super::*;
 
-    fn sandbox(id: &str, network: &str, last: u8, names: &[&str]) -> SandboxNames {
+    fn id(text: &str) -> SandboxId {
+        SandboxId::parse(text).expect("an id")
+    }
+
+    fn network_id(text: &str) -> NetworkId {
+        NetworkId::parse(text).expect("an id")
+    }
+
+    fn sandbox(sandbox: &str, network: &str, last: u8, names: &[&str]) -> SandboxNames {
         SandboxNames {
-            id: id.into(),
+            id: id(sandbox),
             networks: vec![EndpointNames {
-                network: network.into(),
+                network: network_id(network),
                 network_name: format!("{network}-name"),
                 addresses: vec![four(last), six(last)],
                 names: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -207,24 +216,24 @@ mod tests {
         names.add(sandbox("a", "n1", 2, &["web", "Alias"]));
         names.add(sandbox("b", "n1", 3, &["db", "alias"]));
         names.add(sandbox("c", "n2", 4, &["other"]));
-        assert_eq!(addresses(names.lookup("a", "DB.")), [3]);
-        assert_eq!(addresses(names.lookup("a", "alias")), [2, 3]);
-        assert_eq!(addresses(names.lookup("a", "db.n1-name")), [3]);
+        assert_eq!(addresses(names.lookup(&id("a"), "DB.")), [3]);
+        assert_eq!(addresses(names.lookup(&id("a"), "alias")), [2, 3]);
+        assert_eq!(addresses(names.lookup(&id("a"), "db.n1-name")), [3]);
         let mut linked = sandbox("d", "n1", 5, &["app"]);
         linked.networks[0].links =
             [("database".to_owned(), "db".to_owned()), ("gone".to_owned(), "x".to_owned())].into();
         names.add(linked);
-        assert_eq!(addresses(names.lookup("d", "Database")), [3]);
-        assert_eq!(names.lookup("d", "gone"), Lookup::Unknown);
-        assert_eq!(names.lookup("a", "database"), Lookup::Unknown, "a link is its container's alone");
-        assert_eq!(names.lookup("c", "db"), Lookup::Unknown);
+        assert_eq!(addresses(names.lookup(&id("d"), "Database")), [3]);
+        assert_eq!(names.lookup(&id("d"), "gone"), Lookup::Unknown);
+        assert_eq!(names.lookup(&id("a"), "database"), Lookup::Unknown, "a link is its container's alone");
+        assert_eq!(names.lookup(&id("c"), "db"), Lookup::Unknown);
         for address in [four(3), six(3)] {
-            assert_eq!(names.reverse("a", address), Some("db.n1-name".into()));
+            assert_eq!(names.reverse(&id("a"), address), Some("db.n1-name".into()));
         }
-        names.remove("b");
-        assert_eq!(addresses(names.lookup("a", "alias")), [2]);
-        assert_eq!(names.lookup("a", "db"), Lookup::Unknown);
-        assert_eq!((names.reverse("a", four(3)), names.reverse("a", six(3))), (None, None));
+        names.remove(&id("b"));
+        assert_eq!(addresses(names.lookup(&id("a"), "alias")), [2]);
+        assert_eq!(names.lookup(&id("a"), "db"), Lookup::Unknown);
+        assert_eq!((names.reverse(&id("a"), four(3)), names.reverse(&id("a"), six(3))), (None, None));
     }
 
     #[test]
@@ -232,7 +241,7 @@ mod tests {
         let mut names = Names::default();
         names.add(sandbox("a", "n1", 2, &["x"]));
         names.add(sandbox("b", "n1", 3, &["x"]));
-        assert_ne!(names.lookup("a", "x"), names.lookup("a", "x"));
+        assert_ne!(names.lookup(&id("a"), "x"), names.lookup(&id("a"), "x"));
     }
 
     #[test]
@@ -240,8 +249,8 @@ mod tests {
         let mut names = Names::default();
         names.add(sandbox("a", "n1", 2, &["x"]));
         let zone = Zone { names: [("tasks.web".to_owned(), vec![])].into(), reverse: BTreeMap::new() };
-        names.set_cluster([("n1".to_owned(), zone)].into());
-        assert_eq!(names.lookup("a", "tasks.web"), Lookup::Addresses(vec![]));
+        names.set_cluster([(network_id("n1"), zone)].into());
+        assert_eq!(names.lookup(&id("a"), "tasks.web"), Lookup::Addresses(vec![]));
     }
 
     #[test]
@@ -252,8 +261,8 @@ mod tests {
         let mut with = |tasks: Vec<IpAddr>| {
             let service = [("web".to_owned(), vec![four(100)]), ("tasks.web".to_owned(), tasks)];
             let zone = Zone { names: service.into(), reverse: BTreeMap::new() };
-            names.set_cluster([("n1".to_owned(), zone)].into());
-            [names.lookup("a", "web"), names.lookup("b", "web")]
+            names.set_cluster([(network_id("n1"), zone)].into());
+            [names.lookup(&id("a"), "web"), names.lookup(&id("b"), "web")]
         };
         let vip = || Lookup::Addresses(vec![four(100)]);
         let [own, others] = with(vec![]);
@@ -269,8 +278,8 @@ mod tests {
         names.add(sandbox("a", "n1", 2, &["c1", "web"]));
         let vip = four(100);
         let zone = Zone { names: [("web".to_owned(), vec![vip])].into(), reverse: BTreeMap::new() };
-        names.set_cluster([("n1".to_owned(), zone)].into());
-        assert_eq!(names.lookup("a", "web"), Lookup::Addresses(vec![vip]));
-        assert_eq!(addresses(names.lookup("a", "c1")), [2]);
+        names.set_cluster([(network_id("n1"), zone)].into());
+        assert_eq!(names.lookup(&id("a"), "web"), Lookup::Addresses(vec![vip]));
+        assert_eq!(addresses(names.lookup(&id("a"), "c1")), [2]);
     }
 }

@@ -1,6 +1,7 @@
 //! The requests of the daemon to the resolver.
 
 use gantry_helper::Identity;
+use gantry_model::id::{NetworkId, SandboxId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,18 +20,18 @@ pub enum Request {
     /// sandbox.
     Add(SandboxNames),
     /// Stops serving a sandbox.
-    Remove(String),
+    Remove(SandboxId),
     /// Replaces the names of all cluster networks, by network id.
-    Cluster(BTreeMap<String, Zone>),
+    Cluster(BTreeMap<NetworkId, Zone>),
     /// Changes the names that were sent before; `None` means that the network was removed.
-    Change(BTreeMap<String, Option<ZoneChange>>),
+    Change(BTreeMap<NetworkId, Option<ZoneChange>>),
 }
 
 /// A reply of the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Reply {
     /// Answer to [`Request::Sandboxes`]: their ids.
-    Sandboxes(Vec<String>),
+    Sandboxes(Vec<SandboxId>),
     /// The request was carried out.
     Done,
     /// The request failed.
@@ -47,8 +48,8 @@ pub struct Failure {
 /// The names of one sandbox.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxNames {
-    /// The container's id.
-    pub id: String,
+    /// The sandbox's id.
+    pub id: SandboxId,
     /// Its networks, in the order of lookups.
     pub networks: Vec<EndpointNames>,
     /// Servers to forward to.
@@ -59,7 +60,7 @@ pub struct SandboxNames {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointNames {
     /// Network id.
-    pub network: String,
+    pub network: NetworkId,
     /// Network name.
     pub network_name: String,
     /// Addresses of both families.

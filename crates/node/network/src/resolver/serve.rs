@@ -2,6 +2,7 @@
 
 use super::names::{Lookup, Names};
 use super::protocol::{SandboxNames, Zone, ZoneChange};
+use gantry_model::id::{NetworkId, SandboxId};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
@@ -32,7 +33,7 @@ const QUERY_CONCURRENCY: usize = 256;
 #[derive(Debug)]
 pub(super) struct Server {
     names: Arc<Mutex<Names>>,
-    serving: Mutex<HashMap<String, CancellationToken>>,
+    serving: Mutex<HashMap<SandboxId, CancellationToken>>,
     handle: Handle,
 }
 
@@ -41,7 +42,7 @@ impl Server {
         Self { names: Arc::default(), serving: Mutex::default(), handle }
     }
 
-    pub fn sandboxes(&self) -> Vec<String> {
+    pub fn sandboxes(&self) -> Vec<SandboxId> {
         self.serving.lock().keys().cloned().collect()
     }
 
@@ -49,15 +50,15 @@ impl Server {
         self.serving.lock().is_empty()
     }
 
-    pub fn set_cluster(&self, zones: BTreeMap<String, Zone>) {
+    pub fn set_cluster(&self, zones: BTreeMap<NetworkId, Zone>) {
         self.names.lock().set_cluster(zones);
     }
 
-    pub fn change_cluster(&self, changes: BTreeMap<String, Option<ZoneChange>>) {
+    pub fn change_cluster(&self, changes: BTreeMap<NetworkId, Option<ZoneChange>>) {
         self.names.lock().change_cluster(changes);
     }
 
-    pub fn remove(&self, id: &str) {
+    pub fn remove(&self, id: &SandboxId) {
         if let Some(token) = self.serving.lock().remove(id) {
             token.cancel();
         }
@@ -81,7 +82,7 @@ impl Server {
             old.cancel();
         }
         let asked = QueryContext {
-            id: id.into(),
+            id,
             names: self.names.clone(),
             slots: Arc::new(Semaphore::new(QUERY_CONCURRENCY)),
         };
@@ -94,7 +95,7 @@ impl Server {
 /// The data for the tasks that serve one sandbox.
 #[derive(Clone)]
 struct QueryContext {
-    id: Arc<str>,
+    id: SandboxId,
     names: Arc<Mutex<Names>>,
     slots: Arc<Semaphore>,
 }

@@ -8,7 +8,7 @@
 
 use super::{Durability, file, read, remove, write};
 use crate::error::Result;
-use crate::id::random_id;
+use crate::id::random_hex;
 use gantry_model::list::ListChange;
 use gantry_model::overlay::OverlayState;
 use gantry_model::overlay::change::OverlayChange;
@@ -91,7 +91,7 @@ impl SavedOverlay {
     }
 
     fn begin(&self, state: &OverlayState) -> Result<Log> {
-        let name = random_id()?;
+        let name = random_hex()?;
         write(&self.whole, Snapshot { state, log: name.clone() }, Durability::Disk)?;
         let remaining =
             fs::metadata(&self.whole).map_err(file("look at", &self.whole))?.len().max(MIN_COMPACTION_BYTES);

@@ -281,7 +281,7 @@ fn names_are_answered_inside_and_others_forwarded() {
     let look = |name: &str, kind: u16| within(&web, || resolve(server, name, kind)).expect("an answer");
     assert_eq!(look("db", 1), (0, vec![address(&db).octets().to_vec()]));
     assert_eq!(look("ALIAS", 1), (0, vec![address(&web).octets().to_vec()]));
-    assert_eq!(look(&id(2)[..12], 1), (0, vec![address(&db).octets().to_vec()]));
+    assert_eq!(look(id(2).short(), 1), (0, vec![address(&db).octets().to_vec()]));
     assert_eq!(look("db.app", 1), (0, vec![address(&db).octets().to_vec()]));
     assert_eq!(look("db", 28), (0, vec![]), "no IPv6, but the name exists");
     let [a, b, c, d] = address(&db).octets();
@@ -367,7 +367,7 @@ fn bad_requests_are_refused_by_name() {
     assert_eq!(names, ["bridge", "host", "none", "one"]);
     let created = networks.inspect("one").expect("inspect");
     assert_eq!(created.spec.ipam.config[0].gateway, "10.77.0.1");
-    assert_eq!(networks.inspect(&created.id[..5]).expect("by prefix"), created);
+    assert_eq!(networks.inspect(&created.id.as_str()[..5]).expect("by prefix"), created);
 }
 
 #[test]
@@ -411,11 +411,14 @@ fn all_goes_on_after_the_daemon_died() {
     assert!(inside(&world.client, || ask_tcp((node_address(1), 8080))).is_ok(), "ports go on");
     // A killed creation can leave a namespace without a record, and a record without a namespace.
     let run = config.run_dir.clone();
-    gantry_linux::netns::NetNs::create(&run.join("netns").join(id(9)), || ()).expect("leftover");
+    gantry_linux::netns::NetNs::create(&run.join("netns").join(id(9).as_str()), || ()).expect("leftover");
     let record =
         std::fs::read_to_string(run.join("sandboxes").join(format!("{}.json", id(2)))).expect("read");
-    std::fs::write(run.join("sandboxes").join(format!("{}.json", id(7))), record.replace(&id(2), &id(7)))
-        .expect("write");
+    std::fs::write(
+        run.join("sandboxes").join(format!("{}.json", id(7))),
+        record.replace(id(2).as_str(), id(7).as_str()),
+    )
+    .expect("write");
     std::fs::write(run.join("sandboxes").join("torn.tmp"), "{").expect("write");
 
     let node = &mut world.nodes[0];
@@ -424,7 +427,7 @@ fn all_goes_on_after_the_daemon_died() {
     let mut ids = networks.sandboxes();
     ids.sort();
     assert_eq!(ids, [id(1), id(2)]);
-    assert!(!run.join("netns").join(id(9)).exists());
+    assert!(!run.join("netns").join(id(9).as_str()).exists());
     assert_eq!(networks.sandbox(&web.id).expect("known"), web);
     assert_eq!(within(&web, || resolve(server, "db", 1)).expect("names").1, [address(&db).octets().to_vec()]);
     let third = node.container(3, "third", "app");
@@ -436,7 +439,7 @@ fn all_goes_on_after_the_daemon_died() {
     let mut second = spec(4, "second", "bridge");
     second.publish = vec![port(8080, 80, Transport::Tcp)];
     assert!(networks.create_sandbox(second).is_err(), "the port is still taken");
-    networks.retain_sandboxes(|kept| kept == id(1)).expect("retain");
+    networks.retain_sandboxes(|kept| *kept == id(1)).expect("retain");
     assert_eq!(networks.sandboxes(), [id(1)]);
     assert!(inside(&world.client, || ask_tcp((node_address(1), 8080))).is_ok());
 }

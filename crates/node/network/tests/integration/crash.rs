@@ -72,7 +72,7 @@ fn a_kill_at_any_moment_leaves_nothing_unknown() {
     node.open_with(config);
     let node = &world.nodes[0];
     let networks = node.networks();
-    let mut known = networks.sandboxes();
+    let mut known: Vec<String> = networks.sandboxes().iter().map(ToString::to_string).collect();
     known.sort();
     let mut bound: Vec<String> = std::fs::read_dir(node.dir.path().join("run").join("netns"))
         .expect("list")

@@ -6,6 +6,7 @@ use crate::daemon::Shared;
 use crate::routing::{Routes, get};
 use gantry_http_server::{ApiError, Reply, stream};
 use gantry_model::container::ContainerStatus;
+use gantry_model::id::ContainerId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -20,7 +21,7 @@ pub(super) fn routes() -> Routes {
 #[serde(rename_all = "PascalCase")]
 struct ContainerConnections {
     #[serde(rename = "ContainerID")]
-    container_id: String,
+    container_id: ContainerId,
     name: String,
     /// Its service, if it belongs to one.
     #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
@@ -57,7 +58,7 @@ async fn connections(daemon: Shared) -> Reply {
             let tables = ["tcp", "tcp6"].map(|name| table(name).unwrap_or_default()).concat();
             ContainerConnections {
                 service_id: view.spec.program.labels.get("com.docker.swarm.service.id").cloned(),
-                container_id: view.id.to_string(),
+                container_id: view.id,
                 name: view.name,
                 talks: parse_connections(&tables),
             }

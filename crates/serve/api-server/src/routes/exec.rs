@@ -10,7 +10,7 @@ use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
 use gantry_auth::{PinnedId, Principal};
 use gantry_engine::error::Conflict;
-use gantry_engine::{ExecSpec, ExecStart, ExecView};
+use gantry_engine::{ExecSpec, ExecStart, ExecView, Processes};
 use gantry_http_server::websocket::{Handshake, Payload};
 use gantry_http_server::{ApiError, Hijack, InputEnd, Json, Reply, RequestContext, stream};
 use gantry_rbac::{Kind, Operation, Verb};
@@ -53,7 +53,7 @@ async fn create(
         console_size: body.console_size.map(|[rows, columns]| (rows, columns)),
     };
     let id = daemon.engine.processes.create(&id, spec).await?;
-    stream::with_status(StatusCode::CREATED, &IdResponse { id })
+    stream::with_status(StatusCode::CREATED, &IdResponse { id: id.into() })
 }
 
 async fn start(
@@ -72,7 +72,7 @@ async fn start(
             body.console_size.map(|[rows, columns]| (rows, columns)).filter(|size| *size != (0, 0));
         ExecStart::Attached { console_size }
     };
-    let started = match daemon.engine.processes.start(&id, how).await {
+    let started = match daemon.engine.processes.start(&Processes::parse_id(&id)?, how).await {
         // Compose starts an exec by attaching to it, and then once more. It takes an error for a failure of the
         // command. Docker's answer is the output that says so.
         Err(gantry_engine::Error::Conflict(refusal @ Conflict::ExecStarted { .. }))
@@ -105,6 +105,7 @@ async fn terminal(
 ) -> Reply {
     let handshake = Handshake::read(&headers, Payload::Binary)?;
     let console_size = Some(lifecycle_size(&call)?).filter(|size| *size != (0, 0));
+    let id = Processes::parse_id(&id)?;
     let started = daemon.engine.processes.start(&id, ExecStart::Attached { console_size }).await?;
     let attachment = started.ok_or_else(|| ApiError::internal("the exec was started without its stdio"))?;
     // A page that is closed takes its shell along, with all that runs in it.
@@ -133,18 +134,18 @@ fn hang_up(pid: i32) {
 
 async fn resize(daemon: Shared, Path(id): Path<String>, call: RequestContext) -> Reply {
     let (rows, columns) = lifecycle_size(&call)?;
-    daemon.engine.processes.resize(&id, rows, columns).await?;
+    daemon.engine.processes.resize(&Processes::parse_id(&id)?, rows, columns).await?;
     stream::empty(StatusCode::OK)
 }
 
 async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
-    stream::json(&view(daemon.engine.processes.get(&id)?))
+    stream::json(&view(daemon.engine.processes.get(&Processes::parse_id(&id)?)?))
 }
 
 fn view(exec: ExecView) -> ExecInspect {
     let mut words = exec.spec.cmd.into_iter();
     ExecInspect {
-        id: exec.id,
+        id: exec.id.into(),
         running: exec.running,
         exit_code: exec.exit_code.map(i64::from),
         process_config: ExecProcess {

@@ -126,8 +126,7 @@ fn summary(
     count: bool,
 ) -> ImageSummary {
     let size = i64::try_from(image.size).unwrap_or(i64::MAX);
-    let users =
-        || i64::try_from(daemon.engine.containers.users_of_image(&image.id.to_string()).len()).unwrap_or(-1);
+    let users = || i64::try_from(daemon.engine.containers.users_of_image(&image.id).len()).unwrap_or(-1);
     ImageSummary {
         containers: if count { users() } else { -1 },
         created: image.created,
@@ -290,7 +289,7 @@ async fn remove(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
 
 /// Containers that use an image.
 fn users(engine: &gantry_engine::Engine, id: &ImageId) -> Vec<ContainerUse> {
-    let ids = engine.containers.users_of_image(&id.to_string()).into_iter();
+    let ids = engine.containers.users_of_image(id).into_iter();
     ids.map(|id| {
         let running = engine.containers.get(id.as_str()).is_ok_and(|view| view.state.alive());
         ContainerUse { id, running }
@@ -359,7 +358,7 @@ fn untag_spare(
 ) -> Result<Vec<Removed>, gantry_images::Error> {
     let mut removed = Vec::new();
     for image in images.list().into_iter().filter(|image| image.repo_tags.len() > 1) {
-        let users = engine.containers.users_of_image(&image.id.to_string());
+        let users = engine.containers.users_of_image(&image.id);
         if users.is_empty() || !images.get(&image.id.to_string()).is_ok_and(|image| wanted(&image)) {
             continue;
         }

@@ -78,7 +78,7 @@ fn predefined(network: &Network) -> bool {
 
 /// Whether a container is in the network, or is configured for it.
 fn used(daemon: &Daemon, network: &Network) -> bool {
-    let is = |reference: &str| reference == network.spec.name || reference == network.id;
+    let is = |reference: &str| reference == network.spec.name || reference == network.id.as_str();
     !daemon.networks.members(&network.id).is_empty()
         || daemon.engine.containers.each().any(|view| {
             view.network.networks.iter().any(|(name, endpoint)| is(name) || endpoint.network_id == network.id)
@@ -92,7 +92,7 @@ fn matches(filters: &Filters, names: &NameFilter, network: &Network) -> bool {
     let kind = filters.one("type").is_none_or(|kind| (kind == "builtin") == predefined(network));
     kind && filters.exact("driver", &spec.driver)
         && filters.exact("scope", scope)
-        && filters.prefix("id", &network.id)
+        && filters.prefix("id", network.id.as_str())
         && names.matches(&spec.name)
         && filters.labels(&spec.labels)
 }
@@ -104,7 +104,7 @@ enum Members {
 }
 
 fn view(daemon: &Daemon, network: &Network, members: Members) -> NetworkInspect {
-    let mut view = NetworkInspect::from_spec(&network.id, &network.created, &network.spec);
+    let mut view = NetworkInspect::from_spec(network.id.as_str(), &network.created, &network.spec);
     if members == Members::Without {
         return view;
     }
@@ -114,12 +114,12 @@ fn view(daemon: &Daemon, network: &Network, members: Members) -> NetworkInspect 
         let (ipv4_address, ipv6_address) = (address(IpFamily::V4), address(IpFamily::V6));
         let resource = EndpointResource {
             name: member.container_name,
-            endpoint_id: endpoint.id,
+            endpoint_id: endpoint.id.to_string(),
             mac_address: endpoint.mac,
             ipv4_address,
             ipv6_address,
         };
-        view.containers.insert(member.container_id, resource);
+        view.containers.insert(member.sandbox_id.to_string(), resource);
     }
     view
 }
@@ -178,7 +178,7 @@ async fn create(
         }
         let network = blocking(&daemon, move |networks| networks.create(spec)).await?;
         publish(&daemon, "create", &network);
-        network.id
+        network.id.to_string()
     };
     stream::with_status(StatusCode::CREATED, &NetworkCreateResponse { id, warning: warnings.join("; ") })
 }
@@ -208,18 +208,18 @@ async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
                 .is_ok_and(|view| !view.spec.program.labels.contains_key(LABEL_TASK_ID))
         };
         let members = daemon.networks.members(&network.id);
-        if let Some(user) = members.iter().find(|member| outside_services(&member.container_id)) {
+        if let Some(user) = members.iter().find(|member| outside_services(member.sandbox_id.as_str())) {
             return Err(ApiError::forbidden(format!(
                 "error while removing network: network {} has active endpoints (name:{:?} id:{:?})",
                 network.spec.name,
                 user.container_name,
-                user.container_id.get(..12).unwrap_or_default()
+                user.sandbox_id.short()
             )));
         }
         daemon.remove_cluster_network(&network).await?;
     } else {
         let id = network.id.clone();
-        let removed = blocking(&daemon, move |networks| networks.remove(&id)).await?;
+        let removed = blocking(&daemon, move |networks| networks.remove(id.as_str())).await?;
         publish(&daemon, "destroy", &removed);
     }
     stream::empty(StatusCode::NO_CONTENT)
@@ -293,7 +293,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
         }
         let id = network.id.clone();
         // A network that is in use by now stays.
-        if let Ok(removed) = blocking(&daemon, move |networks| networks.remove(&id)).await {
+        if let Ok(removed) = blocking(&daemon, move |networks| networks.remove(id.as_str())).await {
             publish(&daemon, "destroy", &removed);
             deleted.push(removed.spec.name);
         }
@@ -314,7 +314,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn publish(daemon: &Daemon, action: &str, network: &Network) {
-    let event = Event::local("network", action, &network.id)
+    let event = Event::local("network", action, network.id.as_str())
         .with("name", &network.spec.name)
         .with("type", &network.spec.driver);
     daemon.engine.publish(event);

@@ -73,5 +73,9 @@ pub async fn join(host: HostAdmission<'_>, reference: &str) -> Result<String, Ap
         "bridge" | "none" => {}
         _ => host.principal.require(&Resource::network(&network).operation(Verb::Use))?,
     }
-    Ok(if reference.bytes().all(|byte| byte.is_ascii_hexdigit()) { network.id } else { reference.to_owned() })
+    Ok(if reference.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        network.id.to_string()
+    } else {
+        reference.to_owned()
+    })
 }

@@ -6,6 +6,7 @@ use crate::error::{Error, Result, on};
 use crate::files;
 use gantry_model::container::ContainerStatus;
 use gantry_model::error::chain;
+use gantry_model::id::NetworkId;
 use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, Network, NetworkSpec};
 use gantry_model::nullable;
 use rustix::fs::FlockOperation;
@@ -218,7 +219,7 @@ impl StoredContainer {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct StoredNetwork {
-    id: String,
+    id: NetworkId,
     name: String,
     created: String,
     network_type: String,

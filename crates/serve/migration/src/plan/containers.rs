@@ -148,7 +148,7 @@ impl<'p> Planner<'p> {
             id: ContainerId::parse(&container.id).map_err(|error| chain(&error))?,
             name: container.name().to_owned(),
             created: container.created,
-            image_id: image.to_string(),
+            image_id: image,
             spec,
             networks: BTreeMap::new(),
             addresses: BTreeMap::new(),
@@ -282,7 +282,9 @@ impl<'p> Planner<'p> {
         let name_of = |reference: &str| {
             let is_it = |network: &&gantry_model::network::Network| network.spec.name == reference;
             let all = || self.docker.networks.iter();
-            let found = all().find(is_it).or_else(|| all().find(|network| network.id.starts_with(reference)));
+            let found = all()
+                .find(is_it)
+                .or_else(|| all().find(|network| network.id.as_str().starts_with(reference)));
             found.map_or_else(|| reference.to_owned(), |network| network.spec.name.clone())
         };
         let NetworkMode::Named(first) = &request.spec.network else { return Ok(()) };

@@ -2,6 +2,7 @@
 
 use super::{Metric, bound, number};
 use crate::Monitor;
+use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::Network;
 use gantry_model::subnet::IpFamily;
 use gantry_planner::State;
@@ -25,11 +26,12 @@ fn of_node(monitor: &Monitor) -> Vec<Metric> {
     );
     let mut containers = monitor.engine.containers.list();
     containers.sort_by_key(|view| view.created);
-    for id in containers.iter().map(|view| view.id.as_str()) {
-        for endpoint in monitor.networks.sandbox(id).into_iter().flat_map(|sandbox| sandbox.endpoints) {
+    for id in containers.iter().map(|view| &view.id) {
+        let sandbox = monitor.networks.sandbox(&SandboxId::from(id));
+        for endpoint in sandbox.into_iter().flat_map(|sandbox| sandbox.endpoints) {
             *members.entry(endpoint.network_name.clone()).or_default() += 1.0;
             let labels = vec![
-                ("id", id.to_owned()),
+                ("id", id.to_string()),
                 ("interface", endpoint.interface),
                 ("network", endpoint.network_name),
             ];
@@ -56,7 +58,7 @@ fn of_swarm(state: &State) -> [Metric; 3] {
     let of_tasks = tasks.flat_map(|task| &task.networks_attachments);
     let of_tasks = of_tasks.flat_map(|own| own.addresses.iter().map(|address| (&own.network_id, address)));
     let of_services = state.services().iter().flat_map(|service| &service.endpoint.virtual_ips);
-    let mut used: HashMap<&String, HashSet<&String>> = HashMap::new();
+    let mut used: HashMap<&NetworkId, HashSet<&String>> = HashMap::new();
     for (network, address) in of_tasks.chain(of_services.map(|own| (&own.network_id, &own.addr))) {
         if !address.contains(':') {
             used.entry(network).or_default().insert(address);

@@ -122,7 +122,7 @@ pub fn endpoint_settings(network: &str, membership: &Membership) -> EndpointSett
         mac_address: wanted.mac.clone().unwrap_or_default(),
         driver_opts: (!wanted.options.is_empty()).then(|| wanted.options.clone()),
         gw_priority: wanted.priority,
-        network_id: membership.network_id.clone(),
+        network_id: membership.network_id.to_string(),
         ..EndpointSettings::default()
     };
     let Some(endpoint) = &membership.endpoint else { return settings };
@@ -133,7 +133,7 @@ pub fn endpoint_settings(network: &str, membership: &Membership) -> EndpointSett
     };
     (settings.gateway, settings.ip_address, settings.ip_prefix_len) = of(IpFamily::V4);
     (settings.ipv6_gateway, settings.global_ipv6_address, settings.global_ipv6_prefix_len) = of(IpFamily::V6);
-    settings.endpoint_id.clone_from(&endpoint.id);
+    settings.endpoint_id = endpoint.id.to_string();
     settings.mac_address.clone_from(&endpoint.mac);
     settings.dns_names = (!matches!(network, "bridge" | "none")).then(|| endpoint.names.clone());
     settings

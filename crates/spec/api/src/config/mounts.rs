@@ -293,7 +293,7 @@ fn image(spec: &Mount) -> Result<MountSource, Invalid> {
     }
     let subpath = spec.image_options.clone().unwrap_or_default().subpath;
     check_subpath(&subpath)?;
-    Ok(MountSource::Image { name: spec.source.clone(), id: String::new(), subpath })
+    Ok(MountSource::Image { name: spec.source.clone(), id: None, subpath })
 }
 
 #[cfg(test)]

@@ -111,7 +111,7 @@ fn existing(state: &State, request: &AttachRequest, network: &Arc<ClusterNetwork
                 .network_attachment_spec
                 .as_ref()
                 .is_some_and(|spec| spec.container_id == request.container_id)
-            && task.spec.networks.iter().any(|wanted| wanted.target == network.network.id)
+            && task.spec.networks.iter().any(|wanted| wanted.target == network.network.id.as_str())
     };
     state.attachments().find(matches).cloned()
 }

@@ -18,7 +18,7 @@ pub async fn create(manager: &Manager, spec: NetworkSpec) -> Result<Reply> {
     let id = NetworkId::from_random(random()?);
     commit(manager, |state| {
         let spec = validate::network_spec(state, spec.clone())?;
-        let network = Network { id: id.to_string(), created: jiff::Timestamp::now().to_string(), spec };
+        let network = Network { id: id.clone(), created: jiff::Timestamp::now().to_string(), spec };
         let network = ClusterNetwork { network, ..ClusterNetwork::default() };
         Ok((vec![Change::create(Object::Network(Box::new(network)))], ()))
     })
@@ -37,7 +37,7 @@ pub async fn remove(manager: &Manager, id: &NetworkId) -> Result<Reply> {
     commit(manager, |state| {
         let network = find::network(state, id.as_str())?;
         validate::network_remove(state, &network)?;
-        Ok((vec![Change::delete(ObjectRef::Network(network.id()))], Reply::Done))
+        Ok((vec![Change::delete(ObjectRef::Network(network.network.id.clone()))], Reply::Done))
     })
     .await
 }

@@ -13,7 +13,7 @@ use gantry_cluster::{
     LogOptions, LogSource, LogStream, StoreSpec, TaskContext, TaskController, TaskError, TaskExit, Timing,
     async_trait,
 };
-use gantry_model::id::{NodeId, TaskId};
+use gantry_model::id::{NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, NodeRole, PathProblem};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
@@ -220,7 +220,7 @@ impl TaskController for FakeController {
     async fn container(&self) -> Option<TaskContainerStatus> {
         let state = *self.state()?.borrow();
         let exit_code = if let FakeContainer::Exited(code) = state { code } else { 0 };
-        let container_id = format!("c-{}", self.context.task.id);
+        let container_id = ReportedContainerId::parse(&format!("c-{}", self.context.task.id)).expect("an id");
         Some(TaskContainerStatus { container_id, pid: 1, exit_code, ..TaskContainerStatus::default() })
     }
 }

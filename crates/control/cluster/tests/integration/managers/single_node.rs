@@ -5,6 +5,7 @@ use futures_util::StreamExt;
 use gantry_cluster::{
     AttachRequest, ErrorKind, InitRequest, LocalNodeState, LogOptions, RegistryAuthFrom, Rollback, Timing,
 };
+use gantry_model::id::ReportedContainerId;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{FileTarget, SecretReference, TaskRestartPolicy};
@@ -146,7 +147,7 @@ async fn a_container_joins_and_leaves_a_cluster_network() {
     assert!(!shown.spec.ipam.config[0].subnet.is_empty(), "{shown:?}");
     let request = AttachRequest {
         network: "back".into(),
-        container_id: "c1".into(),
+        container_id: ReportedContainerId::parse("c1").expect("an id"),
         names: vec!["alpha".into()],
         ..AttachRequest::default()
     };

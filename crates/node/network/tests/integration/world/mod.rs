@@ -6,6 +6,7 @@ use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Change, Kind, NewLink, Peer, change};
 use gantry_linux::netlink::route::Route;
 use gantry_linux::netns::NetNs;
+use gantry_model::id::SandboxId;
 use gantry_model::overlay::IpFamily;
 use gantry_network::{Attachment, NetworkConfig, Networks, Sandbox, SandboxSpec};
 use std::io::{Read, Write};
@@ -44,9 +45,9 @@ pub fn node_address(n: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 168, 88, u8::try_from(n).expect("few nodes"))
 }
 
-/// A container id from a number.
-pub fn id(n: u32) -> String {
-    format!("{n:08x}").repeat(8)
+/// A sandbox id from a number.
+pub fn id(n: u32) -> SandboxId {
+    SandboxId::parse(&format!("{n:08x}").repeat(8)).expect("an id")
 }
 
 pub fn inside<T: Send>(netns: &NetNs, f: impl FnOnce() -> T + Send) -> T {

@@ -26,7 +26,7 @@ pub fn summary(daemon: &Daemon, container: &ContainerView) -> ContainerSummary {
         id: container.id.to_string(),
         names: vec![format!("/{}", container.name)],
         image: daemon.engine.image_name(container),
-        image_id: container.image_id.clone(),
+        image_id: image_id(container),
         command: command(container),
         created: container.created.as_second(),
         ports: ports(&container.network.ports),
@@ -137,7 +137,7 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
         path: container.path.clone(),
         args: container.args.clone(),
         state: state(&container.state),
-        image: container.image_id.clone(),
+        image: image_id(container),
         resolv_conf_path: path(&container.resolv_conf_path),
         hostname_path: path(&container.hostname_path),
         hosts_path: path(&container.hosts_path),
@@ -149,7 +149,8 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
         app_armor_profile: container.confinement.apparmor_profile.clone(),
         driver: STORAGE_DRIVER.to_owned(),
         platform: container.platform.clone(),
-        exec_ids: (!container.exec_ids.is_empty()).then(|| container.exec_ids.clone()),
+        exec_ids: (!container.exec_ids.is_empty())
+            .then(|| container.exec_ids.iter().map(ToString::to_string).collect()),
         host_config,
         graph_driver: graph_driver(container),
         mounts: mounts(container),
@@ -205,6 +206,11 @@ fn health(health: &gantry_engine::Health) -> Health {
     }
 }
 
+/// The id of a container's image in API responses.
+fn image_id(container: &ContainerView) -> String {
+    container.image_id.map(|id| id.to_string()).unwrap_or_default()
+}
+
 fn graph_driver(container: &ContainerView) -> GraphDriver {
     let lower: Vec<_> = container.lower.iter().map(|path| path.to_string_lossy()).collect();
     let mut data = BTreeMap::new();
@@ -223,7 +229,7 @@ fn network_settings(container: &ContainerView) -> NetworkSettings {
     let networks = networks(container);
     let bridge = networks.get("bridge").cloned().unwrap_or_default();
     NetworkSettings {
-        sandbox_id: view.sandbox_id.clone(),
+        sandbox_id: view.sandbox_id.to_string(),
         sandbox_key: view.sandbox_key.to_string_lossy().into_owned(),
         ports: port_map(&view.ports),
         endpoint_id: bridge.endpoint_id,

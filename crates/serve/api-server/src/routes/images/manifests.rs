@@ -20,7 +20,7 @@ fn describe(images: &Store, engine: &Engine, image: &Image) -> ImageManifest {
     let packed = record.layers.iter().filter_map(|layer| images.content().size(&layer.blob.digest).ok());
     let content = record.manifest.size + record.config_size + packed.sum::<u64>();
     let descriptor = Descriptor { platform: Some(IndexPlatform::from(&platform)), ..record.manifest.clone() };
-    let users = engine.containers.users_of_image(&image.id.to_string());
+    let users = engine.containers.users_of_image(&image.id);
     ImageManifest {
         id: record.manifest.digest.to_string(),
         descriptor: serde_json::to_value(descriptor).unwrap_or_default(),

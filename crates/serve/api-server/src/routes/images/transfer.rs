@@ -390,7 +390,7 @@ pub(super) async fn commit(
         labels,
         program,
     };
-    let id = daemon.engine.containers.commit(&container, request).await?;
+    let id = daemon.engine.containers.commit(&container, request).await?.to_string();
     if let Some(name) = named {
         publish(&daemon, "tag", &id, &name);
     }

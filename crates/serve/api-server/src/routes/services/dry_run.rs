@@ -107,8 +107,7 @@ impl<'a> DryRun<'a> {
         }
         admission::network::create(&self.daemon.authorizer, self.principal, &mut spec)?;
         let spec = validate::network_spec(&self.state, spec).map_err(refused)?;
-        let network =
-            Network { id: NetworkId::from_random(random()?).to_string(), created: String::new(), spec };
+        let network = Network { id: NetworkId::from_random(random()?), created: String::new(), spec };
         self.apply(Change::create(Object::Network(Box::new(ClusterNetwork {
             network,
             ..Default::default()
