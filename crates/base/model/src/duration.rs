@@ -8,7 +8,7 @@ pub fn nanos(value: i64) -> Duration {
 }
 
 /// Why a text is not a valid duration.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 #[error("invalid duration {0:?}: expected numbers with units, for example 1m30s")]
 pub struct InvalidDuration(String);
 

@@ -54,52 +54,78 @@ pub struct Function {
     pub warm: usize,
 }
 
+/// Why the labels of a function are invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidFunction {
+    /// The label with this key is set without [`LABEL`].
+    #[error("label {0} needs the label {LABEL}")]
+    MissingLabel(String),
+    /// This value is not an [`IoFormat`].
+    #[error("label {LABEL}: {0:?} is neither stdio nor cgi")]
+    Format(String),
+    /// This timeout is not a positive duration.
+    #[error("label {LABEL}.timeout: {0:?} is no duration such as 30s")]
+    Timeout(String),
+    /// A value is not a number in the allowed range.
+    #[error("label {LABEL}.{name}: {value:?} is no number from {least} to {MAX_COUNT}")]
+    Count {
+        /// The name of the setting.
+        name: String,
+        /// Its value.
+        value: String,
+        /// The minimum.
+        least: usize,
+    },
+    /// No setting has this name.
+    #[error("label {LABEL}.{0} is not known: there are timeout, at-once, warm")]
+    UnknownSetting(String),
+}
+
 /// Whether a label is about functions.
 pub fn is_label(key: &str) -> bool {
     key.strip_prefix(LABEL).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 impl Function {
-    /// Reads the labels; `None` if the service is no function. `Err` says what is wrong with them.
-    pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    /// Reads the labels; `None` if the service is no function.
+    pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, InvalidFunction> {
         let Some(form) = labels.get(LABEL) else {
             let below = labels.keys().find(|key| is_label(key));
-            return below.map_or(Ok(None), |key| Err(format!("label {key} needs the label {LABEL}")));
+            return below.map_or(Ok(None), |key| Err(InvalidFunction::MissingLabel(key.clone())));
         };
         let form = match form.trim() {
             "stdio" => IoFormat::Stdio,
             "cgi" => IoFormat::Cgi,
-            other => return Err(format!("label {LABEL}: {other:?} is neither stdio nor cgi")),
+            other => return Err(InvalidFunction::Format(other.to_owned())),
         };
         let mut function = Self { form, timeout: DEFAULT_TIMEOUT, at_once: DEFAULT_CONCURRENCY, warm: 0 };
         let below = labels
             .iter()
             .filter_map(|(key, value)| Some((key.strip_prefix(LABEL)?.strip_prefix('.')?, value)));
         for (name, value) in below {
-            let wrong = |expected: &str| format!("label {LABEL}.{name}: {value:?} is no {expected}");
             let count = |least: usize| {
                 let count = value.trim().parse().ok().filter(|count| (least..=MAX_COUNT).contains(count));
-                count.ok_or_else(|| wrong(&format!("number from {least} to {MAX_COUNT}")))
+                count.ok_or_else(|| InvalidFunction::Count {
+                    name: name.to_owned(),
+                    value: value.clone(),
+                    least,
+                })
             };
             match name {
                 "timeout" => {
                     let timeout = duration::parse(value.trim()).ok().filter(|timeout| !timeout.is_zero());
-                    function.timeout = timeout.ok_or_else(|| wrong("duration such as 30s"))?;
+                    function.timeout = timeout.ok_or_else(|| InvalidFunction::Timeout(value.clone()))?;
                 }
                 "at-once" => function.at_once = count(1)?,
                 "warm" => function.warm = count(0)?,
-                _ => {
-                    return Err(format!(
-                        "label {LABEL}.{name} is not known: there are timeout, at-once, warm"
-                    ));
-                }
+                _ => return Err(InvalidFunction::UnknownSetting(name.to_owned())),
             }
         }
         Ok(Some(function))
     }
 
     /// Reads the labels of a specification.
-    pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, String> {
+    pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, InvalidFunction> {
         Self::from_labels(&labels_below(spec, &[LABEL]))
     }
 }
@@ -134,7 +160,7 @@ mod tests {
             (&[("gantry.function", "cgi"), ("gantry.function.at-once", "0")], "from 1"),
             (&[("gantry.function", "cgi"), ("gantry.function.hot", "1")], "not known"),
         ] {
-            assert!(of(labels).is_err_and(|reason| reason.contains(what)), "{labels:?}");
+            assert!(of(labels).is_err_and(|reason| reason.to_string().contains(what)), "{labels:?}");
         }
     }
 }

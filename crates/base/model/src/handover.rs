@@ -7,8 +7,8 @@ use crate::container::{ListeningSocket, Port};
 use crate::duration;
 use crate::http_ingress::labels_below;
 use crate::overlay::Transport;
-use crate::service::ServiceSpec;
 pub use crate::service::{Handover, HandoverTrigger, Transfer};
+use crate::service::{InvalidTrigger, ServiceSpec};
 use std::collections::BTreeMap;
 
 /// The label with the listening sockets: `8080`, or `web=8080,game=7777/udp`.
@@ -22,6 +22,42 @@ const MAX_SOCKETS: usize = 32;
 const MAX_SOCKET_NAME_LEN: usize = 255;
 const SECOND: i64 = 1_000_000_000;
 
+/// Why the handover labels of a service are invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidHandover {
+    /// This entry of the socket list does not parse.
+    #[error("label {SOCKETS_LABEL}: {0:?} is no socket such as 8080 or game=7777/udp")]
+    Socket(String),
+    /// This socket name is invalid.
+    #[error(
+        "label {SOCKETS_LABEL}: {0:?} is no name: it has 1 to {MAX_SOCKET_NAME_LEN} characters, and no colon or space"
+    )]
+    SocketName(String),
+    /// Two sockets have this port.
+    #[error("label {SOCKETS_LABEL}: port {0} is named twice")]
+    DuplicatePort(Port),
+    /// The socket list is too long.
+    #[error("label {SOCKETS_LABEL}: a service has {MAX_SOCKETS} sockets at most")]
+    TooManySockets,
+    /// The setting with this name is given without [`LABEL`].
+    #[error("label {LABEL}.{0} needs the label {LABEL}")]
+    MissingLabel(String),
+    /// The value of [`LABEL`] does not parse.
+    #[error("label {LABEL}: {0}")]
+    Trigger(InvalidTrigger),
+    /// No setting has this name.
+    #[error("label {LABEL}.{0} is not known: there are start and timeout")]
+    UnknownSetting(String),
+    /// A timeout is not a positive duration.
+    #[error("label {LABEL}.{name}: {value:?} is no duration such as 30s")]
+    Timeout {
+        /// The name of the setting.
+        name: String,
+        /// Its value.
+        value: String,
+    },
+}
+
 /// Whether a label is about hand-overs.
 pub fn is_label(key: &str) -> bool {
     key == SOCKETS_LABEL
@@ -29,62 +65,60 @@ pub fn is_label(key: &str) -> bool {
 }
 
 impl Handover {
-    /// Reads the labels of a specification. `Err` says what is wrong with them.
-    pub fn from_spec(spec: &ServiceSpec) -> Result<Self, String> {
+    /// Reads the labels of a specification.
+    pub fn from_spec(spec: &ServiceSpec) -> Result<Self, InvalidHandover> {
         let labels = labels_below(spec, &[SOCKETS_LABEL, LABEL]);
-        let sockets = labels.get(SOCKETS_LABEL).map(|text| sockets(text)).transpose();
-        let sockets = sockets.map_err(|reason| format!("label {SOCKETS_LABEL}: {reason}"))?;
+        let sockets = labels.get(SOCKETS_LABEL).map(|text| sockets(text)).transpose()?;
         Ok(Self { sockets: sockets.unwrap_or_default(), state: transfer(&labels)? })
     }
 }
 
-fn sockets(text: &str) -> Result<Vec<ListeningSocket>, String> {
+fn sockets(text: &str) -> Result<Vec<ListeningSocket>, InvalidHandover> {
     let mut all: Vec<ListeningSocket> = Vec::new();
     for socket in text.split(',').map(socket) {
         let socket = socket?;
         if all.iter().any(|other| other.port == socket.port) {
-            return Err(format!("port {} is named twice", socket.port));
+            return Err(InvalidHandover::DuplicatePort(socket.port));
         }
         if all.len() == MAX_SOCKETS {
-            return Err(format!("a service has {MAX_SOCKETS} sockets at most"));
+            return Err(InvalidHandover::TooManySockets);
         }
         all.push(socket);
     }
     Ok(all)
 }
 
-fn socket(text: &str) -> Result<ListeningSocket, String> {
+fn socket(text: &str) -> Result<ListeningSocket, InvalidHandover> {
     let text = text.trim();
     let (name, port) = text.split_once('=').map_or((None, text), |(name, port)| (Some(name), port));
     let port = port.parse().ok().filter(|port: &Port| port.protocol != Transport::Sctp);
-    let port = port.ok_or_else(|| format!("{text:?} is no socket such as 8080 or game=7777/udp"))?;
+    let port = port.ok_or_else(|| InvalidHandover::Socket(text.to_owned()))?;
     let name = name.map_or_else(|| format!("{}-{}", port.protocol, port.number), str::to_owned);
     let is_plain = name.bytes().all(|b| b.is_ascii_graphic() && b != b':');
     if name.is_empty() || name.len() > MAX_SOCKET_NAME_LEN || !is_plain {
-        return Err(format!(
-            "{name:?} is no name: it has 1 to {MAX_SOCKET_NAME_LEN} characters, and no colon or space"
-        ));
+        return Err(InvalidHandover::SocketName(name));
     }
     Ok(ListeningSocket { name, port })
 }
 
-fn transfer(labels: &BTreeMap<String, String>) -> Result<Option<Transfer>, String> {
+fn transfer(labels: &BTreeMap<String, String>) -> Result<Option<Transfer>, InvalidHandover> {
     let mut below =
         labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(LABEL)?.strip_prefix('.')?, value)));
     let Some(ask) = labels.get(LABEL) else {
-        let needs = |(name, _)| Err(format!("label {LABEL}.{name} needs the label {LABEL}"));
-        return below.next().map_or(Ok(None), needs);
+        return below
+            .next()
+            .map_or(Ok(None), |(name, _)| Err(InvalidHandover::MissingLabel(name.to_owned())));
     };
-    let ask = ask.trim().parse().map_err(|reason| format!("label {LABEL}: {reason}"))?;
+    let ask = ask.trim().parse().map_err(InvalidHandover::Trigger)?;
     let mut transfer = Transfer { ask, start: 60 * SECOND, timeout: 10 * SECOND };
     for (name, value) in below {
         let limit = match name {
             "start" => &mut transfer.start,
             "timeout" => &mut transfer.timeout,
-            _ => return Err(format!("label {LABEL}.{name} is not known: there are start and timeout")),
+            _ => return Err(InvalidHandover::UnknownSetting(name.to_owned())),
         };
         let nanos = duration::parse(value.trim()).ok().and_then(|time| i64::try_from(time.as_nanos()).ok());
-        let wrong = || format!("label {LABEL}.{name}: {value:?} is no duration such as 30s");
+        let wrong = || InvalidHandover::Timeout { name: name.to_owned(), value: value.clone() };
         *limit = nanos.filter(|nanos| *nanos > 0).ok_or_else(wrong)?;
     }
     Ok(Some(transfer))
@@ -94,7 +128,7 @@ fn transfer(labels: &BTreeMap<String, String>) -> Result<Option<Transfer>, Strin
 mod tests {
     use super::*;
 
-    fn from_labels(labels: &[(&str, &str)]) -> Result<Handover, String> {
+    fn from_labels(labels: &[(&str, &str)]) -> Result<Handover, InvalidHandover> {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         Handover::from_spec(&ServiceSpec { labels, ..ServiceSpec::default() })
     }
@@ -126,7 +160,7 @@ mod tests {
             (&[(LABEL, "HUP"), ("gantry.handover.timeout", "0s")], "no duration"),
             (&[(LABEL, "HUP"), ("gantry.handover.wait", "1s")], "not known"),
         ] {
-            assert!(from_labels(labels).is_err_and(|reason| reason.contains(what)), "{labels:?}");
+            assert!(from_labels(labels).is_err_and(|reason| reason.to_string().contains(what)), "{labels:?}");
         }
     }
 }

@@ -7,7 +7,9 @@ mod run;
 mod spec;
 
 pub use run::{Attempt, AttemptState, Cause, Run, RunId, RunState, Shard, UpstreamRun};
-pub use spec::{Condition, Dependency, JobSpec, MAX_SHARDS, Missed, Overlap, ResidentTrigger};
+pub use spec::{
+    Condition, Dependency, InvalidJob, InvalidSetting, JobSpec, MAX_SHARDS, Missed, Overlap, ResidentTrigger,
+};
 
 use crate::http_ingress::all_labels;
 use crate::id::{ServiceId, TaskId};
@@ -47,11 +49,11 @@ impl Service {
     }
 }
 
-/// Whether a service is a singleton. `Err` says what is wrong with the label.
-pub fn is_singleton(spec: &ServiceSpec) -> Result<bool, String> {
+/// Whether a service is a singleton.
+pub fn is_singleton(spec: &ServiceSpec) -> Result<bool, InvalidJob> {
     let label = all_labels(spec).filter(|(key, _)| *key == SINGLETON_LABEL).last();
     label.map_or(Ok(false), |(key, value)| {
-        spec::flag(value).map_err(|reason| format!("label {key}: {reason}"))
+        spec::flag(value).map_err(|reason| InvalidJob::Label { key: key.to_owned(), reason })
     })
 }
 

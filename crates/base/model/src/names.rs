@@ -29,17 +29,25 @@ pub fn pick(random: [u8; 2], attempt: u32) -> String {
     }
 }
 
+/// A name that is too long or has invalid characters.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{name:?} is none: expected up to {longest} letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
+)]
+pub struct InvalidName {
+    name: String,
+    longest: usize,
+}
+
 /// Checks the name of something that a config holds. With a prefix, it has to be the name of that config.
-pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), String> {
+pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), InvalidName> {
     let bytes = name.as_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
     let has_ends = [bytes.first(), bytes.last()].iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric));
     if bytes.len() <= longest && has_ends && bytes.iter().all(is_plain) {
         return Ok(());
     }
-    Err(format!(
-        "{name:?} is none: expected up to {longest} letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
-    ))
+    Err(InvalidName { name: name.to_owned(), longest })
 }
 
 #[cfg(test)]

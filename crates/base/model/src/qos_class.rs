@@ -3,11 +3,13 @@
 //! A service names its class by a label. The managers copy the class's numbers into its template, so tasks and nodes need nothing else.
 
 use crate::generic_resource::GenericResource;
-use crate::string_enum::string_enum;
+use crate::names::InvalidName;
+use crate::string_enum::{UnknownVariant, string_enum};
 use crate::{duration, is_zero, rate, size};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
+use std::num::ParseIntError;
 use std::time::Duration;
 
 /// The label with the name of a class: on a service that has it, and on the config that defines it. There `LABEL.KEY` is a setting.
@@ -113,7 +115,39 @@ pub struct InvalidQosClass {
     /// The setting, or `name`.
     pub key: String,
     /// What is wrong with it.
-    pub reason: String,
+    pub reason: InvalidSetting,
+}
+
+/// Why the name or a setting of a class is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidSetting {
+    /// No setting has the key.
+    #[error("there is no such setting; see `gantry qos-class create --help`")]
+    Unknown,
+    /// The name of the class is invalid.
+    #[error(transparent)]
+    Name(#[from] InvalidName),
+    /// The value is not a rate.
+    #[error(transparent)]
+    Rate(#[from] rate::InvalidRate),
+    /// The value is not a size.
+    #[error(transparent)]
+    Size(#[from] size::InvalidSize),
+    /// The value is not a duration.
+    #[error(transparent)]
+    Duration(#[from] duration::InvalidDuration),
+    /// The value is not a number.
+    #[error(transparent)]
+    Number(#[from] ParseIntError),
+    /// The value is not a [`Priority`].
+    #[error(transparent)]
+    Priority(#[from] UnknownVariant),
+    /// The value is outside this range.
+    #[error("it must be {0}")]
+    OutOfRange(&'static str),
+    /// The guaranteed bandwidth with this key exceeds its limit.
+    #[error("it is more than {0}-limit")]
+    AboveLimit(&'static str),
 }
 
 impl QosClassSpec {
@@ -129,42 +163,49 @@ impl QosClassSpec {
 
     /// Reads and checks the settings.
     pub fn to_qos_class(&self) -> Result<QosClass, InvalidQosClass> {
-        let refuse = |key: &str, reason: String| InvalidQosClass {
+        let refuse = |key: &str, reason: InvalidSetting| InvalidQosClass {
             name: self.name.clone(),
             key: key.to_owned(),
             reason,
         };
-        crate::names::check_short_name(&self.name, MAX_NAME_LEN).map_err(|reason| refuse("name", reason))?;
+        crate::names::check_short_name(&self.name, MAX_NAME_LEN)
+            .map_err(|reason| refuse("name", reason.into()))?;
         let mut class = QosClass { name: self.name.clone(), ..QosClass::default() };
         for (key, text) in &self.settings {
             class.set(key, text).map_err(|reason| refuse(key, reason))?;
         }
         for (key, way) in [("network-in", class.network.inward), ("network-out", class.network.outward)] {
             if way.limit > 0 && way.promised > way.limit {
-                return Err(refuse(key, format!("it is more than {key}-limit")));
+                return Err(refuse(key, InvalidSetting::AboveLimit(key)));
             }
         }
         Ok(class)
     }
 }
 
-fn within(number: Result<u64, impl Display>, least: u64, most: u64, range: &str) -> Result<u64, String> {
-    let number = number.map_err(|error| error.to_string())?;
-    if (least..=most).contains(&number) { Ok(number) } else { Err(format!("it must be {range}")) }
+fn within<E>(
+    number: Result<u64, E>,
+    least: u64,
+    most: u64,
+    range: &'static str,
+) -> Result<u64, InvalidSetting>
+where
+    InvalidSetting: From<E>,
+{
+    let number = number?;
+    if (least..=most).contains(&number) { Ok(number) } else { Err(InvalidSetting::OutOfRange(range)) }
 }
 
 impl QosClass {
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
-        let bits = || rate::parse(text).map_err(|error| error.to_string());
+    fn set(&mut self, key: &str, text: &str) -> Result<(), InvalidSetting> {
+        let bits = || rate::parse(text);
         let micros = || duration::parse(text).map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         match key {
             "network-in" => self.network.inward.promised = bits()?,
             "network-out" => self.network.outward.promised = bits()?,
             "network-in-limit" => self.network.inward.limit = bits()?,
             "network-out-limit" => self.network.outward.limit = bits()?,
-            "network-priority" => {
-                self.network.priority = text.parse::<Priority>().map_err(|error| error.to_string())?
-            }
+            "network-priority" => self.network.priority = text.parse()?,
             "disk-rate" => self.disk_rate = within(size::parse(text), 4 << 10, 1 << 40, "from 4k to 1t")?,
             "disk-iops" => self.disk_iops = within(text.parse::<u64>(), 2, 1 << 30, "a number from 2 on")?,
             "disk-latency" => self.disk_latency = within(micros(), 10, 10_000_000, "from 10us to 10s")?,
@@ -172,7 +213,7 @@ impl QosClass {
             "memory-protection" => {
                 self.memory_protection = within(size::parse(text), 4 << 20, 1 << 50, "4m at least")?
             }
-            _ => return Err("there is no such setting; see `gantry qos-class create --help`".to_owned()),
+            _ => return Err(InvalidSetting::Unknown),
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ pub use container::{
     AppArmor, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, Privileges,
     SeccompFilter, SecretReference, SelinuxContext,
 };
-pub use handover::{Handover, HandoverTrigger, Transfer};
+pub use handover::{Handover, HandoverTrigger, InvalidTrigger, Transfer};
 pub use host::{Hook, Hooks, HostOptions, PullPolicy};
 pub use mode::ServiceMode;
 pub use port::{EndpointMode, EndpointSpec, PortConfig, PublishMode};

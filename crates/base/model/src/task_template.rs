@@ -7,6 +7,8 @@ use crate::service::{ContainerSpec, ServiceSpec};
 use crate::template::{Error, Functions, Template};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt::Display;
 
 /// Why a template cannot be filled in.
 #[derive(Debug, thiserror::Error, PartialEq)]
@@ -65,13 +67,13 @@ impl TaskValues {
         if !text.contains("{{") {
             return Ok(text.to_owned());
         }
-        self.expand_with(text, &|_, _| None)
+        self.expand_with::<Infallible>(text, &|_, _| None)
             .map_err(|source| TemplateError { template: text.to_owned(), source })
     }
 
     /// Fills in the template of a secret or config, with additional functions. The error does not contain the
     /// text, which may be secret.
-    pub fn expand_with(&self, text: &str, functions: Functions<'_>) -> Result<String, Error> {
+    pub fn expand_with<E: Display>(&self, text: &str, functions: Functions<'_, E>) -> Result<String, Error> {
         Template::parse(text)?.run_with(&self.0, functions)
     }
 

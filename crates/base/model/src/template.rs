@@ -8,6 +8,8 @@ mod parse;
 mod run;
 
 use serde_json::Value;
+use std::convert::Infallible;
+use std::fmt::Display;
 
 /// Why a template cannot be used.
 #[derive(Debug, thiserror::Error, PartialEq)]
@@ -20,8 +22,8 @@ pub enum Error {
     Run(String),
 }
 
-/// The caller's own functions. They get a name and the operands, and return a value or an error message.
-pub type Functions<'a> = &'a dyn Fn(&str, &[Value]) -> Option<Result<Value, String>>;
+/// The caller's own functions. They get a name and the operands, and return a value or an error.
+pub type Functions<'a, E> = &'a dyn Fn(&str, &[Value]) -> Option<Result<Value, E>>;
 
 /// Key of the value that contains the column titles of a table.
 pub const HEADERS_KEY: &str = "_heads";
@@ -40,11 +42,11 @@ impl Template {
 
     /// Fills in the template with a value.
     pub fn run(&self, data: &Value) -> Result<String, Error> {
-        self.run_with(data, &|_, _| None)
+        self.run_with::<Infallible>(data, &|_, _| None)
     }
 
     /// As [`Template::run`], with additional functions. They return `None` for unknown names.
-    pub fn run_with(&self, data: &Value, functions: Functions<'_>) -> Result<String, Error> {
+    pub fn run_with<E: Display>(&self, data: &Value, functions: Functions<'_, E>) -> Result<String, Error> {
         run::run(&self.nodes, data, functions)
     }
 }

@@ -46,7 +46,7 @@ pub(crate) enum Failure {
     #[error("hand-over: {reason}")]
     Handover { reason: String },
     #[error("read the labels of the function: {reason}")]
-    FunctionLabels { reason: String },
+    FunctionLabels { reason: gantry_model::function::InvalidFunction },
     #[error("take the calls of function {name} from its container")]
     FunctionSocket { name: String, source: io::Error },
     #[error("read the log of a run")]

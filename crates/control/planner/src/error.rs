@@ -1,6 +1,7 @@
 //! Why a request is refused, in Docker's words.
 
 use crate::change::{ChangeError, name_conflict};
+use std::fmt::Display;
 
 /// A class of refusals. The HTTP layer turns it into a status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,8 +79,8 @@ pub enum ValidationError {
 }
 
 /// Returns a [`ValidationError::Spec`] with this message.
-pub(crate) fn spec<T>(sentence: impl Into<String>) -> Result<T, ValidationError> {
-    Err(ValidationError::Spec(sentence.into()))
+pub(crate) fn spec<T>(sentence: impl Display) -> Result<T, ValidationError> {
+    Err(ValidationError::Spec(sentence.to_string()))
 }
 
 impl ValidationError {

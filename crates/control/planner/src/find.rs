@@ -25,7 +25,8 @@ pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, JobSpec), Validat
         ValidationError::NotFound { name, .. } => ValidationError::NotFound { kind: "job", name },
         other => other,
     })?;
-    let spec = JobSpec::from_service(&service.spec).map_err(ValidationError::Spec)?;
+    let spec =
+        JobSpec::from_service(&service.spec).map_err(|error| ValidationError::Spec(error.to_string()))?;
     let spec = spec.ok_or_else(|| {
         ValidationError::Precondition(format!("{} is a service, but no job", service.spec.name))
     })?;

@@ -173,11 +173,9 @@ impl Devices {
                 if request.choose(&self.names()).is_err() {
                     let described: Vec<String> = self.described().map(|(device, _)| device.name).collect();
                     let is_gone = request.choose(&described).is_ok();
-                    return self.unresolved_error(if is_gone {
-                        "a requested device is missing"
-                    } else {
-                        &reason
-                    });
+                    let reason =
+                        if is_gone { "a requested device is missing".to_owned() } else { reason.to_string() };
+                    return self.unresolved_error(&reason);
                 }
                 let held =
                     reserved().map(|(claim, held)| (claim.holder.clone(), held.name.clone())).collect();

@@ -25,6 +25,34 @@ pub struct DeviceRequest {
     pub options: BTreeMap<String, String>,
 }
 
+/// Why the devices of a host do not satisfy a [`DeviceRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UnmetDeviceRequest {
+    /// No CDI file describes the devices with these names.
+    #[error("no file describes the device {}", .0.join(", "))]
+    UnknownDevices(Vec<String>),
+    /// No kind of device has the requested vendor and capabilities.
+    #[error(
+        "could not select device driver {driver:?} with capabilities: {capabilities:?}: no file describes such a device"
+    )]
+    NoDriver {
+        /// The requested driver.
+        driver: String,
+        /// The requested capabilities.
+        capabilities: Vec<Vec<String>>,
+    },
+    /// The host has too few devices of the kind.
+    #[error("{requested} devices of {kind} are requested, and there are {available}")]
+    TooFew {
+        /// The kind, such as `nvidia.com/gpu`.
+        kind: String,
+        /// The requested number.
+        requested: usize,
+        /// The number that the host has.
+        available: usize,
+    },
+}
+
 /// The driver of requests with whole names.
 const CDI: &str = "cdi";
 
@@ -39,24 +67,24 @@ impl DeviceRequest {
         text.split_once('=').is_some_and(|(kind, _)| !kind.starts_with('/') && kind.contains('/'))
     }
 
-    /// Chooses from the devices of a host, whose whole names are given in order. Fails with the reason.
-    pub fn choose(&self, there: &[String]) -> Result<Vec<String>, String> {
+    /// Chooses from the devices of a host, whose whole names are given in order.
+    pub fn choose(&self, there: &[String]) -> Result<Vec<String>, UnmetDeviceRequest> {
         if self.driver == CDI {
             let missing = self.device_ids.iter().filter(|name| !there.contains(name));
-            let missing: Vec<&str> = missing.map(String::as_str).collect();
+            let missing: Vec<String> = missing.cloned().collect();
             return match missing.is_empty() {
                 true => Ok(self.device_ids.clone()),
-                false => Err(format!("no file describes the device {}", missing.join(", "))),
+                false => Err(UnmetDeviceRequest::UnknownDevices(missing)),
             };
         }
         let kinds = there.iter().filter_map(|name| name.split_once('=')).filter(|(kind, _)| self.wants(kind));
         // As with Docker, NVIDIA's go first. The other GPU of such a host is mostly the one in its processor.
         let kind = kinds.min_by_key(|(kind, _)| !kind.starts_with("nvidia.com/"));
         let Some((kind, _)) = kind else {
-            return Err(format!(
-                "could not select device driver {:?} with capabilities: {:?}: no file describes such a device",
-                self.driver, self.capabilities
-            ));
+            return Err(UnmetDeviceRequest::NoDriver {
+                driver: self.driver.clone(),
+                capabilities: self.capabilities.clone(),
+            });
         };
         let whole = |id: &str| format!("{kind}={id}");
         if !self.device_ids.is_empty() {
@@ -71,8 +99,8 @@ impl DeviceRequest {
         match usize::try_from(self.count) {
             Err(_) => Ok(each),
             Ok(count) if count <= each.len() => Ok(each.into_iter().take(count).collect()),
-            Ok(count) => {
-                Err(format!("{count} devices of {kind} are requested, and there are {}", each.len()))
+            Ok(requested) => {
+                Err(UnmetDeviceRequest::TooFew { kind: kind.to_owned(), requested, available: each.len() })
             }
         }
     }
@@ -132,10 +160,15 @@ mod tests {
         assert_eq!(chosen(gpus(0, &["GPU-7"])).unwrap(), "n.com/gpu=GPU-7");
         assert_eq!(chosen(DeviceRequest::named("a.org/nic=0")).unwrap(), "a.org/nic=0");
         assert_eq!(
-            chosen(gpus(5, &[])).unwrap_err(),
+            chosen(gpus(5, &[])).unwrap_err().to_string(),
             "5 devices of n.com/gpu are requested, and there are 4"
         );
-        assert!(chosen(DeviceRequest::named("a.org/nic=1")).unwrap_err().ends_with("the device a.org/nic=1"));
+        assert!(
+            chosen(DeviceRequest::named("a.org/nic=1"))
+                .unwrap_err()
+                .to_string()
+                .ends_with("the device a.org/nic=1")
+        );
         assert!(chosen(DeviceRequest { driver: "amd".to_owned(), ..gpus(1, &[]) }).is_err());
         assert_eq!(
             gpus(-1, &[]).choose(&there(&["n.com/gpu=0", "n.com/gpu=all"])).unwrap(),

@@ -1,6 +1,6 @@
 //! What a fault does.
 
-use super::settings::{InvalidFault, Reader, percent, share};
+use super::settings::{InvalidFault, InvalidValue, Reader, percent, share};
 use crate::string_enum::string_enum;
 use crate::{duration, rate, size};
 use std::fmt;
@@ -149,7 +149,7 @@ impl Effect {
         let (bytes, operations) = (from.one("disk-rate", bytes)?, from.count("disk-iops", 1_000_000)?);
         let path = |text: &str| match text.starts_with('/') {
             true => Ok(Self::DiskFull(text.to_owned())),
-            false => Err(format!("{text:?} is no absolute path")),
+            false => Err(InvalidValue::Path(text.to_owned())),
         };
         let all = [
             from.one("disk-full", path)?,
@@ -254,49 +254,49 @@ fn delay(from: &mut Reader, key: &str) -> Result<Option<Duration>, InvalidFault>
     }
 }
 
-fn dns_answer(text: &str) -> Result<DnsAnswer, String> {
+fn dns_answer(text: &str) -> Result<DnsAnswer, InvalidValue> {
     match text.to_ascii_lowercase().as_str() {
         "nxdomain" => Ok(DnsAnswer::NoSuchName),
         "servfail" => Ok(DnsAnswer::ServerFailure),
         "timeout" => Ok(DnsAnswer::Timeout),
         other => match other.parse() {
             Ok(address) => Ok(DnsAnswer::Address(address)),
-            Err(_) => Err(format!("expected nxdomain, servfail, timeout or an address, not {text:?}")),
+            Err(_) => Err(InvalidValue::DnsAnswer(text.to_owned())),
         },
     }
 }
 
-fn dns_name(text: &str) -> Result<String, String> {
+fn dns_name(text: &str) -> Result<String, InvalidValue> {
     let name = text.trim_end_matches('.').to_ascii_lowercase();
     let plain = name.strip_prefix("*.").unwrap_or(&name);
     let is_name =
         !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if is_name { Ok(name) } else { Err(format!("{text:?} is neither a name nor *.DOMAIN")) }
+    if is_name { Ok(name) } else { Err(InvalidValue::DnsName(text.to_owned())) }
 }
 
-fn bytes(text: &str) -> Result<u64, String> {
+fn bytes(text: &str) -> Result<u64, InvalidValue> {
     match size::parse(text) {
-        Ok(bytes) if bytes < 1024 => Err(format!("{text} is less than 1k")),
-        other => other.map_err(|error| error.to_string()),
+        Ok(bytes) if bytes < 1024 => Err(InvalidValue::TooSmall(text.to_owned())),
+        other => other.map_err(InvalidValue::Size),
     }
 }
 
-fn pressure(text: &str) -> Result<Pressure, String> {
+fn pressure(text: &str) -> Result<Pressure, InvalidValue> {
     if text.ends_with('%') { share(text).map(Pressure::UpTo) } else { bytes(text).map(Pressure::Bytes) }
 }
 
-fn offset(text: &str) -> Result<i64, String> {
+fn offset(text: &str) -> Result<i64, InvalidValue> {
     /// Fifty years. A time before 1970 is an error to many programs.
     const MAX_OFFSET_SECS: u64 = 50 * 365 * 24 * 3600;
     let (sign, time) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-    let time = duration::parse(time).map_err(|error| error.to_string())?;
+    let time = duration::parse(time)?;
     match time.subsec_nanos() == 0 && (1..=MAX_OFFSET_SECS).contains(&time.as_secs()) {
         true => Ok(sign * time.as_secs().cast_signed()),
-        false => Err(format!("{text} must be whole seconds, from one second to fifty years")),
+        false => Err(InvalidValue::ClockOffset(text.to_owned())),
     }
 }
 
-fn signal(text: &str) -> Result<&'static str, String> {
+fn signal(text: &str) -> Result<&'static str, InvalidValue> {
     let upper = text.to_ascii_uppercase();
     let name = match upper.strip_prefix("SIG").unwrap_or(&upper) {
         "TRUE" | "9" => "KILL",
@@ -304,5 +304,5 @@ fn signal(text: &str) -> Result<&'static str, String> {
         name => name,
     };
     let known = SIGNALS.into_iter().find(|known| *known == name);
-    known.ok_or_else(|| format!("expected one of {}, not {text:?}", SIGNALS.join(", ")))
+    known.ok_or_else(|| InvalidValue::Signal { text: text.to_owned(), known: &SIGNALS })
 }

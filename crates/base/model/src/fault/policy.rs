@@ -1,6 +1,6 @@
 //! A fault's settings, understood.
 
-use super::settings::{InvalidFault, Reader, Settings, share};
+use super::settings::{InvalidFault, InvalidValue, Reader, Settings, share};
 use super::{Effect, Selector};
 use std::time::Duration;
 
@@ -108,7 +108,9 @@ impl Policy {
         let effect = Effect::read(from)?;
         let nobody = || InvalidFault::new("target", "there is none: say whom it hits, such as service=web");
         let port = |text: &str| {
-            text.parse::<std::num::NonZeroU16>().map(u16::from).map_err(|_| format!("{text:?} is no port"))
+            text.parse::<std::num::NonZeroU16>()
+                .map(u16::from)
+                .map_err(|_| InvalidValue::Port(text.to_owned()))
         };
         let has_packets = effect.direction().is_some();
         let policy = Self {
@@ -233,14 +235,11 @@ impl Schedule {
 }
 
 impl Limit {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, InvalidValue> {
         match text {
             "all" => Ok(Self::Share(1.0)),
             _ if text.ends_with('%') => share(text).map(Self::Share),
-            _ => text
-                .parse()
-                .map(Self::Count)
-                .map_err(|_| format!("expected a number, a percentage or all, not {text:?}")),
+            _ => text.parse().map(Self::Count).map_err(|_| InvalidValue::Limit(text.to_owned())),
         }
     }
 
@@ -267,10 +266,8 @@ impl Budget {
 }
 
 impl Probe {
-    fn parse(text: &str) -> Result<Self, String> {
-        let odd = || {
-            format!("expected http://HOST[:PORT][/PATH], and perhaps a host name after a space, not {text:?}")
-        };
+    fn parse(text: &str) -> Result<Self, InvalidValue> {
+        let odd = || InvalidValue::Probe(text.to_owned());
         let (url, host) = text.split_once(' ').map_or((text, None), |(url, host)| (url, Some(host.trim())));
         let rest = url.strip_prefix("http://").ok_or_else(odd)?;
         let (authority, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));

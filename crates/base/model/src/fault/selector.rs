@@ -1,6 +1,6 @@
 //! Selectors: which containers or nodes are meant.
 
-use super::settings::{InvalidFault, Reader};
+use super::settings::{InvalidFault, InvalidValue, Reader};
 use crate::subnet::{IpFamily, Subnet};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ impl Selector {
         Ok(Some(selector).filter(|selector| *selector != Self::default()))
     }
 
-    fn add(&mut self, term: &str) -> Result<(), String> {
+    fn add(&mut self, term: &str) -> Result<(), InvalidValue> {
         let label = |text: &str| match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
             None => (text.to_owned(), None),
@@ -49,13 +49,9 @@ impl Selector {
             Some(("node.label", text)) => self.node_labels.push(label(text)),
             Some(("address", text)) => self.addresses.push(match text.parse::<IpAddr>() {
                 Ok(one) => Subnet::new(one, IpFamily::from_address(one).width()),
-                Err(_) => Subnet::parse(text).map_err(|error| error.to_string())?,
+                Err(_) => Subnet::parse(text)?,
             }),
-            _ => {
-                return Err(format!(
-                    "{term:?} is no term: expected service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]"
-                ));
-            }
+            _ => return Err(InvalidValue::Term(term.to_owned())),
         }
         Ok(())
     }

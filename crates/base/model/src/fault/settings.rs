@@ -1,6 +1,8 @@
 //! The settings of a fault, as texts.
 
-use crate::duration;
+use crate::duration::{self, InvalidDuration};
+use crate::size::InvalidSize;
+use crate::subnet::InvalidSubnet;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -88,6 +90,47 @@ impl InvalidFault {
     }
 }
 
+/// Why the value of a setting does not parse.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidValue {
+    #[error(transparent)]
+    Duration(#[from] InvalidDuration),
+    #[error(transparent)]
+    Size(#[from] InvalidSize),
+    #[error(transparent)]
+    Subnet(#[from] InvalidSubnet),
+    #[error("{0:?} is neither true nor false")]
+    Boolean(String),
+    #[error("{0} is more than seven days")]
+    TooLong(String),
+    #[error("{0} is less than 1k")]
+    TooSmall(String),
+    #[error("{text:?} is no number from 1 to {most}")]
+    Count { text: String, most: u64 },
+    #[error("{0:?} is no percentage from 0% to 100%, such as 5%")]
+    Percentage(String),
+    #[error("expected a number, a percentage or all, not {0:?}")]
+    Limit(String),
+    #[error("{0:?} is no absolute path")]
+    Path(String),
+    #[error("{0:?} is no port")]
+    Port(String),
+    #[error("expected nxdomain, servfail, timeout or an address, not {0:?}")]
+    DnsAnswer(String),
+    #[error("{0:?} is neither a name nor *.DOMAIN")]
+    DnsName(String),
+    #[error("{0} must be whole seconds, from one second to fifty years")]
+    ClockOffset(String),
+    #[error("expected one of {}, not {text:?}", .known.join(", "))]
+    Signal { text: String, known: &'static [&'static str] },
+    #[error("expected http://HOST[:PORT][/PATH], and perhaps a host name after a space, not {0:?}")]
+    Probe(String),
+    #[error(
+        "{0:?} is no term: expected service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]"
+    )]
+    Term(String),
+}
+
 /// The values of each setting. In JSON a single value needs no list, and a number or `true` no quotes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Settings(pub BTreeMap<String, Vec<String>>);
@@ -148,14 +191,14 @@ impl Reader {
     }
 
     pub fn switch(&mut self, key: &str) -> Result<bool, InvalidFault> {
-        let parse = |text: &str| text.parse().map_err(|_| format!("{text:?} is neither true nor false"));
+        let parse = |text: &str| text.parse().map_err(|_| InvalidValue::Boolean(text.to_owned()));
         Ok(self.one(key, parse)?.unwrap_or(false))
     }
 
     pub fn time(&mut self, key: &str) -> Result<Option<Duration>, InvalidFault> {
         self.one(key, |text| match duration::parse(text) {
-            Ok(time) if time > MAX_DURATION => Err(format!("{text} is more than seven days")),
-            other => other.map_err(|error| error.to_string()),
+            Ok(time) if time > MAX_DURATION => Err(InvalidValue::TooLong(text.to_owned())),
+            other => other.map_err(InvalidValue::Duration),
         })
     }
 
@@ -167,7 +210,7 @@ impl Reader {
     pub fn count(&mut self, key: &str, most: u64) -> Result<Option<u64>, InvalidFault> {
         self.one(key, |text| {
             let count = text.parse().ok().filter(|count| (1..=most).contains(count));
-            count.ok_or_else(|| format!("{text:?} is no number from 1 to {most}"))
+            count.ok_or_else(|| InvalidValue::Count { text: text.to_owned(), most })
         })
     }
 
@@ -181,12 +224,10 @@ impl Reader {
 }
 
 /// Parses `12.5%` into a part of one.
-pub(super) fn share(text: &str) -> Result<f64, String> {
+pub(super) fn share(text: &str) -> Result<f64, InvalidValue> {
     let percent = text.strip_suffix('%').and_then(|number| number.trim_end().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
-    percent
-        .map(|percent| percent / 100.0)
-        .ok_or_else(|| format!("{text:?} is no percentage from 0% to 100%, such as 5%"))
+    percent.map(|percent| percent / 100.0).ok_or_else(|| InvalidValue::Percentage(text.to_owned()))
 }
 
 /// Prints a part of one as a percentage.

@@ -4,7 +4,7 @@ use super::{PREFIX, Shard};
 use crate::duration;
 use crate::http_ingress::all_labels;
 use crate::service::{ServiceMode, ServiceSpec};
-use crate::string_enum::string_enum;
+use crate::string_enum::{UnknownVariant, string_enum};
 use crate::url::http_call;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -133,10 +133,81 @@ pub struct JobSpec {
     pub webhook: String,
 }
 
+/// Why a service is not a valid job.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidJob {
+    /// A label is invalid.
+    #[error("label {key}: {reason}")]
+    Label {
+        /// The key of the label.
+        key: String,
+        /// What is wrong with it.
+        reason: InvalidSetting,
+    },
+    /// A global job has a list of shards.
+    #[error("label {PREFIX}shards: a job on each node has one shard for each node")]
+    GlobalWithShards,
+    /// The number of replicas is not a valid number of shards.
+    #[error("replicas of a job: {0}")]
+    Replicas(InvalidSetting),
+}
+
+/// Why a setting of a job is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidSetting {
+    /// No setting has the name.
+    #[error("there is no such setting, only {SETTING_NAMES}")]
+    Unknown,
+    /// The value is too long, or contains a NUL byte.
+    #[error("expected at most {MAX_LABEL_LEN} bytes, none of them zero")]
+    Bytes,
+    /// The value is not one of the setting's keywords.
+    #[error(transparent)]
+    Keyword(#[from] UnknownVariant),
+    /// This value is not a boolean.
+    #[error("{0:?} is neither true nor false")]
+    Boolean(String),
+    /// The value is not a number in the allowed range.
+    #[error("{text:?} is no number from {least} to {most}")]
+    Number {
+        /// The value.
+        text: String,
+        /// The minimum.
+        least: String,
+        /// The maximum.
+        most: String,
+    },
+    /// The value is not a duration in the allowed range.
+    #[error(
+        "{text:?} is no duration with a unit, such as 90s, 1h30m or 7d, from {} to ten years",
+        duration::format(*least)
+    )]
+    Duration {
+        /// The value.
+        text: String,
+        /// The minimum.
+        least: Duration,
+    },
+    /// This name in a list is invalid.
+    #[error("{0:?} is no name of letters, digits, '-', '_' and '.'")]
+    Name(String),
+    /// This name occurs twice in a list.
+    #[error("{0} is named twice")]
+    DuplicateName(String),
+    /// A list is too long.
+    #[error("expected at most {MAX_SHARDS} names")]
+    TooManyNames,
+    /// This value is not a [`ResidentTrigger`].
+    #[error("{0:?} is neither stdin nor a port with a path, such as http:8080/run")]
+    Trigger(String),
+    /// The value is not an HTTP URL. It is left out, because the URL of a webhook often contains a token.
+    #[error("expected an address that begins with http:// or https://")]
+    Url,
+}
+
 impl JobSpec {
-    /// Reads the labels; `None` if the service is no job. `Err` names the label and what is wrong with it. The times and
-    /// the zone are the planner's to read.
-    pub fn from_service(service: &ServiceSpec) -> Result<Option<Self>, String> {
+    /// Reads the labels; `None` if the service is no job. The times and the zone are the planner's to read.
+    pub fn from_service(service: &ServiceSpec) -> Result<Option<Self>, InvalidJob> {
         if !super::is_job(service) {
             return Ok(None);
         }
@@ -163,7 +234,8 @@ impl JobSpec {
         };
         for (key, value) in all_labels(service) {
             if let Some(name) = key.strip_prefix(PREFIX) {
-                spec.set(name, value.trim()).map_err(|reason| format!("label {key}: {reason}"))?;
+                spec.set(name, value.trim())
+                    .map_err(|reason| InvalidJob::Label { key: key.to_owned(), reason })?;
             }
         }
         if spec.deadline.is_zero() {
@@ -189,16 +261,16 @@ impl JobSpec {
         self.shards.is_empty() && !self.each_node
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: &str) -> Result<(), InvalidSetting> {
         if value.len() > MAX_LABEL_LEN || value.contains('\0') {
-            return Err(format!("expected at most {MAX_LABEL_LEN} bytes, none of them zero"));
+            return Err(InvalidSetting::Bytes);
         }
         match name {
             "schedule" => value.clone_into(&mut self.schedule),
             "zone" => value.clone_into(&mut self.zone),
             "after" => self.after = dependencies(value)?,
-            "overlap" => self.overlap = word(value)?,
-            "missed" => self.missed = word(value)?,
+            "overlap" => self.overlap = value.parse()?,
+            "missed" => self.missed = value.parse()?,
             "deadline" => self.deadline = span(value, Duration::from_secs(1))?,
             "retries" => self.retries = number(value, 0..=100)?,
             "backoff" => self.backoff = span(value, Duration::ZERO)?,
@@ -211,13 +283,13 @@ impl JobSpec {
             "keep" => self.keep = number(value, 1..=1000)?,
             "keep-for" => self.keep_for = span(value, Duration::from_secs(1))?,
             "webhook" => self.webhook = address(value)?,
-            _ => return Err(format!("there is no such setting, only {SETTING_NAMES}")),
+            _ => return Err(InvalidSetting::Unknown),
         }
         Ok(())
     }
 
     /// Without the label for shards, a run has one for each replica.
-    fn follow(&mut self, mode: ServiceMode) -> Result<(), String> {
+    fn follow(&mut self, mode: ServiceMode) -> Result<(), InvalidJob> {
         let replicas = match mode {
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
@@ -228,41 +300,40 @@ impl JobSpec {
             }
             ServiceMode::Global | ServiceMode::GlobalJob if self.shards.is_empty() => return Ok(()),
             ServiceMode::Global | ServiceMode::GlobalJob => {
-                return Err(format!("label {PREFIX}shards: a job on each node has one shard for each node"));
+                return Err(InvalidJob::GlobalWithShards);
             }
         };
         if replicas == 0 {
             self.shards.clear();
         } else if self.shards.is_empty() {
-            self.shards =
-                shards(&replicas.to_string()).map_err(|reason| format!("replicas of a job: {reason}"))?;
+            self.shards = shards(&replicas.to_string()).map_err(InvalidJob::Replicas)?;
         }
         Ok(())
     }
 }
 
-fn word<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|error: T::Err| error.to_string())
+pub(super) fn flag(text: &str) -> Result<bool, InvalidSetting> {
+    text.trim().parse().map_err(|_| InvalidSetting::Boolean(text.to_owned()))
 }
 
-pub(super) fn flag(text: &str) -> Result<bool, String> {
-    text.trim().parse().map_err(|_| format!("{text:?} is neither true nor false"))
-}
-
-fn number<T: FromStr + PartialOrd + Display>(text: &str, range: RangeInclusive<T>) -> Result<T, String> {
+fn number<T: FromStr + PartialOrd + Display>(
+    text: &str,
+    range: RangeInclusive<T>,
+) -> Result<T, InvalidSetting> {
     let read = text.parse().ok().filter(|number| range.contains(number));
-    read.ok_or_else(|| format!("{text:?} is no number from {} to {}", range.start(), range.end()))
+    read.ok_or_else(|| InvalidSetting::Number {
+        text: text.to_owned(),
+        least: range.start().to_string(),
+        most: range.end().to_string(),
+    })
 }
 
 /// One of Go's durations, or a number of days.
-fn span(text: &str, least: Duration) -> Result<Duration, String> {
+fn span(text: &str, least: Duration) -> Result<Duration, InvalidSetting> {
     let days = text.strip_suffix('d').and_then(|days| DAY.checked_mul(days.parse().ok()?));
     let read =
         days.or_else(|| duration::parse(text).ok()).filter(|span| (least..=MAX_DURATION).contains(span));
-    let least = duration::format(least);
-    read.ok_or_else(|| {
-        format!("{text:?} is no duration with a unit, such as 90s, 1h30m or 7d, from {least} to ten years")
-    })
+    read.ok_or_else(|| InvalidSetting::Duration { text: text.to_owned(), least })
 }
 
 fn is_name(text: &str) -> bool {
@@ -270,31 +341,31 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Reads `NAME` or `NAME<mark>TEXT`, with commas between them.
-fn named(text: &str, mark: char) -> Result<Vec<(&str, Option<&str>)>, String> {
+fn named(text: &str, mark: char) -> Result<Vec<(&str, Option<&str>)>, InvalidSetting> {
     let (mut seen, mut all) = (BTreeSet::new(), Vec::new());
     for part in text.split(',').map(str::trim) {
         let (name, more) = part.split_once(mark).map_or((part, None), |(name, more)| (name, Some(more)));
         if !is_name(name) {
-            return Err(format!("{name:?} is no name of letters, digits, '-', '_' and '.'"));
+            return Err(InvalidSetting::Name(name.to_owned()));
         }
         if !seen.insert(name) {
-            return Err(format!("{name} is named twice"));
+            return Err(InvalidSetting::DuplicateName(name.to_owned()));
         }
         all.push((name, more));
     }
-    if all.len() > MAX_SHARDS { Err(format!("expected at most {MAX_SHARDS} names")) } else { Ok(all) }
+    if all.len() > MAX_SHARDS { Err(InvalidSetting::TooManyNames) } else { Ok(all) }
 }
 
 /// `import,check:always`.
-fn dependencies(text: &str) -> Result<Vec<Dependency>, String> {
+fn dependencies(text: &str) -> Result<Vec<Dependency>, InvalidSetting> {
     let one = |(job, on): (&str, Option<&str>)| {
-        Ok(Dependency { job: job.to_owned(), on: on.map_or(Ok(Condition::Success), word)? })
+        Ok(Dependency { job: job.to_owned(), on: on.map_or(Ok(Condition::Success), str::parse)? })
     };
     named(text, ':')?.into_iter().map(one).collect()
 }
 
 /// `16`, or `north=db1,south=db2`.
-fn shards(text: &str) -> Result<Vec<Shard>, String> {
+fn shards(text: &str) -> Result<Vec<Shard>, InvalidSetting> {
     let shard = |name: &str, parameter: Option<&str>| Shard {
         name: name.to_owned(),
         parameter: parameter.unwrap_or_default().to_owned(),
@@ -307,17 +378,17 @@ fn shards(text: &str) -> Result<Vec<Shard>, String> {
 }
 
 /// `stdin`, or `http:8080/run`.
-fn resident(text: &str) -> Result<ResidentTrigger, String> {
+fn resident(text: &str) -> Result<ResidentTrigger, InvalidSetting> {
     let http = || http_call(text).map(|(port, path)| ResidentTrigger::Http { port, path });
     let read = if text == "stdin" { Some(ResidentTrigger::Stdin) } else { http() };
-    read.ok_or_else(|| format!("{text:?} is neither stdin nor a port with a path, such as http:8080/run"))
+    read.ok_or_else(|| InvalidSetting::Trigger(text.to_owned()))
 }
 
-fn address(text: &str) -> Result<String, String> {
+fn address(text: &str) -> Result<String, InvalidSetting> {
     match text.split_once("://") {
         Some(("http" | "https", rest)) if !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_graphic()) => {
             Ok(text.to_owned())
         }
-        _ => Err("expected an address that begins with http:// or https://".to_owned()),
+        _ => Err(InvalidSetting::Url),
     }
 }

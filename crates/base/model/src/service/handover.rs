@@ -55,17 +55,24 @@ pub enum HandoverTrigger {
     },
 }
 
-impl FromStr for HandoverTrigger {
-    type Err = String;
+/// A string that is not a [`HandoverTrigger`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{text:?} is neither one of {} nor a port with a path, such as http:8080/handover", SIGNALS.join(", "))]
+pub struct InvalidTrigger {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for HandoverTrigger {
+    type Err = InvalidTrigger;
+
+    fn from_str(text: &str) -> Result<Self, InvalidTrigger> {
         let name = text.to_ascii_uppercase();
         let signal = SIGNALS.into_iter().find(|known| *known == name || known[3..] == name);
         let http = || http_call(text).map(|(port, path)| Self::Http { port, path });
-        signal.map(|name| Self::Signal(name.to_owned())).or_else(http).ok_or_else(|| {
-            let signals = SIGNALS.join(", ");
-            format!("{text:?} is neither one of {signals} nor a port with a path, such as http:8080/handover")
-        })
+        signal
+            .map(|name| Self::Signal(name.to_owned()))
+            .or_else(http)
+            .ok_or_else(|| InvalidTrigger { text: text.to_owned() })
     }
 }
 
@@ -79,9 +86,9 @@ impl fmt::Display for HandoverTrigger {
 }
 
 impl TryFrom<String> for HandoverTrigger {
-    type Error = String;
+    type Error = InvalidTrigger;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidTrigger> {
         text.parse()
     }
 }

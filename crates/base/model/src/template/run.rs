@@ -3,6 +3,7 @@
 use super::{Error, Functions, HEADERS_KEY, Node, Operand, Pipeline};
 use serde_json::{Value, json};
 use std::cell::Cell;
+use std::fmt::Display;
 
 /// Bytes of all values that one run makes, together. A daemon runs templates of clients, and a short one can double a text
 /// or nest loops without an end.
@@ -14,16 +15,20 @@ fn fail(text: impl Into<String>) -> Error {
     Error::Run(text.into())
 }
 
-struct Run<'a> {
+struct Run<'a, E> {
     root: &'a Value,
-    functions: Functions<'a>,
+    functions: Functions<'a, E>,
     variables: Vec<(String, Value)>,
     out: String,
     /// The rest of [`MAX_TOTAL_BYTES`].
     left: Cell<usize>,
 }
 
-pub(super) fn run(nodes: &[Node], data: &Value, functions: Functions<'_>) -> Result<String, Error> {
+pub(super) fn run<E: Display>(
+    nodes: &[Node],
+    data: &Value,
+    functions: Functions<'_, E>,
+) -> Result<String, Error> {
     let mut run = Run {
         root: data,
         functions,
@@ -46,7 +51,7 @@ fn weight(value: &Value) -> usize {
         }
 }
 
-impl Run<'_> {
+impl<E: Display> Run<'_, E> {
     fn spend(&self, bytes: usize) -> Result<(), Error> {
         let left = self.left.get().checked_sub(bytes);
         self.left

@@ -47,7 +47,7 @@ impl Resource for Window {
         // Intervals count from the creation.
         let origin = metadata.created_at.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp());
         let refuse = |key: &str, reason: &str| FieldError::new(key, reason);
-        team::check_name(&name).map_err(|reason| refuse("name", &reason))?;
+        team::check_name(&name).map_err(|reason| FieldError::new("name", reason))?;
         if let Some(key) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
             return Err(refuse(key, &format!("there is no such setting, only {}", KEYS.join(", "))));
         }

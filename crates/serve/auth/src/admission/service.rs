@@ -119,7 +119,7 @@ fn admit_directives(
     if all_labels(spec).any(|(key, _)| key == SCHEDULER_LABEL) {
         principal.require_all()?;
     }
-    let owner = named_owner(spec).map_err(ApiError::bad_request)?;
+    let owner = named_owner(spec).map_err(|error| ApiError::bad_request(error.to_string()))?;
     if !owner.is_empty() && old.is_none_or(|old| old.task_template.owner != owner) {
         principal.require_owner(
             &Operation::named(
@@ -130,7 +130,7 @@ fn admit_directives(
             &owner,
         )?;
     }
-    let job = JobSpec::from_service(spec).map_err(ApiError::bad_request)?;
+    let job = JobSpec::from_service(spec).map_err(|error| ApiError::bad_request(error.to_string()))?;
     for followed in job.iter().flat_map(|job| &job.after) {
         let unknown = || principal.require(&Operation::on_all(Verb::Read, Kind::Job));
         state.service_named(&followed.job).map_or_else(unknown, |other| {

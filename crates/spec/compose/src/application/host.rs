@@ -96,7 +96,7 @@ fn refuse(subject: &ServiceContext<'_>, notes: &mut Diagnostics) {
     let service = subject.service;
     let requests = device_requests(service);
     let lacks = |there: &Vec<String>| requests.iter().find_map(|request| request.choose(there).err());
-    let reasons: Option<Vec<String>> = subject.facts.devices.iter().map(lacks).collect();
+    let reasons: Option<Vec<_>> = subject.facts.devices.iter().map(lacks).collect();
     if let Some(reason) = reasons.and_then(|reasons| reasons.into_iter().next()) {
         let is_named = service.devices.iter().any(|device| DeviceRequest::is_name(&device.source));
         let key = match () {
@@ -104,7 +104,7 @@ fn refuse(subject: &ServiceContext<'_>, notes: &mut Diagnostics) {
             () if is_named => "devices",
             () => "deploy.resources.reservations.devices",
         };
-        notes.refuse(subject.path(key), reason);
+        notes.refuse(subject.path(key), reason.to_string());
     }
     if !service.mac_address.is_empty() && service.network_mode.is_some() {
         notes.ignore(subject.path("mac_address"), "with a network_mode, it is the network's to choose");

@@ -69,10 +69,10 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
 /// Refuses wrong settings of a job, and keys that have no meaning without a host. A misspelt schedule would run the job at once.
 pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagnostics) {
     if let Err(reason) = job::JobSpec::from_service(spec) {
-        notes.refuse(subject.path(KEY), reason);
+        notes.refuse(subject.path(KEY), reason.to_string());
     }
     if let Err(reason) = handover::Handover::from_spec(spec) {
-        notes.refuse(subject.path(KEY), reason);
+        notes.refuse(subject.path(KEY), reason.to_string());
     }
     let Some(Value::Map(entries)) = subject.service.extensions.0.get(KEY).map(|node| &node.value) else {
         return;

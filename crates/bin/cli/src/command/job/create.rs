@@ -35,7 +35,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             "the flags --restart-* have no effect on a job: use --retries and --backoff",
         ));
     }
-    let job = JobSpec::from_service(&spec).map_err(Error::invalid)?;
+    let job = JobSpec::from_service(&spec).map_err(|error| Error::invalid(error.to_string()))?;
     create::create(spec, &arguments.service, context).await.map_err(with_flags)?;
     // Flags after the image are arguments of the program, and easily end up there.
     if job.is_some_and(|job| job.schedule.is_empty() && job.after.is_empty()) {

@@ -103,7 +103,9 @@ impl JobSettings {
             spec.labels.insert(format!("{PREFIX}schedule"), String::new());
         }
         // The managers only warn, because the services of a stack come in any order.
-        let job = JobSpec::from_service(spec).map_err(Error::invalid)?.filter(|_| !self.after.is_empty());
+        let job = JobSpec::from_service(spec)
+            .map_err(|error| Error::invalid(error.to_string()))?
+            .filter(|_| !self.after.is_empty());
         for leader in job.iter().flat_map(|job| &job.after).filter(|leader| leader.job != spec.name) {
             object(Kind::Job, &leader.job, false, context).await.map_err(|error| {
                 match error.is_not_found() {
