@@ -6,7 +6,7 @@
 
 mod policy;
 
-pub use policy::Policy;
+pub use policy::{InvalidPolicy, InvalidWindow, Policy};
 
 use gantry_model::duration;
 use gantry_model::http_ingress;
@@ -15,6 +15,7 @@ use gantry_model::load::{ServiceLoad, TaskUsage};
 use gantry_model::service::{Scale, Service, ServiceMode, ServiceSpec};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::time::Duration;
 
 /// The span for which the policy's speeds hold.
@@ -29,13 +30,13 @@ pub fn sleeps(spec: &ServiceSpec) -> bool {
     http_ingress::is_scaled(spec) && matches!(Policy::from_spec(spec), Ok(Some(policy)) if policy.min == 0)
 }
 
-/// What the managers know of a service now.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Observation<'s> {
+/// What the managers know of a service now. `E` is the error of fetching its custom metric.
+#[derive(Debug)]
+pub struct Observation<'s, E> {
     /// The reports of the nodes with their times.
     pub loads: &'s [(NodeId, Timestamp, ServiceLoad)],
     /// The user's figure, if the policy names one, or why it is not known.
-    pub metric: Option<&'s Result<f64, String>>,
+    pub metric: Option<&'s Result<f64, E>>,
     /// Whether all nodes have reported. Otherwise nothing is removed.
     pub is_whole: bool,
 }
@@ -112,7 +113,7 @@ impl Autoscaler {
         &mut self,
         service: &Service,
         policy: &Policy,
-        seen: Observation<'_>,
+        seen: Observation<'_, impl Display>,
         now: Timestamp,
     ) -> Option<Scale> {
         let present = service.replicas()?;
@@ -270,7 +271,7 @@ mod tests {
         vec![(NodeId::default(), at(second), load)]
     }
 
-    fn whole(loads: &[(NodeId, Timestamp, ServiceLoad)]) -> Observation<'_> {
+    fn whole(loads: &[(NodeId, Timestamp, ServiceLoad)]) -> Observation<'_, String> {
         Observation { loads, metric: None, is_whole: true }
     }
 

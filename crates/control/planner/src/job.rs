@@ -20,7 +20,7 @@ mod view;
 pub use action::apply;
 pub(crate) use action::run_once;
 pub(crate) use due::CLOCK_JUMP_THRESHOLD;
-pub use due::timetable;
+pub use due::{TimetableError, timetable};
 pub use graph::followers;
 pub(crate) use graph::{find_cycle, leaders};
 pub use view::{is_absent, logged, problems, related, run_view, summary};

@@ -20,6 +20,7 @@ pub use launch::{Launch, launch};
 pub use report::{Progress, Report, find_task, reports};
 pub use session::{Event, Offer, Session, SubscribeRequest};
 
+use gantry_model::names::InvalidName;
 use gantry_model::team;
 
 /// The name of the job that stands for a task.
@@ -27,16 +28,21 @@ fn job_name(scheduler: &str, task: &str) -> String {
     format!("{scheduler}_{task}")
 }
 
+/// Why [`check_names`] fails.
+#[derive(Debug, thiserror::Error)]
+pub enum NameError {
+    /// This name of a scheduler is invalid.
+    #[error("invalid name {0:?} of a scheduler: expected up to 40 letters, digits and `-`")]
+    Scheduler(String),
+    /// The name of the owner is invalid.
+    #[error("invalid owner: {0}")]
+    Owner(InvalidName),
+}
+
 /// Checks the names of a scheduler and of its owner, which may be empty.
-pub fn check_names(scheduler: &str, owner: &str) -> Result<(), String> {
+pub fn check_names(scheduler: &str, owner: &str) -> Result<(), NameError> {
     if team::check_name(scheduler).is_err() || scheduler.contains(['_', '.']) {
-        return Err(format!(
-            "invalid name {scheduler:?} of a scheduler: expected up to 40 letters, digits and `-`"
-        ));
+        return Err(NameError::Scheduler(scheduler.to_owned()));
     }
-    if owner.is_empty() {
-        Ok(())
-    } else {
-        team::check_name(owner).map_err(|reason| format!("invalid owner: {reason}"))
-    }
+    if owner.is_empty() { Ok(()) } else { team::check_name(owner).map_err(NameError::Owner) }
 }

@@ -62,11 +62,12 @@ pub fn behind<'s>(state: &'s State, class: &'s QosClass) -> impl Iterator<Item =
 pub(crate) fn resolve(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
     let find = |name: &String| {
         let all = by_name(state);
-        let unknown = || {
-            format!("there is no class {name}, only {}", all.keys().cloned().collect::<Vec<_>>().join(", "))
+        let Some(class) = all.get(name) else {
+            let known = all.keys().cloned().collect::<Vec<_>>().join(", ");
+            return error::spec(format!("there is no class {name}, only {known}"));
         };
-        all.get(name).ok_or_else(unknown)?.to_qos_class().map(Box::new).map_err(|error| error.to_string())
+        class.to_qos_class().map(Box::new).or_else(error::spec)
     };
-    wanted.task_template.class = wanted.labels.get(LABEL).map(find).transpose().or_else(error::spec)?;
+    wanted.task_template.class = wanted.labels.get(LABEL).map(find).transpose()?;
     Ok(())
 }

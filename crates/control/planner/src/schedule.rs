@@ -8,9 +8,12 @@ mod calendar;
 mod cron;
 mod dst;
 mod entry;
+mod error;
 mod pattern;
 #[cfg(test)]
 mod tests;
+
+pub use error::{NeverDue, ScheduleError, SyntaxError, UnknownZone};
 
 use entry::Entry;
 use jiff::Timestamp;
@@ -18,6 +21,8 @@ use jiff::tz::TimeZone;
 use std::time::Duration;
 
 const MAX_ENTRIES: usize = 100;
+/// Enough to list each second, minute and hour.
+const MAX_ENTRY_BYTES: usize = 512;
 
 /// When something is due.
 #[derive(Debug, Clone, PartialEq)]
@@ -26,7 +31,7 @@ pub struct Schedule(Entry);
 impl Schedule {
     /// Reads one entry of a [`Timetable`]; intervals count from 1970. `Err` says what is wrong, or that the time never
     /// comes.
-    pub fn parse(text: &str, zone: &TimeZone) -> Result<Self, String> {
+    pub fn parse(text: &str, zone: &TimeZone) -> Result<Self, ScheduleError> {
         let entry = Entry::parse(text, zone, Timestamp::UNIX_EPOCH)?;
         entry.check(Timestamp::UNIX_EPOCH)?;
         Ok(Self(entry))
@@ -67,17 +72,17 @@ impl Timetable {
     ///
     /// An entry is in `zone`, unless it begins with `TZ=NAME` or `CRON_TZ=NAME` or ends with a zone's name. `Err` quotes
     /// the entry and names the wrong field.
-    pub fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, String> {
+    pub fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, ScheduleError> {
         let texts = text.split(';').map(str::trim).filter(|text| !text.is_empty());
         if texts.clone().nth(MAX_ENTRIES).is_some() {
-            return Err(format!("a schedule may have at most {MAX_ENTRIES} entries"));
+            return Err(ScheduleError::TooManyEntries);
         }
         let entries = texts.map(|text| Entry::parse(text, zone, origin)).collect::<Result<_, _>>()?;
         Ok(Self { entries })
     }
 
     /// `Err` names the first entry that has no time after `now`, and says why.
-    pub fn check(&self, now: Timestamp) -> Result<(), String> {
+    pub fn check(&self, now: Timestamp) -> Result<(), ScheduleError> {
         self.entries.iter().try_for_each(|entry| entry.check(now))
     }
 
@@ -129,11 +134,8 @@ impl<'a> NextTime<'a> {
 }
 
 /// The time zone with this name, such as `Europe/Berlin`.
-pub fn zone(name: &str) -> Result<TimeZone, String> {
+pub fn zone(name: &str) -> Result<TimeZone, UnknownZone> {
     // `localtime` lies among the zones' files, but may mean another zone on each manager.
     let real = |zone: &TimeZone| !zone.is_unknown() && !name.eq_ignore_ascii_case("localtime");
-    TimeZone::get(name)
-        .ok()
-        .filter(real)
-        .ok_or_else(|| format!("{name:?} is no time zone such as Europe/Berlin"))
+    TimeZone::get(name).ok().filter(real).ok_or_else(|| UnknownZone(name.to_owned()))
 }

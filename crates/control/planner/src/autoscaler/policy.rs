@@ -1,6 +1,6 @@
 //! The policy: how a service is scaled, as its labels say.
 
-use crate::schedule::{self, Schedule};
+use crate::schedule::{self, Schedule, ScheduleError, UnknownZone};
 use gantry_model::function::Function;
 use gantry_model::http_ingress::{self, SCALE_PREFIX as PREFIX};
 use gantry_model::service::{ServiceMode, ServiceSpec};
@@ -65,6 +65,88 @@ pub struct Window {
     pub text: String,
 }
 
+/// Why the autoscaling labels of a service are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidPolicy {
+    /// The service is not replicated.
+    #[error("labels {PREFIX}… need a replicated service")]
+    NotReplicated,
+    /// No setting has this name.
+    #[error(
+        "label {PREFIX}{0} is not known: there are min, max, at-once, rate, cpu, memory, metric, metric-each, schedule, zone, up, down, calm, idle"
+    )]
+    UnknownSetting(String),
+    /// A value does not parse.
+    #[error("label {PREFIX}{name}: {value:?} is no {expected}")]
+    Value {
+        /// The name of the setting.
+        name: String,
+        /// Its value.
+        value: String,
+        /// The kind of value that it accepts.
+        expected: &'static str,
+    },
+    /// A value is a percentage of a limit that the service does not have.
+    #[error("label {PREFIX}{name}: {value:?} is no share of anything without --limit-{name}")]
+    NoLimit {
+        /// `cpu` or `memory`.
+        name: String,
+        /// The percentage.
+        value: String,
+    },
+    /// The time zone does not exist.
+    #[error("label {PREFIX}zone: {0}")]
+    Zone(UnknownZone),
+    /// A window of the schedule is invalid.
+    #[error("label {PREFIX}schedule: {0}")]
+    Window(InvalidWindow),
+    /// This window asks for more tasks than the maximum.
+    #[error("label {PREFIX}schedule: {0:?} wants more tasks than {PREFIX}max")]
+    WindowAboveMax(String),
+    /// The maximum is missing or zero.
+    #[error("label {PREFIX}max is missing: the most tasks, from 1 on")]
+    MissingMax,
+    /// The maximum is less than the minimum.
+    #[error("label {PREFIX}max is below {PREFIX}min")]
+    MaxBelowMin,
+    /// A custom metric lacks its URL or its target.
+    #[error(
+        "labels {PREFIX}metric and {PREFIX}metric-each belong together: an address that gives a number, and how much of it is for one task"
+    )]
+    IncompleteMetric,
+    /// A function has a CPU or memory target.
+    #[error("functions are scaled by {PREFIX}at-once or {PREFIX}rate: each call has its own container")]
+    FunctionWithResourceTarget,
+    /// The number of tasks would never change.
+    #[error(
+        "labels {PREFIX}… name nothing by which the number of tasks could change, such as at-once, cpu, schedule, or min=0"
+    )]
+    NoTarget,
+}
+
+impl InvalidPolicy {
+    fn value(name: &str, value: &str, expected: &'static str) -> Self {
+        Self::Value { name: name.to_owned(), value: value.to_owned(), expected }
+    }
+}
+
+/// Why a window of an autoscaling schedule is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidWindow {
+    /// This window does not have the form `CRON for DURATION: NUMBER`.
+    #[error("{0:?} is no schedule such as \"55 7 * * mon-fri for 10h: 5\"")]
+    Syntax(String),
+    /// Its start is invalid.
+    #[error(transparent)]
+    Start(#[from] ScheduleError),
+    /// Its duration does not parse.
+    #[error(transparent)]
+    Duration(#[from] duration::InvalidDuration),
+    /// This window is empty or too long.
+    #[error("{0:?} must last for more than no time and at most a year")]
+    Length(String),
+}
+
 impl Window {
     /// Whether it is open.
     pub fn is_open(&self, now: Timestamp) -> bool {
@@ -73,13 +155,13 @@ impl Window {
     }
 
     /// Reads `CRON for DURATION: NUMBER`.
-    fn parse(text: &str, zone: &TimeZone) -> Result<Self, String> {
+    fn parse(text: &str, zone: &TimeZone) -> Result<Self, InvalidWindow> {
         let parts = text.rsplit_once(':').and_then(|(time, min)| Some((time.rsplit_once(" for ")?, min)));
-        let form = || format!("{text:?} is no schedule such as \"55 7 * * mon-fri for 10h: 5\"");
+        let form = || InvalidWindow::Syntax(text.to_owned());
         let ((begin, length), min) = parts.ok_or_else(form)?;
-        let length = duration::parse(length.trim()).map_err(|error| error.to_string())?;
+        let length = duration::parse(length.trim())?;
         if length.is_zero() || length > MAX_WINDOW {
-            return Err(format!("{text:?} must last for more than no time and at most a year"));
+            return Err(InvalidWindow::Length(text.to_owned()));
         }
         Ok(Self {
             begin: Schedule::parse(begin.trim(), zone)?,
@@ -91,14 +173,14 @@ impl Window {
 }
 
 impl Policy {
-    /// Reads the labels; `None` if there are none. `Err` says what is wrong with them.
-    pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, String> {
+    /// Reads the labels; `None` if there are none.
+    pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, InvalidPolicy> {
         let labels = http_ingress::labels_below(spec, &[PREFIX]);
         if labels.is_empty() {
             return Ok(None);
         }
         let ServiceMode::Replicated { replicas } = spec.mode else {
-            return Err(format!("labels {PREFIX}… need a replicated service"));
+            return Err(InvalidPolicy::NotReplicated);
         };
         let mut policy = Self {
             min: replicas.min(1),
@@ -114,7 +196,7 @@ impl Policy {
         let (mut windows, mut zone) = (Vec::new(), TimeZone::UTC);
         let named = labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value.trim())));
         for (name, value) in named {
-            let wrong = |expected: &str| format!("label {PREFIX}{name}: {value:?} is no {expected}");
+            let wrong = |expected: &'static str| InvalidPolicy::value(name, value, expected);
             let count = || value.parse::<u64>().map_err(|_| wrong("whole number"));
             let some = || match count()? {
                 0 => Err(wrong("whole number above zero")),
@@ -129,14 +211,12 @@ impl Policy {
                 "rate" => policy.each.rate = amount()?,
                 "cpu" => {
                     let (nanos, _) = limits(spec);
-                    let cpus = share(value, nanos.map(|nanos| nanos / 1e9), "--limit-cpu", positive);
-                    policy.each.cpu = Some(cpus.map_err(|reason| wrong(&reason))?);
+                    policy.each.cpu = Some(share(name, value, nanos.map(|nanos| nanos / 1e9), positive)?);
                 }
                 "memory" => {
                     let bytes =
                         |text: &str| size::parse(text).ok().map(to_float).filter(|bytes| *bytes > 0.0);
-                    let bytes = share(value, limits(spec).1, "--limit-memory", bytes);
-                    policy.each.memory = Some(bytes.map_err(|reason| wrong(&reason))?);
+                    policy.each.memory = Some(share(name, value, limits(spec).1, bytes)?);
                 }
                 "metric" if value.starts_with("http://") || value.starts_with("https://") => {
                     policy.metric = Some(value.to_owned());
@@ -146,49 +226,36 @@ impl Policy {
                 "schedule" => {
                     windows = value.split(';').map(str::trim).filter(|text| !text.is_empty()).collect()
                 }
-                "zone" => {
-                    zone = schedule::zone(value).map_err(|reason| format!("label {PREFIX}zone: {reason}"))?
-                }
+                "zone" => zone = schedule::zone(value).map_err(InvalidPolicy::Zone)?,
                 "up" => policy.up = some()?,
                 "down" => policy.down = some()?,
                 "calm" => policy.calm = time()?,
                 "idle" => policy.idle = time()?,
-                _ => {
-                    return Err(format!(
-                        "label {PREFIX}{name} is not known: there are min, max, at-once, rate, cpu, memory, metric, metric-each, schedule, zone, up, down, calm, idle"
-                    ));
-                }
+                _ => return Err(InvalidPolicy::UnknownSetting(name.to_owned())),
             }
         }
         if policy.max == 0 {
-            return Err(format!("label {PREFIX}max is missing: the most tasks, from 1 on"));
+            return Err(InvalidPolicy::MissingMax);
         }
         if policy.max < policy.min {
-            return Err(format!("label {PREFIX}max is below {PREFIX}min"));
+            return Err(InvalidPolicy::MaxBelowMin);
         }
         if policy.metric.is_some() != policy.each.metric.is_some() {
-            return Err(format!(
-                "labels {PREFIX}metric and {PREFIX}metric-each belong together: an address that gives a number, and how much of it is for one task"
-            ));
+            return Err(InvalidPolicy::IncompleteMetric);
         }
         for text in windows {
-            let window =
-                Window::parse(text, &zone).map_err(|reason| format!("label {PREFIX}schedule: {reason}"))?;
+            let window = Window::parse(text, &zone).map_err(InvalidPolicy::Window)?;
             if window.min > policy.max {
-                return Err(format!("label {PREFIX}schedule: {text:?} wants more tasks than {PREFIX}max"));
+                return Err(InvalidPolicy::WindowAboveMax(text.to_owned()));
             }
             policy.windows.push(window);
         }
         let of_processes = policy.each.cpu.is_some() || policy.each.memory.is_some();
         if of_processes && matches!(Function::from_spec(spec), Ok(Some(_))) {
-            return Err(format!(
-                "functions are scaled by {PREFIX}at-once or {PREFIX}rate: each call has its own container"
-            ));
+            return Err(InvalidPolicy::FunctionWithResourceTarget);
         }
         if policy.min > 0 && policy.each == TaskTargets::default() && policy.windows.is_empty() {
-            return Err(format!(
-                "labels {PREFIX}… name nothing by which the number of tasks could change, such as at-once, cpu, schedule, or min=0"
-            ));
+            return Err(InvalidPolicy::NoTarget);
         }
         Ok(Some(policy))
     }
@@ -205,16 +272,19 @@ fn to_float(bytes: u64) -> f64 {
 
 /// An amount, or the percentage of a limit.
 fn share(
+    name: &str,
     value: &str,
     limit: Option<f64>,
-    flag: &str,
     amount: impl Fn(&str) -> Option<f64>,
-) -> Result<f64, String> {
+) -> Result<f64, InvalidPolicy> {
+    let wrong = |expected: &'static str| InvalidPolicy::value(name, value, expected);
     let Some(percent) = value.strip_suffix('%') else {
-        return amount(value).ok_or_else(|| "amount above zero, nor a percentage such as 70%".to_owned());
+        return amount(value).ok_or_else(|| wrong("amount above zero, nor a percentage such as 70%"));
     };
-    let percent = positive(percent.trim()).ok_or_else(|| "percentage such as 70%".to_owned())?;
-    limit.map(|limit| limit * percent / 100.0).ok_or_else(|| format!("share of anything without {flag}"))
+    let percent = positive(percent.trim()).ok_or_else(|| wrong("percentage such as 70%"))?;
+    let limit =
+        limit.ok_or_else(|| InvalidPolicy::NoLimit { name: name.to_owned(), value: value.to_owned() })?;
+    Ok(limit * percent / 100.0)
 }
 
 /// The processor time (in nanoseconds for each second) and the memory that a task may use, or else those that it reserves.
@@ -238,7 +308,7 @@ mod tests {
     #[test]
     fn wrong_policies_say_what_is_wrong() {
         let reason = |labels: &[(&str, &str)]| {
-            Policy::from_spec(&service(labels, 1, None).spec).expect_err("it is wrong")
+            Policy::from_spec(&service(labels, 1, None).spec).expect_err("it is wrong").to_string()
         };
         assert!(reason(&[("min", "1")]).contains("max"));
         assert!(reason(&[("max", "many")]).contains("whole number"));
@@ -251,9 +321,9 @@ mod tests {
         assert!(reason(&[("max", "3"), ("schedule", "0 8 * * * for 1h: 4")]).contains("more tasks"));
         assert!(reason(&[("max", "3"), ("schedule", "at eight")]).contains("such as"));
         assert!(reason(&[("max", "3"), ("zone", "Mars/Olympus")]).contains("time zone"));
-        assert_eq!(Policy::from_spec(&service(&[], 1, None).spec), Ok(None));
+        assert_eq!(Policy::from_spec(&service(&[], 1, None).spec).expect("no labels"), None);
         let global = ServiceSpec { mode: ServiceMode::Global, ..service(&[("max", "3")], 1, None).spec };
-        assert!(Policy::from_spec(&global).expect_err("it has no number").contains("replicated"));
+        assert!(Policy::from_spec(&global).expect_err("it has no number").to_string().contains("replicated"));
     }
 
     #[test]

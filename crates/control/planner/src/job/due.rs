@@ -2,18 +2,28 @@
 
 use super::{Job, MAX_OPEN_RUNS};
 use crate::draft::Draft;
-use crate::schedule::{self, Timetable};
+use crate::schedule::{self, ScheduleError, Timetable, UnknownZone};
 use gantry_model::job::{Cause, JobRecord, JobSpec, Missed, PREFIX, RunState};
 use jiff::{SignedDuration, Timestamp};
 
 /// A clock that goes back by more was wrong before, and the job does not wait for it. cron(8) has the same limit.
 pub(crate) const CLOCK_JUMP_THRESHOLD: SignedDuration = SignedDuration::from_hours(3);
 
-/// The times of a job. Intervals count from `origin`. `Err` names the label that is wrong.
-pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, String> {
-    let zone = schedule::zone(&spec.zone).map_err(|reason| format!("label {PREFIX}zone: {reason}"))?;
-    Timetable::parse(&spec.schedule, &zone, origin)
-        .map_err(|reason| format!("label {PREFIX}schedule: {reason}"))
+/// Why the labels of a job are not a valid timetable.
+#[derive(Debug, thiserror::Error)]
+pub enum TimetableError {
+    /// The time zone does not exist.
+    #[error("label {PREFIX}zone: {0}")]
+    Zone(UnknownZone),
+    /// The schedule is invalid.
+    #[error("label {PREFIX}schedule: {0}")]
+    Schedule(ScheduleError),
+}
+
+/// The times of a job. Intervals count from `origin`.
+pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, TimetableError> {
+    let zone = schedule::zone(&spec.zone).map_err(TimetableError::Zone)?;
+    Timetable::parse(&spec.schedule, &zone, origin).map_err(TimetableError::Schedule)
 }
 
 /// Makes the runs whose time has come, and notes the next time.

@@ -61,9 +61,11 @@ impl Resource for Window {
                 format!("expected a duration such as 90m, from {} to a year", duration::format(least));
             text(key).map(|text| read(text).ok_or_else(|| refuse(key, &reason))).transpose()
         };
-        let zone = schedule::zone(text("zone").unwrap_or("UTC")).map_err(|reason| refuse("zone", &reason))?;
+        let zone = schedule::zone(text("zone").unwrap_or("UTC"))
+            .map_err(|reason| FieldError::new("zone", reason))?;
         let starts = text("schedule").ok_or_else(|| refuse("schedule", "it is missing"))?;
-        let starts = Timetable::parse(starts, &zone, origin).map_err(|reason| refuse("schedule", &reason))?;
+        let starts =
+            Timetable::parse(starts, &zone, origin).map_err(|reason| FieldError::new("schedule", reason))?;
         let constraints = Constraints::parse(&list("constraint").collect::<Vec<_>>())
             .map_err(|reason| refuse("constraint", &reason.to_string()))?;
         let nodes: BTreeSet<String> = list("nodes").collect();

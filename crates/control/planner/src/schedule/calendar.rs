@@ -1,5 +1,6 @@
 //! A calendar expression, as in systemd.time(7): `WEEKDAYS YEAR-MONTH-DAY HOUR:MINUTE:SECOND`, each part optional.
 
+use super::SyntaxError;
 use super::pattern::{Pattern, SECOND};
 use jiff::civil::Date;
 
@@ -23,22 +24,22 @@ pub(super) struct Calendar {
 
 impl Calendar {
     /// Reads up to three parts, or a name such as `daily`.
-    pub(super) fn parse(words: &[&str]) -> Result<Self, String> {
+    pub(super) fn parse(words: &[&str]) -> Result<Self, SyntaxError> {
         let mut words = named(words).unwrap_or(words).iter().copied().peekable();
         let weekdays = words.next_if(|word| word.starts_with(char::is_alphabetic));
         let date = words.next_if(|word| !word.contains(':')).unwrap_or("*-*");
         let time = words.next().unwrap_or("0:0");
         let weekdays = parse_weekdays(weekdays.unwrap_or("mon..sun"))?;
         let Some((front, day)) = date.rsplit_once(['-', '~']) else {
-            return Err(format!("date {date:?}: expected YEAR-MONTH-DAY or MONTH-DAY"));
+            return Err(SyntaxError::Date(date.to_owned()));
         };
         let (year, month) = front.split_once('-').unwrap_or(("*", front));
         let Some((hour, rest)) = time.split_once(':') else {
-            return Err(format!("time {time:?}: expected HOUR:MINUTE or HOUR:MINUTE:SECOND"));
+            return Err(SyntaxError::Time(time.to_owned()));
         };
         let (minute, second) = rest.split_once(':').unwrap_or((rest, "0"));
         if let Some(word) = words.next() {
-            return Err(format!("expected only a time zone after the time, not {word:?}"));
+            return Err(SyntaxError::TrailingWord(word.to_owned()));
         }
         let days = if date.contains('~') && day != "*" { Field::DayFromEnd } else { Field::Day };
         Ok(Self {
@@ -80,16 +81,14 @@ fn weekday(text: &str) -> Option<i64> {
     WEEKDAYS.iter().position(fits).map(|index| index as i64)
 }
 
-fn parse_weekdays(text: &str) -> Result<Values, String> {
+fn parse_weekdays(text: &str) -> Result<Values, SyntaxError> {
     let series = |item: &str| {
         let (first, last) = item.split_once("..").or_else(|| item.split_once('-')).unwrap_or((item, item));
         let (first, last) = (weekday(first)?, weekday(last)?);
         (first <= last).then_some(Series { first, last, step: 1 })
     };
     let list: Option<_> = text.split_terminator(',').map(series).collect();
-    list.map(Values).ok_or_else(|| {
-        format!("day of week {text:?}: expected Mon to Sun, or forms such as Mon..Fri and Sat,Sun")
-    })
+    list.map(Values).ok_or_else(|| SyntaxError::Weekdays(text.to_owned()))
 }
 
 /// Numbers at equal distances; `first` and `last` are among them.
@@ -141,12 +140,10 @@ impl Field {
         }
     }
 
-    fn parse(self, text: &str) -> Result<Values, String> {
+    fn parse(self, text: &str) -> Result<Values, SyntaxError> {
         let (name, low, high) = self.limits();
         let list: Option<_> = text.split(',').map(|item| self.series(item)).collect();
-        let forms = "*, A..B, A/STEP and A,B (steps are at least 1)";
-        list.map(Values)
-            .ok_or_else(|| format!("{name} {text:?}: expected {low} to {high}, or forms such as {forms}"))
+        list.map(Values).ok_or_else(|| SyntaxError::CalendarField { name, text: text.to_owned(), low, high })
     }
 
     /// Reads `*`, `A` or `A..B`, each perhaps with `/STEP`.

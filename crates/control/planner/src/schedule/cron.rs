@@ -3,6 +3,7 @@
 //! Croner reads and matches the fields. Its search is not used: that goes on to the year 5000 for a day that never
 //! comes, and loses a time of `0 0-23/2 * * *` in spring.
 
+use super::SyntaxError;
 use super::pattern::{Pattern, SECOND};
 use croner::parser::CronParser;
 use croner::{CronPattern, Weekday};
@@ -26,48 +27,42 @@ pub(super) struct Cron {
 
 impl Cron {
     /// Reads five fields, six fields, or a name such as `@daily`.
-    pub(super) fn parse(words: &[&str]) -> Result<Self, String> {
+    pub(super) fn parse(words: &[&str]) -> Result<Self, SyntaxError> {
         let texts = match *words {
             [name] => named(name)?,
             [minute, hour, day, month, weekday] => ["0", minute, hour, day, month, weekday],
-            _ => words.try_into().map_err(|_| {
-                let five = "minute, hour, day of month, month, day of week";
-                format!("expected five fields ({five}) or six with the second first, not {}", words.len())
-            })?,
+            _ => words.try_into().map_err(|_| SyntaxError::CronFieldCount(words.len()))?,
         };
         // Debian's cron looks only at the first character, so `*/2` is a star and `0-23/2` is none.
         let [second, minute, hour, day, _, weekday] = texts.map(|text| text.starts_with(['*', '?']));
         let parser = CronParser::builder().dom_and_dow(day || weekday).build();
         let cron = parser
             .parse(&texts.join(" "))
-            .map_err(|error| wrong_field(texts).unwrap_or_else(|| error.to_string()))?;
+            .map_err(|error| wrong_field(texts).unwrap_or(SyntaxError::Cron(error)))?;
         Ok(Self { fields: cron.pattern, fixed: !(second || minute || hour) })
     }
 }
 
-fn named(name: &str) -> Result<[&'static str; 6], String> {
+fn named(name: &str) -> Result<[&'static str; 6], SyntaxError> {
     match name.to_ascii_lowercase().as_str() {
         "@hourly" => Ok(["0", "0", "*", "*", "*", "*"]),
         "@daily" | "@midnight" => Ok(["0", "0", "0", "*", "*", "*"]),
         "@weekly" => Ok(["0", "0", "0", "*", "*", "0"]),
         "@monthly" => Ok(["0", "0", "0", "1", "*", "*"]),
         "@yearly" | "@annually" => Ok(["0", "0", "0", "1", "1", "*"]),
-        _ => {
-            Err("expected @hourly, @daily, @weekly, @monthly, @yearly, @every DURATION or @at DATE"
-                .to_owned())
-        }
+        _ => Err(SyntaxError::CronName),
     }
 }
 
 /// Croner's errors do not name the field, so each is tried alone.
-fn wrong_field(texts: [&str; 6]) -> Option<String> {
+fn wrong_field(texts: [&str; 6]) -> Option<SyntaxError> {
     let wrong = (0..6).find(|&index| {
         let mut alone = ["*"; 6];
         alone[index] = texts[index];
         CronParser::new().parse(&alone.join(" ")).is_err()
     })?;
-    let ((name, values), text) = (FIELDS[wrong], texts[wrong]);
-    Some(format!("{name} {text:?}: expected {values}, or forms such as *, */2, 1-5, 1-5/2 and 1,3"))
+    let (name, values) = FIELDS[wrong];
+    Some(SyntaxError::CronField { name, text: texts[wrong].to_owned(), values })
 }
 
 impl Pattern for Cron {

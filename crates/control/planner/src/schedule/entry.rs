@@ -3,17 +3,11 @@
 use super::calendar::{self, Calendar};
 use super::cron::Cron;
 use super::pattern::Pattern;
-use super::{UpcomingTime, dst};
+use super::{MAX_ENTRY_BYTES, NeverDue, ScheduleError, SyntaxError, UpcomingTime, dst};
 use gantry_model::duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::time::Duration;
-
-/// In bytes. Enough to list each second, minute and hour.
-const MAX_ENTRY_BYTES: usize = 512;
-
-const SYNTAX_HINT: &str = "expected a schedule such as \"30 2 * * *\", \"Mon..Fri 08:30\", \"daily\", \"@every 90s\" or \
-                     \"2027-03-01 12:00\"";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Entry {
@@ -35,11 +29,11 @@ enum Form {
 }
 
 impl Entry {
-    pub(super) fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, ScheduleError> {
         if text.len() > MAX_ENTRY_BYTES {
-            return Err(format!("{:?}: expected at most {MAX_ENTRY_BYTES} bytes", format!("{text:.40}…")));
+            return Err(ScheduleError::TooLong { excerpt: format!("{text:.40}…") });
         }
-        let quoted = |reason| format!("{text:?}: {reason}");
+        let quoted = |reason| ScheduleError::Syntax { entry: text.to_owned(), reason };
         let mut words: Vec<&str> = text.split_whitespace().collect();
         let zone = take_zone(&mut words).map_err(quoted)?.unwrap_or_else(|| zone.clone());
         Ok(Self { text: text.to_owned(), form: Form::parse(&words, origin).map_err(quoted)?, zone })
@@ -58,7 +52,7 @@ impl Entry {
     }
 
     /// `Err` says why there is no time after `now`.
-    pub(super) fn check(&self, now: Timestamp) -> Result<(), String> {
+    pub(super) fn check(&self, now: Timestamp) -> Result<(), ScheduleError> {
         if self.next(now).is_some() {
             return Ok(());
         }
@@ -71,15 +65,13 @@ impl Entry {
         let tomorrow = now.checked_add(Duration::from_hours(24)).unwrap_or(now);
         let long_ago = Timestamp::UNIX_EPOCH - Duration::from_hours(24);
         let reason = match self.form {
-            Form::Every { .. } => "a time that never comes: the interval is too long",
-            Form::Moment(_) => "a time that is past",
-            _ if !on_the_wall_since(long_ago) => {
-                "a time that never comes: none of its months has such a day of month and day of week"
-            }
-            _ if !on_the_wall_since(tomorrow) && self.next(long_ago).is_some() => "only times that are past",
-            _ => "a time that never comes: clocks go forward over that hour",
+            Form::Every { .. } => NeverDue::IntervalTooLong,
+            Form::Moment(_) => NeverDue::Past,
+            _ if !on_the_wall_since(long_ago) => NeverDue::NoSuchDay,
+            _ if !on_the_wall_since(tomorrow) && self.next(long_ago).is_some() => NeverDue::AllPast,
+            _ => NeverDue::SkippedHour,
         };
-        Err(format!("{:?} names {reason}", self.text))
+        Err(ScheduleError::NeverDue { entry: self.text.clone(), reason })
     }
 
     /// Describes the time `at`, which is this entry's first after `since`.
@@ -92,7 +84,7 @@ impl Entry {
 }
 
 /// Removes the zone from the front or the end.
-fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, String> {
+fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, SyntaxError> {
     let name =
         words.first().and_then(|word| word.strip_prefix("TZ=").or_else(|| word.strip_prefix("CRON_TZ=")));
     let front = name.map(super::zone).transpose()?;
@@ -104,29 +96,27 @@ fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, String> {
         return Ok(front);
     }
     match super::zone(last) {
-        Ok(_) if front.is_some() => Err("expected one time zone, not two".to_owned()),
+        Ok(_) if front.is_some() => Err(SyntaxError::TwoZones),
         Ok(zone) => Ok(words.pop().and(Some(zone))),
-        Err(reason) if last.contains('/') || before.contains(':') => Err(reason),
+        Err(reason) if last.contains('/') || before.contains(':') => Err(reason.into()),
         // More likely a wrong field than a wrong zone.
         Err(_) => Ok(front),
     }
 }
 
 impl Form {
-    fn parse(words: &[&str], origin: Timestamp) -> Result<Self, String> {
-        let [first, rest @ ..] = words else { return Err(SYNTAX_HINT.to_owned()) };
+    fn parse(words: &[&str], origin: Timestamp) -> Result<Self, SyntaxError> {
+        let [first, rest @ ..] = words else { return Err(SyntaxError::UnknownForm) };
         let has = |signs: &[char]| words.iter().any(|word| word.contains(signs));
         let cron = || Ok(Self::Cron(Box::new(Cron::parse(words)?)));
         if let (Some(Ok(second)), []) = (first.strip_prefix('@').map(str::parse), rest) {
-            return Timestamp::from_second(second).map(Self::Moment).map_err(|error| error.to_string());
+            return Timestamp::from_second(second).map(Self::Moment).map_err(SyntaxError::UnixTime);
         }
         match first.to_ascii_lowercase().as_str() {
             "@every" | "every" => Self::every(&rest.join(" "), origin),
-            "@at" => Self::date(&rest.join(" ")).unwrap_or_else(|| {
-                Err("expected one date such as 2027-03-01 12:00 or 2027-03-01T12:00:00+01:00".to_owned())
-            }),
+            "@at" => Self::date(&rest.join(" ")).unwrap_or(Err(SyntaxError::NotOneDate)),
             name if name.starts_with('@') && rest.is_empty() => cron(),
-            name if name.starts_with('@') => Err(SYNTAX_HINT.to_owned()),
+            name if name.starts_with('@') => Err(SyntaxError::UnknownForm),
             _ if words.len() > 4 || (words.len() > 2 && !has(&[':'])) => cron(),
             _ if has(&[':', '-', '~'])
                 || calendar::begins_with_weekday(first)
@@ -134,33 +124,30 @@ impl Form {
             {
                 Self::date(&words.join(" ")).unwrap_or_else(|| Self::calendar(words))
             }
-            _ => Err(SYNTAX_HINT.to_owned()),
+            _ => Err(SyntaxError::UnknownForm),
         }
     }
 
-    fn calendar(words: &[&str]) -> Result<Self, String> {
+    fn calendar(words: &[&str]) -> Result<Self, SyntaxError> {
         Ok(Self::Calendar(Box::new(Calendar::parse(words)?)))
     }
 
-    fn every(text: &str, origin: Timestamp) -> Result<Self, String> {
+    fn every(text: &str, origin: Timestamp) -> Result<Self, SyntaxError> {
         match duration::parse(text) {
             Ok(interval) if interval.as_secs() >= 1 => Ok(Self::Every { origin, interval }),
-            _ => Err(format!(
-                "interval {text:?}: expected at least 1s, in the units h, m and s, such as 1h30m"
-            )),
+            _ => Err(SyntaxError::Interval(text.to_owned())),
         }
     }
 
     /// `None` if the text does not look like one date.
-    fn date(text: &str) -> Option<Result<Self, String>> {
+    fn date(text: &str) -> Option<Result<Self, SyntaxError>> {
         let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
         let full = date.starts_with(|sign: char| sign.is_ascii_digit()) && date.matches('-').count() == 2;
         if !full || text.contains(['*', ',', '/']) || text.contains("..") {
             return None;
         }
         Some(if time.contains(['Z', 'z', '+', '-']) {
-            let wrong = |error| format!("expected a date such as 2027-03-01T12:00:00+01:00: {error}");
-            text.parse().map(Self::Moment).map_err(wrong)
+            text.parse().map(Self::Moment).map_err(SyntaxError::Timestamp)
         } else {
             Self::calendar(&[date, time])
         })

@@ -8,8 +8,8 @@ fn at(text: &str) -> Timestamp {
     text.parse().expect(text)
 }
 
-fn parse(text: &str) -> Result<Timetable, String> {
-    Timetable::parse(text, &zone("Europe/Berlin")?, at("2027-01-01T00:00:00.25Z"))
+fn parse(text: &str) -> Result<Timetable, ScheduleError> {
+    Timetable::parse(text, &zone("Europe/Berlin").unwrap(), at("2027-01-01T00:00:00.25Z"))
 }
 
 fn rows<const N: usize>(table: &str) -> impl Iterator<Item = [&str; N]> {
@@ -195,16 +195,19 @@ fn refusals_quote_the_entry_and_say_why() {
         2020..2026-*-*     | past
         2026-03-01T00:00Z  | past"#;
     for [text, part] in rows(table) {
-        let reason = parse(&format!("daily; {text}")).and_then(|table| table.check(at(NOW))).expect_err(text);
+        let reason = parse(&format!("daily; {text}"))
+            .and_then(|table| table.check(at(NOW)))
+            .expect_err(text)
+            .to_string();
         assert!(
             reason.strip_prefix(&format!("{text:?}")).is_some_and(|reason| reason.contains(part)),
             "{reason}"
         );
     }
-    assert!(Schedule::parse("0 0 30 2 *", &TimeZone::UTC).unwrap_err().contains("never comes"));
+    assert!(Schedule::parse("0 0 30 2 *", &TimeZone::UTC).unwrap_err().to_string().contains("never comes"));
     assert!(parse(&"daily;".repeat(100)).is_ok());
     assert!(parse(&"daily;".repeat(101)).is_err());
-    assert!(parse(&"é".repeat(10_000)).unwrap_err().len() < 200);
+    assert!(parse(&"é".repeat(10_000)).unwrap_err().to_string().len() < 200);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Checks of jobs and singletons.
 
 use super::{ValidationError, spec};
-use crate::job::{find_cycle, leaders, timetable};
+use crate::job::{TimetableError, find_cycle, leaders, timetable};
 use crate::state::State;
 use gantry_model::job::{self, JobSpec, Overlap, PREFIX, ResidentTrigger, SINGLETON_LABEL};
 use gantry_model::service::{PublishMode, Service, ServiceSpec, UpdateOrder};
@@ -79,7 +79,7 @@ pub fn job_times(
     // A job whose only date is past can still be changed.
     let old = existing.and_then(|service| JobSpec::from_service(&service.spec).ok()?);
     if old.is_none_or(|old| old.schedule != job.schedule) {
-        times.check(now).or_else(|reason| spec(format!("label {PREFIX}schedule: {reason}")))?;
+        times.check(now).map_err(TimetableError::Schedule).or_else(spec)?;
     }
     let is_said =
         http_ingress::all_labels(wanted).any(|(key, _)| key.strip_prefix(PREFIX) == Some("overlap"));

@@ -118,16 +118,21 @@ async fn next(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> R
     let (service, spec) = find::job(&*daemon.cluster.state().await?, &id).map_err(refused)?;
     let now = daemon.cluster.now();
     let origin = service.created_at.map_or(now, |created| created.timestamp());
-    upcoming(&job::timetable(&spec, origin).map_err(ApiError::bad_request)?, &call, now)
+    upcoming(
+        &job::timetable(&spec, origin).map_err(|error| ApiError::bad_request(error.to_string()))?,
+        &call,
+        now,
+    )
 }
 
 /// The times of a schedule that no job has yet.
 async fn try_schedule(daemon: Shared, call: RequestContext) -> Reply {
     let now = daemon.cluster.now();
-    let zone = schedule::zone(call.query.text("zone").unwrap_or("UTC")).map_err(ApiError::bad_request)?;
-    let times =
-        Timetable::parse(call.query.required("schedule")?, &zone, now).map_err(ApiError::bad_request)?;
-    times.check(from(&call, now)?).map_err(ApiError::bad_request)?;
+    let zone = schedule::zone(call.query.text("zone").unwrap_or("UTC"))
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let times = Timetable::parse(call.query.required("schedule")?, &zone, now)
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    times.check(from(&call, now)?).map_err(|error| ApiError::bad_request(error.to_string()))?;
     upcoming(&times, &call, now)
 }
 

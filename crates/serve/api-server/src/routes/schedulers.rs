@@ -41,7 +41,7 @@ struct SubscribeBody {
 
 async fn subscribe(daemon: Shared, Path(scheduler): Path<String>, Json(body): Json<SubscribeBody>) -> Reply {
     let SubscribeBody { owner, nano_cpus, memory_bytes } = body;
-    offer::check_names(&scheduler, &owner).map_err(ApiError::bad_request)?;
+    offer::check_names(&scheduler, &owner).map_err(|error| ApiError::bad_request(error.to_string()))?;
     subscription::open(daemon.0, SubscribeRequest { scheduler, owner, nano_cpus, memory_bytes }).await
 }
 
