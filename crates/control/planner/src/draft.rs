@@ -9,6 +9,7 @@ use crate::ids::Ids;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::state::{LogStamp, Placement, State};
 use crate::table::{Changed, Handle, Keyed, Table};
+use crate::unallocated::Unallocated;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
@@ -49,7 +50,7 @@ pub struct Draft<'p> {
     wake_at: Option<Timestamp>,
     edits: usize,
     bytes: usize,
-    blocked: HashMap<ServiceId, String>,
+    blocked: HashMap<ServiceId, Unallocated>,
     /// The service whose tasks were created last, and the template that they share.
     template: Option<(ServiceId, u64, Shared<TaskSpec>)>,
 }
@@ -88,12 +89,12 @@ impl<'p> Draft<'p> {
     }
 
     /// Records that the tasks of a service have to wait, and the reason.
-    pub fn block(&mut self, service: &ServiceId, reason: String) {
+    pub fn block(&mut self, service: &ServiceId, reason: Unallocated) {
         self.blocked.insert(service.clone(), reason);
     }
 
     /// The reason why the tasks of a service have to wait, if there is one.
-    pub fn blocked(&self, service: &ServiceId) -> Option<&String> {
+    pub fn blocked(&self, service: &ServiceId) -> Option<&Unallocated> {
         self.blocked.get(service)
     }
 

@@ -7,6 +7,7 @@
 //! | [`index`], [`subnet`] | facts derived from the objects: tasks by service and node, loads, accounts, addresses in use |
 //! | `amounts`, `quota` | amounts of CPU, memory and storage; the limits of an owner |
 //! | `eligibility` | whether a node can accept or keep a task |
+//! | `unallocated` | why a service or a task has no address or port yet |
 //! | [`plan`] | snapshot + time → changes to propose |
 //! | [`application`] | deployments of applications, and their releases |
 //! | [`assignment`] | what one node needs to know |
@@ -64,6 +65,7 @@ pub mod status;
 pub mod subnet;
 pub mod table;
 pub mod team;
+mod unallocated;
 pub mod validate;
 
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};

@@ -30,6 +30,7 @@ use crate::draft::Draft;
 use crate::lease::predecessor;
 use crate::state::State;
 use crate::table::Handle;
+use crate::unallocated::Unallocated;
 use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
@@ -155,7 +156,7 @@ fn add(groups: &mut BTreeMap<(ServiceId, u64), Group>, key: (ServiceId, u64), ru
 }
 
 /// How the tasks of a group get their addresses. `Err` says what they have to wait for.
-fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskNetworks, String> {
+fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskNetworks, Unallocated> {
     match draft.blocked(service) {
         Some(reason) => Err(reason.clone()),
         None => TaskNetworks::resolve(&draft.state, draft.state.service(service).map(Arc::as_ref), first),
@@ -166,7 +167,7 @@ fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskN
 /// its status says why.
 fn addressed(
     draft: &mut Draft<'_>,
-    joining: &Result<TaskNetworks, String>,
+    joining: &Result<TaskNetworks, Unallocated>,
     handle: Handle,
 ) -> Option<Vec<NetworkAttachment>> {
     let task = draft.state.tasks.at(handle)?;
@@ -180,7 +181,7 @@ fn addressed(
             wait(
                 draft,
                 handle,
-                PendingStatus { state: TaskState::New, message, reason: &reason },
+                PendingStatus { state: TaskState::New, message, reason: &reason.to_string() },
                 Vec::new(),
             );
             None

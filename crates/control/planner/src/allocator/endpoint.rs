@@ -6,6 +6,7 @@ use crate::draft::Draft;
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::subnet::{address_of, hosts};
+use crate::unallocated::Unallocated;
 use gantry_model::job;
 use gantry_model::network::IpamConfig;
 use gantry_model::overlay::Subnet;
@@ -18,7 +19,7 @@ const DYNAMIC_PORTS: RangeInclusive<u16> = 30000..=32767;
 
 /// Brings the endpoint of a service up to date with its specification. `Err` says what the service has to
 /// wait for.
-pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(), String> {
+pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(), Unallocated> {
     if job::is_transient(&service.spec) {
         // Nobody calls it, and a network has fewer addresses than it may have jobs.
         if service.endpoint != Endpoint::default() {
@@ -32,8 +33,7 @@ pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(),
     if spec.mode != Some(EndpointMode::RoundRobin) {
         for target in targets(service).iter().filter(|target| !is_of_node(&target.target)) {
             let network = network_of(&draft.state, &target.target).filter(|network| network.is_allocated());
-            let network =
-                network.ok_or_else(|| format!("waiting for network {} to get its subnet", target.target))?;
+            let network = network.ok_or_else(|| Unallocated::NoSubnet(target.target.clone()))?;
             if !network.is_of_nodes() {
                 virtual_ips.extend(virtual_ips_in(&draft.state, service, network)?);
             }
@@ -51,7 +51,7 @@ fn virtual_ips_in(
     state: &State,
     service: &Service,
     network: &ClusterNetwork,
-) -> Result<Vec<VirtualIp>, String> {
+) -> Result<Vec<VirtualIp>, Unallocated> {
     let id = &network.network.id;
     let known = |pool: &Pool| {
         let mut here = service.endpoint.virtual_ips.iter().filter(|vip| vip.network_id == *id);
@@ -88,18 +88,23 @@ pub fn pools_of(network: &ClusterNetwork) -> Vec<Pool> {
 }
 
 /// The next free address of a range, as an address in its subnet.
-pub fn free_address(state: &State, network: &ClusterNetwork, pool: &Pool) -> Result<Subnet, String> {
+pub fn free_address(state: &State, network: &ClusterNetwork, pool: &Pool) -> Result<Subnet, Unallocated> {
     let free = match state.addresses_of(&network.network.id) {
         Some(used) => used.next_free(pool.first, pool.last),
         None => Some(pool.first),
     };
-    let free = free.ok_or_else(|| {
-        format!("no free address in network {} ({})", network.network.spec.name, pool.subnet)
+    let free = free.ok_or_else(|| Unallocated::NoFreeAddress {
+        network: network.network.spec.name.clone(),
+        subnet: pool.subnet,
     })?;
     Ok(Subnet::new(free, pool.subnet.prefix()))
 }
 
-fn numbered_ports(state: &State, service: &Service, asked: &[PortConfig]) -> Result<Vec<PortConfig>, String> {
+fn numbered_ports(
+    state: &State,
+    service: &Service,
+    asked: &[PortConfig],
+) -> Result<Vec<PortConfig>, Unallocated> {
     let mut ports: Vec<PortConfig> = Vec::with_capacity(asked.len());
     for port in asked {
         let mut port = port.clone();
@@ -126,13 +131,15 @@ fn known_number(service: &Service, port: &PortConfig, taken: &[PortConfig]) -> O
     service.endpoint.ports.iter().find(same).map(|old| old.published_port)
 }
 
-fn free_number(state: &State, port: &PortConfig, taken: &[PortConfig]) -> Result<u16, String> {
+fn free_number(state: &State, port: &PortConfig, taken: &[PortConfig]) -> Result<u16, Unallocated> {
     let protocol = port.protocol;
     let is_free = |number: &u16| {
         !state.indexes.ports.contains_key(&(protocol, *number))
             && !taken.iter().any(|other| other.published_port == *number && other.protocol == protocol)
     };
-    DYNAMIC_PORTS.into_iter().find(is_free).ok_or_else(|| {
-        format!("no free {protocol} port between {} and {}", DYNAMIC_PORTS.start(), DYNAMIC_PORTS.end())
+    DYNAMIC_PORTS.into_iter().find(is_free).ok_or(Unallocated::NoFreePort {
+        protocol,
+        first: *DYNAMIC_PORTS.start(),
+        last: *DYNAMIC_PORTS.end(),
     })
 }

@@ -6,6 +6,7 @@ use crate::allocator::subnets_of;
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use gantry_model::id::NetworkId;
+use crate::unallocated::Unallocated;
 use gantry_model::overlay::Subnet;
 use gantry_model::service::{NetworkAttachmentConfig, Service};
 use gantry_model::task::{NetworkAttachment, Task};
@@ -25,11 +26,11 @@ enum TaskNetwork {
 impl TaskNetworks {
     /// The networks that this task and all others with its template join. `Err` says what they have to wait
     /// for.
-    pub fn resolve(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, String> {
+    pub fn resolve(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, Unallocated> {
         let mut places = joined_by(service, task)
             .iter()
             .map(|config| TaskNetwork::resolve(state, task, config))
-            .collect::<Result<Vec<TaskNetwork>, String>>()?;
+            .collect::<Result<Vec<TaskNetwork>, Unallocated>>()?;
         if service.is_some_and(|service| needs_ingress_address(state, service))
             && let Some(network) = state.ingress_network()
         {
@@ -41,20 +42,20 @@ impl TaskNetworks {
     }
 
     /// New addresses for one task. `Err` says what it has to wait for.
-    pub fn addresses(&self, state: &State) -> Result<Vec<NetworkAttachment>, String> {
+    pub fn addresses(&self, state: &State) -> Result<Vec<NetworkAttachment>, Unallocated> {
         self.0.iter().map(|place| place.attachment(state)).collect()
     }
 }
 
 impl TaskNetwork {
-    fn resolve(state: &State, task: &Task, config: &NetworkAttachmentConfig) -> Result<Self, String> {
+    fn resolve(state: &State, task: &Task, config: &NetworkAttachmentConfig) -> Result<Self, Unallocated> {
         if is_of_node(&config.target) {
             return Ok(Self::OfNode { id: config.network_id(), aliases: config.aliases.clone() });
         }
         let network = network_of(state, &config.target)
-            .ok_or_else(|| format!("network {} not found", config.target))?;
+            .ok_or_else(|| Unallocated::UnknownNetwork(config.target.clone()))?;
         if !network.is_allocated() {
-            return Err(format!("waiting for network {} to get its subnet", network.network.spec.name));
+            return Err(Unallocated::NoSubnet(network.network.spec.name.clone()));
         }
         let outside = task.spec.network_attachment_spec.as_ref();
         let names = outside.map(|spec| spec.names.as_slice()).unwrap_or_default();
@@ -66,7 +67,7 @@ impl TaskNetwork {
         Ok(Self::OfCluster { network: Arc::clone(network), pools: pools_of(network), asked, aliases })
     }
 
-    fn attachment(&self, state: &State) -> Result<NetworkAttachment, String> {
+    fn attachment(&self, state: &State) -> Result<NetworkAttachment, Unallocated> {
         let (network, pools, asked, aliases) = match self {
             Self::OfNode { id, aliases } => {
                 let (network_id, aliases) = (id.clone(), aliases.clone());
@@ -77,25 +78,26 @@ impl TaskNetwork {
         let asked = asked
             .iter()
             .map(|asked| asked_address(state, network, asked))
-            .collect::<Result<Vec<Subnet>, String>>()?;
+            .collect::<Result<Vec<Subnet>, Unallocated>>()?;
         let given = pools.iter().map(|pool| match asked.iter().find(|a| pool.subnet.contains(a.address())) {
             Some(asked) => Ok(*asked),
             None => free_address(state, network, pool),
         });
-        let addresses = given.map(|address| address.map(String::from)).collect::<Result<_, String>>()?;
+        let addresses = given.map(|address| address.map(String::from)).collect::<Result<_, Unallocated>>()?;
         Ok(NetworkAttachment { network_id: network.network.id.clone(), addresses, aliases: aliases.clone() })
     }
 }
 
-fn asked_address(state: &State, network: &ClusterNetwork, asked: &str) -> Result<Subnet, String> {
+fn asked_address(state: &State, network: &ClusterNetwork, asked: &str) -> Result<Subnet, Unallocated> {
     let name = &network.network.spec.name;
-    let address: IpAddr =
-        asked.parse().map_err(|_| format!("invalid address {asked:?} asked for in network {name}"))?;
+    let address: IpAddr = asked
+        .parse()
+        .map_err(|_| Unallocated::InvalidAddress { address: asked.to_owned(), network: name.clone() })?;
     let subnet = subnets_of(network)
         .find(|subnet| subnet.contains(address))
-        .ok_or_else(|| format!("address {address} is not in a subnet of network {name}"))?;
+        .ok_or_else(|| Unallocated::OutsideSubnets { address, network: name.clone() })?;
     if state.addresses_of(&network.network.id).is_some_and(|used| used.contains(address)) {
-        return Err(format!("address {address} is already in use in network {name}"));
+        return Err(Unallocated::AddressInUse { address, network: name.clone() });
     }
     Ok(Subnet::new(address, subnet.prefix()))
 }

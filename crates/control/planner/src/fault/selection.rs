@@ -66,6 +66,29 @@ impl Round<'_> {
     }
 }
 
+/// Why a fault must not hit a target.
+#[derive(Debug, thiserror::Error)]
+enum Refusal<'s> {
+    #[error("{0} is protected by the label {EXEMPT_LABEL}")]
+    Exempt(String),
+    #[error("{0} does not answer, perhaps because it has this fault already")]
+    Unreachable(String),
+    #[error("{0} is not healthy")]
+    Unhealthy(String),
+    #[error("{name} has {other}, which excludes it")]
+    Conflict { name: String, other: &'s Effect },
+    #[error("{0} shares no network with a peer")]
+    NoPeer(String),
+    #[error("{affected} of {size} of {group} would be hit or missing, and max is {most}")]
+    AboveMax { group: &'s str, size: u64, affected: u64, most: u64 },
+    #[error("{whole} of {size} of {group} would be healthy and untouched, and min-healthy is {least}")]
+    BelowMinHealthy { group: &'s str, size: u64, whole: u64, least: u64 },
+    #[error("the managers might lose their majority without {0}")]
+    Quorum(String),
+    #[error("nothing that runs fits the target")]
+    NoMatch,
+}
+
 /// The decision while it is made.
 struct Selection<'s> {
     snapshot: &'s ClusterSnapshot,
@@ -146,7 +169,7 @@ impl<'s> Selection<'s> {
             self.decision.to_store.push((fault.id.clone(), round.number));
         }
         if !has_new && had.is_empty() {
-            self.hold_back(round, cause.unwrap_or_else(|| "nothing that runs fits the target".to_owned()));
+            self.hold_back(round, cause.unwrap_or(Refusal::NoMatch).to_string());
         }
     }
 
@@ -164,32 +187,29 @@ impl<'s> Selection<'s> {
         members.map(|(host, member)| Target { host, member: Some(member) }).collect()
     }
 
-    fn allows(&self, policy: &Policy, place: Target<'s>) -> Result<(), String> {
+    fn allows(&self, policy: &Policy, place: Target<'s>) -> Result<(), Refusal<'s>> {
         let (host, name) = (place.host, victim(place).name);
         self.spares_exempt(policy, place)?;
         if !host.answers {
-            return Err(format!("{name} does not answer, perhaps because it has this fault already"));
+            return Err(Refusal::Unreachable(name));
         }
         if place.member.is_some_and(|member| !member.seen.is_healthy) {
-            return Err(format!("{name} is not healthy"));
+            return Err(Refusal::Unhealthy(name));
         }
-        if let Some(other) =
+        if let Some(&other) =
             self.hit.get(place.key()).into_iter().flatten().find(|other| other.excludes(&policy.effect))
         {
-            return Err(format!("{name} has {other}, which excludes it"));
+            return Err(Refusal::Conflict { name, other });
         }
         let peers = self.snapshot.peers(policy, host, place.member);
         let needs_peers = policy.effect.direction().is_some() || policy.effect == Effect::NodeDown;
         if needs_peers && peers.as_ref().is_some_and(Vec::is_empty) {
-            return Err(format!("{name} shares no network with a peer"));
+            return Err(Refusal::NoPeer(name));
         }
         let (group, size, whole) = self.count(policy, place, place);
         let most = policy.budget.most(size);
         if size - whole > most {
-            return Err(format!(
-                "{} of {size} of {group} would be hit or missing, and max is {most}",
-                size - whole
-            ));
+            return Err(Refusal::AboveMax { group, size, affected: size - whole, most });
         }
         if place.member.is_none() {
             self.keeps_majority(policy, place, &peers.unwrap_or_default())?;
@@ -197,7 +217,7 @@ impl<'s> Selection<'s> {
         self.keeps_enough(policy, place)
     }
 
-    fn spares_exempt(&self, policy: &Policy, place: Target<'s>) -> Result<(), String> {
+    fn spares_exempt(&self, policy: &Policy, place: Target<'s>) -> Result<(), Refusal<'s>> {
         let host = place.host;
         let has_packets = policy.effect.direction().is_some() || matches!(policy.effect, Effect::Dns { .. });
         let suffers = |other: &&ContainerSnapshot| {
@@ -208,7 +228,7 @@ impl<'s> Selection<'s> {
         match host.labels.contains_key(EXEMPT_LABEL)
             || host.members.iter().filter(suffers).any(|member| self.snapshot.is_exempt(host, member))
         {
-            true => Err(format!("{} is protected by the label {EXEMPT_LABEL}", victim(place).name)),
+            true => Err(Refusal::Exempt(victim(place).name)),
             false => Ok(()),
         }
     }
@@ -242,7 +262,7 @@ impl<'s> Selection<'s> {
     }
 
     /// Checks `min-healthy`: for a container's group, or for each service on a node.
-    fn keeps_enough(&self, policy: &Policy, victim: Target<'s>) -> Result<(), String> {
+    fn keeps_enough(&self, policy: &Policy, victim: Target<'s>) -> Result<(), Refusal<'s>> {
         let concerned: Vec<&ContainerSnapshot> = match victim.member {
             Some(member) => vec![member],
             None => victim.host.members.iter().filter(|member| member.group().is_some()).collect(),
@@ -252,16 +272,19 @@ impl<'s> Selection<'s> {
             let (group, size, whole) = self.count(policy, Target { member: Some(member), ..victim }, victim);
             let least = policy.budget.least(size);
             if whole < least {
-                return Err(format!(
-                    "{whole} of {size} of {group} would be healthy and untouched, and min-healthy is {least}"
-                ));
+                return Err(Refusal::BelowMinHealthy { group, size, whole, least });
             }
         }
         Ok(())
     }
 
     /// No fault parts so many managers from the others that they can't decide any more.
-    fn keeps_majority(&self, policy: &Policy, victim: Target<'s>, peers: &[Subnet]) -> Result<(), String> {
+    fn keeps_majority(
+        &self,
+        policy: &Policy,
+        victim: Target<'s>,
+        peers: &[Subnet],
+    ) -> Result<(), Refusal<'s>> {
         let parts = match policy.effect {
             Effect::Latency { delay, jitter } => delay + jitter > MAX_MANAGER_LATENCY,
             Effect::Loss(share, _) => share > MAX_MANAGER_LOSS,
@@ -274,7 +297,7 @@ impl<'s> Selection<'s> {
         let managers = hosts.iter().filter(|host| host.is_manager).map(|host| Target { host, member: None });
         let whole = managers.clone().filter(|place| self.is_whole(*place, victim)).count();
         if parts && victim.host.is_manager && hosts.iter().any(is_peer) && whole * 2 <= managers.count() {
-            return Err(format!("the managers might lose their majority without {}", victim.host.name));
+            return Err(Refusal::Quorum(victim.host.name.clone()));
         }
         Ok(())
     }

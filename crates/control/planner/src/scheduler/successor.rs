@@ -10,6 +10,7 @@ use crate::draft::Draft;
 use crate::index::is_live;
 use crate::state::State;
 use crate::table::Handle;
+use crate::unallocated::Unallocated;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{Task, TaskState};
@@ -83,7 +84,7 @@ impl Successor {
         draft: &mut Draft<'_>,
         field: &mut NodeCache,
         needs: &Requirements,
-        joining: &Result<TaskNetworks, String>,
+        joining: &Result<TaskNetworks, Unallocated>,
     ) {
         if let Some(reason) = self.obstacle(&draft.state, needs) {
             return wait(draft, self.handle, PendingStatus::for_node(&reason), Vec::new());
