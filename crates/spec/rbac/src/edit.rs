@@ -3,7 +3,7 @@
 use crate::record::{
     self, Entry, Group, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, User,
 };
-use crate::{Policy, Verb, grant, role};
+use crate::{InvalidName, Policy, Verb, grant, role};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -37,8 +37,8 @@ pub enum Step {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
     /// A record is wrong, or the result would be.
-    #[error("{0}")]
-    Invalid(String),
+    #[error(transparent)]
+    Invalid(#[from] InvalidEdit),
     /// No record has this key.
     #[error("no such {}", .0.replacen('/', ": ", 1))]
     Missing(String),
@@ -48,6 +48,84 @@ pub enum EditError {
     /// The record with this key has another version.
     #[error("somebody else has changed the {} meanwhile: try again", display_key(.0))]
     Changed(String),
+}
+
+/// The rule that an edit would break.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidEdit {
+    /// The name of a record is invalid.
+    #[error(transparent)]
+    Name(#[from] InvalidName),
+    /// A record is invalid, regardless of the other records.
+    #[error("{}: {reason}", display_key(key))]
+    Record {
+        /// The key of the record.
+        key: String,
+        /// What is wrong with it.
+        reason: InvalidRecord,
+    },
+    /// This user has the maximum number of tokens and sockets.
+    #[error("{0} has {MAX_CREDENTIALS_PER_USER} tokens and sockets: remove some first")]
+    TooManyCredentials(String),
+    /// A role would be removed while a record refers to it.
+    #[error("the {} still has the role {role}", display_key(key))]
+    RoleInUse {
+        /// The key of the record.
+        key: String,
+        /// The name of the role.
+        role: String,
+    },
+    /// A word in a grant is neither a role nor a verb.
+    #[error("{name} is no role ({}) and no verb ({})", roles.join(", "), verbs())]
+    UnknownRole {
+        /// The word.
+        name: String,
+        /// The first of the roles that exist.
+        roles: Vec<String>,
+    },
+    /// No group has this name.
+    #[error("no such group: {0}")]
+    UnknownGroup(String),
+    /// This user is the last administrator, and other users or providers remain.
+    #[error("{0} is the last administrator: make another one first")]
+    LastAdministrator(String),
+    /// This administrator is the last user, and the edit has no [`Step::Reopen`].
+    #[error(
+        "{0} is the last administrator, and without users whoever reaches the API is root. If you want that, use --force"
+    )]
+    LastUser(String),
+    /// The cluster would have users or providers, but no administrator.
+    #[error("the cluster needs an administrator first: gantry user create NAME --grant administrator")]
+    NoAdministrator,
+}
+
+/// Why a record is invalid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRecord {
+    /// A user is named [`ROOT`].
+    #[error("that is the name of the nodes' own root")]
+    Root,
+    /// A role has the name of a built-in role.
+    #[error("it is built in")]
+    BuiltInRole,
+    /// A role has the name of a verb.
+    #[error("that is the name of a verb")]
+    VerbAsRole,
+    /// A role grants other roles.
+    #[error("its grants have verbs, and no roles. The verbs are {}", verbs())]
+    NestedRole,
+    /// The description is too long or has control characters.
+    #[error("its description must be one line of at most {MAX_DESCRIPTION_LEN} bytes")]
+    Description,
+    /// A claim of a group names no provider.
+    #[error("a claim has the form PROVIDER:GROUP")]
+    Claim,
+    /// A socket has no grants.
+    #[error("it needs a grant, such as --only read")]
+    NoGrants,
+    /// A token or a socket has too many grants.
+    #[error("it has more than {MAX_CREDENTIALS_PER_USER} grants: make a role of them")]
+    TooManyGrants,
 }
 
 fn display_key(key: &str) -> String {
@@ -73,9 +151,8 @@ pub fn apply(before: &Policy, steps: &[Step], now: Timestamp) -> Result<Outcome,
     }
     drop_orphans(&mut entries, now);
     let after = Policy::new(entries.into_values());
-    check_references(before, &after)
-        .and_then(|()| check_administrator(before, &after, steps))
-        .map_err(EditError::Invalid)?;
+    check_references(before, &after)?;
+    check_administrator(before, &after, steps)?;
     let is_new =
         |entry: &&Arc<Entry>| before.entries().get(&entry.key).is_none_or(|old| !Arc::ptr_eq(old, entry));
     Ok(Outcome {
@@ -102,7 +179,7 @@ fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditEr
         Step::Replace(record, version) => rely(&record.key(), *version).map(|()| record)?,
         Step::Create(record) | Step::Set(record) => record,
     };
-    check(record).map_err(EditError::Invalid)?;
+    check(record)?;
     if let Some(user) = owner(record).filter(|user| !entries.contains_key(&User::key(user))) {
         return Err(EditError::Missing(User::key(user)));
     }
@@ -135,11 +212,7 @@ fn enforce_limits(entries: &mut Entries, new: &Record, now: Timestamp) -> Result
         Record::Password(_) => 0,
         _ if is_session(new) => MAX_SESSIONS_PER_USER - 1,
         _ if others.len() < MAX_CREDENTIALS_PER_USER => MAX_SESSIONS_PER_USER,
-        _ => {
-            return Err(EditError::Invalid(format!(
-                "{user} has {MAX_CREDENTIALS_PER_USER} tokens and sockets: remove some first"
-            )));
-        }
+        _ => return Err(InvalidEdit::TooManyCredentials(user.to_owned()).into()),
     };
     sessions.sort_by_key(|entry| std::cmp::Reverse(entry.version));
     sessions.iter().skip(kept).for_each(|old| drop(entries.remove(&old.key)));
@@ -160,36 +233,36 @@ fn drop_orphans(entries: &mut Entries, now: Timestamp) {
 }
 
 /// Checks one record by itself.
-pub fn check(record: &Record) -> Result<(), String> {
+pub fn check(record: &Record) -> Result<(), InvalidEdit> {
     let key = record.key();
     let (noun, name) = key.split_once('/').unwrap_or_default();
     if noun != Password::NOUN {
         record::check_name(noun, name)?;
     }
-    let refused = |reason: &str| Err(format!("{noun} {name}: {reason}"));
+    let refused = |reason: InvalidRecord| Err(InvalidEdit::Record { key: key.clone(), reason });
     let is_word = || name == grant::ALL || Verb::ALL.iter().any(|verb| verb.as_str() == name);
     match record {
-        Record::User(_) if name.eq_ignore_ascii_case(ROOT) => {
-            refused("that is the name of the nodes' own root")
+        Record::User(_) if name.eq_ignore_ascii_case(ROOT) => refused(InvalidRecord::Root),
+        Record::Role(_) if role::built_in().iter().any(|role| role.name == name) => {
+            refused(InvalidRecord::BuiltInRole)
         }
-        Record::Role(_) if role::built_in().iter().any(|role| role.name == name) => refused("it is built in"),
-        Record::Role(_) if is_word() => refused("that is the name of a verb"),
+        Record::Role(_) if is_word() => refused(InvalidRecord::VerbAsRole),
         Record::Role(role) if role.grants.iter().any(|grant| !grant.roles.is_empty()) => {
-            refused(&format!("its grants have verbs, and no roles. The verbs are {}", verbs()))
+            refused(InvalidRecord::NestedRole)
         }
         Record::Role(Role { description, .. }) | Record::Token(Token { description, .. })
             if description.len() > MAX_DESCRIPTION_LEN || description.contains(char::is_control) =>
         {
-            refused(&format!("its description must be one line of at most {MAX_DESCRIPTION_LEN} bytes"))
+            refused(InvalidRecord::Description)
         }
         Record::Group(group) if group.claims.iter().any(|claim| !claim.contains(':')) => {
-            refused("a claim has the form PROVIDER:GROUP")
+            refused(InvalidRecord::Claim)
         }
-        Record::Socket(socket) if socket.only.is_empty() => refused("it needs a grant, such as --only read"),
+        Record::Socket(socket) if socket.only.is_empty() => refused(InvalidRecord::NoGrants),
         Record::Token(Token { only, .. }) | Record::Socket(Socket { only, .. })
             if only.len() > MAX_CREDENTIALS_PER_USER =>
         {
-            refused(&format!("it has more than {MAX_CREDENTIALS_PER_USER} grants: make a role of them"))
+            refused(InvalidRecord::TooManyGrants)
         }
         _ => Ok(()),
     }
@@ -200,33 +273,31 @@ fn verbs() -> String {
 }
 
 /// A misspelt verb reads as a role, so it is found here.
-fn check_references(before: &Policy, policy: &Policy) -> Result<(), String> {
+fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit> {
     let built_in = role::built_in();
     let is_role =
         |name: &str| policy.get::<Role>(name).is_some() || built_in.iter().any(|role| role.name == name);
     for entry in policy.entries().values() {
-        let who = || display_key(&entry.key);
         if let Some(name) =
             entry.record.grants().iter().flat_map(|grant| &grant.roles).find(|name| !is_role(name))
         {
             let own = policy.all::<Role>().map(|(_, role)| role);
-            let roles: Vec<&str> =
-                built_in.iter().chain(own).map(|role| role.name.as_str()).take(20).collect();
+            let roles = built_in.iter().chain(own).map(|role| role.name.clone()).take(20).collect();
             return Err(match before.get::<Role>(name) {
-                Some(_) => format!("the {} still has the role {name}", who()),
-                None => format!("{name} is no role ({}) and no verb ({})", roles.join(", "), verbs()),
+                Some(_) => InvalidEdit::RoleInUse { key: entry.key.clone(), role: name.clone() },
+                None => InvalidEdit::UnknownRole { name: name.clone(), roles },
             });
         }
         let mut groups = User::from_record(&entry.record).into_iter().flat_map(|user| &user.groups);
         if let Some(name) = groups.find(|name| policy.get::<Group>(name).is_none()) {
-            return Err(format!("no such group: {name}"));
+            return Err(InvalidEdit::UnknownGroup(name.clone()));
         }
     }
     Ok(())
 }
 
 /// A provider may be down, or change its mind. So its users do not count.
-fn check_administrator(before: &Policy, after: &Policy, steps: &[Step]) -> Result<(), String> {
+fn check_administrator(before: &Policy, after: &Policy, steps: &[Step]) -> Result<(), InvalidEdit> {
     let own = |policy: &Policy| {
         policy.administrators().find(|user| user.origin.is_none()).map(|user| user.name.clone())
     };
@@ -236,11 +307,8 @@ fn check_administrator(before: &Policy, after: &Policy, steps: &[Step]) -> Resul
         return Ok(());
     }
     Err(match own(before) {
-        Some(last) if needs_one => format!("{last} is the last administrator: make another one first"),
-        Some(last) => format!(
-            "{last} is the last administrator, and without users whoever reaches the API is root. If you want that, use --force"
-        ),
-        None => "the cluster needs an administrator first: gantry user create NAME --grant administrator"
-            .to_owned(),
+        Some(last) if needs_one => InvalidEdit::LastAdministrator(last),
+        Some(last) => InvalidEdit::LastUser(last),
+        None => InvalidEdit::NoAdministrator,
     })
 }

@@ -1,7 +1,7 @@
 //! A grant: one line that gives rights, such as `deployer,label=team=a` or `use,kind=host-mount,name=/srv/shop`.
 
 use crate::Labels;
-use crate::name::NameSyntax;
+use crate::name::{InvalidName, NameSyntax};
 use crate::terms::{Kind, UnknownTerm, Verb};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -34,7 +34,39 @@ pub struct Grant {
 #[error("invalid grant {text:?}: {reason}")]
 pub struct InvalidGrant {
     text: String,
-    reason: String,
+    reason: Problem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error("it has more than {MAX_GRANT_LEN} bytes")]
+    TooLong,
+    #[error("it has a control character")]
+    ControlCharacter,
+    #[error(transparent)]
+    Role(#[from] InvalidName),
+    #[error(transparent)]
+    Kind(#[from] UnknownTerm),
+    #[error("{0:?} needs a whole name, or a beginning with one * after it")]
+    NamePattern(String),
+    #[error("{0:?} needs the form label=KEY=VALUE")]
+    Label(String),
+    #[error("nothing has two values for the label {0}: give two grants")]
+    ConflictingLabel(String),
+    #[error("{0}= is unknown: expected kind=, label= or name=")]
+    UnknownKey(String),
+    #[error("it gives nothing: begin with a verb such as read, or a role such as viewer")]
+    Empty,
+    #[error("the verbs for {kind} are {}", verbs_of(*kind))]
+    NoVerbFor { kind: Kind },
+    #[error(
+        "a path must begin with /, and must be whole, because a link in a folder below it could lead anywhere"
+    )]
+    HostPath,
+}
+
+fn verbs_of(kind: Kind) -> String {
+    kind.verbs().iter().map(|verb| verb.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 impl FromStr for Grant {
@@ -44,7 +76,7 @@ impl FromStr for Grant {
         let mut grant = Self::default();
         let read = match text.len() {
             ..=MAX_GRANT_LEN => text.split(',').try_for_each(|word| grant.add(word.trim())),
-            _ => Err(format!("it has more than {MAX_GRANT_LEN} bytes")),
+            _ => Err(Problem::TooLong),
         };
         let text = || text.chars().take(200).collect();
         read.and_then(|()| grant.check())
@@ -54,9 +86,9 @@ impl FromStr for Grant {
 }
 
 impl Grant {
-    fn add(&mut self, word: &str) -> Result<(), String> {
+    fn add(&mut self, word: &str) -> Result<(), Problem> {
         if word.contains(char::is_control) {
-            return Err("it has a control character".to_owned());
+            return Err(Problem::ControlCharacter);
         }
         match word.split_once('=') {
             None if word == ALL => self.verbs.extend(Verb::ALL),
@@ -68,22 +100,22 @@ impl Grant {
                 }
             },
             Some(("kind", kind)) => {
-                self.kinds.insert(kind.parse().map_err(|error: UnknownTerm| error.to_string())?);
+                self.kinds.insert(kind.parse()?);
             }
             Some(("name", name)) => {
                 if name.is_empty() || name.strip_suffix('*').unwrap_or(name).contains('*') {
-                    return Err(format!("{word:?} needs a whole name, or a beginning with one * after it"));
+                    return Err(Problem::NamePattern(word.to_owned()));
                 }
                 self.names.insert(name.to_owned());
             }
             Some(("label", label)) => {
                 let pair = label.split_once('=').filter(|(key, _)| !key.is_empty());
-                let (key, value) = pair.ok_or_else(|| format!("{word:?} needs the form label=KEY=VALUE"))?;
+                let (key, value) = pair.ok_or_else(|| Problem::Label(word.to_owned()))?;
                 if self.labels.insert(key.to_owned(), value.to_owned()).is_some_and(|old| old != value) {
-                    return Err(format!("nothing has two values for the label {key}: give two grants"));
+                    return Err(Problem::ConflictingLabel(key.to_owned()));
                 }
             }
-            Some((other, _)) => return Err(format!("{other}= is unknown: expected kind=, label= or name=")),
+            Some((other, _)) => return Err(Problem::UnknownKey(other.to_owned())),
         }
         Ok(())
     }
@@ -98,22 +130,18 @@ impl Grant {
         Self { names: self.names.iter().map(usual).collect(), ..self }
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), Problem> {
         if self.verbs.is_empty() && self.roles.is_empty() {
-            return Err(
-                "it gives nothing: begin with a verb such as read, or a role such as viewer".to_owned()
-            );
+            return Err(Problem::Empty);
         }
         let is_idle = |kind: &&Kind| !kind.verbs().iter().any(|verb| self.verbs.contains(verb));
         if let Some(kind) = self.kinds.iter().find(is_idle).filter(|_| self.roles.is_empty()) {
-            let verbs: Vec<&str> = kind.verbs().iter().map(|verb| verb.as_str()).collect();
-            return Err(format!("the verbs for {kind} are {}", verbs.join(", ")));
+            return Err(Problem::NoVerbFor { kind: *kind });
         }
         if self.kinds.contains(&Kind::HostMount)
             && self.names.iter().any(|name| name.ends_with('*') || !name.starts_with('/'))
         {
-            let reason = "a path must begin with /, and must be whole, because a link in a folder below it could lead anywhere";
-            return Err(reason.to_owned());
+            return Err(Problem::HostPath);
         }
         Ok(())
     }

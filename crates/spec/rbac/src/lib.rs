@@ -32,6 +32,7 @@ pub mod terms;
 pub mod throttle;
 
 pub use grant::Grant;
+pub use name::InvalidName;
 pub use operation::Operation;
 pub use permissions::Permissions;
 pub use policy::{Identity, Policy};

@@ -1,5 +1,17 @@
 //! The syntax of the names of records.
 
+/// The name of a record is too long or has invalid characters.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid name {name:?} of a {noun}: expected up to {longest} letters, digits and {more:?}, a letter or digit first"
+)]
+pub struct InvalidName {
+    noun: String,
+    name: String,
+    longest: usize,
+    more: &'static str,
+}
+
 /// The limits on a name.
 pub(crate) struct NameSyntax {
     /// The maximum length in bytes.
@@ -13,7 +25,7 @@ impl NameSyntax {
     pub const DEFAULT: Self = Self { longest: 64, more: "._-" };
 
     /// Validates a name. `noun` is the type of the record, for the error message.
-    pub fn check(self, noun: &str, name: &str) -> Result<(), String> {
+    pub fn check(self, noun: &str, name: &str) -> Result<(), InvalidName> {
         let Self { longest, more } = self;
         let fits = |letter: char| letter.is_ascii_alphanumeric() || more.contains(letter);
         if name.len() <= longest
@@ -23,8 +35,6 @@ impl NameSyntax {
             return Ok(());
         }
         let name: String = name.chars().take(longest + 1).collect();
-        Err(format!(
-            "invalid name {name:?} of a {noun}: expected up to {longest} letters, digits and {more:?}, a letter or digit first"
-        ))
+        Err(InvalidName { noun: noun.to_owned(), name, longest, more })
     }
 }

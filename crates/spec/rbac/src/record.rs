@@ -1,7 +1,7 @@
 //! Records: what the cluster's store holds about people and rights.
 
 use crate::Grant;
-use crate::name::NameSyntax;
+use crate::name::{InvalidName, NameSyntax};
 use gantry_model::list::Keyed;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -263,7 +263,7 @@ impl Keyed for Entry {
 }
 
 /// Checks a name. It becomes a part of paths, of grants and of lines in logs.
-pub fn check_name(noun: &str, name: &str) -> Result<(), String> {
+pub fn check_name(noun: &str, name: &str) -> Result<(), InvalidName> {
     let syntax = match noun {
         User::NOUN => NameSyntax { longest: 128, more: "._-@+" },
         // The path of a socket may have 107 bytes.

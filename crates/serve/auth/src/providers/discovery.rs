@@ -63,7 +63,8 @@ impl Metadata {
 /// Checks that a provider is there and has keys, and fills in what its record leaves open.
 pub async fn settle(authorizer: &Authorizer, provider: &mut Provider) -> Result<(), ApiError> {
     let invalid = |reason: &str| ApiError::bad_request(format!("provider {}: {reason}", provider.name));
-    gantry_rbac::edit::check(&provider.clone().into()).map_err(ApiError::bad_request)?;
+    gantry_rbac::edit::check(&provider.clone().into())
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
     if !is_safe(&provider.issuer) || provider.issuer.contains('?') {
         return Err(invalid(
             "its issuer must be an address with https and without a query. Only loopback may have http",

@@ -98,7 +98,7 @@ impl OidcUser {
 }
 
 fn check_new(policy: &Policy, new: &User) -> Result<(), String> {
-    edit::check(&new.clone().into())?;
+    edit::check(&new.clone().into()).map_err(|error| error.to_string())?;
     let users = || policy.all::<User>().map(|(_, user)| user);
     if users().any(|user| user.name.eq_ignore_ascii_case(&new.name)) {
         return Err(format!(
