@@ -8,6 +8,25 @@ use gantry_model::container::{
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
+/// Why the options of a mount are invalid.
+#[derive(Debug, thiserror::Error)]
+enum InvalidOptions {
+    #[error("invalid mode: {0}")]
+    ConflictingAccess(String),
+    #[error("invalid mode: {mode} (unknown option '{option}')")]
+    UnknownMode { mode: String, option: String },
+    #[error("ReadOnlyNonRecursive and ReadOnlyForceRecursive contradict each other")]
+    ConflictingRecursion,
+    #[error("ReadOnlyForceRecursive is for read-only mounts")]
+    RecursiveButWritable,
+    #[error("ReadOnlyForceRecursive cannot hold with propagation {0}")]
+    RecursiveWithPropagation(Propagation),
+    #[error("SizeBytes must not be negative: {0}")]
+    NegativeSize(i64),
+    #[error("invalid option: {}", .0.join("="))]
+    UnknownTmpfsOption(Vec<String>),
+}
+
 /// All mounts that a container asks for. `read_only` says how deep read-only binds are read-only, unless they
 /// say it themselves.
 pub(super) fn mounts(host: &HostConfig, read_only: ReadOnlyDepth) -> Result<Vec<ContainerMount>, Invalid> {
@@ -56,7 +75,7 @@ fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerM
         return Err(bad("the source is empty"));
     }
     let destination = mount_point(target)?;
-    let options = BindMode::parse(mode).map_err(|reason| bad(&reason))?;
+    let options = BindMode::parse(mode).map_err(|reason| bad(&reason.to_string()))?;
     if source.is_empty() {
         return Ok(ContainerMount::anonymous_volume(destination, driver.to_owned()));
     }
@@ -98,14 +117,14 @@ struct BindMode {
 }
 
 impl BindMode {
-    fn parse(mode: &str) -> Result<BindMode, String> {
+    fn parse(mode: &str) -> Result<BindMode, InvalidOptions> {
         let mut parsed = BindMode { rw: true, no_copy: false, propagation: Propagation::Unsaid };
         let mut access = None;
         for word in mode.split(',').filter(|w| !w.is_empty()) {
             match word {
                 "rw" | "ro" | "readonly" => {
                     if access.replace(word).is_some_and(|other| other != word) {
-                        return Err(format!("invalid mode: {mode}"));
+                        return Err(InvalidOptions::ConflictingAccess(mode.to_owned()));
                     }
                     parsed.rw = word == "rw";
                 }
@@ -114,7 +133,12 @@ impl BindMode {
                 "z" | "Z" | "consistent" | "cached" | "delegated" | "default" => {}
                 word => match Propagation::parse(word) {
                     Some(propagation) => parsed.propagation = propagation,
-                    None => return Err(format!("invalid mode: {mode} (unknown option '{word}')")),
+                    None => {
+                        return Err(InvalidOptions::UnknownMode {
+                            mode: mode.to_owned(),
+                            option: word.to_owned(),
+                        });
+                    }
                 },
             }
         }
@@ -153,7 +177,8 @@ pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, I
                 path: spec.source.clone(),
                 create: options.create_mountpoint,
                 non_recursive: options.non_recursive,
-                read_only: depth(spec.read_only, &options, propagation, read_only).map_err(bad)?,
+                read_only: depth(spec.read_only, &options, propagation, read_only)
+                    .map_err(|error| bad(error.to_string()))?,
             }
         }
         "volume" => volume(spec).map_err(|error| bad(error.to_string()))?,
@@ -162,7 +187,8 @@ pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, I
             if !spec.source.is_empty() {
                 return Err(bad("field Source must not be specified".to_owned()));
             }
-            tmpfs_source(&spec.tmpfs_options.clone().unwrap_or_default()).map_err(bad)?
+            tmpfs_source(&spec.tmpfs_options.clone().unwrap_or_default())
+                .map_err(|error| bad(error.to_string()))?
         }
         other => return Err(bad(format!("mount type unknown: '{other}'"))),
     };
@@ -182,17 +208,13 @@ fn depth(
     options: &BindOptions,
     propagation: Propagation,
     default: ReadOnlyDepth,
-) -> Result<ReadOnlyDepth, String> {
+) -> Result<ReadOnlyDepth, InvalidOptions> {
     let forced = options.read_only_force_recursive;
     match (forced, options.read_only_non_recursive) {
-        (true, true) => {
-            Err("ReadOnlyNonRecursive and ReadOnlyForceRecursive contradict each other".to_owned())
-        }
-        (true, _) if !is_read_only => Err("ReadOnlyForceRecursive is for read-only mounts".to_owned()),
+        (true, true) => Err(InvalidOptions::ConflictingRecursion),
+        (true, _) if !is_read_only => Err(InvalidOptions::RecursiveButWritable),
         // Later mounts of the host would arrive writable.
-        (true, _) if !propagation.is_private() => {
-            Err(format!("ReadOnlyForceRecursive cannot hold with propagation {propagation}"))
-        }
+        (true, _) if !propagation.is_private() => Err(InvalidOptions::RecursiveWithPropagation(propagation)),
         (true, _) => Ok(ReadOnlyDepth::Sealed),
         (_, true) => Ok(ReadOnlyDepth::Top),
         _ => Ok(default),
@@ -236,10 +258,10 @@ fn tmpfs_defaults() -> Vec<String> {
 }
 
 /// Memory with the options of a `--mount`.
-fn tmpfs_source(options: &TmpfsOptions) -> Result<MountSource, String> {
+fn tmpfs_source(options: &TmpfsOptions) -> Result<MountSource, InvalidOptions> {
     let mut words = tmpfs_defaults();
     if options.size_bytes < 0 {
-        return Err(format!("SizeBytes must not be negative: {}", options.size_bytes));
+        return Err(InvalidOptions::NegativeSize(options.size_bytes));
     }
     if options.size_bytes > 0 {
         words.push(format!("size={}", options.size_bytes));
@@ -251,7 +273,7 @@ fn tmpfs_source(options: &TmpfsOptions) -> Result<MountSource, String> {
         match option.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["exec"] => words.retain(|word| word != "noexec"),
             ["noexec"] => words.push("noexec".to_owned()),
-            _ => return Err(format!("invalid option: {}", option.join("="))),
+            _ => return Err(InvalidOptions::UnknownTmpfsOption(option.clone())),
         }
     }
     Ok(MountSource::Tmpfs { options: words })
