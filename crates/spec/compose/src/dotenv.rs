@@ -2,6 +2,7 @@
 //! run` reads them.
 
 use crate::budget::Budget;
+use crate::error::InvalidEnvLine;
 use crate::template::{self, Scope, Unset};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ pub type Variables = BTreeMap<String, String>;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fault {
     pub line: u32,
-    pub reason: String,
+    pub reason: InvalidEnvLine,
 }
 
 /// Reads a file into the variables that earlier files gave. `outer` has precedence where a value names a
@@ -28,7 +29,7 @@ pub fn read(
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut rest = text;
     while let Some(statement) = next(rest) {
-        let fault = |reason: String| Fault { line: line(text, statement), reason };
+        let fault = |reason: InvalidEnvLine| Fault { line: line(text, statement), reason };
         let (name, behind) = name(statement).map_err(&fault)?;
         let name = match name {
             Name::Set(name) => name,
@@ -36,7 +37,7 @@ pub fn read(
                 let value = outer(name);
                 budget
                     .write(value.as_deref().unwrap_or_default())
-                    .map_err(|limit| fault(limit.to_string()))?;
+                    .map_err(|limit| fault(InvalidEnvLine::Limit(limit)))?;
                 variables.extend(value.map(|value| (name.to_owned(), value)));
                 rest = behind;
                 continue;
@@ -74,7 +75,7 @@ enum Name<'t> {
 
 const BLANKS: [char; 7] = ['\t', '\u{b}', '\u{c}', '\r', ' ', '\u{85}', '\u{a0}'];
 
-fn name(statement: &str) -> Result<(Name<'_>, &str), String> {
+fn name(statement: &str) -> Result<(Name<'_>, &str), InvalidEnvLine> {
     let exported = statement.strip_prefix("export").filter(|rest| rest.starts_with(char::is_whitespace));
     let text = exported.map_or(statement, |rest| rest.trim_start_matches(BLANKS));
     let is_part =
@@ -83,17 +84,17 @@ fn name(statement: &str) -> Result<(Name<'_>, &str), String> {
     let name = text[..end].trim_end();
     let behind = text.get(end + 1..).unwrap_or_default();
     if name.contains(' ') {
-        return Err(format!("the name {name:?} has a space"));
+        return Err(InvalidEnvLine::SpaceInName(name.to_owned()));
     }
     match text[end..].chars().next() {
         Some('=' | ':') => Ok((Name::Set(name), behind.trim_start_matches(BLANKS))),
         Some('\n') | None => Ok((Name::Inherited(name), behind)),
-        Some(other) => Err(format!("{other:?} cannot be in a variable's name")),
+        Some(other) => Err(InvalidEnvLine::CharacterInName(other)),
     }
 }
 
-fn value<'t>(text: &'t str, scope: &Scope) -> Result<(String, &'t str), String> {
-    let expand = |text: &str| template::substitute(text, scope).map_err(|e| e.to_string());
+fn value<'t>(text: &'t str, scope: &Scope) -> Result<(String, &'t str), InvalidEnvLine> {
+    let expand = |text: &str| template::substitute(text, scope);
     match text.chars().next() {
         Some('\'') => quoted(&text[1..], '\''),
         Some('"') => {
@@ -109,7 +110,7 @@ fn value<'t>(text: &'t str, scope: &Scope) -> Result<(String, &'t str), String> 
 }
 
 /// Reads up to the closing quote. A backslash protects the quote; before other characters it stays.
-fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
+fn quoted(text: &str, quote: char) -> Result<(String, &str), InvalidEnvLine> {
     let mut value = String::new();
     let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
@@ -123,7 +124,7 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
             c => value.push(c),
         }
     }
-    Err("a quote is not closed".to_owned())
+    Err(InvalidEnvLine::UnclosedQuote)
 }
 
 /// Replaces `\n`, `\t`, `\0123`… `\$` becomes `$$`, which protects the dollar sign from the expansion that
@@ -181,7 +182,7 @@ pub fn read_raw(
         }
         let (name, value) = line.split_once('=').map_or((line, None), |(name, value)| (name, Some(value)));
         if name.is_empty() || name.contains([' ', '\t']) {
-            return Err(Fault { line: number, reason: format!("{name:?} cannot be a variable's name") });
+            return Err(Fault { line: number, reason: InvalidEnvLine::RawName(name.to_owned()) });
         }
         let value = value.map(str::to_owned).or_else(|| outer(name));
         variables.extend(value.map(|value| (name.to_owned(), value)));

@@ -2,7 +2,7 @@
 
 mod detail;
 
-pub use detail::{Contradiction, InvalidMount, InvalidPort, TemplateError};
+pub use detail::{Contradiction, InvalidEnvLine, InvalidMount, InvalidPort, TemplateError};
 
 use crate::position::{Mark, Step};
 use crate::suggest::Hint;
@@ -211,7 +211,7 @@ pub enum Cause {
         /// The line, from 1.
         line: u32,
         /// What is wrong.
-        reason: String,
+        reason: InvalidEnvLine,
     },
     /// The project's name has other characters than it may have.
     #[error(

@@ -100,7 +100,8 @@ mod recorded;
 
 pub use dotenv::Variables;
 pub use error::{
-    Cause, Contradiction, Error, InvalidMount, InvalidPort, Limit, Location, ReadError, TemplateError,
+    Cause, Contradiction, Error, InvalidEnvLine, InvalidMount, InvalidPort, Limit, Location, ReadError,
+    TemplateError,
 };
 pub use locations::Locations;
 pub use model::{Project, Service};

@@ -21,6 +21,29 @@ pub enum TemplateError {
     Limit(#[from] Limit),
 }
 
+/// What is wrong with a line of an environment file.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidEnvLine {
+    /// This name contains a space.
+    #[error("the name {0:?} has a space")]
+    SpaceInName(String),
+    /// A name contains this character.
+    #[error("{0:?} cannot be in a variable's name")]
+    CharacterInName(char),
+    /// This name in a file of the `raw` format is empty or contains whitespace.
+    #[error("{0:?} cannot be a variable's name")]
+    RawName(String),
+    /// A quoted value has no closing quote.
+    #[error("a quote is not closed")]
+    UnclosedQuote,
+    /// The variables in a value cannot be interpolated.
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+    /// An inherited value is too large.
+    #[error(transparent)]
+    Limit(#[from] Limit),
+}
+
 /// What is wrong with the short form of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPort {
