@@ -6,7 +6,7 @@ mod build;
 mod instruction;
 mod word;
 
-pub use build::{InvalidFile, InvalidPlan, InvalidStep};
+pub use build::{InvalidFile, InvalidGitQuery, InvalidPlan, InvalidStep};
 pub use instruction::{InvalidFlag, InvalidInstruction, InvalidMount};
 pub use word::{InvalidWord, SubstitutionError};
 

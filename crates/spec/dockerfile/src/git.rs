@@ -1,7 +1,7 @@
 //! A git source is a URL that names a repository, what to check out, and which folder of it.
 
 use crate::boolean;
-use crate::error::{InvalidStep, shown};
+use crate::error::{InvalidGitQuery, InvalidStep, shown};
 use crate::path;
 use gantry_model::url::without_secrets;
 
@@ -47,17 +47,18 @@ impl Git {
         Ok(Some(git))
     }
 
-    fn set(&mut self, key: &str, value: String) -> Result<(), String> {
+    fn set(&mut self, key: &str, value: String) -> Result<(), InvalidGitQuery> {
+        let invalid = |value: &str| InvalidGitQuery::Value { key: key.to_owned(), value: shown(value) };
         let switch = |value: &str| match value {
             "" => Ok(true),
-            value => boolean::parse(value).ok_or_else(|| format!("invalid {key} value: {:?}", shown(value))),
+            value => boolean::parse(value).ok_or_else(|| invalid(value)),
         };
         match key {
             "keep-git-dir" => self.keeps_git_dir = Some(switch(&value)?),
             "submodules" => self.skips_submodules = !switch(&value)?,
             // It only says how to fetch: the result is the same.
             "fetch-by-commit" => drop(switch(&value)?),
-            _ if value.is_empty() => return Err(format!("query {:?} has no value", shown(key))),
+            _ if value.is_empty() => return Err(InvalidGitQuery::MissingValue(shown(key))),
             "ref" => agree("ref", &mut self.reference, value)?,
             "tag" => agree("ref", &mut self.reference, prefixed("refs/tags/", value))?,
             "branch" => agree("ref", &mut self.reference, prefixed("refs/heads/", value))?,
@@ -65,8 +66,8 @@ impl Git {
             "checksum" | "commit" => self.checksum = Some(value),
             "mtime" if value == "commit" => self.has_commit_time = true,
             "mtime" if value == "checkout" => self.has_commit_time = false,
-            "mtime" => return Err(format!("invalid mtime value: {:?}", shown(&value))),
-            _ => return Err(format!("unexpected query {:?}", shown(key))),
+            "mtime" => return Err(invalid(&value)),
+            _ => return Err(InvalidGitQuery::UnknownKey(shown(key))),
         }
         Ok(())
     }
@@ -110,9 +111,9 @@ fn prefixed(prefix: &str, value: String) -> String {
     if value.starts_with(prefix) { value } else { format!("{prefix}{value}") }
 }
 
-fn agree(what: &str, old: &mut Option<String>, new: String) -> Result<(), String> {
+fn agree(key: &'static str, old: &mut Option<String>, new: String) -> Result<(), InvalidGitQuery> {
     match old {
-        Some(old) if *old != new => Err(format!("{what} conflicts: {:?} vs {:?}", shown(old), shown(&new))),
+        Some(old) if *old != new => Err(InvalidGitQuery::Conflict { key, old: shown(old), new: shown(&new) }),
         _ => {
             *old = Some(new);
             Ok(())

@@ -141,7 +141,7 @@ pub enum InvalidStep {
         /// The URL.
         url: String,
         /// What is wrong with it.
-        reason: String,
+        reason: InvalidGitQuery,
     },
     /// `EXPOSE x`.
     #[error("invalid port: {0:?}")]
@@ -155,4 +155,33 @@ pub enum InvalidStep {
     /// A pattern of `--exclude` or a source.
     #[error("syntax error in pattern {0:?}")]
     Pattern(String),
+}
+
+/// What is wrong with the query of a git URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidGitQuery {
+    /// This parameter does not exist.
+    #[error("unexpected query {0:?}")]
+    UnknownKey(String),
+    /// This parameter has no value.
+    #[error("query {0:?} has no value")]
+    MissingValue(String),
+    /// A parameter does not accept its value.
+    #[error("invalid {key} value: {value:?}")]
+    Value {
+        /// The parameter.
+        key: String,
+        /// Its value.
+        value: String,
+    },
+    /// The URL names two different refs or subdirectories.
+    #[error("{key} conflicts: {old:?} vs {new:?}")]
+    Conflict {
+        /// `ref` or `subdir`.
+        key: &'static str,
+        /// The first value.
+        old: String,
+        /// The second value.
+        new: String,
+    },
 }
