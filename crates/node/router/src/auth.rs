@@ -6,6 +6,17 @@ use gantry_credentials::htpasswd::{self, EntryError};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName};
 
+/// An invalid list of users.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum UsersError {
+    #[error(transparent)]
+    Syntax(EntryError),
+    #[error("{0}; in a Compose file, write $$ for each $")]
+    Hash(EntryError),
+    #[error("there is no user, so nobody could log in")]
+    Empty,
+}
+
 /// The users of a route.
 #[derive(Debug)]
 pub struct Users {
@@ -20,14 +31,14 @@ pub struct Users {
 
 impl Users {
     /// Reads `name:hash` lines.
-    pub fn parse<'t>(lines: impl Iterator<Item = &'t str>, realm: &str) -> Result<Self, String> {
+    pub fn parse<'t>(lines: impl Iterator<Item = &'t str>, realm: &str) -> Result<Self, UsersError> {
         let users =
             lines.map(str::parse).collect::<Result<htpasswd::Users, _>>().map_err(|error| match error {
-                EntryError::Syntax => error.to_string(),
-                EntryError::Hash(_) => format!("{error}; in a Compose file, write $$ for each $"),
+                EntryError::Syntax => UsersError::Syntax(error),
+                EntryError::Hash(_) => UsersError::Hash(error),
             })?;
         if users.is_empty() {
-            return Err("there is no user, so nobody could log in".to_owned());
+            return Err(UsersError::Empty);
         }
         let realm = realm.replace(['"', '\\'], "").chars().filter(|c| !c.is_control()).collect();
         Ok(Self { users, realm, is_hidden: false, header: None })
@@ -60,7 +71,7 @@ mod tests {
         assert_eq!(who("Basic", "nobody:test").await, None);
         assert_eq!(who("Bearer", "test:test").await, None);
         assert_eq!(users.who(&HeaderMap::new()).await, None);
-        let reason = Users::parse(std::iter::once("anna:geheim"), "x").expect_err("no hash");
+        let reason = Users::parse(std::iter::once("anna:geheim"), "x").expect_err("no hash").to_string();
         assert!(reason.contains("write $$") && !reason.contains("geheim"), "{reason}");
     }
 }

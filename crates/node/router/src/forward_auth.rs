@@ -4,8 +4,9 @@ use crate::backend::{ServiceMap, Target};
 use crate::dial;
 use crate::headers;
 use crate::local_response::LocalResponse;
+use crate::request_body::BoxError;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
+use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
 use http::request::Parts;
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty, Limited};
@@ -21,6 +22,37 @@ const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+
+/// An invalid `forwardauth.address`.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum AddressError {
+    #[error("{0:?} is no address")]
+    Syntax(String),
+    #[error("{0:?} does not begin with http://")]
+    Scheme(String),
+}
+
+/// Why the authentication service gave no response.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("it takes too long")]
+    Timeout,
+    #[error("connect to {host}: {error}")]
+    Connect { host: String, error: std::io::Error },
+    #[error("no service {} has routes", .0.join(" or "))]
+    NoService(Vec<String>),
+    #[error("no task of service {0} takes a connection")]
+    NoTask(String),
+    #[error("{0:?} is no path")]
+    Path(String),
+    #[error(transparent)]
+    Header(#[from] InvalidHeaderValue),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    /// The error type of [`Limited`].
+    #[error(transparent)]
+    Body(BoxError),
+}
 
 /// How it is asked.
 #[derive(Debug)]
@@ -47,10 +79,10 @@ pub enum AuthTarget {
 
 impl AuthTarget {
     /// Reads an address without TLS in the labels of a service. For `shop_web`, `auth` is `shop_auth` or else `auth`.
-    pub fn parse(address: &str, service: &str) -> Result<(Uri, Self), String> {
-        let uri: Uri = address.parse().map_err(|_| format!("{address:?} is no address"))?;
+    pub fn parse(address: &str, service: &str) -> Result<(Uri, Self), AddressError> {
+        let uri: Uri = address.parse().map_err(|_| AddressError::Syntax(address.to_owned()))?;
         let host = uri.host().filter(|_| uri.scheme_str() == Some("http"));
-        let host = host.ok_or_else(|| format!("{address:?} does not begin with http://"))?.to_owned();
+        let host = host.ok_or_else(|| AddressError::Scheme(address.to_owned()))?.to_owned();
         if host.contains(['.', ':']) || host == "localhost" {
             return Ok((uri, Self::Host(host)));
         }
@@ -61,7 +93,7 @@ impl AuthTarget {
 
 impl ForwardAuth {
     /// The one at an address that the labels of a service name.
-    pub fn at(address: &str, service: &str) -> Result<Self, String> {
+    pub fn at(address: &str, service: &str) -> Result<Self, AddressError> {
         let (address, target) = AuthTarget::parse(address, service)?;
         let port = address.port_u16().unwrap_or(80);
         Ok(Self {
@@ -76,16 +108,15 @@ impl ForwardAuth {
 
     /// Asks whether a request may go on. `Err` is what the client gets instead.
     pub async fn ask(&self, head: &mut Parts, services: &ServiceMap) -> Result<(), LocalResponse> {
-        let silent = |reason: &str| {
-            tracing::warn!(address = %self.address, reason, "nobody decides who may come in");
+        let silent = |error: RequestError| {
+            tracing::warn!(address = %self.address, reason = error.to_string(), "nobody decides who may come in");
             LocalResponse::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the service that decides who may come in does not answer",
             )
         };
         let answer = timeout(AUTH_TIMEOUT, self.answer(head, services)).await;
-        let (answer, body) =
-            answer.map_err(|_| silent("it takes too long"))?.map_err(|reason| silent(&reason))?;
+        let (answer, body) = answer.unwrap_or(Err(RequestError::Timeout)).map_err(silent)?;
         if !answer.status.is_success() {
             let mut headers = answer.headers;
             headers::backward(&mut headers);
@@ -111,21 +142,18 @@ impl ForwardAuth {
         &self,
         head: &Parts,
         services: &ServiceMap,
-    ) -> Result<(http::response::Parts, Bytes), String> {
+    ) -> Result<(http::response::Parts, Bytes), RequestError> {
         let stream = self.connect(services).await?;
-        let text = |error: hyper::Error| error.to_string();
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // Its errors reach the request.
         tokio::task::spawn_local(async move { drop(connection.await) });
-        let answer = sender.send_request(self.question(head)?).await.map_err(text)?;
+        let answer = sender.send_request(self.question(head)?).await?;
         let (answer, body) = answer.into_parts();
-        let body =
-            Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?;
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(RequestError::Body)?;
         Ok((answer, body.to_bytes()))
     }
 
-    fn question(&self, head: &Parts) -> Result<Request<Empty<Bytes>>, String> {
+    fn question(&self, head: &Parts) -> Result<Request<Empty<Bytes>>, RequestError> {
         let is_asked = |name: &HeaderName| {
             let is_forwarded = name.as_str().starts_with("x-forwarded-");
             self.request_headers.is_empty() || is_forwarded || self.request_headers.contains(name)
@@ -137,27 +165,27 @@ impl ForwardAuth {
         // The question has no body.
         headers::take_off(&mut headers);
         headers.remove(CONTENT_LENGTH);
-        let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());
+        let value = HeaderValue::from_str;
         headers.insert(FORWARDED_METHOD, value(head.method.as_str())?);
         headers.insert(FORWARDED_URI, value(head.uri.path_and_query().map_or("/", |path| path.as_str()))?);
         headers.insert(HOST, value(self.address.authority().map_or("", |authority| authority.as_str()))?);
         let path = self.address.path_and_query().map_or("/", |path| path.as_str());
         let mut question = Request::new(Empty::new());
-        *question.uri_mut() = path.parse().map_err(|_| format!("{path:?} is no path"))?;
+        *question.uri_mut() = path.parse().map_err(|_| RequestError::Path(path.to_owned()))?;
         *question.headers_mut() = headers;
         Ok(question)
     }
 
-    async fn connect(&self, services: &ServiceMap) -> Result<TcpStream, String> {
+    async fn connect(&self, services: &ServiceMap) -> Result<TcpStream, RequestError> {
         let names = match &self.target {
             AuthTarget::Service(names) => names,
             AuthTarget::Host(host) => {
                 let stream = TcpStream::connect((host.trim_matches(['[', ']']), self.port)).await;
-                return stream.map_err(|error| format!("connect to {host}: {error}"));
+                return stream.map_err(|error| RequestError::Connect { host: host.clone(), error });
             }
         };
         let service = names.iter().find_map(|name| services.values().find(|service| service.name == *name));
-        let service = service.ok_or_else(|| format!("no service {} has routes", names.join(" or ")))?;
+        let service = service.ok_or_else(|| RequestError::NoService(names.clone()))?;
         let target = Target { port: Some(self.port), ..Target::default() };
         let mut tried = Vec::new();
         while let Some(task) = service.choose(None, &tried, 0) {
@@ -166,6 +194,6 @@ impl ForwardAuth {
                 Err(_) => tried.push(task.id().clone()),
             }
         }
-        Err(format!("no task of service {} takes a connection", service.name))
+        Err(RequestError::NoTask(service.name.clone()))
     }
 }

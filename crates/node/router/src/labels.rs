@@ -3,6 +3,7 @@
 //! Gantry's own labels are short (`gantry.http.host`). Those that people have written for Traefik mean the same here.
 //! What can't be done is a complaint. If it would open what the label closes, the route is closed, too.
 
+mod error;
 mod links;
 mod middleware;
 mod native;
@@ -14,12 +15,11 @@ pub use links::Links;
 
 use crate::middleware::Middleware;
 use crate::rule::Rule;
+use error::LabelError;
 use gantry_model::http_ingress::HttpIngressService;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tree::Tree;
-
-const NOT_DEFINED: &str = "is defined by no service";
 
 /// A route: which requests go to a service, and how.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ pub struct NamedMiddlewares {
 struct Definition {
     service: String,
     labels: Tree,
-    middlewares: Result<Vec<Arc<Middleware>>, String>,
+    middlewares: Result<Vec<Arc<Middleware>>, LabelError>,
 }
 
 impl NamedMiddlewares {
@@ -109,17 +109,18 @@ impl NamedMiddlewares {
     }
 
     /// The steps of a middleware, for a route of this service. Its own definition goes first, and those of others must agree.
-    fn resolve(&self, name: &str, service: &str) -> Result<&[Arc<Middleware>], String> {
+    fn resolve(&self, name: &str, service: &str) -> Result<&[Arc<Middleware>], LabelError> {
         let all = self.middlewares.get(name).map_or(&[][..], Vec::as_slice);
         let chosen = match (all.iter().rfind(|one| one.service == service), all) {
             (Some(own), _) => own,
-            (None, []) => return Err(format!("middleware {name} {NOT_DEFINED}")),
+            (None, []) => return Err(LabelError::UndefinedMiddleware(name.to_owned())),
             (None, [first, rest @ ..]) => match rest.iter().find(|other| other.labels != first.labels) {
                 Some(other) => {
-                    return Err(format!(
-                        "{} and {} define middleware {name} differently",
-                        first.service, other.service
-                    ));
+                    return Err(LabelError::ConflictingMiddleware {
+                        name: name.to_owned(),
+                        first: first.service.clone(),
+                        second: other.service.clone(),
+                    });
                 }
                 None => first,
             },

@@ -45,4 +45,4 @@ mod tests;
 
 pub use http_ingress::{HttpIngress, HttpIngressConfig};
 pub use server::main;
-pub use tls::check as check_certificate;
+pub use tls::{CertificateError, check as check_certificate};

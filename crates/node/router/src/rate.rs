@@ -9,6 +9,11 @@ use std::time::{Duration, Instant};
 /// How many clients are remembered. If there are more, those that have sent nothing for longest are forgotten.
 const MAX_CLIENTS: usize = 100_000;
 
+/// A rate or a burst that is not a positive, finite number.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("a limit must be above zero")]
+pub struct InvalidLimit;
+
 /// A limit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RateLimit {
@@ -21,10 +26,10 @@ pub struct RateLimit {
 
 impl RateLimit {
     /// A limit with a name, under which its clients are remembered.
-    pub fn new(name: &str, average: f64, burst: f64) -> Result<Self, String> {
+    pub fn new(name: &str, average: f64, burst: f64) -> Result<Self, InvalidLimit> {
         let is_right = |number: f64| number.is_finite() && number > 0.0;
         if !is_right(average) || !is_right(burst) {
-            return Err("a limit must be above zero".to_owned());
+            return Err(InvalidLimit);
         }
         Ok(Self { name: name.into(), average, burst: burst.max(1.0) })
     }

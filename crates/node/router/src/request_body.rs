@@ -11,6 +11,10 @@ use tokio::time::Sleep;
 /// Any error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
+#[derive(Debug, thiserror::Error)]
+#[error("the client has sent nothing for too long")]
+struct IdleTimeout;
+
 /// How long a client may be silent in the middle of a request.
 const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -61,7 +65,7 @@ impl Body for RequestBody {
             return frame;
         }
         let timeout = this.timeout.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_IDLE_TIMEOUT)));
-        timeout.as_mut().poll(cx).map(|()| Some(Err("the client has sent nothing for too long".into())))
+        timeout.as_mut().poll(cx).map(|()| Some(Err(IdleTimeout.into())))
     }
 
     fn is_end_stream(&self) -> bool {

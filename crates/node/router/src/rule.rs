@@ -46,6 +46,56 @@ pub enum Rule {
     Client(Subnet),
 }
 
+/// An invalid rule, regular expression or subnet.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum RuleError {
+    /// Text follows the end of the rule.
+    #[error("unexpected {0:?}")]
+    Trailing(String),
+    /// Parentheses or negations are nested too deeply.
+    #[error("it is nested more than {MAX_DEPTH} times")]
+    TooDeep,
+    /// A closing parenthesis is missing.
+    #[error("a parenthesis is not closed")]
+    UnclosedParenthesis,
+    /// This text does not start with a matcher.
+    #[error("expected something like Host(`a.example`) at {0:?}")]
+    ExpectedMatcher(String),
+    /// No matcher has this name.
+    #[error("{0}(…) is not known")]
+    UnknownMatcher(String),
+    /// An argument of this matcher is followed by unexpected text.
+    #[error("expected , or ) in {0}(…)")]
+    ExpectedSeparator(String),
+    /// An argument of this matcher is not quoted.
+    #[error("the values of {0}(…) stand in `backticks`")]
+    UnquotedValue(String),
+    /// An argument of this matcher has no closing quote.
+    #[error("a value of {0}(…) has no end")]
+    UnclosedQuote(String),
+    /// This matcher has no arguments.
+    #[error("{0}() has no value")]
+    NoValue(String),
+    /// This matcher needs exactly two arguments.
+    #[error("{0}(…) takes a name and a value")]
+    ExpectedPair(String),
+    /// An invalid header name.
+    #[error("{0:?} is no name of a header")]
+    HeaderName(String),
+    /// An invalid HTTP method.
+    #[error("{0:?} is no method")]
+    Method(String),
+    /// An invalid IP address or subnet.
+    #[error("{0:?} is neither an address nor a network")]
+    Network(String),
+    /// A regular expression that does not compile.
+    #[error("{0:?} is not a regular expression, or too large")]
+    Pattern(String),
+    /// A placeholder in this pattern has no closing brace.
+    #[error("a part of {0:?} is not closed")]
+    UnclosedPlaceholder(String),
+}
+
 /// What rules look at.
 #[derive(Debug, Clone, Copy)]
 pub struct MatchInput<'r> {
@@ -118,12 +168,12 @@ impl Rule {
     }
 
     /// Reads a rule.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut reader = Reader { rest: text, depth: 0 };
         let rule = reader.any()?;
         match reader.rest.trim_start() {
             "" => Ok(rule),
-            rest => Err(format!("unexpected {rest:?}")),
+            rest => Err(RuleError::Trailing(rest.to_owned())),
         }
     }
 }
@@ -139,11 +189,11 @@ fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// A pattern whose search takes time in proportion to the text only.
-pub fn pattern(text: &str) -> Result<Regex, String> {
+pub fn pattern(text: &str) -> Result<Regex, RuleError> {
     RegexBuilder::new(text)
         .size_limit(MAX_REGEX_SIZE)
         .build()
-        .map_err(|_| format!("{text:?} is not a regular expression, or too large"))
+        .map_err(|_| RuleError::Pattern(text.to_owned()))
 }
 
 struct Reader<'t> {
@@ -163,7 +213,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn any(&mut self) -> Result<Rule, String> {
+    fn any(&mut self) -> Result<Rule, RuleError> {
         let mut rules = vec![self.all()?];
         while self.eat("||") {
             rules.push(self.all()?);
@@ -171,7 +221,7 @@ impl<'t> Reader<'t> {
         Ok(one_or(rules, Rule::Any))
     }
 
-    fn all(&mut self) -> Result<Rule, String> {
+    fn all(&mut self) -> Result<Rule, RuleError> {
         let mut rules = vec![self.one()?];
         while self.eat("&&") {
             rules.push(self.one()?);
@@ -179,17 +229,17 @@ impl<'t> Reader<'t> {
         Ok(one_or(rules, Rule::All))
     }
 
-    fn one(&mut self) -> Result<Rule, String> {
+    fn one(&mut self) -> Result<Rule, RuleError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(format!("it is nested more than {MAX_DEPTH} times"));
+            return Err(RuleError::TooDeep);
         }
         let rule = if self.eat("!") {
             Rule::Not(Box::new(self.one()?))
         } else if self.eat("(") {
             let inner = self.any()?;
             if !self.eat(")") {
-                return Err("a parenthesis is not closed".to_owned());
+                return Err(RuleError::UnclosedParenthesis);
             }
             inner
         } else {
@@ -199,32 +249,29 @@ impl<'t> Reader<'t> {
         Ok(rule)
     }
 
-    fn matcher(&mut self) -> Result<Rule, String> {
+    fn matcher(&mut self) -> Result<Rule, RuleError> {
         let end = self.rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
         self.rest = rest;
         if name.is_empty() || !self.eat("(") {
-            return Err(format!(
-                "expected something like Host(`a.example`) at {:?}",
-                format!("{name}{rest}")
-            ));
+            return Err(RuleError::ExpectedMatcher(format!("{name}{rest}")));
         }
         let mut values = Vec::new();
         while !self.eat(")") {
             if !values.is_empty() && !self.eat(",") {
-                return Err(format!("expected , or ) in {name}(…)"));
+                return Err(RuleError::ExpectedSeparator(name.to_owned()));
             }
             values.push(self.value(name)?);
         }
         matcher(name, &values)
     }
 
-    fn value(&mut self, name: &str) -> Result<&'t str, String> {
+    fn value(&mut self, name: &str) -> Result<&'t str, RuleError> {
         self.rest = self.rest.trim_start();
         let quote = self.rest.chars().next().filter(|c| matches!(c, '`' | '"' | '\''));
-        let quote = quote.ok_or_else(|| format!("the values of {name}(…) stand in `backticks`"))?;
+        let quote = quote.ok_or_else(|| RuleError::UnquotedValue(name.to_owned()))?;
         let text = &self.rest[1..];
-        let end = text.find(quote).ok_or_else(|| format!("a value of {name}(…) has no end"))?;
+        let end = text.find(quote).ok_or_else(|| RuleError::UnclosedQuote(name.to_owned()))?;
         self.rest = &text[end + 1..];
         Ok(&text[..end])
     }
@@ -237,16 +284,15 @@ fn one_or(mut rules: Vec<Rule>, many: fn(Vec<Rule>) -> Rule) -> Rule {
     }
 }
 
-fn matcher(name: &str, values: &[&str]) -> Result<Rule, String> {
-    let header =
-        |name: &str| name.parse::<HeaderName>().map_err(|_| format!("{name:?} is no name of a header"));
+fn matcher(name: &str, values: &[&str]) -> Result<Rule, RuleError> {
+    let header = |name: &str| name.parse::<HeaderName>().map_err(|_| RuleError::HeaderName(name.to_owned()));
     let pair = || match values {
         [name, value] => Ok((*name, *value)),
-        _ => Err(format!("{name}(…) takes a name and a value")),
+        _ => Err(RuleError::ExpectedPair(name.to_owned())),
     };
-    let each = |make: &dyn Fn(&str) -> Result<Rule, String>| -> Result<Rule, String> {
+    let each = |make: &dyn Fn(&str) -> Result<Rule, RuleError>| -> Result<Rule, RuleError> {
         if values.is_empty() {
-            return Err(format!("{name}() has no value"));
+            return Err(RuleError::NoValue(name.to_owned()));
         }
         Ok(one_or(values.iter().map(|value| make(value)).collect::<Result<_, _>>()?, Rule::Any))
     };
@@ -267,7 +313,7 @@ fn matcher(name: &str, values: &[&str]) -> Result<Rule, String> {
         }),
         "PathRegexp" => each(&|text| Ok(Rule::PathPattern(pattern(text)?))),
         "Method" => each(&|word| {
-            let method = word.to_ascii_uppercase().parse().map_err(|_| format!("{word:?} is no method"))?;
+            let method = word.to_ascii_uppercase().parse().map_err(|_| RuleError::Method(word.to_owned()))?;
             Ok(Rule::Method(method))
         }),
         "Header" | "Headers" => pair().and_then(|(n, v)| Ok(Rule::Header(header(n)?, v.to_owned()))),
@@ -284,13 +330,13 @@ fn matcher(name: &str, values: &[&str]) -> Result<Rule, String> {
         },
         "QueryRegexp" => pair().and_then(|(n, v)| Ok(Rule::QueryPattern(n.to_owned(), pattern(v)?))),
         "ClientIP" => each(&|text| Ok(Rule::Client(network(text)?))),
-        _ => Err(format!("{name}(…) is not known")),
+        _ => Err(RuleError::UnknownMatcher(name.to_owned())),
     }
 }
 
 /// A network, or a single address.
-pub fn network(text: &str) -> Result<Subnet, String> {
-    let bad = || format!("{text:?} is neither an address nor a network");
+pub fn network(text: &str) -> Result<Subnet, RuleError> {
+    let bad = || RuleError::Network(text.to_owned());
     match text.parse::<IpAddr>() {
         Ok(ip) => Ok(Subnet::new(ip, if ip.is_ipv4() { 32 } else { 128 })),
         Err(_) => Subnet::parse(text).map(|subnet| subnet.network()).map_err(|_| bad()),
@@ -299,7 +345,7 @@ pub fn network(text: &str) -> Result<Subnet, String> {
 
 /// A pattern in which version 2 writes `{name:expression}` or `{name}` for a part. Everything else is meant literally
 /// then. Without such a part it is a regular expression, as in version 3.
-fn named_pattern(text: &str, any: &str) -> Result<Regex, String> {
+fn named_pattern(text: &str, any: &str) -> Result<Regex, RuleError> {
     let is_part = |part: &str| part.split(':').next().is_some_and(|name| name.parse::<u32>().is_err());
     let has_parts = text
         .find('{')
@@ -323,7 +369,7 @@ fn named_pattern(text: &str, any: &str) -> Result<Regex, String> {
             };
             (open == 0).then_some(from + at)
         });
-        let end = end.ok_or_else(|| format!("a part of {text:?} is not closed"))?;
+        let end = end.ok_or_else(|| RuleError::UnclosedPlaceholder(text.to_owned()))?;
         let part = rest[from + 1..end].split_once(':').map_or(any, |(_, expression)| expression);
         whole.push_str(&format!("(?:{part})"));
         rest = &rest[end + 1..];
@@ -393,7 +439,7 @@ mod tests {
             (&"!".repeat(100_000), "nested"),
             (&"(".repeat(100_000), "nested"),
         ] {
-            let reason = Rule::parse(rule).expect_err("it is wrong");
+            let reason = Rule::parse(rule).expect_err("it is wrong").to_string();
             assert!(reason.contains(part), "{reason}");
         }
     }

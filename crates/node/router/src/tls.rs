@@ -1,21 +1,54 @@
 //! The certificates with which the router answers.
 
 use crate::protocol::Challenge;
+use gantry_model::error::chain;
 use parking_lot::RwLock;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
 use rustls::crypto::ring::{default_provider, sign};
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::collections::HashMap;
 use std::sync::Arc;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Error};
 
 /// The protocol with which ACME servers look whether a host is answered for here (RFC 8737).
 const ACME_ALPN: &[u8] = b"acme-tls/1";
+
+/// Why a PEM bundle with a certificate chain and a private key can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// It is not UTF-8.
+    #[error("it is not in PEM form")]
+    NotText,
+    /// A PEM section is malformed.
+    #[error("read the certificate")]
+    Pem(#[source] pem::Error),
+    /// The leaf certificate is malformed.
+    #[error("read the certificate")]
+    Der(#[source] x509_parser::nom::Err<X509Error>),
+    /// It contains no certificate.
+    #[error("there is none")]
+    NoCertificate,
+    /// The subject alternative names are malformed.
+    #[error("read its hosts")]
+    Hosts(#[source] X509Error),
+    /// No subject alternative name is a DNS name.
+    #[error("it names no host")]
+    NoHost,
+    /// It contains no private key.
+    #[error("it has no private key")]
+    NoKey,
+    /// The type of the key is not supported.
+    #[error("use its key")]
+    Key(#[source] rustls::Error),
+    /// The key does not match the certificate for these hosts.
+    #[error("certificate and key of {} do not belong together", .0.join(", "))]
+    KeyMismatch(Vec<String>),
+}
 
 /// All certificates.
 #[derive(Debug, Default)]
@@ -49,7 +82,7 @@ impl Certificates {
                         }
                     }
                 }
-                Err(error) => tracing::warn!(error, "a certificate can't be used"),
+                Err(error) => tracing::warn!(error = chain(&error), "a certificate can't be used"),
             }
         }
         let found = found.into_iter().map(|(name, (_, key))| (name, key)).collect();
@@ -101,23 +134,20 @@ pub fn config(certificates: Arc<Certificates>) -> Result<ServerConfig, rustls::E
 }
 
 /// Says why a certificate with its chain and key, in PEM form, could not be used.
-pub fn check(pem: &[u8]) -> Result<(), String> {
-    let pem = std::str::from_utf8(pem).map_err(|_| "it is not in PEM form")?;
+pub fn check(pem: &[u8]) -> Result<(), CertificateError> {
+    let pem = std::str::from_utf8(pem).map_err(|_| CertificateError::NotText)?;
     read(pem).map(drop)
 }
 
 /// Reads a certificate with its chain and its key. Returns its hosts, the end of its time, and both.
-fn read(pem: &str) -> Result<(Vec<String>, i64, Arc<CertifiedKey>), String> {
+fn read(pem: &str) -> Result<(Vec<String>, i64, Arc<CertifiedKey>), CertificateError> {
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<_, _>>()
-        .map_err(|error| format!("read the certificate: {error}"))?;
-    let key =
-        PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| "it has no private key".to_owned())?;
-    let first = chain.first().ok_or("there is none")?;
-    let (_, parsed) =
-        X509Certificate::from_der(first).map_err(|error| format!("read the certificate: {error}"))?;
-    let alternative =
-        parsed.subject_alternative_name().map_err(|error| format!("read its hosts: {error}"))?;
+        .map_err(CertificateError::Pem)?;
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| CertificateError::NoKey)?;
+    let first = chain.first().ok_or(CertificateError::NoCertificate)?;
+    let (_, parsed) = X509Certificate::from_der(first).map_err(CertificateError::Der)?;
+    let alternative = parsed.subject_alternative_name().map_err(CertificateError::Hosts)?;
     let names = alternative.iter().flat_map(|names| &names.value.general_names);
     let names: Vec<String> = names
         .filter_map(|name| match name {
@@ -126,14 +156,12 @@ fn read(pem: &str) -> Result<(Vec<String>, i64, Arc<CertifiedKey>), String> {
         })
         .collect();
     if names.is_empty() {
-        return Err("it names no host".to_owned());
+        return Err(CertificateError::NoHost);
     }
     let until = parsed.validity().not_after.timestamp();
-    let key = sign::any_supported_type(&key).map_err(|error| format!("use its key: {error}"))?;
+    let key = sign::any_supported_type(&key).map_err(CertificateError::Key)?;
     let certified = CertifiedKey::new(chain, key);
-    certified
-        .keys_match()
-        .map_err(|_| format!("certificate and key of {} do not belong together", names.join(", ")))?;
+    certified.keys_match().map_err(|_| CertificateError::KeyMismatch(names.clone()))?;
     Ok((names, until, Arc::new(certified)))
 }
 

@@ -1,5 +1,6 @@
 //! Traefik's middlewares as steps.
 
+use super::error::LabelError;
 use super::tree::Tree;
 use crate::auth::Users;
 use crate::cors::{Cors, PREFLIGHT};
@@ -48,20 +49,26 @@ const SHARED_OPTIONS: [&str; 10] = [
 ];
 
 /// Reads what the labels say about one name. Each kind becomes a step. `service` has the labels.
-pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Middleware>>, String> {
+pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Middleware>>, LabelError> {
     tree.branches()
         .map(|(kind, tree)| parse_middleware(name, kind, tree, service).map(Arc::new))
         .collect::<Result<_, _>>()
-        .map_err(|reason: String| format!("middleware {name}: {reason}"))
+        .map_err(|error: LabelError| LabelError::Middleware {
+            name: name.to_owned(),
+            source: Box::new(error),
+        })
 }
 
-fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Middleware, String> {
+fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Middleware, LabelError> {
     if let Some((_, known)) = KNOWN_OPTIONS.iter().find(|(one, _)| *one == kind)
         && let Some((key, _)) = tree.branches().find(|(key, _)| !known.contains(key))
     {
-        return Err(format!("{kind}.{key} is not supported"));
+        return Err(LabelError::unsupported_option(kind, key));
     }
-    let needed = |key: &str| tree.text(key).ok_or_else(|| format!("{kind} needs {key}"));
+    let needed = |key: &str| {
+        tree.text(key)
+            .ok_or_else(|| LabelError::MissingOption { kind: kind.to_owned(), option: key.to_owned() })
+    };
     let owned = |list: Vec<&str>| -> Vec<String> { list.into_iter().map(str::to_owned).collect() };
     let is_permanent = tree.flag("permanent");
     Ok(match kind {
@@ -69,7 +76,7 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
         "redirectscheme" => {
             let port = tree
                 .text("port")
-                .map(|port| port.parse().map_err(|_| format!("{port:?} is no port")))
+                .map(|port| port.parse().map_err(|_| LabelError::value(port, "port")))
                 .transpose()?;
             Middleware::Redirect(Redirect::Scheme {
                 scheme: needed("scheme")?.to_owned(),
@@ -101,13 +108,13 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
             users.is_hidden = tree.flag("removeheader");
             let header = tree
                 .text("headerfield")
-                .map(|name| name.parse().map_err(|_| format!("{name:?} is no name of a header")));
+                .map(|name| name.parse().map_err(|_| LabelError::value(name, "name of a header")));
             users.header = header.transpose()?;
             Middleware::Login(users)
         }
         "forwardauth" => {
-            let names = |key: &str| -> Result<Vec<HeaderName>, String> {
-                let name = |text: &str| text.parse().map_err(|_| format!("{text:?} is no name of a header"));
+            let names = |key: &str| -> Result<Vec<HeaderName>, LabelError> {
+                let name = |text: &str| text.parse().map_err(|_| LabelError::value(text, "name of a header"));
                 tree.list(key).into_iter().map(name).collect()
             };
             let mut forward_auth = ForwardAuth::at(needed("address")?, service)?;
@@ -124,7 +131,9 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
         ),
         "ratelimit" => {
             let number = |key: &str, default: f64| match tree.text(key) {
-                Some(text) => text.parse().map_err(|_| format!("ratelimit.{key} {text:?} is no number")),
+                Some(text) => text
+                    .parse()
+                    .map_err(|_| LabelError::option_value(&format!("ratelimit.{key}"), text, "number")),
                 None => Ok(default),
             };
             let period = tree.text("period").map_or(Ok(Duration::from_secs(1)), period)?;
@@ -136,11 +145,11 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
         }
         "inflightreq" => {
             let amount = needed("amount")?;
-            Middleware::MaxInFlight(amount.parse().map_err(|_| format!("{amount:?} is no whole number"))?)
+            Middleware::MaxInFlight(amount.parse().map_err(|_| LabelError::value(amount, "whole number"))?)
         }
         "buffering" => match tree.text("maxrequestbodybytes") {
             Some(size) => {
-                Middleware::MaxBody(size.parse().map_err(|_| format!("{size:?} is no number of bytes"))?)
+                Middleware::MaxBody(size.parse().map_err(|_| LabelError::value(size, "number of bytes"))?)
             }
             None => Middleware::Nothing("requests and answers are never buffered".to_owned()),
         },
@@ -149,23 +158,23 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
         "compress" | "retry" | "circuitbreaker" | "contenttype" | "errors" => {
             Middleware::Nothing(format!("{kind} has no effect here"))
         }
-        _ => return Err(format!("{kind} is not supported")),
+        _ => return Err(LabelError::Unsupported(kind.to_owned())),
     })
 }
 
 /// A duration such as `1m`, or a number of seconds.
-fn period(text: &str) -> Result<Duration, String> {
+fn period(text: &str) -> Result<Duration, LabelError> {
     let seconds = text.parse().ok().map(Duration::from_secs);
     let known = seconds.or_else(|| gantry_model::duration::parse(text).ok());
-    known.filter(|period| !period.is_zero()).ok_or_else(|| format!("{text:?} is no duration such as 1m"))
+    known.filter(|period| !period.is_zero()).ok_or_else(|| LabelError::value(text, "duration such as 1m"))
 }
 
 /// What browsers are told about pages of other origins, and where clients without TLS go.
-fn shared(tree: &Tree) -> Result<HeaderChanges, String> {
+fn shared(tree: &Tree) -> Result<HeaderChanges, LabelError> {
     let list = |key: &str| -> Vec<String> { tree.list(key).into_iter().map(str::to_owned).collect() };
     let joined = |key: &str| {
         let value = HeaderValue::from_str(&list(key).join(","));
-        value.map_err(|_| format!("headers.{key} is no value of a header"))
+        value.map_err(|_| LabelError::HeaderValue(key.to_owned()))
     };
     let has = |key: &str| tree.text(key).is_some();
     let mut preflight = Vec::new();
@@ -193,15 +202,15 @@ fn shared(tree: &Tree) -> Result<HeaderChanges, String> {
     Ok(HeaderChanges { cors, redirect, ..HeaderChanges::default() })
 }
 
-fn headers(tree: &Tree) -> Result<HeaderChanges, String> {
+fn headers(tree: &Tree) -> Result<HeaderChanges, LabelError> {
     let mut change = shared(tree)?;
     let name =
-        |text: &str| text.parse::<HeaderName>().map_err(|_| format!("{text:?} is no name of a header"));
+        |text: &str| text.parse::<HeaderName>().map_err(|_| LabelError::value(text, "name of a header"));
     let value =
-        |text: &str| HeaderValue::from_str(text).map_err(|_| format!("{text:?} is no value of a header"));
+        |text: &str| HeaderValue::from_str(text).map_err(|_| LabelError::value(text, "value of a header"));
     // An empty value removes the header.
     let pair = |key: &str, text: &str| {
-        Ok::<_, String>((name(key)?, (!text.is_empty()).then(|| value(text)).transpose()?))
+        Ok::<_, LabelError>((name(key)?, (!text.is_empty()).then(|| value(text)).transpose()?))
     };
     for (key, leaf) in tree.at("customrequestheaders").branches() {
         change.request.push(pair(key, leaf.value().unwrap_or_default())?);
@@ -213,7 +222,7 @@ fn headers(tree: &Tree) -> Result<HeaderChanges, String> {
         let Some(text) = leaf.value() else {
             match key {
                 "customrequestheaders" | "customresponseheaders" => continue,
-                _ => return Err(format!("headers.{key} is not supported")),
+                _ => return Err(LabelError::unsupported_option("headers", key)),
             }
         };
         let is_on = text.eq_ignore_ascii_case("true");
@@ -233,7 +242,7 @@ fn headers(tree: &Tree) -> Result<HeaderChanges, String> {
             "permissionspolicy" => ("permissions-policy", text.to_owned()),
             "contentsecuritypolicy" => ("content-security-policy", text.to_owned()),
             "framedeny" | "contenttypenosniff" | "browserxssfilter" => continue,
-            _ => return Err(format!("headers.{key} is not supported")),
+            _ => return Err(LabelError::unsupported_option("headers", key)),
         };
         change.response.push(pair(header, &value)?);
     }

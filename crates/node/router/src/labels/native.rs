@@ -1,10 +1,12 @@
 //! Gantry's own labels.
 
+use super::error::LabelError;
 use super::{EntryPoints, Route, Scheme, ServiceRoutes, Target};
 use crate::auth::Users;
 use crate::middleware::{Middleware, Redirect};
 use crate::rate::RateLimit;
 use crate::rule::{self, Rule};
+use gantry_model::error::chain;
 use gantry_model::http_ingress::HttpIngressService;
 use std::sync::Arc;
 
@@ -26,8 +28,8 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
                 options.warnings.push(format!("{reason}; nobody gets an answer until it is right"));
                 closed = Some(reason);
             }
-            Err(reason) => {
-                let reason = format!("label {key}: {reason}");
+            Err(error) => {
+                let reason = format!("label {key}: {}", chain(&error));
                 options.warnings.push(format!("{reason}; nobody gets an answer until it is right"));
                 closed = Some(reason);
             }
@@ -96,7 +98,7 @@ impl Default for RouteOptions {
 
 impl RouteOptions {
     /// Takes one label. Returns whether it is known.
-    fn set(&mut self, name: &str, value: &str, service: &str) -> Result<bool, String> {
+    fn set(&mut self, name: &str, value: &str, service: &str) -> Result<bool, LabelError> {
         let list = || value.split(',').map(str::trim).filter(|value| !value.is_empty());
         self.is_used = true;
         match name {
@@ -108,26 +110,27 @@ impl RouteOptions {
                         && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
                 };
                 if let Some(bad) = list().find(|place| !is_host(place)) {
-                    return Err(format!(
-                        "{bad:?} is no host name such as shop.example.org, or shop.example.org/folder"
+                    return Err(LabelError::value(
+                        bad,
+                        "host name such as shop.example.org, or shop.example.org/folder",
                     ));
                 }
                 self.places = list().map(str::to_owned).collect();
             }
             "port" => {
                 let port = value.parse().ok().filter(|port| *port != 0);
-                self.target.port = Some(port.ok_or_else(|| format!("{value:?} is no port"))?);
+                self.target.port = Some(port.ok_or_else(|| LabelError::value(value, "port"))?);
             }
             "scheme" => {
                 self.target.scheme = match value {
                     "http" => Scheme::Http,
                     "h2c" | "grpc" => Scheme::H2c,
-                    _ => return Err(format!("{value:?} is neither http nor h2c")),
+                    _ => return Err(LabelError::Scheme(value.to_owned())),
                 }
             }
             "weight" => {
                 self.target.weight =
-                    value.parse().map_err(|_| format!("{value:?} is no whole number from 0"))?;
+                    value.parse().map_err(|_| LabelError::value(value, "whole number from 0"))?;
             }
             "sticky" => {
                 self.target.sticky = match value {
@@ -136,7 +139,7 @@ impl RouteOptions {
                     name if name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_')) => {
                         Some(name.to_owned())
                     }
-                    _ => return Err(format!("{value:?} is neither true nor the name of a cookie")),
+                    _ => return Err(LabelError::Sticky(value.to_owned())),
                 }
             }
             "tls" => {
@@ -152,7 +155,7 @@ impl RouteOptions {
                     "only" => EntryPoints::Both,
                     "off" => EntryPoints::Plain,
                     "both" => EntryPoints::Both,
-                    _ => return Err(format!("{value:?} is none of auto, only, off, both")),
+                    _ => return Err(LabelError::TlsMode(value.to_owned())),
                 }
             }
             "strip" => self.strips = value == "true",
@@ -164,13 +167,13 @@ impl RouteOptions {
             }
             "limit" => {
                 let average: f64 =
-                    value.parse().map_err(|_| format!("{value:?} is no number of requests in a second"))?;
+                    value.parse().map_err(|_| LabelError::value(value, "number of requests in a second"))?;
                 let rate = RateLimit::new(service, average, average.max(1.0))?;
                 self.middlewares.insert(0, Arc::new(Middleware::Limit(rate)));
             }
             "max-body" => {
                 let size = gantry_model::size::parse(value)
-                    .map_err(|_| format!("{value:?} is no size such as 10m"))?;
+                    .map_err(|_| LabelError::value(value, "size such as 10m"))?;
                 self.middlewares.push(Arc::new(Middleware::MaxBody(size)));
             }
             _ => return Ok(false),

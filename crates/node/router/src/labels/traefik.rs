@@ -1,11 +1,11 @@
 //! Labels that people have written for Traefik, in the forms of its versions 2 and 3.
 
+use super::error::LabelError;
 use super::tree::Tree;
-use super::{
-    EntryPoints, NOT_DEFINED, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target, TcpRoute, bare_name,
-};
+use super::{EntryPoints, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target, TcpRoute, bare_name};
 use crate::middleware::Middleware;
 use crate::rule::Rule;
+use gantry_model::error::chain as describe;
 use gantry_model::http_ingress::HttpIngressService;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
     for (name, router) in routers.branches() {
         match route(name, router, &labels, service, named, &mut options.warnings) {
             Ok(route) => options.routes.push(route),
-            Err(reason) => options.warnings.push(format!("route {name}: {reason}")),
+            Err(error) => options.warnings.push(format!("route {name}: {}", describe(&error))),
         }
     }
     for (path, known) in [
@@ -40,7 +40,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
     for (name, router) in tcp.branches() {
         match tcp_route(name, router, &labels) {
             Ok(route) => options.tcp.push(route),
-            Err(reason) => options.warnings.push(format!("TCP route {name}: {reason}")),
+            Err(error) => options.warnings.push(format!("TCP route {name}: {}", describe(&error))),
         }
     }
     if !labels.at("udp").is_empty() {
@@ -60,7 +60,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
                 text: service.name.clone(),
                 closed: None,
             }),
-            Err(reason) => options.warnings.push(reason),
+            Err(error) => options.warnings.push(describe(&error)),
         }
     }
 }
@@ -72,12 +72,12 @@ fn route(
     service: &HttpIngressService,
     named: &NamedMiddlewares,
     warnings: &mut Vec<String>,
-) -> Result<Route, String> {
+) -> Result<Route, LabelError> {
     let text = match router.text("rule") {
         Some(text) => text.to_owned(),
         None => format!("Host(`{}`)", service.name.replace('_', "-")),
     };
-    let rule = Rule::parse(&text).map_err(|reason| format!("rule {text}: {reason}"))?;
+    let rule = Rule::parse(&text).map_err(|source| LabelError::Rule { text: text.clone(), source })?;
     let name = name.to_owned();
     let open = Route {
         // It also counts if the route is closed: rights are asked for it without the middlewares of others.
@@ -91,7 +91,8 @@ fn route(
         closed: None,
     };
     let made = complete(open.clone(), router, labels, (named, &service.name), warnings);
-    Ok(made.unwrap_or_else(|reason| {
+    Ok(made.unwrap_or_else(|error| {
+        let reason = describe(&error);
         warnings.push(format!("route {name}: {reason}; nobody gets an answer until it is right"));
         Route { closed: Some(reason), ..open }
     }))
@@ -104,7 +105,7 @@ fn complete(
     labels: &Tree,
     named: (&NamedMiddlewares, &str),
     warnings: &mut Vec<String>,
-) -> Result<Route, String> {
+) -> Result<Route, LabelError> {
     for leaf in router.leaves() {
         let is_known =
             matches!(leaf.as_str(), "rule" | "entrypoints" | "middlewares" | "service" | "priority" | "tls")
@@ -113,7 +114,7 @@ fn complete(
                 || leaf.starts_with("tls.domains")
                 || leaf.starts_with("observability");
         if !is_known {
-            return Err(format!("{leaf} is not supported"));
+            return Err(LabelError::Unsupported(leaf));
         }
     }
     priority(router)?;
@@ -129,8 +130,9 @@ fn complete(
     Ok(Route { entry_points: doors, middlewares, target: target(labels, router.text("service"))?, ..route })
 }
 
-fn priority(router: &Tree) -> Result<Option<u64>, String> {
-    let number = |value: &str| value.parse().map_err(|_| format!("priority {value:?} is no whole number"));
+fn priority(router: &Tree) -> Result<Option<u64>, LabelError> {
+    let number =
+        |value: &str| value.parse().map_err(|_| LabelError::option_value("priority", value, "whole number"));
     router.text("priority").filter(|value| *value != "0").map(number).transpose()
 }
 
@@ -143,10 +145,10 @@ fn chain(
     (named, service): (&NamedMiddlewares, &str),
     warnings: &mut Vec<String>,
     left: &mut usize,
-) -> Result<Vec<Arc<Middleware>>, String> {
-    *left = left.checked_sub(1).ok_or_else(|| {
-        format!("the chains of middleware {name} have no end, or more than {MAX_MIDDLEWARES} links")
-    })?;
+) -> Result<Vec<Arc<Middleware>>, LabelError> {
+    *left = left
+        .checked_sub(1)
+        .ok_or_else(|| LabelError::ChainTooLong { name: name.to_owned(), limit: MAX_MIDDLEWARES })?;
     let mut all = Vec::new();
     for step in named.resolve(name, service)? {
         match &**step {
@@ -163,17 +165,13 @@ fn chain(
 }
 
 /// The names of entry points are free in Traefik. These are the ones in its documentation.
-fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, String> {
+fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError> {
     let mut entry_points = (false, false);
     for name in names {
         match name.to_ascii_lowercase().as_str() {
             "web" | "http" | "insecure" => entry_points.0 = true,
             "websecure" | "web-secure" | "web_secure" | "https" | "secure" => entry_points.1 = true,
-            _ => {
-                return Err(format!(
-                    "entry point {name} is not known: there are web (port 80) and websecure (port 443)"
-                ));
-            }
+            _ => return Err(LabelError::UnknownEntryPoint((*name).to_owned())),
         }
     }
     Ok(match entry_points {
@@ -186,18 +184,18 @@ fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, String> {
 }
 
 /// How the containers are reached. `name` is a service of Traefik, of which there may be several in the labels.
-fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
+fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
     let services = labels.at("http.services");
     let own = match name.map(bare_name) {
         Some(name) if name == "noop" => return Ok(Target::default()),
         Some(name) => services
             .branches()
             .find(|(own, _)| *own == name)
-            .ok_or_else(|| format!("service {name} {NOT_DEFINED}"))?,
+            .ok_or_else(|| LabelError::UndefinedService(name.clone()))?,
         None => match services.branches().collect::<Vec<_>>().as_slice() {
             [] => return Ok(Target::default()),
             [one] => *one,
-            _ => return Err("it does not say which of the services it leads to".to_owned()),
+            _ => return Err(LabelError::AmbiguousService),
         },
     };
     let (name, service) = (own.0, own.1.at("loadbalancer"));
@@ -215,21 +213,20 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
             );
         if leaf.starts_with("weighted.") {
             // A route that leads to another service's containers would get round that one's labels.
-            return Err(format!(
-                "{leaf} of service {name} is not supported: give each service the same rule and a loadbalancer.server.weight"
-            ));
+            return Err(LabelError::WeightedService { service: name.to_owned(), option: leaf });
         }
         if !is_known {
-            return Err(format!("{leaf} of service {name} is not supported"));
+            return Err(LabelError::UnsupportedServiceOption { service: name.to_owned(), option: leaf });
         }
     }
     let scheme = match service.text("server.scheme").unwrap_or("http").to_ascii_lowercase().as_str() {
         "http" => Scheme::Http,
         "h2c" => Scheme::H2c,
-        other => return Err(format!("containers can't be asked by {other}: use http or h2c")),
+        other => return Err(LabelError::ServerScheme(other.to_owned())),
     };
     let weight = service.text("server.weight").unwrap_or("1");
-    let weight: u16 = weight.parse().map_err(|_| format!("weight {weight:?} is no whole number from 0"))?;
+    let weight: u16 =
+        weight.parse().map_err(|_| LabelError::option_value("weight", weight, "whole number from 0"))?;
     let sticky = service.at("sticky");
     let cookie = sticky.text("cookie.name").unwrap_or("gantry-task").to_owned();
     let is_sticky = !sticky.is_empty() && sticky.text("cookie").is_none_or(|value| value != "false");
@@ -243,21 +240,21 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
     })
 }
 
-fn port(service: &Tree) -> Result<Option<u16>, String> {
-    let number = |text: &str| text.parse().map_err(|_| format!("{text:?} is no port"));
+fn port(service: &Tree) -> Result<Option<u16>, LabelError> {
+    let number = |text: &str| text.parse().map_err(|_| LabelError::value(text, "port"));
     service.text("server.port").map(number).transpose()
 }
 
-fn tcp_route(name: &str, router: &Tree, labels: &Tree) -> Result<TcpRoute, String> {
-    let text = router.text("rule").ok_or("it has no rule")?;
+fn tcp_route(name: &str, router: &Tree, labels: &Tree) -> Result<TcpRoute, LabelError> {
+    let text = router.text("rule").ok_or(LabelError::NoTcpRule)?;
     let mut names = Vec::new();
     for part in text.split("||") {
         let inner = part.trim().strip_prefix("HostSNI(").and_then(|part| part.strip_suffix(')'));
-        let inner = inner.ok_or_else(|| format!("only HostSNI(`…`) is supported, not {text}"))?;
+        let inner = inner.ok_or_else(|| LabelError::TcpRule(text.to_owned()))?;
         names.extend(inner.split(',').map(|name| name.trim().trim_matches(['`', '"']).to_ascii_lowercase()));
     }
     if router.at("tls").is_empty() {
-        return Err("without TLS there is no name to tell connections apart: publish the port".to_owned());
+        return Err(LabelError::TcpWithoutTls);
     }
     let services = labels.at("tcp.services");
     let wanted = router.text("service").map(str::to_ascii_lowercase);
@@ -267,9 +264,7 @@ fn tcp_route(name: &str, router: &Tree, labels: &Tree) -> Result<TcpRoute, Strin
         (Some((_, service)), None) => port(service.at("loadbalancer"))?,
         _ => None,
     };
-    let port = Some(port.ok_or_else(|| {
-        format!("the label traefik.tcp.services.{name}.loadbalancer.server.port is missing")
-    })?);
+    let port = Some(port.ok_or_else(|| LabelError::NoTcpPort(name.to_owned()))?);
     let ends_tls = !router.flag("tls.passthrough");
     Ok(TcpRoute { names, ends_tls, target: Target { port, ..Target::default() } })
 }

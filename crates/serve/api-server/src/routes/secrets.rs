@@ -66,7 +66,8 @@ async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataS
 pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
     if spec.labels.contains_key(CERTIFICATE_LABEL) {
         let pem = STANDARD.decode(&spec.data).unwrap_or_default();
-        gantry_router::check_certificate(&pem).map_err(|reason| {
+        gantry_router::check_certificate(&pem).map_err(|error| {
+            let reason = gantry_model::error::chain(&error);
             ApiError::bad_request(format!(
                 "secret {} can't be a certificate of the front door: {reason}",
                 spec.name
