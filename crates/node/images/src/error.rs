@@ -14,6 +14,7 @@ use crate::layer::LayerError;
 
 mod signature;
 
+pub(crate) use signature::{InvalidPolicy, KeyFileError, RuleError, UnsupportedKey};
 pub use signature::{PolicyError, SignatureError};
 
 /// Result of an operation on images.

@@ -147,28 +147,48 @@ pub struct Manifest {
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
+/// Why no container can be created from a manifest.
+#[derive(Debug, thiserror::Error)]
+pub enum NotAnImage {
+    /// The configuration has this media type, which is not that of an image.
+    #[error("it is of an artifact and not of an image: its configuration is {0:?}")]
+    Artifact(String),
+    /// A layer is encrypted.
+    #[error("layers.{number}: {media_type:?} is encrypted")]
+    EncryptedLayer {
+        /// The index of the layer.
+        number: usize,
+        /// Its media type.
+        media_type: String,
+    },
+    /// A layer is not a file system layer.
+    #[error("layers.{number}: {media_type:?} is not a layer that a container can have")]
+    UnknownLayer {
+        /// The index of the layer.
+        number: usize,
+        /// Its media type.
+        media_type: String,
+    },
+}
+
 impl Manifest {
     /// Whether a container can be made from it. Artifacts (charts, signatures, attestations) are manifests
     /// too.
-    pub fn check_is_image(&self) -> Result<(), String> {
+    pub fn check_is_image(&self) -> Result<(), NotAnImage> {
         let media_type = self.config.media_type.as_str();
         // The last ones are the types that old registries and builders wrote for images.
         let image =
             [OCI_CONFIG, DOCKER_CONFIG, "", "application/octet-stream", "application/json", "text/html"];
         if !image.contains(&media_type) {
-            return Err(format!(
-                "it is of an artifact and not of an image: its configuration is {media_type:?}"
-            ));
+            return Err(NotAnImage::Artifact(media_type.to_owned()));
         }
         for (number, layer) in self.layers.iter().enumerate() {
             let media_type = &layer.media_type;
             if media_type.ends_with("+encrypted") {
-                return Err(format!("layers.{number}: {media_type:?} is encrypted"));
+                return Err(NotAnImage::EncryptedLayer { number, media_type: media_type.clone() });
             }
             if !layer.is_layer() {
-                return Err(format!(
-                    "layers.{number}: {media_type:?} is not a layer that a container can have"
-                ));
+                return Err(NotAnImage::UnknownLayer { number, media_type: media_type.clone() });
             }
         }
         Ok(())

@@ -528,10 +528,10 @@ fn offered(index: &Index) -> String {
 }
 
 fn check_is_image(reference: &Reference, manifest: &Manifest) -> Result<()> {
-    manifest.check_is_image().map_err(|what| Error::Document {
+    manifest.check_is_image().map_err(|error| Error::Document {
         document: "manifest",
         image: reference.familiar(),
-        what,
+        what: error.to_string(),
     })
 }
 

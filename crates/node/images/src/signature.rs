@@ -12,12 +12,14 @@ mod signer;
 mod tally;
 
 use gantry_model::digest::Digest;
+use gantry_model::error::chain;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem;
 
-use crate::client::Client;
 pub use crate::client::Refusal;
+use crate::client::{Client, ClientError};
 pub use crate::error::{PolicyError, SignatureError};
 pub use policy::Policy;
 pub(crate) use policy::Rule;
@@ -56,8 +58,41 @@ enum Family {
     Notation,
 }
 
+/// Why a signature in the registry counts for no signer.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error("list the signatures")]
+    List(#[source] crate::error::Error),
+    #[error("fetch a signature")]
+    Fetch(#[source] ClientError),
+    #[error("only {0} signatures were read")]
+    TooMany(usize),
+    #[error("{document} is not valid")]
+    Json { document: &'static str, source: serde_json::Error },
+    #[error("a signature is for another image, {0}")]
+    OtherImage(String),
+    #[error("a signature of cosign lacks a part")]
+    MissingPart,
+    #[error("a payload is not that of an image's signature")]
+    PayloadType,
+    #[error("a signature's certificate")]
+    Certificate(#[source] pem::Error),
+    #[error("a bundle is an attestation and no signature")]
+    Attestation,
+    #[error("a JWS envelope is not valid")]
+    Jws(#[source] base64::DecodeError),
+    #[error("a COSE envelope is not valid")]
+    Cose,
+    #[error("a signature has the unknown type {content_type} or scheme {scheme}")]
+    UnknownType { content_type: String, scheme: String },
+    #[error("a signature has the critical header {0}, which is not supported")]
+    CriticalHeader(String),
+    #[error("a signature has expired at {0}")]
+    Expired(Timestamp),
+}
+
 /// A signature, or why it does not count.
-type ParsedSignature = Result<Signature, String>;
+type ParsedSignature = Result<Signature, Rejection>;
 
 impl Rule {
     /// Returns the signatures by which an image meets the rule. Each of the digests determines all of its content.
@@ -72,7 +107,7 @@ impl Rule {
             for reading in find::all(client, digest, now).await {
                 match reading {
                     Ok(signature) => self.evaluate(&signature, digest, now, &mut tally),
-                    Err(reason) => tally.reasons.push((None, reason)),
+                    Err(reason) => tally.reasons.push((None, chain(&reason))),
                 }
                 // Some hundred signatures of RSA take a while.
                 tokio::task::yield_now().await;
@@ -95,7 +130,7 @@ impl Rule {
                     // This is told only if the signer is missing all the same.
                     format!("a signature ({format}) fits {name}, but its key counts for another signer")
                 }
-                Err(reason) => format!("a signature ({format}) is not by {name}: {reason}"),
+                Err(reason) => format!("a signature ({format}) is not by {name}: {}", chain(&reason)),
             };
             tally.reasons.push((Some(number), reason));
         }
@@ -131,15 +166,11 @@ fn format_reasons(mut reasons: Vec<String>, missing: &[&str]) -> String {
 }
 
 /// Reads JSON for a [`ParsedSignature`].
-fn parse<'a, T: serde::Deserialize<'a>>(what: &str, text: &'a [u8]) -> Result<T, String> {
-    serde_json::from_slice(text).map_err(|error| format!("{what} is not valid: {error}"))
+fn parse<'a, T: serde::Deserialize<'a>>(document: &'static str, text: &'a [u8]) -> Result<T, Rejection> {
+    serde_json::from_slice(text).map_err(|source| Rejection::Json { document, source })
 }
 
 /// Refuses a signature of something else, which anybody can copy beside an image.
-fn is_about(signed: &str, digest: &Digest) -> Result<(), String> {
-    if signed == digest.to_string() {
-        Ok(())
-    } else {
-        Err(format!("a signature is for another image, {signed}"))
-    }
+fn is_about(signed: &str, digest: &Digest) -> Result<(), Rejection> {
+    if signed == digest.to_string() { Ok(()) } else { Err(Rejection::OtherImage(signed.to_owned())) }
 }

@@ -10,9 +10,11 @@ use gantry_linux::root::FileTime;
 
 use crate::tar_split::Recorder;
 
+mod header_error;
 mod pax;
 mod sparse;
 
+pub use header_error::HeaderError;
 pub use sparse::Segment;
 
 const BLOCK_SIZE: usize = 512;
@@ -34,7 +36,7 @@ pub enum TarError {
         /// Which entry, counted from 0.
         entry: u64,
         /// What is wrong.
-        what: &'static str,
+        what: HeaderError,
     },
     /// The archive's skeleton can't be written.
     #[error("write the archive's skeleton")]
@@ -196,7 +198,7 @@ impl<R: BufRead> TarReader<R> {
             // Before ustar a directory was a file whose name ends in a slash.
             0 if path.ends_with(b"/") => Kind::Directory,
             0 | b'0' | b'7' | b'S' => Kind::File,
-            _ => return Err(header.wrong("unknown type of entry")),
+            _ => return Err(header.wrong(HeaderError::UnknownType)),
         };
         self.old_kinds |= flag == b'7';
         // As in Go's archive/tar, only files have data, whatever the size field of other entries says.
@@ -216,7 +218,7 @@ impl<R: BufRead> TarReader<R> {
         if let Some(map) = &segments {
             sparse::check(map, size, self.remaining).map_err(|what| header.wrong(what))?;
         }
-        let id = |value: u64| u32::try_from(value).map_err(|_| header.wrong("owner is out of range"));
+        let id = |value: u64| u32::try_from(value).map_err(|_| header.wrong(HeaderError::OwnerOutOfRange));
         let modified = match side.modified {
             Some(time) => time,
             None => FileTime { seconds: header.signed(136, 12)?, nanoseconds: 0 },
@@ -342,7 +344,7 @@ impl<R: BufRead> TarReader<R> {
         }
         let header = Header { block: &block, entry: self.count };
         if !header.checksum_holds()? {
-            return Err(header.wrong("header checksum does not match"));
+            return Err(header.wrong(HeaderError::Checksum));
         }
         Ok(Some(block))
     }
@@ -373,7 +375,7 @@ impl<R: BufRead> TarReader<R> {
             let extension = Header { block: &block, entry: self.count };
             extension.segments(0, 21, &mut map)?;
             if map.len() > sparse::MAX_SEGMENTS {
-                return Err(header.wrong("sparse map is too long"));
+                return Err(header.wrong(HeaderError::MapTooLong));
             }
             more = block[504] != 0;
         }
@@ -383,7 +385,7 @@ impl<R: BufRead> TarReader<R> {
     fn pax_sparse(&mut self, found: &sparse::PaxSparse) -> Result<(Vec<Segment>, u64)> {
         let entry = self.count;
         let wrong = |what| TarError::Header { entry, what };
-        let real = found.real_size.ok_or_else(|| wrong("sparse entry without its real size"))?;
+        let real = found.real_size.ok_or_else(|| wrong(HeaderError::SparseWithoutSize))?;
         if !found.map_in_data {
             return Ok((found.map.clone(), real));
         }
@@ -392,7 +394,7 @@ impl<R: BufRead> TarReader<R> {
         let mut map = sparse::MapText::default();
         loop {
             if self.remaining < BLOCK_SIZE as u64 {
-                return Err(wrong("sparse map is longer than the entry"));
+                return Err(wrong(HeaderError::MapBeyondEntry));
             }
             let block = self.block()?.ok_or(TarError::Truncated)?;
             self.remaining -= BLOCK_SIZE as u64;
@@ -410,12 +412,12 @@ struct Header<'a> {
 }
 
 impl Header<'_> {
-    fn wrong(&self, what: &'static str) -> TarError {
+    fn wrong(&self, what: HeaderError) -> TarError {
         TarError::Header { entry: self.entry, what }
     }
 
     fn number(&self, at: usize, length: usize) -> Result<u64> {
-        u64::try_from(self.signed(at, length)?).map_err(|_| self.wrong("negative number in header"))
+        u64::try_from(self.signed(at, length)?).map_err(|_| self.wrong(HeaderError::NegativeNumber))
     }
 
     /// An octal number padded with spaces or NULs, or, with the top bit set, a big-endian two's complement (GNU).
@@ -428,18 +430,18 @@ impl Header<'_> {
                 let byte = if index == 0 && !negative { byte & 0x7f } else { *byte };
                 value = (value << 8) | i128::from(byte);
             }
-            return i64::try_from(value).map_err(|_| self.wrong("number in header is out of range"));
+            return i64::try_from(value).map_err(|_| self.wrong(HeaderError::NumberOutOfRange));
         }
         let text = field.iter().copied().skip_while(|b| *b == b' ' || *b == 0);
         let mut value: i64 = 0;
         for byte in text.take_while(|b| *b != b' ' && *b != 0) {
             if !(b'0'..=b'7').contains(&byte) {
-                return Err(self.wrong("number in header is not octal"));
+                return Err(self.wrong(HeaderError::NotOctal));
             }
             value = value
                 .checked_mul(8)
                 .map(|v| v + i64::from(byte - b'0'))
-                .ok_or_else(|| self.wrong("number in header is out of range"))?;
+                .ok_or_else(|| self.wrong(HeaderError::NumberOutOfRange))?;
         }
         Ok(value)
     }

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
 
-use super::{Family, ParsedSignature, Signature, is_about, parse};
+use super::{Family, ParsedSignature, Rejection, Signature, is_about, parse};
 
 pub(super) const SIMPLE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 /// The beginning of the types of all versions.
@@ -18,9 +18,8 @@ pub(super) const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
 pub(super) const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
 const STATEMENT: &str = "application/vnd.in-toto+json";
 
-fn decode(text: Option<&str>) -> Result<Vec<u8>, String> {
-    text.and_then(|text| STANDARD.decode(text).ok())
-        .ok_or_else(|| "a signature of cosign lacks a part".to_owned())
+fn decode(text: Option<&str>) -> Result<Vec<u8>, Rejection> {
+    text.and_then(|text| STANDARD.decode(text).ok()).ok_or(Rejection::MissingPart)
 }
 
 pub(super) fn simple(
@@ -30,15 +29,14 @@ pub(super) fn simple(
 ) -> ParsedSignature {
     let said: Value = parse("the payload of a signature", &payload)?;
     if said["critical"]["type"] != "cosign container image signature" {
-        return Err("a payload is not that of an image's signature".to_owned());
+        return Err(Rejection::PayloadType);
     }
     is_about(said["critical"]["image"]["docker-manifest-digest"].as_str().unwrap_or_default(), digest)?;
     let value = decode(annotations.get("dev.cosignproject.cosign/signature").map(String::as_str))?;
     let texts =
         ["dev.sigstore.cosign/certificate", "dev.sigstore.cosign/chain"].map(|key| annotations.get(key));
     let chain = texts.into_iter().flatten().flat_map(|text| CertificateDer::pem_slice_iter(text.as_bytes()));
-    let chain =
-        chain.collect::<Result<_, _>>().map_err(|error| format!("a signature's certificate: {error}"))?;
+    let chain = chain.collect::<Result<_, _>>().map_err(Rejection::Certificate)?;
     Ok(Signature { format: "cosign", family: Family::Cosign, message: payload, value, chain })
 }
 
@@ -48,7 +46,7 @@ pub(super) fn bundle(text: &[u8], digest: &Digest) -> ParsedSignature {
     let payload = decode(envelope["payload"].as_str())?;
     let said: Value = parse("the statement of a bundle", &payload)?;
     if said["predicateType"] != SIGN_PREDICATE {
-        return Err("a bundle is an attestation and no signature".to_owned());
+        return Err(Rejection::Attestation);
     }
     is_about(
         &format!("sha256:{}", said["subject"][0]["digest"]["sha256"].as_str().unwrap_or_default()),

@@ -1,10 +1,9 @@
 //! The places of signatures in a registry: cosign's tag `sha256-….sig`, and the referrers of a digest.
 
 use gantry_model::digest::Digest;
-use gantry_model::error::chain;
 use jiff::Timestamp;
 
-use super::{ParsedSignature, cosign, notation, parse};
+use super::{ParsedSignature, Rejection, cosign, notation, parse};
 use crate::client::{Client, ClientError};
 use crate::oci::{Descriptor, Manifest};
 use crate::referrer;
@@ -28,21 +27,22 @@ pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec
         Ok(listed) => {
             selectors.extend(listed.iter().filter(|it| may_sign(it)).map(|it| it.digest.to_string()))
         }
-        Err(error) => readings.push(Err(format!("list the signatures: {}", chain(&error)))),
+        Err(error) => readings.push(Err(Rejection::List(error))),
     }
     for selector in selectors.iter().take(MAX_SIGNATURES) {
         match collect(client, selector, digest, now, &mut readings).await {
             Ok(()) | Err(ClientError::NotFound { .. }) => {}
             Err(error) => {
-                readings.push(Err(format!("fetch a signature: {}", chain(&error))));
+                let is_transient = error.is_transient();
+                readings.push(Err(Rejection::Fetch(error)));
                 // A registry that fails would be asked again and again, each time with patience.
-                if error.is_transient() {
+                if is_transient {
                     break;
                 }
             }
         }
         if readings.len() >= MAX_SIGNATURES {
-            readings.push(Err(format!("only {MAX_SIGNATURES} signatures were read")));
+            readings.push(Err(Rejection::TooMany(MAX_SIGNATURES)));
             break;
         }
     }

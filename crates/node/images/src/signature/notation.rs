@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use serde::Deserialize;
 
-use super::{Family, ParsedSignature, Signature, is_about, parse};
+use super::{Family, ParsedSignature, Rejection, Signature, is_about, parse};
 
 pub(super) const ARTIFACT: &str = "application/vnd.cncf.notary.signature";
 pub(super) const JWS: &str = "application/jose+json";
@@ -30,15 +30,18 @@ struct Protected {
 }
 
 impl Protected {
-    fn check(&self, payload: &[u8], digest: &Digest, now: Timestamp) -> Result<(), String> {
+    fn check(&self, payload: &[u8], digest: &Digest, now: Timestamp) -> Result<(), Rejection> {
         if self.cty != PAYLOAD || self.scheme != "notary.x509" {
-            return Err(format!("a signature has the unknown type {} or scheme {}", self.cty, self.scheme));
+            return Err(Rejection::UnknownType {
+                content_type: self.cty.clone(),
+                scheme: self.scheme.clone(),
+            });
         }
         if let Some(unknown) = self.crit.iter().find(|name| ![SCHEME, EXPIRY].contains(&name.as_str())) {
-            return Err(format!("a signature has the critical header {unknown}, which is not supported"));
+            return Err(Rejection::CriticalHeader(unknown.clone()));
         }
         if let Some(expiry) = self.expiry.filter(|expiry| *expiry <= now) {
-            return Err(format!("a signature has expired at {expiry}"));
+            return Err(Rejection::Expired(expiry));
         }
         let said: serde_json::Value = parse("the payload of a signature", payload)?;
         is_about(said["targetArtifact"]["digest"].as_str().unwrap_or_default(), digest)
@@ -58,8 +61,7 @@ pub(super) fn jws(text: &[u8], digest: &Digest, now: Timestamp) -> ParsedSignatu
         x5c: Vec<String>,
     }
     let envelope: Envelope = parse("a JWS envelope", text)?;
-    let wrong = |error| format!("a JWS envelope is not valid: {error}");
-    let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).map_err(wrong);
+    let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).map_err(Rejection::Jws);
     let protected: Protected = parse("the header of a JWS envelope", &decode(&envelope.protected)?)?;
     protected.check(&decode(&envelope.payload)?, digest, now)?;
     let chain = envelope.header.x5c.iter().map(|text| STANDARD.decode(text).map(CertificateDer::from));
@@ -68,12 +70,12 @@ pub(super) fn jws(text: &[u8], digest: &Digest, now: Timestamp) -> ParsedSignatu
         family: Family::Notation,
         message: format!("{}.{}", envelope.protected, envelope.payload).into_bytes(),
         value: decode(&envelope.signature)?,
-        chain: chain.collect::<Result<_, _>>().map_err(wrong)?,
+        chain: chain.collect::<Result<_, _>>().map_err(Rejection::Jws)?,
     })
 }
 
 pub(super) fn cose(bytes: &[u8], digest: &Digest, now: Timestamp) -> ParsedSignature {
-    let (protected, payload, signature) = cose_parts(bytes).ok_or("a COSE envelope is not valid")?;
+    let (protected, payload, signature) = cose_parts(bytes).ok_or(Rejection::Cose)?;
     protected.check(&payload, digest, now)?;
     Ok(signature)
 }
@@ -121,8 +123,13 @@ mod tests {
             let protected = Protected { cty, scheme, crit: vec![critical.to_owned()], expiry: None };
             protected.check(payload.as_bytes(), &digest, Timestamp::UNIX_EPOCH)
         };
-        assert_eq!(check(SCHEME), Ok(()));
-        assert!(check("io.cncf.notary.verificationPlugin").unwrap_err().contains("verificationPlugin"));
+        check(SCHEME).unwrap();
+        assert!(
+            check("io.cncf.notary.verificationPlugin")
+                .unwrap_err()
+                .to_string()
+                .contains("verificationPlugin")
+        );
     }
 
     #[test]

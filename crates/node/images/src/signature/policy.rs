@@ -6,7 +6,7 @@ use gantry_model::reference::{DEFAULT_DOMAIN, Reference};
 use serde::Deserialize;
 
 use super::signer::{RawSigner, Signer};
-use crate::error::PolicyError;
+use crate::error::{InvalidPolicy, PolicyError, RuleError};
 
 /// Docker Hub's other names.
 const HUB: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
@@ -75,27 +75,24 @@ impl Names {
 impl Policy {
     /// Reads the file, and the keys and certificates that it names. Blocks.
     pub fn read(path: &Path) -> Result<Policy, PolicyError> {
-        let read = || {
+        let read = || -> Result<Policy, InvalidPolicy> {
             let file: File = serde_json::from_slice(&std::fs::read(path)?)?;
             let dir = path.parent().unwrap_or(Path::new("/"));
             let rule = |written: RawRule| {
                 let images = written.images.clone();
-                Rule::new(written, dir).map_err(|reason| format!("the rule for {images}: {reason}"))
+                Rule::new(written, dir).map_err(|source| InvalidPolicy::Rule { images, source })
             };
             let rules: Vec<Rule> = file.rules.into_iter().map(rule).collect::<Result<_, _>>()?;
             for (place, rule) in rules.iter().enumerate() {
                 if let Some(earlier) = rules[..place].iter().find(|earlier| earlier.names.cover(&rule.names))
                 {
-                    let (images, earlier) = (&rule.images, &earlier.images);
-                    return Err(format!(
-                        "the rule for {images} never counts, because that for {earlier} comes first"
-                    )
-                    .into());
+                    let (images, earlier) = (rule.images.clone(), earlier.images.clone());
+                    return Err(InvalidPolicy::Shadowed { images, earlier });
                 }
             }
             Ok(Policy(rules))
         };
-        read().map_err(|source| PolicyError { path: path.to_owned(), source })
+        read().map_err(|source| PolicyError { path: path.to_owned(), source: Box::new(source) })
     }
 
     /// The rule for an image; `None` if it needs no signature.
@@ -109,14 +106,14 @@ impl Policy {
 }
 
 impl Rule {
-    fn new(written: RawRule, dir: &Path) -> Result<Rule, String> {
+    fn new(written: RawRule, dir: &Path) -> Result<Rule, RuleError> {
         let RawRule { images, needs, signers } = written;
         match (needs, signers.is_empty()) {
-            (Threshold::All, true) => return Err("it needs all signers, and names none".to_owned()),
-            (Threshold::Nothing, false) => return Err("it needs nothing, and names signers".to_owned()),
+            (Threshold::All, true) => return Err(RuleError::NoSigners),
+            (Threshold::Nothing, false) => return Err(RuleError::UnusedSigners),
             _ => {}
         }
-        let names = names(&images).ok_or("expected *, REGISTRY/PATH/* or a name without a tag")?;
+        let names = names(&images).ok_or(RuleError::Pattern)?;
         let signers = signers.into_iter().map(|signer| Signer::read(signer, dir));
         Ok(Rule { images, names, needs, signers: signers.collect::<Result<_, _>>()? })
     }

@@ -9,9 +9,12 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 use serde::Deserialize;
 use x509_parser::objects::{oid_registry, oid2abbrev};
-use x509_parser::prelude::{FromDer, GeneralName, SubjectPublicKeyInfo, X509Certificate};
+use x509_parser::prelude::{
+    ASN1Time, FromDer, GeneralName, SubjectPublicKeyInfo, X509Certificate, X509Error,
+};
 
 use super::{Family, Signature};
+use crate::error::{KeyFileError, RuleError, UnsupportedKey};
 
 /// The extended key usage "code signing", 1.3.6.1.5.5.7.3.3 (RFC 5280, 4.2.1.12).
 const CODE_SIGNING: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 3];
@@ -50,76 +53,77 @@ struct CertIdentity {
     subject: std::collections::BTreeMap<String, String>,
 }
 
+/// Why a signature was not made by a signer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Mismatch {
+    #[error("it has no certificate")]
+    NoCertificate,
+    #[error("its certificate")]
+    Malformed(#[source] x509_parser::nom::Err<X509Error>),
+    #[error("its certificate is valid from {from} to {to}")]
+    Validity { from: ASN1Time, to: ASN1Time },
+    #[error("its certificate is not trusted")]
+    Untrusted(#[source] webpki::Error),
+    #[error("its certificate is that of {subject} {names:?}")]
+    Identity { subject: String, names: Vec<String> },
+    #[error(transparent)]
+    Unsupported(#[from] UnsupportedKey),
+    #[error("the key does not fit")]
+    Key,
+}
+
 impl Signer {
     /// Reads its file, whose path may be relative to a folder.
-    pub fn read(written: RawSigner, dir: &Path) -> Result<Signer, String> {
+    pub fn read(written: RawSigner, dir: &Path) -> Result<Signer, RuleError> {
         let RawSigner { name, key, authority, identity, subject } = written;
-        let failed = |path: &Path, reason: &dyn std::fmt::Display| {
-            format!("read {}: {reason}", dir.join(path).display())
-        };
         let (file, trust_root) = match (&key, &authority) {
             (Some(path), None) if identity.is_none() && subject.is_empty() => {
-                let der =
-                    SubjectPublicKeyInfoDer::from_pem_file(dir.join(path)).map_err(
-                        |reason| match reason {
-                            pem::Error::NoItemsFound => {
-                                failed(path, &"it has no PUBLIC KEY; a private one does not belong here")
-                            }
-                            reason => failed(path, &reason),
-                        },
-                    )?;
-                let (_, info) =
-                    SubjectPublicKeyInfo::from_der(&der).map_err(|reason| failed(path, &reason))?;
-                (path, TrustRoot::Key(Key::from_spki(&info).map_err(|reason| failed(path, &reason))?))
+                (path, read_key(&dir.join(path)).map(TrustRoot::Key))
             }
             (None, Some(path)) => {
-                let all = CertificateDer::pem_file_iter(dir.join(path)).and_then(Iterator::collect);
-                let authorities: Vec<_> = all.map_err(|reason| failed(path, &reason))?;
-                if authorities.is_empty() {
-                    return Err(failed(path, &"it has no certificate"));
-                }
-                (
-                    path,
-                    TrustRoot::Certificate {
-                        authorities,
-                        holder: CertIdentity { identity: identity.clone(), subject },
-                    },
-                )
+                let holder = CertIdentity { identity: identity.clone(), subject };
+                let authorities = read_authorities(&dir.join(path));
+                (path, authorities.map(|authorities| TrustRoot::Certificate { authorities, holder }))
             }
-            _ => {
-                return Err(
-                    "a signer has either a key or an authority; identity and subject go with an authority"
-                        .to_owned(),
-                );
-            }
+            _ => return Err(RuleError::SignerFields),
         };
+        let trust_root = trust_root.map_err(|source| RuleError::KeyFile { path: dir.join(file), source })?;
         Ok(Signer { name: name.or(identity).unwrap_or_else(|| file.display().to_string()), trust_root })
     }
 
     /// Returns the bytes of the key that has made a signature, or says why it is not this signer's.
-    pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<Vec<u8>, String> {
+    pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<Vec<u8>, Mismatch> {
         let (authorities, holder) = match &self.trust_root {
             TrustRoot::Key(key) => return key.has_made(signature),
             TrustRoot::Certificate { authorities, holder } => (authorities, holder),
         };
-        let (own, between) = signature.chain.split_first().ok_or("it has no certificate")?;
-        let (_, certificate) =
-            X509Certificate::from_der(own).map_err(|reason| format!("its certificate: {reason}"))?;
+        let (own, between) = signature.chain.split_first().ok_or(Mismatch::NoCertificate)?;
+        let (_, certificate) = X509Certificate::from_der(own).map_err(Mismatch::Malformed)?;
         let validity = certificate.validity();
         if !(validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now.as_second()) {
-            return Err(format!(
-                "its certificate is valid from {} to {}",
-                validity.not_before, validity.not_after
-            ));
+            return Err(Mismatch::Validity { from: validity.not_before, to: validity.not_after });
         }
         // A certificate that the administrator names itself needs nobody to vouch for it.
         if !authorities.contains(own) {
-            leads_to(authorities, own, between, now)
-                .map_err(|reason| format!("its certificate is not trusted: {reason}"))?;
+            leads_to(authorities, own, between, now).map_err(Mismatch::Untrusted)?;
         }
         holder.holds(&certificate)?;
         Key::from_spki(certificate.public_key())?.has_made(signature)
     }
+}
+
+fn read_key(path: &Path) -> Result<Key, KeyFileError> {
+    let der = match SubjectPublicKeyInfoDer::from_pem_file(path) {
+        Err(pem::Error::NoItemsFound) => return Err(KeyFileError::NoPublicKey),
+        der => der?,
+    };
+    let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(KeyFileError::Der)?;
+    Ok(Key::from_spki(&info)?)
+}
+
+fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, KeyFileError> {
+    let authorities = CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?;
+    if authorities.is_empty() { Err(KeyFileError::NoCertificate) } else { Ok(authorities) }
 }
 
 fn leads_to(
@@ -137,7 +141,7 @@ fn leads_to(
 }
 
 impl CertIdentity {
-    fn holds(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+    fn holds(&self, certificate: &X509Certificate<'_>) -> Result<(), Mismatch> {
         let extension = certificate.subject_alternative_name().ok().flatten();
         let names =
             extension.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
@@ -158,7 +162,8 @@ impl CertIdentity {
         {
             return Ok(());
         }
-        Err(format!("its certificate is that of {} {names:?}", certificate.subject()))
+        let names = names.into_iter().map(str::to_owned).collect();
+        Err(Mismatch::Identity { subject: certificate.subject().to_string(), names })
     }
 }
 
@@ -178,7 +183,7 @@ enum Kind {
 }
 
 impl Key {
-    fn from_spki(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
+    fn from_spki(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, UnsupportedKey> {
         let curve =
             info.algorithm.parameters.as_ref().and_then(|curve| Some(curve.as_oid().ok()?.to_id_string()));
         // RFC 5480, 2.1.1; RFC 3279, 2.3.1; RFC 8410, 3.
@@ -187,13 +192,13 @@ impl Key {
             ("1.2.840.10045.2.1", Some("1.3.132.0.34")) => Kind::P384,
             ("1.2.840.113549.1.1.1", _) => Kind::Rsa,
             ("1.3.101.112", _) => Kind::Ed25519,
-            _ => return Err("the key is none of P-256, P-384, RSA and Ed25519".to_owned()),
+            _ => return Err(UnsupportedKey),
         };
         Ok(Key { kind, bytes: info.subject_public_key.data.to_vec() })
     }
 
     /// The key alone decides about the algorithms. What a signature says about them is not believed.
-    fn has_made(&self, signature: &Signature) -> Result<Vec<u8>, String> {
+    fn has_made(&self, signature: &Signature) -> Result<Vec<u8>, Mismatch> {
         use ring::signature::*;
         let algorithms: &[&'static dyn VerificationAlgorithm] = match (signature.family, self.kind) {
             (Family::Cosign, Kind::P256) => &[&ECDSA_P256_SHA256_ASN1],
@@ -211,10 +216,6 @@ impl Key {
                 .verify(&signature.message, &signature.value)
                 .is_ok()
         };
-        if algorithms.iter().any(fits) {
-            Ok(self.bytes.clone())
-        } else {
-            Err("the key does not fit".to_owned())
-        }
+        if algorithms.iter().any(fits) { Ok(self.bytes.clone()) } else { Err(Mismatch::Key) }
     }
 }

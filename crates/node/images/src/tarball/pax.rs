@@ -3,7 +3,7 @@
 use gantry_linux::root::FileTime;
 
 use super::sparse::{PaxSparse, Segment};
-use super::{Result, TarError};
+use super::{HeaderError, Result, TarError};
 
 const XATTR: &[u8] = b"SCHILY.xattr.";
 const SPARSE: &[u8] = b"GNU.sparse.";
@@ -26,19 +26,19 @@ impl ExtendedHeader {
     pub fn read_pax(&mut self, mut text: &[u8], entry: u64) -> Result<()> {
         let wrong = |what| TarError::Header { entry, what };
         while !text.is_empty() {
-            let (record, rest) = split_record(text).ok_or_else(|| wrong("malformed PAX record"))?;
+            let (record, rest) = split_record(text).ok_or_else(|| wrong(HeaderError::PaxRecord))?;
             text = rest;
             let equals =
-                record.iter().position(|b| *b == b'=').ok_or_else(|| wrong("malformed PAX record"))?;
+                record.iter().position(|b| *b == b'=').ok_or_else(|| wrong(HeaderError::PaxRecord))?;
             let (key, value) = (&record[..equals], &record[equals + 1..]);
             self.set(key, value).map_err(wrong)?;
         }
         Ok(())
     }
 
-    fn set(&mut self, key: &[u8], value: &[u8]) -> std::result::Result<(), &'static str> {
+    fn set(&mut self, key: &[u8], value: &[u8]) -> std::result::Result<(), HeaderError> {
         let text = |value: &[u8]| match value.contains(&0) {
-            true => Err("PAX record with a NUL"),
+            true => Err(HeaderError::PaxNul),
             // An empty value removes the record (POSIX pax, extended header).
             false => Ok((!value.is_empty()).then(|| value.to_vec())),
         };
@@ -61,25 +61,25 @@ impl ExtendedHeader {
         Ok(())
     }
 
-    fn set_sparse(&mut self, name: &[u8], value: &[u8]) -> std::result::Result<(), &'static str> {
+    fn set_sparse(&mut self, name: &[u8], value: &[u8]) -> std::result::Result<(), HeaderError> {
         let sparse = self.sparse.get_or_insert_default();
         match name {
             b"major" if value == b"1" => sparse.map_in_data = true,
-            b"major" | b"minor" if value != b"0" => return Err("unknown version of the sparse format"),
+            b"major" | b"minor" if value != b"0" => return Err(HeaderError::SparseVersion),
             b"name" => sparse.name = Some(value.to_vec()),
             b"size" | b"realsize" => sparse.real_size = number(value)?,
             b"offset" => sparse.pending_offset = number(value)?,
             b"numbytes" => {
-                let offset = sparse.pending_offset.take().ok_or("sparse segment without offset")?;
-                let length = number(value)?.ok_or("sparse segment without length")?;
+                let offset = sparse.pending_offset.take().ok_or(HeaderError::SegmentWithoutOffset)?;
+                let length = number(value)?.ok_or(HeaderError::SegmentWithoutLength)?;
                 sparse.push(Segment { offset, length })?;
             }
             b"map" => {
                 let numbers: Vec<&[u8]> = value.split(|b| *b == b',').collect();
                 for pair in numbers.chunks(2) {
-                    let [offset, length] = pair else { return Err("sparse map of odd length") };
+                    let [offset, length] = pair else { return Err(HeaderError::MapOddLength) };
                     let segment = number(offset)?.zip(number(length)?);
-                    let (offset, length) = segment.ok_or("sparse map with an empty number")?;
+                    let (offset, length) = segment.ok_or(HeaderError::MapEmptyNumber)?;
                     sparse.push(Segment { offset, length })?;
                 }
             }
@@ -96,20 +96,20 @@ fn split_record(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((record.strip_suffix(b"\n")?, &text[length..]))
 }
 
-pub(super) fn number(value: &[u8]) -> std::result::Result<Option<u64>, &'static str> {
+pub(super) fn number(value: &[u8]) -> std::result::Result<Option<u64>, HeaderError> {
     if value.is_empty() {
         return Ok(None);
     }
-    let text = std::str::from_utf8(value).map_err(|_| "PAX number is not decimal")?;
-    text.parse().map(Some).map_err(|_| "PAX number is not decimal")
+    let text = std::str::from_utf8(value).map_err(|_| HeaderError::PaxNumber)?;
+    text.parse().map(Some).map_err(|_| HeaderError::PaxNumber)
 }
 
 /// Seconds with an optional fraction; negative before 1970.
-fn time(value: &[u8]) -> std::result::Result<Option<FileTime>, &'static str> {
+fn time(value: &[u8]) -> std::result::Result<Option<FileTime>, HeaderError> {
     if value.is_empty() {
         return Ok(None);
     }
-    let wrong = "PAX time is not decimal";
+    let wrong = HeaderError::PaxTime;
     let text = std::str::from_utf8(value).map_err(|_| wrong)?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     if !fraction.bytes().all(|b| b.is_ascii_digit()) {

@@ -1,5 +1,6 @@
 //! The map of a sparse entry: the parts of the file for which the archive has data.
 
+use super::HeaderError;
 use super::pax::number;
 
 /// The most segments of one file.
@@ -25,9 +26,9 @@ pub(super) struct PaxSparse {
 }
 
 impl PaxSparse {
-    pub fn push(&mut self, segment: Segment) -> Result<(), &'static str> {
+    pub fn push(&mut self, segment: Segment) -> Result<(), HeaderError> {
         if self.map.len() == MAX_SEGMENTS {
-            return Err("sparse map is too long");
+            return Err(HeaderError::MapTooLong);
         }
         self.map.push(segment);
         Ok(())
@@ -43,18 +44,18 @@ pub(super) struct MapText {
 
 impl MapText {
     /// Takes whole lines out of `text`; returns the map when it is complete.
-    pub fn feed(&mut self, text: &mut Vec<u8>) -> Result<Option<Vec<Segment>>, &'static str> {
+    pub fn feed(&mut self, text: &mut Vec<u8>) -> Result<Option<Vec<Segment>>, HeaderError> {
         while self.count.is_none_or(|count| self.numbers.len() < count * 2) {
             let Some(end) = text.iter().position(|b| *b == b'\n') else {
-                return if text.len() > 1024 { Err("sparse map without line ends") } else { Ok(None) };
+                return if text.len() > 1024 { Err(HeaderError::MapWithoutNewlines) } else { Ok(None) };
             };
             let line: Vec<u8> = text.drain(..=end).collect();
-            let value = number(&line[..end])?.ok_or("sparse map with an empty number")?;
+            let value = number(&line[..end])?.ok_or(HeaderError::MapEmptyNumber)?;
             match self.count {
                 Some(_) => self.numbers.push(value),
                 None => {
                     let count = usize::try_from(value).ok().filter(|count| *count <= MAX_SEGMENTS);
-                    self.count = Some(count.ok_or("sparse map is too long")?);
+                    self.count = Some(count.ok_or(HeaderError::MapTooLong)?);
                 }
             }
         }
@@ -64,21 +65,21 @@ impl MapText {
 }
 
 /// Checks that segments ascend, lie within the file, and match the stored data exactly.
-pub(super) fn check(map: &[Segment], size: u64, stored: u64) -> Result<(), &'static str> {
+pub(super) fn check(map: &[Segment], size: u64, stored: u64) -> Result<(), HeaderError> {
     let mut end = 0u64;
     let mut sum = 0u64;
     for segment in map {
         if segment.offset < end {
-            return Err("sparse map does not ascend");
+            return Err(HeaderError::MapUnordered);
         }
-        end = segment.offset.checked_add(segment.length).ok_or("sparse map is out of range")?;
+        end = segment.offset.checked_add(segment.length).ok_or(HeaderError::MapOutOfRange)?;
         sum += segment.length;
     }
     if end > size {
-        return Err("sparse map reaches beyond the file");
+        return Err(HeaderError::MapBeyondFile);
     }
     if sum != stored {
-        return Err("sparse map does not match the stored data");
+        return Err(HeaderError::MapSizeMismatch);
     }
     Ok(())
 }

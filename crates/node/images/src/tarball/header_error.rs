@@ -1,0 +1,75 @@
+//! The ways in which the header of a tar entry can be malformed.
+
+/// What is wrong with a header, its PAX records or its sparse map.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum HeaderError {
+    /// The checksum is wrong.
+    #[error("header checksum does not match")]
+    Checksum,
+    /// The type flag is unknown.
+    #[error("unknown type of entry")]
+    UnknownType,
+    /// The UID or GID does not fit in 32 bits.
+    #[error("owner is out of range")]
+    OwnerOutOfRange,
+    /// An unsigned field is negative.
+    #[error("negative number in header")]
+    NegativeNumber,
+    /// A numeric field does not fit in 64 bits.
+    #[error("number in header is out of range")]
+    NumberOutOfRange,
+    /// A numeric field has a character that is not an octal digit.
+    #[error("number in header is not octal")]
+    NotOctal,
+    /// A PAX record is not of the form `LENGTH KEY=VALUE`.
+    #[error("malformed PAX record")]
+    PaxRecord,
+    /// A path in a PAX record contains a NUL byte.
+    #[error("PAX record with a NUL")]
+    PaxNul,
+    /// A number in a PAX record or a sparse map is invalid.
+    #[error("PAX number is not decimal")]
+    PaxNumber,
+    /// A timestamp in a PAX record is invalid.
+    #[error("PAX time is not decimal")]
+    PaxTime,
+    /// The sparse format is not 0.0, 0.1 or 1.0.
+    #[error("unknown version of the sparse format")]
+    SparseVersion,
+    /// The size of the expanded file is missing.
+    #[error("sparse entry without its real size")]
+    SparseWithoutSize,
+    /// No `GNU.sparse.offset` precedes a `GNU.sparse.numbytes`.
+    #[error("sparse segment without offset")]
+    SegmentWithoutOffset,
+    /// `GNU.sparse.numbytes` is empty.
+    #[error("sparse segment without length")]
+    SegmentWithoutLength,
+    /// The last offset of the sparse map has no length.
+    #[error("sparse map of odd length")]
+    MapOddLength,
+    /// A number in the sparse map is missing.
+    #[error("sparse map with an empty number")]
+    MapEmptyNumber,
+    /// The sparse map has too many segments.
+    #[error("sparse map is too long")]
+    MapTooLong,
+    /// A line of the sparse map is too long.
+    #[error("sparse map without line ends")]
+    MapWithoutNewlines,
+    /// The entry ends within its sparse map.
+    #[error("sparse map is longer than the entry")]
+    MapBeyondEntry,
+    /// Segments overlap or are out of order.
+    #[error("sparse map does not ascend")]
+    MapUnordered,
+    /// The end of a segment does not fit in 64 bits.
+    #[error("sparse map is out of range")]
+    MapOutOfRange,
+    /// A segment ends after the end of the file.
+    #[error("sparse map reaches beyond the file")]
+    MapBeyondFile,
+    /// The segments do not add up to the size of the entry.
+    #[error("sparse map does not match the stored data")]
+    MapSizeMismatch,
+}
