@@ -220,15 +220,24 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
+/// Why a CDI specification file can't be used.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error(transparent)]
+    Read(std::io::Error),
+    /// The lines after the first only show the place in the file.
+    #[error("{}", .0.to_string().lines().next().unwrap_or_default())]
+    Syntax(Box<serde_saphyr::Error>),
+    #[error("the kind {0:?} is not of the form vendor.com/class")]
+    Kind(String),
+}
+
 /// JSON is YAML, too.
-fn read(path: &Path) -> std::result::Result<File, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    // The lines after the first show the place in the file.
-    let first_line =
-        |error: serde_saphyr::Error| error.to_string().lines().next().unwrap_or_default().to_owned();
-    let file: File = serde_saphyr::from_str(&text).map_err(first_line)?;
+fn read(path: &Path) -> std::result::Result<File, FileError> {
+    let text = std::fs::read_to_string(path).map_err(FileError::Read)?;
+    let file: File = serde_saphyr::from_str(&text).map_err(|error| FileError::Syntax(Box::new(error)))?;
     match file.kind.split_once('/') {
         Some((vendor, class)) if !vendor.is_empty() && !class.is_empty() => Ok(file),
-        _ => Err(format!("the kind {:?} is not of the form vendor.com/class", file.kind)),
+        _ => Err(FileError::Kind(file.kind)),
     }
 }

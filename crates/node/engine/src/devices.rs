@@ -126,11 +126,11 @@ fn nodes_below(dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 fn hierarchies() -> Result<&'static Hierarchies> {
-    static HIERARCHIES: OnceLock<std::result::Result<Hierarchies, String>> = OnceLock::new();
+    static HIERARCHIES: OnceLock<std::result::Result<Hierarchies, CgroupError>> = OnceLock::new();
     HIERARCHIES
-        .get_or_init(|| Hierarchies::detect().map_err(|error| crate::error::whole(&error)))
+        .get_or_init(Hierarchies::detect)
         .as_ref()
-        .map_err(|error| io("find cgroups in", "/proc/self/mountinfo")(std::io::Error::other(error.clone())))
+        .map_err(|error| io("find cgroups in", "/proc/self/mountinfo")(std::io::Error::other(error)))
 }
 
 /// Refuses a host on which no container could start.

@@ -22,7 +22,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -233,13 +233,16 @@ impl Table {
     }
 }
 
+/// The result of a transaction, which all changes in it share.
+type CommitResult = std::result::Result<(), Arc<redb::Error>>;
+
 struct Change {
     table: Table,
     key: String,
     /// `None` removes the record.
     value: Option<Vec<u8>>,
     mode: CommitMode,
-    done: oneshot::Sender<std::result::Result<(), String>>,
+    done: oneshot::Sender<CommitResult>,
 }
 
 /// When a change is committed.
@@ -352,7 +355,7 @@ impl Drop for Records {
     }
 }
 
-async fn committed(ended: oneshot::Receiver<std::result::Result<(), String>>) -> Result<()> {
+async fn committed(ended: oneshot::Receiver<CommitResult>) -> Result<()> {
     match ended.await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(reason)) => Err(Error::Records {
@@ -417,7 +420,7 @@ fn load<T>(
 fn write_all(database: &Database, changes: &mpsc::Receiver<Change>) {
     while let Ok(first) = changes.recv() {
         let batch = gather(first, changes, LINGER);
-        let outcome = commit(database, &batch).map_err(|error| error.to_string());
+        let outcome = commit(database, &batch).map_err(Arc::new);
         if let Err(error) = &outcome {
             tracing::error!(%error, "write the engine's records");
         }

@@ -6,6 +6,15 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// Why the edits of a device can't be applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EditError {
+    #[error("{0} is no device node")]
+    NotADevice(String),
+    #[error("there is no hook {0:?}")]
+    UnknownHook(String),
+}
+
 /// The changes to a container's configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
@@ -74,7 +83,7 @@ impl Edits {
     }
 
     /// Changes the configuration, or says what is wrong with the description.
-    pub fn apply(&self, spec: &mut oci::Spec) -> Result<(), String> {
+    pub fn apply(&self, spec: &mut oci::Spec) -> Result<(), EditError> {
         let process = spec.process.get_or_insert_default();
         for variable in &self.env {
             let name = variable.split('=').next();
@@ -144,11 +153,11 @@ impl Node {
     }
 
     /// The node for a container whose process has this user.
-    fn device(&self, user: &oci::User) -> Result<oci::Device, String> {
+    fn device(&self, user: &oci::User) -> Result<oci::Device, EditError> {
         let source = self.source();
         let mut device = if self.r#type.is_empty() || self.major == 0 {
             devices::device(Path::new(source), &self.path)
-                .ok_or_else(|| format!("{source} is no device node"))?
+                .ok_or_else(|| EditError::NotADevice(source.to_owned()))?
         } else {
             oci::Device {
                 kind: self.r#type.clone(),
@@ -167,7 +176,7 @@ impl Node {
 }
 
 impl Hook {
-    fn add(&self, hooks: &mut oci::Hooks) -> Result<(), String> {
+    fn add(&self, hooks: &mut oci::Hooks) -> Result<(), EditError> {
         let list = match self.hook_name.as_str() {
             "prestart" => &mut hooks.prestart,
             "createRuntime" => &mut hooks.create_runtime,
@@ -175,7 +184,7 @@ impl Hook {
             "startContainer" => &mut hooks.start_container,
             "poststart" => &mut hooks.poststart,
             "poststop" => &mut hooks.poststop,
-            other => return Err(format!("there is no hook {other:?}")),
+            other => return Err(EditError::UnknownHook(other.to_owned())),
         };
         list.push(self.program.clone());
         Ok(())

@@ -28,7 +28,7 @@ use std::io::{BufReader, BufWriter, Read, Seek, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -66,7 +66,8 @@ impl Containers {
             check_disk_space(&upper)?;
             let mut command = Command::new(&criu);
             command.arg("check").stdin(Stdio::null());
-            Ok(run(command, CRIU_CHECK_TIMEOUT).map_err(|said| Conflict::CriuUnusable { criu, said })?)
+            Ok(run(command, CRIU_CHECK_TIMEOUT)
+                .map_err(|error| Conflict::CriuUnusable { criu, said: error.to_string() })?)
         })
         .await
     }
@@ -161,7 +162,7 @@ impl Containers {
         // The log that it names goes with the images.
         let without_log =
             |reason: String| reason.rsplit_once(" (see ").map_or(&*reason, |(reason, _)| reason).to_owned();
-        run(command, limit).map_err(without_log).map_err(|said| Conflict::Checkpoint { said })?;
+        run(command, limit).map_err(|error| Conflict::Checkpoint { said: without_log(error.to_string()) })?;
         let layer = images.join(LAYER_ARCHIVE);
         let file = File::create_new(&layer).map_err(io("create", &layer))?;
         write_archive(&record.rootfs.upper, DeadlineWriter { file: &file, deadline }, Whiteouts::Overlay)?;
@@ -320,12 +321,23 @@ impl Containers {
     }
 }
 
-/// Runs a command. `Err` has its last words.
-fn run(mut command: Command, limit: Duration) -> std::result::Result<(), String> {
-    let output = output_within(&mut command, limit).map_err(|error| error.to_string())?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let last = || said.trim().lines().next_back().map_or_else(|| output.status.to_string(), str::to_owned);
-    if output.status.success() { Ok(()) } else { Err(last()) }
+/// A command that has failed.
+#[derive(Debug, thiserror::Error)]
+enum CommandError {
+    #[error(transparent)]
+    Run(std::io::Error),
+    /// The last line of its standard error has the reason.
+    #[error("{}", stderr.trim().lines().next_back().map_or_else(|| status.to_string(), str::to_owned))]
+    Exited { status: ExitStatus, stderr: String },
+}
+
+fn run(mut command: Command, limit: Duration) -> std::result::Result<(), CommandError> {
+    let output = output_within(&mut command, limit).map_err(CommandError::Run)?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    Err(CommandError::Exited { status: output.status, stderr })
 }
 
 /// Refuses a writable layer whose two copies would take more than half of the free room. Archives have no holes, so a file that

@@ -37,8 +37,8 @@ fn copy_tree(source: Root, target: Root, name: &Path) -> Result<()> {
     let packer = std::thread::spawn(move || {
         let mut out = std::io::BufWriter::with_capacity(128 * 1024, to);
         gantry_images::pack::pack(&source, &mut out, gantry_images::unpack::Whiteouts::Literal)
-            .map_err(|error| crate::error::whole(&error))?;
-        std::io::Write::flush(&mut out).map_err(|error| error.to_string())
+            .map_err(std::io::Error::other)?;
+        std::io::Write::flush(&mut out)
     });
     let reader = std::io::BufReader::with_capacity(128 * 1024, from);
     let mut archive = gantry_images::tarball::TarReader::new(reader);
@@ -49,13 +49,9 @@ fn copy_tree(source: Root, target: Root, name: &Path) -> Result<()> {
         gantry_images::unpack::Whiteouts::Literal,
     );
     drop(archive);
-    let packed = packer.join().unwrap_or_else(|_| Err("the packing thread ended".to_owned()));
-    let failed = |text: String| io("copy the image's content into", name)(std::io::Error::other(text));
-    packed.map_err(failed)?;
-    unpacked.map_err(|error| {
-        io("copy the image's content into", name)(std::io::Error::other(crate::error::whole(&error)))
-    })?;
-    Ok(())
+    let packed = packer.join().unwrap_or_else(|_| Err(std::io::Error::other("the packing thread ended")));
+    let copied = packed.and(unpacked.map(drop).map_err(std::io::Error::other));
+    copied.map_err(io("copy the image's content into", name))
 }
 
 /// A read-only mount of only the image's layers, for the first content of volumes.

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::filter;
 use crate::record::VolumeRecord;
 use crate::request::{Filters, VolumeView};
-use gantry_linux::root::{Links, Root};
+use gantry_linux::root::{Links, Root, RootError};
 use gantry_model::digest::Digest;
 use gantry_model::error::chain;
 use gantry_plugin::{EmptyResponse, HostPath, Kind, Plugin, wait};
@@ -96,18 +96,33 @@ impl PluginDriver {
     }
 }
 
+/// Why the mount point that a plugin returned can't be used.
+#[derive(Debug, thiserror::Error)]
+enum MountPointError {
+    #[error("it is relative")]
+    Relative,
+    #[error("it is the host's root")]
+    HostRoot,
+    #[error("its file system does not answer")]
+    Timeout,
+    #[error(transparent)]
+    Open(RootError),
+    #[error(transparent)]
+    Thread(std::io::Error),
+}
+
 /// Looks at a mount point on a thread of its own, because the server of its file system may never answer.
-fn probe(place: &HostPath, timeout: Duration) -> std::result::Result<(), String> {
+fn probe(place: &HostPath, timeout: Duration) -> std::result::Result<(), MountPointError> {
     let identity = |root: &Root| root.stat("", Links::Follow).ok().map(|stat| (stat.st_dev, stat.st_ino));
     let (place, (tell, told)) = (place.clone(), std::sync::mpsc::channel());
-    let look = move || match identity(&place.open().map_err(|error| chain(&error))?) {
+    let look = move || match identity(&place.open().map_err(MountPointError::Open)?) {
         Some(found) if Root::open("/").ok().as_ref().and_then(identity) == Some(found) => {
-            Err("it is the host's root".to_owned())
+            Err(MountPointError::HostRoot)
         }
         _ => Ok(()),
     };
-    std::thread::Builder::new().spawn(move || tell.send(look())).map_err(|error| error.to_string())?;
-    told.recv_timeout(timeout).unwrap_or_else(|_| Err("its file system does not answer".to_owned()))
+    std::thread::Builder::new().spawn(move || tell.send(look())).map_err(MountPointError::Thread)?;
+    told.recv_timeout(timeout).unwrap_or(Err(MountPointError::Timeout))
 }
 
 fn holder(name: &str, user: &str) -> String {
@@ -144,9 +159,10 @@ impl VolumeDriver for PluginDriver {
             let checked = if answer.mountpoint.starts_with('/') {
                 probe(&place, plugin.timeout())
             } else {
-                Err("it is relative".to_owned())
+                Err(MountPointError::Relative)
             };
-            checked.map_err(|reason| {
+            checked.map_err(|error| {
+                let reason = chain(&error);
                 plugin.invalid(MOUNT, format!("{:?} is no mount point: {reason}", answer.mountpoint))
             })?;
             cleanups.remember(&holder, &place).map(|()| place)
