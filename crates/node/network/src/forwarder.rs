@@ -36,7 +36,15 @@ enum Request {
     Add(Forward),
 }
 
-type Reply = std::result::Result<Vec<Forward>, String>;
+type Reply = std::result::Result<Vec<Forward>, RemoteError>;
+
+/// An error of the forwarder process. It is sent as a plain string, because the process may be of another release.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("{message}")]
+struct RemoteError {
+    message: String,
+}
 
 /// The daemon's side.
 #[derive(Debug)]

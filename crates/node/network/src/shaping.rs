@@ -152,12 +152,14 @@ impl Shaping {
         self.take_down(host, sandboxes)?;
         let Some(wanted) = wanted else { return Ok(()) };
         let link = match &wanted.link {
-            Some(name) => host.link(name)?.ok_or_else(|| format!("there is no link {name}")),
-            None => host
-                .uplink(address)?
-                .ok_or_else(|| "this node has no default route: name the link".to_owned()),
+            Some(name) => {
+                host.link(name)?.ok_or_else(|| NetworkError::Invalid(format!("there is no link {name}")))?
+            }
+            None => host.uplink(address)?.ok_or_else(|| {
+                NetworkError::Invalid("this node has no default route: name the link".to_owned())
+            })?,
         };
-        let built = build(host, &link.map_err(NetworkError::Invalid)?, wanted.rate, sandboxes);
+        let built = build(host, &link, wanted.rate, sandboxes);
         // The first error says more than a second one.
         *self.lock() = Some(built.inspect_err(|_| drop(self.take_down(host, sandboxes)))?);
         Ok(())

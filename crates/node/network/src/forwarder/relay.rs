@@ -1,6 +1,6 @@
 //! The forwarder's own process: it copies connections and datagrams.
 
-use super::{Forward, IDENTITY, Reply, Request};
+use super::{Forward, IDENTITY, RemoteError, Reply, Request};
 use gantry_helper::Service;
 use gantry_linux::datagram;
 use gantry_model::overlay::Transport;
@@ -24,6 +24,21 @@ const MAX_UDP_SENDERS: usize = 1024;
 const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The longest datagram.
 const MAX_DATAGRAM_LEN: usize = 65_535;
+
+/// Why a port can't be added.
+#[derive(Debug, thiserror::Error)]
+enum AddError {
+    #[error("no socket came with the port")]
+    NoSocket,
+    #[error("serve {address}")]
+    Serve { address: SocketAddr, source: io::Error },
+}
+
+impl From<AddError> for RemoteError {
+    fn from(error: AddError) -> Self {
+        Self { message: crate::chain(&error) }
+    }
+}
 
 struct Relay {
     runtime: Handle,
@@ -66,10 +81,10 @@ impl Service for Relay {
                 Ok(wanted.into_iter().filter(|forward| !ports.contains_key(forward)).collect())
             }
             Request::Add(forward) => {
-                let socket = fds.pop().ok_or("no socket came with the port")?;
+                let socket = fds.pop().ok_or(AddError::NoSocket)?;
                 let task = self
                     .begin(forward, socket)
-                    .map_err(|error| format!("serve {}: {error}", forward.from))?;
+                    .map_err(|source| AddError::Serve { address: forward.from, source })?;
                 ports.insert(forward, task);
                 Ok(Vec::new())
             }

@@ -14,7 +14,7 @@ use crate::store::{EndpointRecord, SandboxRecord};
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::link::{Change, Mac, change};
 use gantry_linux::netns::NetNs;
-use gantry_model::overlay::{IpFamily, Subnet};
+use gantry_model::overlay::{InvalidSubnet, IpFamily, Subnet};
 use gantry_plugin::{EmptyResponse, Kind, Plugin, wait};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -225,24 +225,37 @@ impl Networks {
     }
 }
 
+/// What is wrong with the interface in a plugin's response to `CreateEndpoint`.
+#[derive(Debug, thiserror::Error)]
+enum InterfaceError {
+    #[error(transparent)]
+    Address(#[from] InvalidSubnet),
+    #[error("it has changed the address {from} to {to}")]
+    AddressChanged { from: Subnet, to: Subnet },
+    #[error("{0:?} is no MAC address")]
+    Mac(String),
+    #[error("it has changed the MAC address {from} to {to}")]
+    MacChanged { from: String, to: Mac },
+}
+
 impl Interface {
     /// Takes what the endpoint does not have yet. What it has must not change.
-    fn complete(&self, endpoint: &mut Endpoint) -> Result<(), String> {
+    fn complete(&self, endpoint: &mut Endpoint) -> Result<(), InterfaceError> {
         for text in [&self.address, &self.address_ipv6].into_iter().filter(|text| !text.is_empty()) {
-            let ip = Subnet::parse(text).map_err(|error| error.to_string())?;
+            let ip = Subnet::parse(text)?;
             match endpoint.address(ip.family()) {
                 None => endpoint.addresses.push(EndpointAddress { ip, gateway: None }),
                 Some(own) if own.ip == ip => {}
-                Some(own) => return Err(format!("it has changed the address {} to {ip}", own.ip)),
+                Some(own) => return Err(InterfaceError::AddressChanged { from: own.ip, to: ip }),
             }
         }
         if self.mac_address.is_empty() {
             return Ok(());
         }
-        let mac = Mac::parse(&self.mac_address)
-            .ok_or_else(|| format!("{:?} is no MAC address", self.mac_address))?;
+        let mac =
+            Mac::parse(&self.mac_address).ok_or_else(|| InterfaceError::Mac(self.mac_address.clone()))?;
         if !endpoint.mac.is_empty() && endpoint.mac != mac.to_string() {
-            return Err(format!("it has changed the MAC address {} to {mac}", endpoint.mac));
+            return Err(InterfaceError::MacChanged { from: endpoint.mac.clone(), to: mac });
         }
         endpoint.mac = mac.to_string();
         Ok(())
