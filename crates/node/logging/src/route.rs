@@ -41,12 +41,12 @@ pub(crate) enum Connection {
 }
 
 impl Route {
-    /// The socket's address, or the plug-in's name.
-    fn destination(&self) -> std::result::Result<&Address, &str> {
+    /// The socket's address. A plugin has none.
+    fn address(&self) -> Option<&Address> {
         match self {
-            Route::Plain(address) | Route::Acknowledged(address) => Ok(address),
-            Route::Collector(collector) => Ok(&collector.address),
-            Route::Plugin(target) => Err(&target.name),
+            Route::Plain(address) | Route::Acknowledged(address) => Some(address),
+            Route::Collector(collector) => Some(&collector.address),
+            Route::Plugin(_) => None,
         }
     }
 
@@ -58,7 +58,7 @@ impl Route {
     /// Refuses the start of a container whose lines could never be delivered, or, with `needs_receiver`, not now. Returns the
     /// connection if it has made one.
     pub async fn begin(&self, plugins: &Plugins, needs_receiver: bool) -> Result<Option<Connection>> {
-        if let Ok(Address::Tls(_, tls)) = self.destination() {
+        if let Some(Address::Tls(_, tls)) = self.address() {
             within(CONNECT_TIMEOUT, tls.config()).await.map_err(self.failed("set up TLS for"))?;
         }
         match self {
@@ -116,7 +116,11 @@ impl Route {
     }
 
     fn failed(&self, operation: &'static str) -> impl FnOnce(io::Error) -> Error {
-        let receiver = || self.destination().map_or_else(str::to_owned, Address::to_string);
+        let receiver = move || match self {
+            Route::Plain(address) | Route::Acknowledged(address) => address.to_string(),
+            Route::Collector(collector) => collector.address.to_string(),
+            Route::Plugin(target) => target.name.clone(),
+        };
         move |source| Error::Receiver { operation, receiver: receiver(), source }
     }
 }

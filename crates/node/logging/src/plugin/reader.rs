@@ -106,16 +106,25 @@ impl Entries {
     }
 }
 
+/// An invalid message from the plugin.
+#[derive(Debug, thiserror::Error)]
+enum MessageError {
+    #[error("a message has {0} bytes")]
+    TooLarge(usize),
+    #[error(transparent)]
+    Decode(#[from] prost::DecodeError),
+}
+
 /// Takes the first message, if it is whole.
-fn take(rest: &mut BytesMut) -> Result<Option<StoredLine>, String> {
+fn take(rest: &mut BytesMut) -> Result<Option<StoredLine>, MessageError> {
     let Some(length) = rest.first_chunk().map(|head| u32::from_be_bytes(*head) as usize) else {
         return Ok(None);
     };
     if length > MAX_MESSAGE_BYTES {
-        return Err(format!("a message has {length} bytes"));
+        return Err(MessageError::TooLarge(length));
     }
     let Some(message) = rest.get(4..4 + length) else { return Ok(None) };
-    let mut entry = Entry::decode(message).map_err(|error| error.to_string())?;
+    let mut entry = Entry::decode(message)?;
     rest.advance(4 + length);
     // Lines go to a plug-in without their newline. Some give them back with one.
     if entry.piece.map_or(!entry.partial, |piece| piece.last) && !entry.line.ends_with(b"\n") {
@@ -142,6 +151,8 @@ mod tests {
         rest.extend([0, 0, 0, 9, 26]);
         let all: Vec<Bytes> = std::iter::from_fn(|| take(&mut rest).unwrap()).map(|it| it.bytes).collect();
         assert_eq!((all.concat(), rest.len()), (b"a\nb\ncd\n".to_vec(), 5));
-        assert!(take(&mut BytesMut::from(&[0, 16, 0, 1][..])).unwrap_err().contains("1048577 bytes"));
+        assert!(
+            take(&mut BytesMut::from(&[0, 16, 0, 1][..])).unwrap_err().to_string().contains("1048577 bytes")
+        );
     }
 }
