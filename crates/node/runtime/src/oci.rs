@@ -58,6 +58,17 @@ pub struct Spec {
     pub linux: Option<Linux>,
 }
 
+/// An `ociVersion` that this runtime does not accept.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VersionError {
+    /// It has another major version.
+    #[error("{0} is not supported: this runtime follows {OCI_VERSION}")]
+    Unsupported(String),
+    /// It is not a semantic version.
+    #[error("{0:?} is no version such as {OCI_VERSION}")]
+    Malformed(String),
+}
+
 /// A document of the specification could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum DocumentError {
@@ -91,7 +102,7 @@ impl Spec {
     /// runtime supports.
     ///
     /// A configuration without a version, as people write them by hand, counts as this version, as with runc.
-    pub fn check_version(&self) -> Result<(), String> {
+    pub fn check_version(&self) -> Result<(), VersionError> {
         let version = self.oci_version.as_str();
         if version.is_empty() {
             return Ok(());
@@ -101,8 +112,8 @@ impl Spec {
         let numbers: Option<Vec<u32>> = core.split('.').map(|part| part.parse().ok()).collect();
         match numbers.as_deref() {
             Some([1, _, _]) => Ok(()),
-            Some([_, _, _]) => Err(format!("{version} is not supported: this runtime follows {OCI_VERSION}")),
-            _ => Err(format!("{version:?} is no version such as {OCI_VERSION}")),
+            Some([_, _, _]) => Err(VersionError::Unsupported(version.to_owned())),
+            _ => Err(VersionError::Malformed(version.to_owned())),
         }
     }
 }
@@ -277,9 +288,9 @@ mod tests {
         for version in ["", "1.0.0", "1.0.2-dev", "1.3.1+build.7", "1.99.0-rc.1"] {
             assert_eq!(check(version), Ok(()), "{version}");
         }
-        assert!(check("2.0.0").unwrap_err().contains("not supported"));
+        assert!(check("2.0.0").unwrap_err().to_string().contains("not supported"));
         for version in ["1", "1.0", "newest", "1.x.0", "1.0.0.0", "-1.0.0"] {
-            assert!(check(version).unwrap_err().contains("no version"), "{version}");
+            assert!(check(version).unwrap_err().to_string().contains("no version"), "{version}");
         }
     }
 

@@ -193,7 +193,7 @@ pub enum CgroupManager {
 impl Plan {
     /// Decides everything, and opens what the first process will need from the host.
     pub fn new(id: &str, bundle: &Path, spec: Spec, group: Cgroup, choices: LaunchOptions) -> Result<Plan> {
-        spec.check_version().map_err(|problem| config("ociVersion", &problem))?;
+        spec.check_version().map_err(|problem| config("ociVersion", &problem.to_string()))?;
         let linux = spec.linux.clone().unwrap_or_default();
         let process = spec.process.as_ref().ok_or_else(|| config("process", "is missing"))?;
         if process.args.is_empty() {
