@@ -11,7 +11,28 @@ use std::collections::BTreeMap;
 pub struct InvalidOption {
     name: String,
     value: String,
-    wanted: &'static str,
+    wanted: Expected,
+}
+
+/// The kind of value that an option takes.
+#[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
+enum Expected {
+    #[error("a number of bytes")]
+    Bytes,
+    #[error("a whole number")]
+    Integer,
+    #[error("a list of platforms such as linux/amd64,linux/arm64")]
+    Platforms,
+    #[error("a list of caches in JSON")]
+    Caches,
+    #[error("a list of hosts such as db=10.0.0.1,web=::1")]
+    Hosts,
+    #[error("host, none or default")]
+    Network,
+    #[error("a list of limits such as nofile=1024:2048")]
+    Ulimits,
+    #[error("a question that this builder answers: lint, outline or targets")]
+    Subrequest,
 }
 
 /// A cache as the client writes it in `cache-imports`.
@@ -41,7 +62,7 @@ impl Options {
         Ok(options)
     }
 
-    fn read_member(&mut self, family: &str, member: &str, value: &str) -> Result<(), &'static str> {
+    fn read_member(&mut self, family: &str, member: &str, value: &str) -> Result<(), Expected> {
         let (member, value) = (member.to_owned(), value.to_owned());
         match family {
             "build-arg" => drop(self.build_args.insert(member, value)),
@@ -54,7 +75,7 @@ impl Options {
         Ok(())
     }
 
-    fn read_one(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
+    fn read_one(&mut self, name: &str, value: &str) -> Result<(), Expected> {
         let text = || Some(value.to_owned()).filter(|text| !text.is_empty());
         match name {
             "context" => self.context = Context::read(value),
@@ -74,7 +95,7 @@ impl Options {
             "add-hosts" => self.hosts = list(value).map(host).collect::<Result<_, _>>()?,
             "force-network-mode" => self.network = network(value)?,
             "hostname" => self.hostname = text(),
-            "shm-size" => self.shm_size = Some(value.parse().map_err(|_| "a number of bytes")?),
+            "shm-size" => self.shm_size = Some(value.parse().map_err(|_| Expected::Bytes)?),
             "ulimit" => self.ulimits = list(value).map(ulimit).collect::<Result<_, _>>()?,
             "cgroup-parent" => self.cgroup_parent = text(),
             "memory" => self.limits.memory = number(value)?,
@@ -95,12 +116,12 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(|part| part.trim_matches('"')).filter(|part| !part.is_empty())
 }
 
-fn number(text: &str) -> Result<i64, &'static str> {
-    text.parse().map_err(|_| "a whole number")
+fn number(text: &str) -> Result<i64, Expected> {
+    text.parse().map_err(|_| Expected::Integer)
 }
 
-fn platform(text: &str) -> Result<Platform, &'static str> {
-    Platform::parse(text).map_err(|_| "a list of platforms such as linux/amd64,linux/arm64")
+fn platform(text: &str) -> Result<Platform, Expected> {
+    Platform::parse(text).map_err(|_| Expected::Platforms)
 }
 
 fn cache_use(stages: &str) -> CacheUse {
@@ -110,41 +131,44 @@ fn cache_use(stages: &str) -> CacheUse {
     }
 }
 
-fn caches(text: &str) -> Result<Vec<Cache>, &'static str> {
-    let imports: Vec<CacheImport> = serde_json::from_str(text).map_err(|_| "a list of caches in JSON")?;
+fn caches(text: &str) -> Result<Vec<Cache>, Expected> {
+    let imports: Vec<CacheImport> = serde_json::from_str(text).map_err(|_| Expected::Caches)?;
     Ok(imports.into_iter().map(|import| Cache { kind: import.r#type, attributes: import.attrs }).collect())
 }
 
-fn host(text: &str) -> Result<(String, std::net::IpAddr), &'static str> {
-    const EXPECTED: &str = "a list of hosts such as db=10.0.0.1,web=::1";
-    let (name, address) = text.split_once('=').ok_or(EXPECTED)?;
-    let address = address.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| EXPECTED)?;
+fn host(text: &str) -> Result<(String, std::net::IpAddr), Expected> {
+    let (name, address) = text.split_once('=').ok_or(Expected::Hosts)?;
+    let address =
+        address.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| Expected::Hosts)?;
     Ok((name.to_owned(), address))
 }
 
-fn network(text: &str) -> Result<Network, &'static str> {
+fn network(text: &str) -> Result<Network, Expected> {
     match text {
         "" | "sandbox" | "default" => Ok(Network::Default),
         "host" => Ok(Network::Host),
         "none" => Ok(Network::None),
-        _ => Err("host, none or default"),
+        _ => Err(Expected::Network),
     }
 }
 
-fn ulimit(text: &str) -> Result<(String, i64, i64), &'static str> {
-    const EXPECTED: &str = "a list of limits such as nofile=1024:2048";
-    let (name, limits) = text.split_once('=').ok_or(EXPECTED)?;
+fn ulimit(text: &str) -> Result<(String, i64, i64), Expected> {
+    let (name, limits) = text.split_once('=').ok_or(Expected::Ulimits)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    Ok((name.to_owned(), soft.parse().map_err(|_| EXPECTED)?, hard.parse().map_err(|_| EXPECTED)?))
+    Ok((
+        name.to_owned(),
+        soft.parse().map_err(|_| Expected::Ulimits)?,
+        hard.parse().map_err(|_| Expected::Ulimits)?,
+    ))
 }
 
-fn question(text: &str) -> Result<Subrequest, &'static str> {
+fn question(text: &str) -> Result<Subrequest, Expected> {
     match text {
         "frontend.lint" => Ok(Subrequest::Lint),
         "frontend.outline" => Ok(Subrequest::Outline),
         "frontend.targets" => Ok(Subrequest::Targets),
         "frontend.subrequests.describe" => Ok(Subrequest::Describe),
-        _ => Err("a question that this builder answers: lint, outline or targets"),
+        _ => Err(Expected::Subrequest),
     }
 }
 
