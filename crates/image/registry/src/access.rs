@@ -17,6 +17,7 @@ mod token;
 
 use authorizer::{AccessAction, AccessRequest, Authorization, Client, ExternalAuthorizer, Unrestricted};
 pub use htpasswd::{HtpasswdError, Users};
+use token::TokenRefusal;
 pub use token::{TokenError, Tokens};
 
 /// Who may use the registry.
@@ -146,7 +147,7 @@ impl Access {
             }
             AuthMethod::Tokens(tokens) => {
                 let given = Some(value.trim()).filter(|_| scheme.eq_ignore_ascii_case("bearer"));
-                tokens.verify(given.unwrap_or_default(), wanted).err()
+                tokens.verify(given.unwrap_or_default(), wanted).err().map(TokenRefusal::code)
             }
         };
         refused.map_or(Ok(()), |error| Err(self.refusal(wanted, Some(error))))

@@ -14,6 +14,23 @@ use super::RequiredAccess;
 /// The longest token that is looked at.
 const MAX_TOKEN: usize = 64 * 1024;
 
+/// Why a bearer token is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TokenRefusal {
+    Invalid,
+    InsufficientScope,
+}
+
+impl TokenRefusal {
+    /// The `error` attribute of the challenge (RFC 6750, 3.1).
+    pub(super) fn code(self) -> &'static str {
+        match self {
+            Self::Invalid => "invalid_token",
+            Self::InsufficientScope => "insufficient_scope",
+        }
+    }
+}
+
 /// The issuer's certificate can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
@@ -89,17 +106,17 @@ impl Tokens {
         text
     }
 
-    /// Refuses with RFC 6750's code for the reason.
-    pub(super) fn verify(&self, token: &str, wanted: &RequiredAccess) -> Result<(), &'static str> {
+    /// Checks that a token is valid and grants the access.
+    pub(super) fn verify(&self, token: &str, wanted: &RequiredAccess) -> Result<(), TokenRefusal> {
         self.verify_at(token, wanted, SystemTime::now())
     }
 
-    fn verify_at(&self, token: &str, wanted: &RequiredAccess, now: SystemTime) -> Result<(), &'static str> {
+    fn verify_at(&self, token: &str, wanted: &RequiredAccess, now: SystemTime) -> Result<(), TokenRefusal> {
         let now = now.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
-        let claims = self.claims(token, now).ok_or("invalid_token")?;
+        let claims = self.claims(token, now).ok_or(TokenRefusal::Invalid)?;
         match grants(&claims, wanted) {
             true => Ok(()),
-            false => Err("insufficient_scope"),
+            false => Err(TokenRefusal::InsufficientScope),
         }
     }
 
@@ -215,11 +232,11 @@ mod tests {
             let verify = |wanted: &RequiredAccess, seconds| tokens.verify_at(&token, wanted, at(seconds));
             assert_eq!(verify(&repository("team/app", PULL), 1500), Ok(()));
             assert_eq!(verify(&RequiredAccess::Base, 1500), Ok(()));
-            assert_eq!(verify(&repository("team/app", PUSH), 1500), Err("insufficient_scope"));
-            assert_eq!(verify(&repository("team/other", PULL), 1500), Err("insufficient_scope"));
-            assert_eq!(verify(&RequiredAccess::Catalog, 1500), Err("insufficient_scope"));
-            assert_eq!(verify(&RequiredAccess::Base, 900), Err("invalid_token"));
-            assert_eq!(verify(&RequiredAccess::Base, 2061), Err("invalid_token"));
+            assert_eq!(verify(&repository("team/app", PUSH), 1500), Err(TokenRefusal::InsufficientScope));
+            assert_eq!(verify(&repository("team/other", PULL), 1500), Err(TokenRefusal::InsufficientScope));
+            assert_eq!(verify(&RequiredAccess::Catalog, 1500), Err(TokenRefusal::InsufficientScope));
+            assert_eq!(verify(&RequiredAccess::Base, 900), Err(TokenRefusal::Invalid));
+            assert_eq!(verify(&RequiredAccess::Base, 2061), Err(TokenRefusal::Invalid));
         }
     }
 
@@ -256,7 +273,7 @@ mod tests {
         ] {
             assert_eq!(
                 tokens.verify_at(&token, &RequiredAccess::Base, at(1500)),
-                Err("invalid_token"),
+                Err(TokenRefusal::Invalid),
                 "{token}"
             );
         }
