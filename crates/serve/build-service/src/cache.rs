@@ -52,9 +52,18 @@ enum Field {
     Mutable,
 }
 
+/// A filter on a field that cache records do not have.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "filter of the build cache: {name:?} is not id, type, description, inuse, shared, private or mutable"
+)]
+pub struct UnknownField {
+    name: String,
+}
+
 impl Filter {
     /// Reads filters.
-    pub fn parse(filters: &[String]) -> Result<Filter, String> {
+    pub fn parse(filters: &[String]) -> Result<Filter, UnknownField> {
         let all =
             |text: &String| text.split(',').filter(|text| !text.is_empty()).map(Condition::parse).collect();
         filters.iter().map(all).collect::<Result<_, _>>().map(Filter)
@@ -67,7 +76,7 @@ impl Filter {
 }
 
 impl Condition {
-    fn parse(text: &str) -> Result<Condition, String> {
+    fn parse(text: &str) -> Result<Condition, UnknownField> {
         let forms = [("==", true, false), ("!=", false, false), ("~=", true, true), ("=", true, false)];
         let found =
             forms.iter().find_map(|(sign, wanted, part)| Some((text.split_once(sign)?, *wanted, *part)));
@@ -80,10 +89,7 @@ impl Condition {
             "shared" => Field::Shared,
             "private" => Field::Private,
             "mutable" => Field::Mutable,
-            other => {
-                const FILTER_FIELDS: &str = "id, type, description, inuse, shared, private or mutable";
-                return Err(format!("filter of the build cache: {other:?} is not {FILTER_FIELDS}"));
-            }
+            other => return Err(UnknownField { name: other.to_owned() }),
         };
         Ok(Condition { field, is_wanted, is_part, value: value.trim_matches('"').to_owned() })
     }
@@ -106,14 +112,14 @@ impl Condition {
 
 /// Parts of the cache that a client asks for.
 pub(crate) async fn usage(builder: &Builder, filters: &[String]) -> Result<Vec<Usage>, Failure> {
-    let filter = Filter::parse(filters).map_err(Failure::new)?;
+    let filter = Filter::parse(filters).map_err(|error| Failure::from_error(&error))?;
     let parts = builder.cache_records().await.map_err(|error| Failure::new(error.whole()))?;
     Ok(parts.into_iter().filter(|part| filter.has(part)).map(usage_of).collect())
 }
 
 /// Removes what a client asks for.
 pub(crate) async fn prune(builder: &Builder, prune: Prune) -> Result<Vec<Usage>, Failure> {
-    let filter = Filter::parse(&prune.filters).map_err(Failure::new)?;
+    let filter = Filter::parse(&prune.filters).map_err(|error| Failure::from_error(&error))?;
     let removal = PruneRequest {
         unused_since: (!prune.keep.is_zero()).then(|| Timestamp::now() - prune.keep),
         with_shared: prune.all,

@@ -12,7 +12,7 @@ use gantry_dockerfile::{Dockerfile, Scope};
 use gantry_model::container::{HostAddress, NetworkMode, Resources, Ulimit};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
-use gantry_model::reference::Reference;
+use gantry_model::reference::{InvalidReference, Reference};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -159,16 +159,23 @@ pub(crate) fn platforms(options: &Options) -> Vec<Platform> {
     if options.platforms.is_empty() { vec![Platform::host()] } else { options.platforms.clone() }
 }
 
+/// Why a named context does not identify an image.
+#[derive(Debug, thiserror::Error)]
+enum ContextError {
+    #[error(transparent)]
+    Reference(InvalidReference),
+    #[error("expected oci-layout://NAME@DIGEST")]
+    Layout,
+}
+
 /// The named contexts that are images.
 fn images(options: &Options) -> Result<BTreeMap<String, NamedImage>> {
     let read = |(name, context): (&String, &Context)| {
         let image = match context {
             Context::Image(text) => Reference::parse(text)
                 .map(|reference| NamedImage::Reference(reference.with_default_tag()))
-                .map_err(|error| error.to_string()),
-            Context::Layout(text) => {
-                layout(text).ok_or_else(|| "expected oci-layout://NAME@DIGEST".to_owned())
-            }
+                .map_err(ContextError::Reference),
+            Context::Layout(text) => layout(text).ok_or(ContextError::Layout),
             _ => return None,
         };
         let image = image.map_err(|reason| Cause::Client(format!("build context {name}: {reason}")).into());
