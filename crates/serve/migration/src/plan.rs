@@ -2,6 +2,7 @@
 
 mod containers;
 mod networks;
+mod obstacle;
 mod swarm;
 #[cfg(test)]
 mod tests;
@@ -19,8 +20,10 @@ use gantry_cluster::LocalNodeState;
 use gantry_engine::EngineConfig;
 use gantry_model::container::NetworkMode;
 use gantry_model::digest::{Digest, ImageId};
+use gantry_model::error::chain;
 use gantry_model::network::{IpamConfig, Network};
 use gantry_planner::state::State;
+use obstacle::Obstacle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -154,13 +157,14 @@ pub fn make(docker: &Inventory, here: &NodeState, request: &Request) -> Executio
 
 impl Planner<'_> {
     /// Lists a thing, and says whether it is taken. `verdict` is what becomes of it, or why it can't be taken.
-    fn list(&mut self, kind: Kind, name: &str, size: Option<u64>, verdict: Result<String, String>) -> bool {
+    fn list(&mut self, kind: Kind, name: &str, size: Option<u64>, verdict: Result<String, Obstacle>) -> bool {
         let is_skipped = self.skips(name);
         let is_taken = verdict.is_ok() && !is_skipped;
         let action = match verdict {
             _ if is_skipped => "stays with Docker".to_owned(),
             Ok(action) => action,
-            Err(reason) => {
+            Err(obstacle) => {
+                let reason = chain(&obstacle);
                 self.work
                     .plan
                     .obstacles
@@ -257,12 +261,8 @@ impl Planner<'_> {
             }
 
             let verdict = match volume {
-                _ if self.here.volumes.contains(&volume.name) => {
-                    Err("Gantry has a volume of this name: `gantry volume rm` removes that one".to_owned())
-                }
-                Volume { driver, .. } if driver != "local" => {
-                    Err(format!("the plug-in {driver} keeps it, and only local volumes are taken over"))
-                }
+                _ if self.here.volumes.contains(&volume.name) => Err(Obstacle::NameInUse(Kind::Volume)),
+                Volume { driver, .. } if driver != "local" => Err(Obstacle::VolumePlugin(driver.clone())),
                 Volume { options, .. } if options.is_empty() => Ok("shared, not copied".to_owned()),
                 _ => Ok("mounted with the same options".to_owned()),
             };
@@ -292,7 +292,7 @@ impl Planner<'_> {
             let verdict = match self.here.images.contains(&image.id) {
                 true => Ok("here already".to_owned()),
                 false if image.is_hidden() && self.docker.version.is_none() => {
-                    Err(format!("only a running Docker can read layers of {}", self.docker.driver))
+                    Err(Obstacle::StorageDriver(self.docker.driver.clone()))
                 }
                 false => Ok("copied while Docker runs on".to_owned()),
             };

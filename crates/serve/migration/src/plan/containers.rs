@@ -1,6 +1,6 @@
 //! What becomes of Docker's containers. They keep their ids, so whatever refers to one still does.
 
-use super::Planner;
+use super::{Obstacle, Planner};
 use crate::docker::Container;
 use gantry_api::config::{self, EndpointSettings};
 use gantry_api::migration::{Item, Kind};
@@ -8,7 +8,6 @@ use gantry_compose::application::{LABEL_NEEDS, LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::{Containers, ImportRequest, StateView};
 use gantry_model::container::{ContainerStatus, IpcMode, Log, NetworkMode, PidMode, ReadOnlyDepth, Spec};
 use gantry_model::digest::ImageId;
-use gantry_model::error::chain;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,10 +61,12 @@ impl<'p> Planner<'p> {
                 continue;
             }
             let mut notes = Vec::new();
-            let moved = self.translate(container, &mut notes);
-            let verdict = moved.as_ref().map(|moved| action(container, moved)).map_err(String::clone);
+            let (verdict, moved) = match self.translate(container, &mut notes) {
+                Ok(moved) => (Ok(action(container, &moved)), Some(moved)),
+                Err(obstacle) => (Err(obstacle), None),
+            };
             let is_taken = self.list(Kind::Container, container.name(), Some(container.files.size), verdict);
-            let Some(moved) = moved.ok().filter(|_| is_taken) else { continue };
+            let Some(moved) = moved.filter(|_| is_taken) else { continue };
             self.work
                 .plan
                 .notes
@@ -129,11 +130,11 @@ impl<'p> Planner<'p> {
     }
 
     /// A container as Gantry makes it, or why it can't.
-    fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<ContainerImport, String> {
+    fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<ContainerImport, Obstacle> {
         self.check_container(container)?;
         let image = self.image_of(container)?;
         let (config, host) = (container.config.clone(), container.host_config.clone());
-        let mut spec = config::spec(config, host, ReadOnlyDepth::All).map_err(|error| chain(&error))?;
+        let mut spec = config::spec(config, host, ReadOnlyDepth::All)?;
         check_limits(&spec)?;
         if let Some(label) =
             spec.program.labels.get_mut(COMPOSE_IMAGE_LABEL).filter(|label| **label == container.image)
@@ -145,7 +146,7 @@ impl<'p> Planner<'p> {
 
         let volumes = container.volumes().map(|mount| (mount.destination.clone(), mount.name.clone()));
         let mut request = ImportRequest {
-            id: ContainerId::parse(&container.id).map_err(|error| chain(&error))?,
+            id: ContainerId::parse(&container.id)?,
             name: container.name().to_owned(),
             created: container.created,
             image_id: image,
@@ -159,10 +160,11 @@ impl<'p> Planner<'p> {
         if let Some(name) =
             request.volumes.values().find(|name| !self.work.volumes.iter().any(|taken| taken.name == **name))
         {
-            return Err(format!("its volume {name} is not taken over"));
+            return Err(Obstacle::Needs(Kind::Volume, name.clone()));
         }
         self.assign_networks(container, &mut request)?;
-        Containers::check_import(&request, &self.here.config).map_err(|error| error.full_message())?;
+        Containers::check_import(&request, &self.here.config)
+            .map_err(|error| Obstacle::Engine(Box::new(error)))?;
         let was_healthy = container.state.health.as_ref().is_some_and(|health| health.status == "healthy");
         let awaited =
             dependencies(container, &self.docker.containers).filter(|(_, must_be_healthy)| *must_be_healthy);
@@ -176,34 +178,26 @@ impl<'p> Planner<'p> {
         })
     }
 
-    fn check_container(&self, container: &Container) -> Result<(), String> {
+    fn check_container(&self, container: &Container) -> Result<(), Obstacle> {
         let hindrances = [
-            (
-                self.here.containers.contains(container.name()),
-                "Gantry has a container of this name: `gantry container rm` removes that one",
-            ),
-            (self.here.containers.contains(&container.id), "Gantry has a container with its id"),
+            (self.here.containers.contains(container.name()), Obstacle::NameInUse(Kind::Container)),
+            (self.here.containers.contains(&container.id), Obstacle::IdInUse),
             (
                 matches!(container.state.status, ContainerStatus::Dead | ContainerStatus::Removing),
-                "Docker has begun to remove it",
+                Obstacle::Removing,
             ),
-            (
-                container.files.has_redirects,
-                "its files refer to those of its image (overlayfs's redirect_dir or metacopy): commit it, or make it anew",
-            ),
+            (container.files.has_redirects, Obstacle::OverlayRedirects),
         ];
-        hindrances.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, reason)| Err((*reason).to_owned()))
+        hindrances.into_iter().find(|(is, _)| *is).map_or(Ok(()), |(_, obstacle)| Err(obstacle))
     }
 
-    fn image_of(&self, container: &Container) -> Result<ImageId, String> {
+    fn image_of(&self, container: &Container) -> Result<ImageId, Obstacle> {
         let all = || self.docker.images.iter().filter(|image| image.docker_id == container.image);
         let manifest = container.image_manifest.as_ref().map(|manifest| manifest.digest);
         let exact = all().find(|image| image.manifest.as_ref().map(|(own, _)| own.digest) == manifest);
         let found =
             exact.or_else(|| all().min_by_key(|image| image.names.is_empty()).filter(|_| manifest.is_none()));
-        found
-            .map(|image| image.id)
-            .ok_or_else(|| format!("Docker has lost its image {}", container.config.image))
+        found.map(|image| image.id).ok_or_else(|| Obstacle::MissingImage(container.config.image.clone()))
     }
 
     /// Whether a container with this name or id comes before.
@@ -214,7 +208,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Makes sure that Gantry will have the containers which this one names.
-    fn refer_to_others(&self, container: &Container, spec: &mut Spec) -> Result<(), String> {
+    fn refer_to_others(&self, container: &Container, spec: &mut Spec) -> Result<(), Obstacle> {
         if spec.volumes_from.iter().any(|from| !self.has_moved(&from.container)) {
             // The mounts outlive the container that they came from.
             let mut host = container.host_config.clone();
@@ -226,13 +220,12 @@ impl<'p> Planner<'p> {
                 },
             ));
             host.volumes_from.clear();
-            let alone = config::spec(container.config.clone(), host, ReadOnlyDepth::All)
-                .map_err(|error| chain(&error))?;
+            let alone = config::spec(container.config.clone(), host, ReadOnlyDepth::All)?;
             (spec.mounts, spec.volumes_from, spec.written) =
                 (alone.mounts, alone.volumes_from, alone.written);
         }
         match needs(spec).find(|other| !self.has_moved(other)) {
-            Some(other) => Err(format!("it needs container {other}, which is not taken over")),
+            Some(other) => Err(Obstacle::NeedsContainer(other.clone())),
             None => Ok(()),
         }
     }
@@ -278,7 +271,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Gives the container its networks, with the addresses that it asked for and those that it has.
-    fn assign_networks(&self, container: &Container, request: &mut ImportRequest) -> Result<(), String> {
+    fn assign_networks(&self, container: &Container, request: &mut ImportRequest) -> Result<(), Obstacle> {
         let name_of = |reference: &str| {
             let is_it = |network: &&gantry_model::network::Network| network.spec.name == reference;
             let all = || self.docker.networks.iter();
@@ -295,7 +288,7 @@ impl<'p> Planner<'p> {
                 self.work.swarm.iter().flat_map(|swarm| &swarm.networks).any(|spec| spec.name == name);
             let is_local = self.work.networks.iter().any(|network| network.spec.name == name);
             if !is_local && !of_swarm && !matches!(name.as_str(), "bridge" | "host" | "none") {
-                return Err(format!("its network {name} is not taken over"));
+                return Err(Obstacle::Needs(Kind::Network, name));
             }
             let given = &endpoint.settings;
             let had = [&given.ip_address, &given.global_ipv6_address]
@@ -304,7 +297,7 @@ impl<'p> Planner<'p> {
             request.addresses.insert(name.clone(), had.collect());
             let asked =
                 EndpointSettings { mac_address: endpoint.desired_mac_address.clone(), ..given.clone() };
-            request.networks.insert(name, config::endpoint(asked).map_err(|error| chain(&error))?);
+            request.networks.insert(name, config::endpoint(asked)?);
         }
         // Among networks of the same priority, Docker takes the default route from one with IPv6. Gantry takes the first.
         let spec_of = |name: &String| {
@@ -326,11 +319,13 @@ impl<'p> Planner<'p> {
 }
 
 /// Refuses limits that would get lost, or that would fail in the middle of the switch.
-fn check_limits(spec: &Spec) -> Result<(), String> {
+fn check_limits(spec: &Spec) -> Result<(), Obstacle> {
     if spec.disk_limit.is_some() {
-        return Err("it has --storage-opt size, and its files can't be moved into another quota".to_owned());
+        return Err(Obstacle::DiskQuota);
     }
-    gantry_engine::apparmor::profile(&spec.security).map(drop).map_err(|error| chain(&error))
+    gantry_engine::apparmor::profile(&spec.security)
+        .map(drop)
+        .map_err(|error| Obstacle::Engine(Box::new(error)))
 }
 
 fn action(container: &Container, moved: &ContainerImport) -> String {

@@ -1,9 +1,8 @@
 //! What becomes of Docker's local networks. They keep their ids, subnets and the names of their bridges.
 
-use super::Planner;
+use super::{Obstacle, Planner};
 use gantry_api::migration::Kind;
 use gantry_model::container::NetworkMode;
-use gantry_model::error::chain;
 use gantry_model::network::{Ipam, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_network::options::{HOST_IP, ICC};
@@ -112,16 +111,16 @@ impl Planner<'_> {
         }
     }
 
-    fn check_network(&self, spec: &NetworkSpec) -> Result<(), String> {
+    fn check_network(&self, spec: &NetworkSpec) -> Result<(), Obstacle> {
         if self.here.networks.iter().any(|network| network.spec.name == spec.name) {
-            return Err("Gantry has a network of this name: `gantry network rm` removes that one".to_owned());
+            return Err(Obstacle::NameInUse(Kind::Network));
         }
         let stays = |other: &&NetworkSpec| other.name != NetworkMode::BRIDGE || self.work.bridge.is_none();
         if let Some(other) =
             overlapping(spec, self.here.networks.iter().map(|network| &network.spec).filter(stays))
         {
-            return Err(format!("Gantry's network {other} has the same addresses"));
+            return Err(Obstacle::SubnetOverlap(other.to_owned()));
         }
-        gantry_network::definition::check_imported(spec).map_err(|error| chain(&error))
+        gantry_network::definition::check_imported(spec).map_err(|error| Obstacle::Network(Box::new(error)))
     }
 }

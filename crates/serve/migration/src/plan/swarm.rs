@@ -1,7 +1,7 @@
 //! What becomes of Docker's swarm: its services, networks, configs and secrets are made in Gantry's cluster.
 
 use super::networks::{action, asked, overlapping};
-use super::{Membership, Planner};
+use super::{Membership, Obstacle, Planner};
 use crate::docker::swarm::{Cluster, Swarm};
 use gantry_api::migration::Kind;
 use gantry_cluster::InitRequest;
@@ -95,15 +95,11 @@ impl Planner<'_> {
             let is_named = state.network_named(&spec.name).is_some()
                 || self.here.networks.iter().any(|own| own.spec.name == spec.name);
             let verdict = match overlapping(&spec, state.networks().iter().map(|own| &own.network.spec)) {
-                _ if is_named => {
-                    Err("Gantry has a network of this name: `gantry network rm` removes that one".to_owned())
-                }
-                _ if spec.options.contains_key("encrypted") => {
-                    Err("Gantry can't encrypt networks yet".to_owned())
-                }
-                Some(other) => Err(format!("Gantry's network {other} has the same addresses")),
+                _ if is_named => Err(Obstacle::NameInUse(Kind::Network)),
+                _ if spec.options.contains_key("encrypted") => Err(Obstacle::EncryptedNetwork),
+                Some(other) => Err(Obstacle::SubnetOverlap(other.to_owned())),
                 None if drivers::names().contains(&&*spec.driver) => Ok(action(&spec)),
-                None => Err(format!("its driver {} is a plug-in, and those are not taken over", spec.driver)),
+                None => Err(Obstacle::NetworkPlugin(spec.driver.clone())),
             };
             if self.list(Kind::Network, &spec.name, None, verdict) {
                 work.networks.push(spec);
@@ -114,11 +110,8 @@ impl Planner<'_> {
     fn data(&mut self, cluster: &Cluster, state: &State, work: &mut SwarmPlan) {
         for spec in cluster.configs.iter().map(|config| &config.spec) {
             let is_free = state.configs().iter().all(|own| own.spec.name != spec.name);
-            let verdict = if is_free {
-                Ok("copied".to_owned())
-            } else {
-                Err("Gantry has a config of this name: `gantry config rm` removes that one".to_owned())
-            };
+            let verdict =
+                if is_free { Ok("copied".to_owned()) } else { Err(Obstacle::NameInUse(Kind::Config)) };
             if self.list(Kind::Config, &spec.name, None, verdict) {
                 work.configs.push(spec.clone());
             }
@@ -126,11 +119,9 @@ impl Planner<'_> {
         for spec in cluster.secrets.iter().map(|secret| &secret.spec) {
             let verdict = match &spec.driver {
                 _ if state.secrets().iter().any(|own| own.spec.name == spec.name) => {
-                    Err("Gantry has a secret of this name: `gantry secret rm` removes that one".to_owned())
+                    Err(Obstacle::NameInUse(Kind::Secret))
                 }
-                Some(driver) if !driver.name.is_empty() => {
-                    Err(format!("Gantry lacks its driver {}", driver.name))
-                }
+                Some(driver) if !driver.name.is_empty() => Err(Obstacle::SecretDriver(driver.name.clone())),
                 _ => Ok("asked for, because Docker does not tell it".to_owned()),
             };
             if self.list(Kind::Secret, &spec.name, None, verdict) {
@@ -194,31 +185,31 @@ impl Planner<'_> {
         work.services.push((spec, if is_all_here { nodes.len() as u64 } else { 0 }));
     }
 
-    fn check_service(&self, spec: &ServiceSpec, state: &State, work: &SwarmPlan) -> Result<(), String> {
-        let lacks = |kind: &str, name: &str| Err(format!("its {kind} {name} is not taken over"));
+    fn check_service(&self, spec: &ServiceSpec, state: &State, work: &SwarmPlan) -> Result<(), Obstacle> {
+        let lacks = |kind: Kind, name: &str| Err(Obstacle::Needs(kind, name.to_owned()));
         let has = |all: &[DataSpec], name: &str| all.iter().any(|spec| spec.name == name);
         if state.service_named(&spec.name).is_some() {
-            return Err("Gantry has a service of this name: `gantry service rm` removes that one".to_owned());
+            return Err(Obstacle::NameInUse(Kind::Service));
         }
         if spec.mode.is_job() {
-            return Err("it is a job, which would run again".to_owned());
+            return Err(Obstacle::Job);
         }
         let Some(container) = &spec.task_template.container_spec else {
-            return Err("it runs no containers".to_owned());
+            return Err(Obstacle::NoContainerSpec);
         };
         let is_there = |name: &str| {
             matches!(name, "host" | "bridge" | "none") || work.networks.iter().any(|spec| spec.name == name)
         };
         if let Some(network) = spec.task_template.networks.iter().find(|network| !is_there(&network.target)) {
-            return lacks("network", &network.target);
+            return lacks(Kind::Network, &network.target);
         }
         if let Some(secret) = container.secrets.iter().find(|secret| !has(&work.secrets, &secret.secret_name))
         {
-            return lacks("secret", &secret.secret_name);
+            return lacks(Kind::Secret, &secret.secret_name);
         }
         if let Some(config) = container.configs.iter().find(|config| !has(&work.configs, &config.config_name))
         {
-            return lacks("config", &config.config_name);
+            return lacks(Kind::Config, &config.config_name);
         }
         // The task would get a new and empty one.
         let stays = |name: &str| {
@@ -229,7 +220,7 @@ impl Planner<'_> {
             .mounts
             .iter()
             .find(|mount| stays(&mount.source))
-            .map_or(Ok(()), |mount| lacks("volume", &mount.source))
+            .map_or(Ok(()), |mount| lacks(Kind::Volume, &mount.source))
     }
 }
 
