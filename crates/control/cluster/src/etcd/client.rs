@@ -179,8 +179,8 @@ impl Client {
                     {
                         Some(Ok(Ok(answer))) => return Ok(answer),
                         Some(Ok(Err(status))) if !may_pass(&status) => return Err(refusal(&member, &status)),
-                        Some(Ok(Err(status))) => reason(&status),
-                        Some(Err(_)) | None => "no answer in time".to_owned(),
+                        Some(Ok(Err(status))) => MemberError::Status(status),
+                        Some(Err(_)) | None => MemberError::Timeout,
                     };
                     lost.cancel();
                     waiting(&[(member, cause)])
@@ -214,18 +214,16 @@ impl Client {
             let member = (first + turn) % count;
             tokio::time::sleep(STAGGER_DELAY * u32::try_from(turn).unwrap_or(u32::MAX)).await;
             let tried = tokio::time::timeout(CALL_TIMEOUT, self.connect(member)).await;
-            tried
-                .unwrap_or_else(|_| Err("no answer in time".to_owned()))
-                .map_err(|reason| (self.name(member), reason))
+            tried.unwrap_or(Err(MemberError::Timeout)).map_err(|reason| (self.name(member), reason))
         };
         let mut attempts: stream::FuturesUnordered<_> = (0..count).map(attempt).collect();
-        let mut failures = Vec::new();
+        let mut failures: Vec<(String, MemberError)> = Vec::new();
         let made = loop {
             match attempts.next().await {
                 Some(Ok(connection)) => break Ok(connection),
                 Some(Err(failure)) => failures.push(failure),
                 None => {
-                    failures.sort();
+                    failures.sort_by(|(one, _), (other, _)| one.cmp(other));
                     break Err(waiting(&failures));
                 }
             }
@@ -235,33 +233,30 @@ impl Client {
     }
 
     /// Connects to a member, and checks that it has a majority and lets us read.
-    async fn connect(&self, member: usize) -> Result<Connection, String> {
+    async fn connect(&self, member: usize) -> Result<Connection, MemberError> {
         let Shared { spec, address, tls, .. } = &*self.shared;
         let ((host, port), tls) = (address.members[member].clone(), tls.clone());
-        let stream = open(host, port, tls).await.map_err(|e| chain(&e))?;
+        let stream = open(host, port, tls).await.map_err(MemberError::Connect)?;
         // The channel must not connect again by itself, because another member may be the better choice then.
         let mut stream = Some(TokioIo::new(stream));
         let once = tower::service_fn(move |_| {
             future::ready(stream.take().ok_or(io::Error::other("connection lost")))
         });
         let endpoint =
-            Endpoint::from_shared(format!("http://{}", self.name(member))).map_err(|e| chain(&e))?;
-        let channel = endpoint.connect_with_connector(once).await.map_err(|e| chain(&e))?;
+            Endpoint::from_shared(format!("http://{}", self.name(member))).map_err(MemberError::Transport)?;
+        let channel = endpoint.connect_with_connector(once).await.map_err(MemberError::Transport)?;
         let mut connection = Connection { member, channel, token: None, lost: CancellationToken::new() };
         if !spec.user.is_empty() {
             let login = AuthenticateRequest { name: spec.user.clone(), password: spec.password.clone() };
             let mut client = AuthClient::new(connection.channel.clone());
-            let answer =
-                client.authenticate(connection.request(login)).map_err(|status| reason(&status)).await?;
+            let answer = client.authenticate(connection.request(login)).map_err(MemberError::Status).await?;
             connection.token = answer.into_inner().token.parse().ok();
         }
         let probe = RequestOp { request: Some(get(&format!("{}/", address.prefix))) };
         match connection.clone().txn(TxnRequest { success: vec![probe], ..TxnRequest::default() }).await {
             Ok(_) => Ok(connection),
-            Err(status) if address.tls || status.message().starts_with(SERVER_ERROR_PREFIX) => {
-                Err(reason(&status))
-            }
-            Err(status) => Err(format!("{} (does it expect TLS? see --store-cacert)", reason(&status))),
+            Err(status) if address.tls || server_error(&status).is_some() => Err(MemberError::Status(status)),
+            Err(status) => Err(MemberError::MayNeedTls(status)),
         }
     }
 }
@@ -277,32 +272,64 @@ async fn open(host: String, port: u16, tls: Option<Arc<ClientConfig>>) -> io::Re
     shaken.map(Either::Right).map_err(|e| io::Error::other(format!("TLS handshake: {e}")))
 }
 
-/// How etcd's own errors begin.
-const SERVER_ERROR_PREFIX: &str = "etcdserver: ";
+/// Why a member could not be used.
+#[derive(Debug, thiserror::Error)]
+enum MemberError {
+    #[error("no answer in time")]
+    Timeout,
+    #[error("{}", chain(.0))]
+    Connect(io::Error),
+    #[error("{}", chain(.0))]
+    Transport(tonic::transport::Error),
+    #[error("{}", reason(.0))]
+    Status(Status),
+    #[error("{} (does it expect TLS? see --store-cacert)", reason(.0))]
+    MayNeedTls(Status),
+}
+
+/// The kind of an error that etcd itself has sent.
+enum ServerError {
+    NoLeader,
+    Transient,
+    NoSpace,
+    Other,
+}
+
+/// Returns the kind and the text of an error from etcd, or `None` if the transport failed. etcd uses one gRPC code
+/// for several of these errors, so its own client also tells them apart by their text (`rpctypes/error.go`).
+fn server_error(status: &Status) -> Option<(ServerError, &str)> {
+    let text = status.message().strip_prefix("etcdserver: ")?;
+    let kind = match text {
+        "no leader" => ServerError::NoLeader,
+        "too many requests" | "revision of auth store is old" => ServerError::Transient,
+        "mvcc: database space exceeded" => ServerError::NoSpace,
+        _ => ServerError::Other,
+    };
+    Some((kind, text))
+}
 
 /// Whether another attempt may succeed, at another member or with another token.
 fn may_pass(status: &Status) -> bool {
-    let texts = ["too many requests", "revision of auth store is old"];
     is_transport(status)
         || status.code() == Code::Unauthenticated
-        || texts.iter().any(|t| status.message().contains(t))
+        || matches!(server_error(status), Some((ServerError::Transient, _)))
 }
 
 fn reason(status: &Status) -> String {
-    match status.message().strip_prefix(SERVER_ERROR_PREFIX) {
-        Some("no leader") => "it has no majority".to_owned(),
-        Some(text) => text.to_owned(),
+    match server_error(status) {
+        Some((ServerError::NoLeader, _)) => "it has no majority".to_owned(),
+        Some((_, text)) => text.to_owned(),
         None => cause_of(status),
     }
 }
 
-fn waiting(failures: &[(String, String)]) -> Error {
+fn waiting(failures: &[(String, MemberError)]) -> Error {
     let each: Vec<String> = failures.iter().map(|(member, reason)| format!("{member}: {reason}")).collect();
     Error::unavailable(format!("waiting for etcd ({})", each.join("; ")))
 }
 
 fn refusal(member: &str, status: &Status) -> Error {
-    if status.message().contains("database space exceeded") {
+    if matches!(server_error(status), Some((ServerError::NoSpace, _))) {
         return Error::internal(
             "waiting for room in etcd: its quota is used up, so it takes no writes. `etcdctl compact`, `etcdctl defrag` and \
              `etcdctl alarm disarm` make room; --auto-compaction-retention keeps it. `gantry swarm repair --store embedded` \
@@ -310,7 +337,7 @@ fn refusal(member: &str, status: &Status) -> Error {
         );
     }
     if status.code() == Code::OutOfRange {
-        return waiting(&[(member.to_owned(), reason(status))]);
+        return waiting(&[(member.to_owned(), MemberError::Status(status.clone()))]);
     }
     Error::internal(format!("etcd at {member} refuses: {}", reason(status)))
 }
@@ -333,17 +360,37 @@ pub struct Watch {
     lost: CancellationToken,
 }
 
+/// Why a watch has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum WatchError {
+    /// etcd no longer has the next revision.
+    #[error("the history is compacted")]
+    Compacted,
+    /// etcd has cancelled the watch.
+    #[error("{cancel_reason}")]
+    Cancelled {
+        /// As etcd has sent it.
+        cancel_reason: String,
+    },
+    /// The call has failed.
+    #[error("{}", reason(.0))]
+    Status(Status),
+    /// The stream has ended, or another call has given up the connection.
+    #[error("the connection has ended")]
+    Disconnected,
+}
+
 impl Watch {
     /// The next changes, or why there will be none. Nothing is lost if this is cancelled.
-    pub async fn next(&mut self) -> Result<Vec<Event>, String> {
+    pub async fn next(&mut self) -> Result<Vec<Event>, WatchError> {
         let cause = match self.lost.run_until_cancelled(self.answers.message()).await {
             Some(Ok(Some(answer))) if !answer.canceled => return Ok(answer.events),
             Some(Ok(Some(answer))) if answer.compact_revision > 0 => {
-                return Err("the history is compacted".into());
+                return Err(WatchError::Compacted);
             }
-            Some(Ok(Some(answer))) => answer.cancel_reason,
-            Some(Err(status)) => reason(&status),
-            Some(Ok(None)) | None => "the connection has ended".to_owned(),
+            Some(Ok(Some(answer))) => WatchError::Cancelled { cancel_reason: answer.cancel_reason },
+            Some(Err(status)) => WatchError::Status(status),
+            Some(Ok(None)) | None => WatchError::Disconnected,
         };
         self.lost.cancel();
         Err(cause)

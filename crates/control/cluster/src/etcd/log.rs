@@ -1,6 +1,6 @@
 //! The one task that changes a manager's replica. It follows the log in etcd, and appends to it while the manager leads.
 
-use super::client::Watch;
+use super::client::{Watch, WatchError};
 use super::proto::Event;
 use super::proto::event::Kind;
 use super::replica::{Entry, Record, Replica};
@@ -28,6 +28,17 @@ pub struct Proposal {
     pub answer: oneshot::Sender<Result<u64, ProposeError>>,
 }
 
+/// Why the replica may differ from etcd.
+#[derive(Debug, thiserror::Error)]
+enum ReloadReason {
+    #[error(transparent)]
+    Watch(#[from] WatchError),
+    #[error(transparent)]
+    Store(#[from] Error),
+    #[error("another manager has written, or leads")]
+    Superseded,
+}
+
 struct Log {
     shared: Arc<Shared>,
     proposals: mpsc::UnboundedReceiver<Proposal>,
@@ -45,7 +56,7 @@ pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposa
             Ok(watch) => {
                 log.shared.report(ProblemKind::Reading, None);
                 let reason = log.follow(watch).await;
-                tracing::debug!(reason, "reading etcd anew");
+                tracing::debug!(%reason, "reading etcd anew");
                 RELOAD_DELAY
             }
             Err(error) => {
@@ -107,14 +118,14 @@ impl Log {
     }
 
     /// Returns why the replica may differ from etcd now.
-    async fn follow(&mut self, mut watch: Watch) -> String {
+    async fn follow(&mut self, mut watch: Watch) -> ReloadReason {
         let mut group = Vec::new();
         loop {
             let is_refused = self.shared.view().problems.contains_key(&ProblemKind::Writing);
             let step = tokio::select! {
                 events = watch.next() => match events {
-                    Ok(events) => self.learn(events).await.map_err(|error| error.message),
-                    Err(reason) => Err(reason),
+                    Ok(events) => self.learn(events).await.map_err(ReloadReason::Store),
+                    Err(error) => Err(ReloadReason::Watch(error)),
                 },
                 1.. = self.proposals.recv_many(&mut group, MAX_BATCH_SIZE) => self.append(std::mem::take(&mut group)).await,
                 // Otherwise the trouble would be shown until the next write.
@@ -162,7 +173,7 @@ impl Log {
     }
 
     /// Writes all waiting proposals in one transaction. Dropping one answers it with "no leader".
-    async fn append(&mut self, mut group: Vec<Proposal>) -> Result<(), String> {
+    async fn append(&mut self, mut group: Vec<Proposal>) -> Result<(), ReloadReason> {
         let shared = Arc::clone(&self.shared);
         let Some(lease) = shared.leading_lease() else {
             shared.report(ProblemKind::Writing, None);
@@ -170,7 +181,7 @@ impl Log {
         };
         group.retain(|proposal| !proposal.answer.is_closed());
         let mut replica = shared.view().replica.clone();
-        let stamp = tree::stamp().map_err(|error| error.message)?;
+        let stamp = tree::stamp()?;
         let mut record = Record { after: replica.mark, stamp, entries: Vec::new() };
         let mut answers = Vec::new();
         for Proposal { entry, answer } in group {
@@ -182,14 +193,14 @@ impl Log {
             replica.mark.stamp = stamp;
             match shared.tree.append(&record, replica.mark, lease).await {
                 Ok(Some(size)) => self.unsaved += size,
-                Ok(None) => return Err("another manager has written, or leads".into()),
+                Ok(None) => return Err(ReloadReason::Superseded),
                 Err(error) => {
                     let is_final = error.kind != ErrorKind::Unavailable;
                     for (answer, _) in answers.into_iter().filter(|_| is_final) {
                         drop(answer.send(Err(ProposeError::Failed(error.message.clone()))));
                     }
                     shared.report(ProblemKind::Writing, Some(error.clone()));
-                    return Err(error.message);
+                    return Err(error.into());
                 }
             }
             shared.report(ProblemKind::Writing, None);

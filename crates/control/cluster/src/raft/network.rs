@@ -7,7 +7,7 @@ use super::{Member, Types, VoteOf};
 use crate::proto::Payload;
 use crate::proto::raft_client::RaftClient;
 use crate::rpc::dial::{Callee, Dialer, MAX_MESSAGE_BYTES};
-use crate::rpc::link::Link;
+use crate::rpc::link::{Link, LinkError};
 use crate::rpc::status::{cause_of, is_transport};
 use bytes::Bytes;
 use gantry_model::id::NodeId;
@@ -107,8 +107,11 @@ pub struct SnapshotHead {
 impl Peer {
     /// A client for the link. A link that was just opened gets the time limit of the call to connect.
     async fn client(&self, limit: Duration) -> Result<RaftClient<Channel>, RPCError<Types>> {
-        let channel =
-            self.link.channel(limit).await.map_err(|e| RPCError::Unreachable(Unreachable::from_string(e)))?;
+        let channel = self
+            .link
+            .channel(limit)
+            .await
+            .map_err(|e| RPCError::Unreachable(Unreachable::from_string(e.to_string())))?;
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
@@ -123,7 +126,7 @@ impl Peer {
             }
             Ok(Err(status)) => {
                 if is_transport(&status) {
-                    self.link.broken(&cause_of(&status));
+                    self.link.broken(LinkError::Transport(status.clone()));
                 } else {
                     self.link.answered();
                 }

@@ -6,13 +6,16 @@
 //! seconds later.
 
 use crate::rpc::dial::{Callee, Dialer};
+use crate::rpc::status::cause_of;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::Status;
 use tonic::transport::Channel;
 
 /// Interval between attempts to connect.
@@ -23,10 +26,27 @@ const CONNECT_CONCURRENCY: usize = 4;
 /// repeats lost packets at ever longer intervals.
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why a link has no connection.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum LinkError {
+    /// No attempt to connect to this address has finished yet.
+    #[error("not yet connected to {0}")]
+    Connecting(String),
+    /// The last attempt to connect has failed.
+    #[error("{0}")]
+    Connect(Arc<io::Error>),
+    /// Calls have timed out.
+    #[error("no answer")]
+    Unresponsive,
+    /// A call has failed in the transport.
+    #[error("{}", cause_of(.0))]
+    Transport(Status),
+}
+
 /// A connection that maintains itself until it is dropped.
 pub struct Link {
     /// The connection, or the reason why there is none.
-    connection: watch::Sender<Result<Channel, String>>,
+    connection: watch::Sender<Result<Channel, LinkError>>,
     /// Time of the last answer.
     alive: Mutex<Instant>,
     _end: DropGuard,
@@ -35,7 +55,7 @@ pub struct Link {
 impl Link {
     /// Starts to connect. The link maintains its connection until it is dropped.
     pub fn open(dialer: Dialer, addr: String, callee: Callee) -> Arc<Self> {
-        let connection = watch::Sender::new(Err(format!("not yet connected to {addr}")));
+        let connection = watch::Sender::new(Err(LinkError::Connecting(addr.clone())));
         let end = CancellationToken::new();
         let reconnector = Reconnector { connection: connection.clone(), dialer, addr, callee };
         gantry_task::spawn(end.clone().run_until_cancelled_owned(reconnector.run()));
@@ -47,7 +67,7 @@ impl Link {
     }
 
     /// The connection, as soon as it exists; an error with the reason if it does not come in time.
-    pub async fn channel(&self, limit: Duration) -> Result<Channel, String> {
+    pub async fn channel(&self, limit: Duration) -> Result<Channel, LinkError> {
         let mut connection = self.connection.subscribe();
         let made = async { connection.wait_for(Result::is_ok).await.is_ok() };
         drop(tokio::time::timeout(limit, made).await);
@@ -63,24 +83,24 @@ impl Link {
     pub fn silent(&self) {
         let silence = self.alive().elapsed();
         if silence > UNRESPONSIVE_TIMEOUT {
-            self.broken("no answer");
+            self.broken(LinkError::Unresponsive);
         }
     }
 
     /// Discards the connection.
-    pub fn broken(&self, reason: &str) {
+    pub fn broken(&self, reason: LinkError) {
         // The next connection gets the full time for its first answer.
         self.answered();
         self.connection.send_if_modified(|connection| {
             let was = connection.is_ok();
-            *connection = Err(reason.to_owned());
+            *connection = Err(reason);
             was
         });
     }
 }
 
 struct Reconnector {
-    connection: watch::Sender<Result<Channel, String>>,
+    connection: watch::Sender<Result<Channel, LinkError>>,
     dialer: Dialer,
     addr: String,
     callee: Callee,
@@ -112,7 +132,7 @@ impl Reconnector {
                 tokio::select! {
                     Some(connected) = attempts.next() => match connected {
                         Ok(channel) => return channel,
-                        Err(error) => drop(self.connection.send_replace(Err(error.to_string()))),
+                        Err(error) => drop(self.connection.send_replace(Err(LinkError::Connect(Arc::new(error))))),
                     },
                     () = &mut next => break,
                 }
