@@ -42,13 +42,16 @@ pub struct Error {
     pub kind: ErrorKind,
     /// The whole sentence, in Docker's words where Docker has a message for it.
     pub message: String,
+    /// Whether this is [`Error::no_leader`]. It is not a kind, because the previous release cannot parse new kinds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_no_leader: bool,
 }
 
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The message for a write while no leader has a majority.
-pub const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few \
+const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few \
 managers are online. Make sure more than half of the managers are online.";
 
 const NOT_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please \
@@ -63,12 +66,16 @@ unlock it.";
 macro_rules! constructors {
     ($($(#[$doc:meta])* $name:ident => $kind:ident),* $(,)?) => {
         $($(#[$doc])* pub fn $name(message: impl Into<String>) -> Self {
-            Self { kind: ErrorKind::$kind, message: message.into() }
+            Self::new(ErrorKind::$kind, message)
         })*
     };
 }
 
 impl Error {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), is_no_leader: false }
+    }
+
     constructors! {
         /// The object does not exist.
         not_found => NotFound,
@@ -90,17 +97,17 @@ impl Error {
 
     /// There is no leader with a majority.
     pub fn no_leader() -> Self {
-        Self::unavailable(NO_LEADER)
+        Self { is_no_leader: true, ..Self::unavailable(NO_LEADER) }
     }
 
     /// A worker got a request that only managers can answer.
     pub fn not_manager() -> Self {
-        Self { kind: ErrorKind::NotManager, message: NOT_MANAGER.into() }
+        Self::new(ErrorKind::NotManager, NOT_MANAGER)
     }
 
     /// A node outside any cluster got a request about the cluster.
     pub fn not_in_swarm() -> Self {
-        Self { kind: ErrorKind::NotInSwarm, message: NOT_IN_SWARM.into() }
+        Self::new(ErrorKind::NotInSwarm, NOT_IN_SWARM)
     }
 
     /// A manager that waits for its unlock key got a request.
@@ -110,16 +117,15 @@ impl Error {
 
     /// A node in a cluster was told to join or make one.
     pub fn already_in_swarm() -> Self {
-        Self {
-            kind: ErrorKind::AlreadyInSwarm,
-            message: "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one."
-                .into(),
-        }
+        Self::new(
+            ErrorKind::AlreadyInSwarm,
+            "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.",
+        )
     }
 
     /// The object changed since the caller read it.
     pub fn out_of_sequence() -> Self {
-        Self { kind: ErrorKind::OutOfSequence, message: "update out of sequence".into() }
+        Self::new(ErrorKind::OutOfSequence, "update out of sequence")
     }
 
     /// The refusal of a write in Docker's wording. Docker's managers answer by gRPC, and clients compare the
@@ -172,6 +178,6 @@ impl From<gantry_planner::validate::ValidationError> for Error {
             Kind::FailedPrecondition => ErrorKind::FailedPrecondition,
             Kind::OutOfSequence => ErrorKind::OutOfSequence,
         };
-        Self { kind, message: invalid.to_string() }
+        Self::new(kind, invalid.to_string())
     }
 }

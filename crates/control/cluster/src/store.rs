@@ -7,7 +7,7 @@ mod threads;
 use crate::backend::{Backend, Command, ProposeError, blocking, moved_to};
 use crate::clocks::Clocks;
 use crate::config::{RemoteManager, Timing};
-use crate::error::{Error, NO_LEADER, Result};
+use crate::error::{Error, Result};
 use crate::etcd::Etcd;
 use crate::raft::store::Embedded;
 use crate::rpc::dial::Dialer;
@@ -157,7 +157,7 @@ impl Store {
 
     /// Docker's words for a missing leader blame the managers. With etcd, they are replaced by the cause.
     pub fn explain(&self, error: Error) -> Error {
-        if error.message != NO_LEADER || self.embedded().is_some() {
+        if !error.is_no_leader || self.embedded().is_some() {
             return error;
         }
         let reason =

@@ -173,7 +173,7 @@ impl From<gantry_cluster::Error> for ApiError {
         };
         let kind = match error.kind {
             Kind::NotManager | Kind::NotInSwarm => Some(ErrorKind::NotManager),
-            _ if error == gantry_cluster::Error::no_leader() => Some(ErrorKind::NoLeader),
+            _ if error.is_no_leader => Some(ErrorKind::NoLeader),
             _ => None,
         };
         Self::new(status, error.message).of_kind(kind)

@@ -135,7 +135,7 @@ impl Cluster {
                 let store = self
                     .await_store(LOST_REPLY_TIMEOUT, has_moved)
                     .await
-                    .map_err(|_| Error { message, ..error })?;
+                    .map_err(|_| Error::new(error.kind, message))?;
                 if store.url != wanted {
                     return Err(Error::precondition(format!(
                         "another move has taken the state to {}",

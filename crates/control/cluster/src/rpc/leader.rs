@@ -95,7 +95,7 @@ impl LeaderClient {
                 Ok(answer) => return Ok(answer),
                 Err(status) => {
                     let (error, _) = error_of(&status);
-                    last = Error { message: format!("manager {}: {}", manager.addr, error.message), ..error };
+                    last = Error::new(error.kind, format!("manager {}: {}", manager.addr, error.message));
                 }
             }
         }

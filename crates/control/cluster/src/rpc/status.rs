@@ -143,4 +143,10 @@ mod tests {
         assert_eq!(error_of(&status).0.message, "connect to 10.0.0.1:2377: refused");
         assert_eq!(error_of(&Status::deadline_exceeded("too late")).0.message, "too late");
     }
+
+    #[test]
+    fn a_missing_leader_is_recognized_on_the_other_node() {
+        assert!(error_of(&status(Error::no_leader())).0.is_no_leader);
+        assert!(!error_of(&status(Error::locked())).0.is_no_leader);
+    }
 }
