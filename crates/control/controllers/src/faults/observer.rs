@@ -7,7 +7,7 @@ use gantry_model::duration;
 use gantry_model::error::chain;
 use gantry_model::fault::{Effect, FaultEvent, Policy, Probe, RequestCounts, SchedulePhase};
 use gantry_planner::fault::StoredFault;
-use http::{Request, header};
+use http::{Request, StatusCode, header};
 use http_body_util::BodyExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -128,26 +128,42 @@ impl Tallies {
     }
 }
 
+/// Why a request of a probe has failed.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("no answer within {}", duration::format(*.0))]
+    Timeout(Duration),
+    #[error("{}", chain(.0))]
+    Request(#[from] http::Error),
+    #[error("connect to {server}: {cause}")]
+    Connect { server: String, cause: std::io::Error },
+    #[error("{}", chain(.0))]
+    Http(#[from] hyper::Error),
+    #[error("status {0}")]
+    Status(StatusCode),
+}
+
 /// One request, and why it has failed.
 async fn measure(probe: &Probe, time_limit: Duration) -> (RequestCounts, Option<String>) {
     let begin = Instant::now();
-    let late = |_| Err(format!("no answer within {}", duration::format(time_limit)));
-    let failure = timeout(time_limit, ask(probe)).await.unwrap_or_else(late).err();
+    let answer = timeout(time_limit, ask(probe)).await.unwrap_or(Err(ProbeError::Timeout(time_limit)));
+    let failure = answer.err().map(|error| error.to_string());
     let seconds = begin.elapsed().as_secs_f64();
     (RequestCounts { count: 1, failed: u64::from(failure.is_some()), seconds, slowest: seconds }, failure)
 }
 
 /// Each request has a connection of its own, and so a task of its own choice.
-async fn ask(probe: &Probe) -> Result<(), String> {
+async fn ask(probe: &Probe) -> Result<(), ProbeError> {
     let request = Request::get(&probe.path)
         .header(header::HOST, &probe.host)
         .header(header::USER_AGENT, "gantry-probe");
-    let request = request.body(Body::empty()).map_err(|error| chain(&error))?;
+    let request = request.body(Body::empty())?;
     let connected = TcpStream::connect(&probe.server).await;
-    let stream = connected.map_err(|error| format!("connect to {}: {error}", probe.server))?;
-    let mut answer = gantry_http_client::send_over(stream, request).await.map_err(|error| chain(&error))?;
+    let stream =
+        connected.map_err(|cause| ProbeError::Connect { server: probe.server.to_string(), cause })?;
+    let mut answer = gantry_http_client::send_over(stream, request).await?;
     while let Some(frame) = answer.frame().await {
-        frame.map_err(|error| chain(&error))?;
+        frame?;
     }
-    if answer.status().as_u16() < 400 { Ok(()) } else { Err(format!("status {}", answer.status())) }
+    if answer.status().as_u16() < 400 { Ok(()) } else { Err(ProbeError::Status(answer.status())) }
 }
