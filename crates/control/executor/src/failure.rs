@@ -2,9 +2,13 @@
 
 use crate::pull::PullError;
 use gantry_linux::root::RootError;
+use gantry_model::error::chain;
+use gantry_model::handover::HandoverTrigger;
 use gantry_model::id::TaskId;
 use gantry_network::NetworkError;
 use std::io;
+use std::str::FromStr;
+use std::time::Duration;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -43,8 +47,8 @@ pub(crate) enum Failure {
     HookExit { line: String, code: i32, output: String },
     #[error("begin the hand-over")]
     BeginHandover(#[source] RootError),
-    #[error("hand-over: {reason}")]
-    Handover { reason: String },
+    #[error("hand-over: {0}")]
+    Handover(HandoverError),
     #[error("read the labels of the function: {reason}")]
     FunctionLabels { reason: gantry_model::function::InvalidFunction },
     #[error("take the calls of function {name} from its container")]
@@ -61,6 +65,33 @@ pub(crate) enum Failure {
     Answer { path: String, status: http::StatusCode },
     #[error("the daemon of its node has restarted during the call")]
     Restarted,
+}
+
+/// Why a handover was given up.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HandoverError {
+    #[error("one of the programs has given up")]
+    Declined,
+    #[error("the new program was not ready within {0:?}")]
+    NotReady(Duration),
+    #[error("the old program did not give its state within {0:?}")]
+    NotGiven(Duration),
+    #[error("the new program did not take the state within {0:?}")]
+    NotTaken(Duration),
+    #[error("the old program has ended before it gave its state")]
+    OldEnded,
+    #[error("the new program has ended{}", .0.map(|code| format!(" with exit code {code}")).unwrap_or_default())]
+    NewEnded(Option<i32>),
+    #[error("ask the old program: {}", chain(.0))]
+    Marker(RootError),
+    #[error("ask the old program: {0}")]
+    Trigger(<HandoverTrigger as FromStr>::Err),
+    #[error("ask the old program: {}", .0.full_message())]
+    Signal(gantry_engine::Error),
+    #[error("ask the old program: POST {path} was answered with {status}")]
+    Status { path: String, status: http::StatusCode },
+    #[error("ask the old program: POST {path}: {cause}")]
+    Post { path: String, cause: io::Error },
 }
 
 /// A program's output after its introduction, or nothing.

@@ -12,7 +12,7 @@
 mod dir;
 
 use crate::container::LABEL_TASK_ID;
-use crate::failure::Failure;
+use crate::failure::{Failure, HandoverError};
 use crate::resident_job::post;
 use dir::{HandoverDir, Marker, Outcome};
 use gantry_cluster::executor::TaskError;
@@ -21,7 +21,6 @@ use gantry_model::container::{
     ContainerMount, ContainerStatus, MountSource, Propagation, SharedSandbox, Spec,
 };
 use gantry_model::duration::nanos;
-use gantry_model::error::chain;
 use gantry_model::handover::{HandoverTrigger, Transfer};
 use gantry_model::task::Task;
 use std::collections::BTreeMap;
@@ -132,10 +131,7 @@ pub(crate) async fn supervise(
     match dir.give_up() {
         Outcome::Absent => Ok(false),
         Outcome::Taken => Ok(true),
-        Outcome::Kept => {
-            let reason = reason.unwrap_or_else(|| "one of the programs has given up".to_owned());
-            Err(Failure::Handover { reason }.into())
-        }
+        Outcome::Kept => Err(Failure::Handover(reason.unwrap_or(HandoverError::Declined)).into()),
     }
 }
 
@@ -147,13 +143,13 @@ struct PendingHandover<'a> {
 }
 
 impl PendingHandover<'_> {
-    async fn lead(&self, transfer: &Transfer) -> Result<(), String> {
+    async fn lead(&self, transfer: &Transfer) -> Result<(), HandoverError> {
         let (start, timeout) = (nanos(transfer.start), nanos(transfer.timeout));
         let Some(old) = predecessor(self.engine, self.own) else {
             return self.alone(timeout).await;
         };
         let ready = tokio::time::timeout(start, self.until(Some(&old), Some(Marker::Ready))).await;
-        ready.map_err(|_| format!("the new program was not ready within {start:?}"))??;
+        ready.map_err(|_| HandoverError::NotReady(start))??;
         let exchange = async {
             tokio::select! {
                 Err(reason) = self.ask(&old) => Err(reason),
@@ -164,33 +160,30 @@ impl PendingHandover<'_> {
     }
 
     /// The old program has ended while no daemon ran. It may have left its state.
-    async fn alone(&self, timeout: Duration) -> Result<(), String> {
+    async fn alone(&self, timeout: Duration) -> Result<(), HandoverError> {
         if !self.dir.has(Marker::Done) {
-            return Err(OLD_ENDED.to_owned());
+            return Err(HandoverError::OldEnded);
         }
         tokio::time::timeout(timeout, self.until(None, None)).await.map_err(|_| self.too_slow(timeout))?
     }
 
-    fn too_slow(&self, timeout: Duration) -> String {
+    fn too_slow(&self, timeout: Duration) -> HandoverError {
         match self.dir.has(Marker::Done) {
-            true => format!("the new program did not take the state within {timeout:?}"),
-            false => format!("the old program did not give its state within {timeout:?}"),
+            true => HandoverError::NotTaken(timeout),
+            false => HandoverError::NotGiven(timeout),
         }
     }
 
     /// Waits for an outcome, or for a mark before it.
-    async fn until(&self, old: Option<&ContainerView>, mark: Option<Marker>) -> Result<(), String> {
+    async fn until(&self, old: Option<&ContainerView>, mark: Option<Marker>) -> Result<(), HandoverError> {
         let now = |view: &ContainerView| self.engine.containers.get(view.id.as_str()).ok();
         while self.dir.outcome().is_none() && !mark.is_some_and(|mark| self.dir.has(mark)) {
             match now(self.own) {
                 Some(new) if runs(&new) => {}
-                new => {
-                    let code = new.map(|new| format!(" with exit code {}", new.state.exit_code));
-                    return Err(format!("the new program has ended{}", code.unwrap_or_default()));
-                }
+                new => return Err(HandoverError::NewEnded(new.map(|new| new.state.exit_code))),
             }
             if old.is_some_and(|old| !now(old).is_some_and(|old| runs(&old))) && !self.dir.has(Marker::Done) {
-                return Err(OLD_ENDED.to_owned());
+                return Err(HandoverError::OldEnded);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -198,30 +191,31 @@ impl PendingHandover<'_> {
     }
 
     /// Asks the old program, at most once.
-    async fn ask(&self, old: &ContainerView) -> Result<(), String> {
-        let failed = |reason: String| format!("ask the old program: {reason}");
-        if self.dir.outcome().is_some() || !self.dir.mark_asked().map_err(|e| failed(chain(&e)))? {
+    async fn ask(&self, old: &ContainerView) -> Result<(), HandoverError> {
+        if self.dir.outcome().is_some() || !self.dir.mark_asked().map_err(HandoverError::Marker)? {
             return Ok(());
         }
-        match label(old, LABEL_ASK).unwrap_or_default().parse().map_err(failed)? {
+        match label(old, LABEL_ASK)
+            .unwrap_or_default()
+            .parse::<HandoverTrigger>()
+            .map_err(HandoverError::Trigger)?
+        {
             HandoverTrigger::Signal(signal) => {
                 let sent = self.engine.containers.kill(old.id.as_str(), Some(&signal)).await;
-                sent.map_err(|error| failed(error.full_message()))
+                sent.map_err(HandoverError::Signal)
             }
             HandoverTrigger::Http { port, path } => {
                 match post(old.state.pid, port, &path, "{}".to_owned()).await {
                     Ok(status) if status.is_success() => Ok(()),
-                    Ok(status) => Err(failed(format!("POST {path} was answered with {status}"))),
+                    Ok(status) => Err(HandoverError::Status { path: path.clone(), status }),
                     // It may have ended before its answer.
                     Err(_) if self.dir.has(Marker::Done) => Ok(()),
-                    Err(error) => Err(failed(format!("POST {path}: {error}"))),
+                    Err(cause) => Err(HandoverError::Post { path: path.clone(), cause }),
                 }
             }
         }
     }
 }
-
-const OLD_ENDED: &str = "the old program has ended before it gave its state";
 
 /// Settles the hand-over to a container that is about to stop. If it has the state, the older ones stop too: the managers
 /// would take them for tasks that serve.

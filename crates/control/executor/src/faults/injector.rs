@@ -5,12 +5,12 @@ use super::injections::append_record;
 use crate::LABEL_TASK_ID;
 use gantry_engine::{ContainerView, Event};
 use gantry_injector::{Container, InjectRequest, Process, Reply};
-use gantry_model::fault::{Effect, FaultEvent, Injection, Policy};
 use gantry_model::id::ReportedContainerId;
+use gantry_model::fault::{Effect, FaultEvent, Injection, InvalidFault, Policy};
 use gantry_model::subnet::Subnet;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,21 @@ enum DesiredState {
     Hold(Option<Vec<Subnet>>),
     /// To end, for this reason.
     End(&'static str),
+}
+
+/// Why no injector was started.
+#[derive(Debug, thiserror::Error)]
+enum InjectError {
+    #[error("read the fault: {0}")]
+    Fault(#[from] InvalidFault),
+    #[error(transparent)]
+    Engine(#[from] gantry_engine::Error),
+    #[error("the container has limits of its own for disks")]
+    HasDiskLimits,
+    #[error("the container does not run")]
+    NotRunning,
+    #[error("write {}: {cause}", .path.display())]
+    Write { path: PathBuf, cause: io::Error },
 }
 
 /// The way to an injector.
@@ -73,7 +88,9 @@ pub fn start(agent: Arc<FaultAgent>, injection: Injection) -> Handle {
     let ended = CancellationToken::new();
     let guard = ended.clone().drop_guard();
     gantry_task::spawn(async move {
-        let word = inject(&agent, &injection, options).await.unwrap_or_else(Reply::Failed);
+        let word = inject(&agent, &injection, options)
+            .await
+            .unwrap_or_else(|error| Reply::Failed(error.to_string()));
         report(&agent, &injection, word);
         drop(guard);
     });
@@ -85,13 +102,13 @@ async fn inject(
     agent: &FaultAgent,
     injection: &Injection,
     options: watch::Receiver<DesiredState>,
-) -> Result<Reply, String> {
+) -> Result<Reply, InjectError> {
     let order = build_request(agent, injection)?;
     let dir = &agent.injections.notes;
     let path = dir.join(gantry_telemetry::span::random::<8>());
     let text = serde_json::to_vec(&(injection, &order)).unwrap_or_default();
     let written = fs::create_dir_all(dir).and_then(|()| fs::write(&path, text));
-    written.map_err(|error| format!("write {}: {error}", path.display()))?;
+    written.map_err(|cause| InjectError::Write { path: path.clone(), cause })?;
     let word = match hold(agent, injection, order.clone(), options).await {
         Ok(Some(word)) => word,
         Ok(None) if is_gone(&order) => Reply::Ended("the container has ended".to_owned()),
@@ -112,18 +129,16 @@ fn is_gone(order: &InjectRequest) -> bool {
         .is_some_and(|Container { process, .. }| Process::with_pid(process.pid) != Some(*process))
 }
 
-fn build_request(agent: &FaultAgent, injection: &Injection) -> Result<InjectRequest, String> {
-    let effect = Policy::from_settings(&injection.settings)
-        .map_err(|error| format!("read the fault: {error}"))?
-        .effect;
+fn build_request(agent: &FaultAgent, injection: &Injection) -> Result<InjectRequest, InjectError> {
+    let effect = Policy::from_settings(&injection.settings)?.effect;
     let containers = &agent.engine.containers;
-    let container = |id: &ReportedContainerId| {
-        let view = containers.get(id.as_str()).map_err(|error| error.to_string())?;
+    let container = |id: &ReportedContainerId| -> Result<Container, InjectError> {
+        let view = containers.get(id.as_str())?;
         if matches!(effect, Effect::DiskSlow { .. }) && has_disk_limits(&view) {
-            return Err("the container has limits of its own for disks".to_owned());
+            return Err(InjectError::HasDiskLimits);
         }
-        let process = Process::with_pid(view.state.pid).ok_or("the container does not run")?;
-        Ok(Container { process, cgroup: containers.cgroup(id.as_str()).map_err(|error| error.to_string())? })
+        let process = Process::with_pid(view.state.pid).ok_or(InjectError::NotRunning)?;
+        Ok(Container { process, cgroup: containers.cgroup(id.as_str())? })
     };
     let container = injection.victim.container.as_ref().map(container).transpose()?;
     let dying = if effect == Effect::NodeDown { containers.list() } else { Vec::new() };
@@ -194,19 +209,17 @@ async fn hold(
 
 /// Removes what an injector may have left.
 async fn undo(order: InjectRequest, reason: &str) -> Reply {
-    let word = async {
-        let mut injector = Injector::start(&InjectRequest { undo: true, ..order })
-            .await
-            .map_err(|error| error.to_string())?;
-        let word = timeout(EXIT_TIMEOUT, next_message(&mut injector.words)).await;
-        injector.finish().await;
-        word.ok().flatten().ok_or("no answer".to_owned())
+    let failed = |cause: &str| Reply::Failed(format!("{reason}; remove what it has left: {cause}"));
+    let mut injector = match Injector::start(&InjectRequest { undo: true, ..order }).await {
+        Ok(injector) => injector,
+        Err(error) => return failed(&error.to_string()),
     };
-    match word.await {
-        Err(error) | Ok(Reply::Failed(error)) => {
-            Reply::Failed(format!("{reason}; remove what it has left: {error}"))
-        }
-        Ok(_) => Reply::Ended(reason.to_owned()),
+    let word = timeout(EXIT_TIMEOUT, next_message(&mut injector.words)).await;
+    injector.finish().await;
+    match word.ok().flatten() {
+        None => failed("no answer"),
+        Some(Reply::Failed(error)) => failed(&error),
+        Some(_) => Reply::Ended(reason.to_owned()),
     }
 }
 

@@ -8,7 +8,7 @@ use gantry_model::error::chain;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
-use http::{Method, Request, header};
+use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -18,6 +18,28 @@ use std::time::Duration;
 const CONCURRENCY: usize = 64;
 /// The longest answer.
 const MAX_RESPONSE_SIZE: usize = 64 << 20;
+
+/// Why a node gave no usable answer.
+#[derive(Debug, thiserror::Error)]
+enum NodeError {
+    #[error("the time is over")]
+    Timeout,
+    #[error(transparent)]
+    Connect(#[from] gantry_cluster::Error),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error("{}", chain(.0))]
+    Http(#[from] hyper::Error),
+    /// [`Limited`] boxes its errors.
+    #[error("{}", chain(&**.0))]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{}", .0.message)]
+    Refused(ErrorBody),
+    #[error("{0}")]
+    Status(StatusCode),
+    #[error(transparent)]
+    Parse(serde_json::Error),
+}
 
 /// One request for several nodes.
 pub struct NodeRequest<'q> {
@@ -52,11 +74,11 @@ impl NodeRequest<'_> {
     ) -> NodeResponses<T> {
         let asked = stream::iter(bodies).map(|(node, body)| async move {
             let answer = tokio::time::timeout(self.timeout, self.send(cluster, &node, body)).await;
-            (node, answer.unwrap_or_else(|_| Err("the time is over".to_owned())))
+            (node, answer.unwrap_or(Err(NodeError::Timeout)))
         });
         let (mut answers, mut silent) = (BTreeMap::new(), Vec::new());
         for (node, answer) in asked.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await {
-            match answer.and_then(|bytes| serde_json::from_slice(&bytes).map_err(|error| error.to_string())) {
+            match answer.and_then(|bytes| serde_json::from_slice(&bytes).map_err(NodeError::Parse)) {
                 Ok(answer) => drop(answers.insert(node, answer)),
                 Err(reason) => {
                     let name = state.node(&node).map_or(node.as_str(), |node| &node.description.hostname);
@@ -67,21 +89,20 @@ impl NodeRequest<'_> {
         (answers, silent)
     }
 
-    async fn send(&self, cluster: &Cluster, node: &NodeId, body: Vec<u8>) -> Result<Bytes, String> {
-        let stream = cluster.connect(node.as_str()).boxed().await.map_err(|error| error.to_string())?;
+    async fn send(&self, cluster: &Cluster, node: &NodeId, body: Vec<u8>) -> Result<Bytes, NodeError> {
+        let stream = cluster.connect(node.as_str()).boxed().await?;
         let request = Request::builder().method(&self.method).uri(self.target).header(header::HOST, "gantry");
         let request =
             request.header(header::CONTENT_TYPE, "application/json").body(Full::new(Bytes::from(body)));
-        let answer = gantry_http_client::send_over(stream, request.map_err(|error| error.to_string())?)
-            .await
-            .map_err(|error| chain(&error))?;
+        let answer = gantry_http_client::send_over(stream, request?).await?;
         let status = answer.status();
         let body = Limited::new(answer.into_body(), MAX_RESPONSE_SIZE).collect().await;
-        let bytes = body.map_err(|error| chain(&*error))?.to_bytes();
+        let bytes = body.map_err(NodeError::Body)?.to_bytes();
         match status.is_success() {
             true => Ok(bytes),
-            false => Err(serde_json::from_slice(&bytes)
-                .map_or_else(|_| status.to_string(), |body: ErrorBody| body.message)),
+            false => {
+                Err(serde_json::from_slice(&bytes).map_or(NodeError::Status(status), NodeError::Refused))
+            }
         }
     }
 }

@@ -115,7 +115,7 @@ enum Failure {
     /// The program failed.
     Exit(Exit),
     /// The program's output is no answer.
-    NoAnswer(&'static str),
+    NoAnswer(cgi::HeadError),
     /// The output broke off.
     Broken,
 }
@@ -284,7 +284,7 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
             Failure::Exit(exit) => {
                 refuse(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed with exit code {}", exit.code))
             }
-            Failure::NoAnswer(reason) => refuse(StatusCode::BAD_GATEWAY, reason),
+            Failure::NoAnswer(reason) => refuse(StatusCode::BAD_GATEWAY, &reason.to_string()),
             Failure::Broken => refuse(StatusCode::BAD_GATEWAY, "broke off"),
         }
     })
@@ -389,7 +389,7 @@ async fn gateway(mut output: Output) -> Result<Response<Body>, Failure> {
             Some(piece) => begun.extend_from_slice(&piece),
             None => {
                 output.end().await?;
-                return Err(Failure::NoAnswer("has written no answer"));
+                return Err(Failure::NoAnswer(cgi::HeadError::Incomplete));
             }
         }
     };

@@ -84,14 +84,28 @@ pub struct Head {
     pub length: usize,
 }
 
-/// Reads the head of an answer; `None` if there must be more. `Err` says what is wrong.
-pub fn head(output: &[u8]) -> Result<Option<Head>, &'static str> {
+/// Why a program's output is not a CGI response. The text continues "the function …".
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub enum HeadError {
+    /// The headers do not parse.
+    #[error("has written no head of an answer")]
+    Malformed,
+    /// The headers exceed the size limit.
+    #[error("has written an endless head")]
+    TooLong,
+    /// The output ended before the headers did.
+    #[error("has written no answer")]
+    Incomplete,
+}
+
+/// Reads the head of an answer; `None` if there must be more.
+pub fn head(output: &[u8]) -> Result<Option<Head>, HeadError> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let wrong = "has written no head of an answer";
+    let wrong = HeadError::Malformed;
     let (length, headers) = match httparse::parse_headers(output, &mut headers) {
         Ok(httparse::Status::Complete(found)) => found,
         Ok(httparse::Status::Partial) if output.len() > MAX_HEAD_SIZE => {
-            return Err("has written an endless head");
+            return Err(HeadError::TooLong);
         }
         Ok(httparse::Status::Partial) => return Ok(None),
         Err(_) => return Err(wrong),
