@@ -9,6 +9,7 @@ use gantry_engine::Event;
 use gantry_images::eviction::Victim;
 use gantry_model::digest::Digest;
 use jiff::SignedDuration;
+use std::error::Error;
 use std::sync::Arc;
 
 /// Removes all that goes. What turns out to be needed stays, and so does what can't be removed.
@@ -31,16 +32,15 @@ pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observatio
                 continue;
             }
         };
-        conclude(gc, verdict, seen, removed.map_err(|error| error.full_message()));
+        conclude(gc, verdict, seen, removed.as_ref().copied());
     }
     let evicted = evict(gc, of_store.iter().filter_map(|verdict| victim(&verdict.resource)).collect()).await;
     let forgotten = forget(gc, &of_builder).await;
     for (verdicts, removed) in [(of_store, evicted), (of_builder, forgotten)] {
-        let removed = removed.map_err(|error| gantry_model::error::chain(&error));
         for verdict in verdicts {
             let id = verdict.resource.id.trim_start_matches("sha256:");
             let is_gone = removed.as_ref().map(|ids| ids.iter().any(|gone| gone == id));
-            conclude(gc, verdict, seen, is_gone.map_err(String::clone));
+            conclude(gc, verdict, seen, is_gone);
         }
     }
 }
@@ -69,12 +69,13 @@ async fn forget(gc: &Collector, verdicts: &[&mut Verdict]) -> Result<Vec<String>
 }
 
 /// Tells of a removal, or takes the verdict back.
-fn conclude(gc: &Collector, verdict: &mut Verdict, seen: &Observations, is_gone: Result<bool, String>) {
+fn conclude(gc: &Collector, verdict: &mut Verdict, seen: &Observations, is_gone: Result<bool, &impl Error>) {
     let Verdict { resource, fate, bytes } = verdict;
     match is_gone {
         Ok(true) => {}
         Ok(false) => return *fate = Disposition::Stays("it was in use just now".to_owned()),
         Err(error) => {
+            let error = gantry_model::error::chain(error);
             tracing::warn!(
                 kind = resource.kind.as_str(),
                 name = resource.name,
