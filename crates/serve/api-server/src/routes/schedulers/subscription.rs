@@ -34,10 +34,23 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
         let mut subscription = subscription?;
         Some(match subscription.next().await {
             Ok(events) => (events, Some(subscription)),
-            Err(reason) => (vec![json!({"Type": "error", "Reason": reason})], None),
+            Err(reason) => (vec![json!({"Type": "error", "Reason": reason.to_string()})], None),
         })
     });
     Ok(stream::json_lines(streams::iter([json!(first)]).chain(later.flat_map(streams::iter))))
+}
+
+/// Why a subscription ends.
+#[derive(Debug, thiserror::Error)]
+enum SubscriptionError {
+    #[error("scheduler {0} has subscribed again at this manager")]
+    Replaced(String),
+    #[error(transparent)]
+    Cluster(#[from] gantry_cluster::Error),
+    #[error("this node is no manager any more")]
+    NotManager,
+    #[error("work out the offers: {0}")]
+    Interrupted(#[from] tokio::task::JoinError),
 }
 
 struct Subscription {
@@ -49,8 +62,8 @@ struct Subscription {
 }
 
 impl Subscription {
-    /// The next events, which may be none. `Err` says why the subscription ends.
-    async fn next(&mut self) -> Result<Vec<Value>, String> {
+    /// The next events, which may be none.
+    async fn next(&mut self) -> Result<Vec<Value>, SubscriptionError> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let cluster = &self.daemon.cluster;
         if !self
@@ -60,21 +73,17 @@ impl Subscription {
             .get(&self.scheduler)
             .is_ok_and(|newest| Arc::ptr_eq(&newest, &self.session))
         {
-            return Err(format!("scheduler {} has subscribed again at this manager", self.scheduler));
+            return Err(SubscriptionError::Replaced(self.scheduler.clone()));
         }
         if self.beat.elapsed() >= HEARTBEAT_INTERVAL {
             // A manager that is cut off would tell nothing for ever. The scheduler has to try another one.
-            cluster.reach_leader().await.map_err(|error| error.message)?;
+            cluster.reach_leader().await?;
             self.beat = Instant::now();
             return Ok(vec![json!({"Type": "heartbeat"})]);
         }
         let mut session = Arc::clone(&self.session).lock_owned().await;
-        let (state, now) = (cluster.known_state().ok_or("this node is no manager any more")?, cluster.now());
+        let (state, now) = (cluster.known_state().ok_or(SubscriptionError::NotManager)?, cluster.now());
         let events = gantry_task::spawn_blocking(move || session.advance(&state, now)).await;
-        Ok(events
-            .map_err(|error| format!("work out the offers: {error}"))?
-            .iter()
-            .map(|event| json!(event))
-            .collect())
+        Ok(events?.iter().map(|event| json!(event)).collect())
     }
 }

@@ -2,6 +2,7 @@
 //! A rehearsal refuses it.
 
 use gantry_compose::application::LABEL_STACK;
+use gantry_http_server::ApiError;
 use gantry_model::job;
 use gantry_model::network::NetworkSpec;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, ServiceMode, ServiceSpec};
@@ -14,8 +15,33 @@ use std::sync::Arc;
 /// What to do about something that another service gives up in the same deployment.
 const ADVICE: &str = "To pass it on, change that service first";
 
+/// Why no task of a service could run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Conflict {
+    #[error("the address {address} in this network is that of service {service}. {}", ADVICE)]
+    AddressInUse { address: IpAddr, service: String },
+    #[error("the container name {name} is that of service {service}. {}", ADVICE)]
+    NameInUse { name: String, service: String },
+    #[error("service {service} has port {port} of its nodes too, and there are too few nodes for both")]
+    PortInUse { port: u16, service: String },
+    #[error("{text:?} is no address for network {network}")]
+    InvalidAddress { text: String, network: String },
+    #[error("address {address} is not in a subnet of network {network}")]
+    OutsideSubnets { address: IpAddr, network: String },
+    #[error("address {address} is the gateway of network {network}")]
+    Gateway { address: IpAddr, network: String },
+    #[error("address {address} is no address of a host in network {network}")]
+    NotHost { address: IpAddr, network: String },
+}
+
+impl From<Conflict> for ApiError {
+    fn from(conflict: Conflict) -> Self {
+        Self::bad_request(conflict.to_string())
+    }
+}
+
 /// Refuses what a service asks for, if no task could get it now.
-pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), String> {
+pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     if spec.is_stopped() {
         return Ok(());
     }
@@ -38,10 +64,7 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), String> {
                     && other.addresses.iter().any(|text| text.parse() == Ok(address))
             };
             if let Some(other) = others().find(|other| other.task_template.networks.iter().any(asks)) {
-                return Err(format!(
-                    "the address {address} in this network is that of service {}. {ADVICE}",
-                    other.name
-                ));
+                return Err(Conflict::AddressInUse { address, service: other.name.clone() });
             }
         }
     }
@@ -51,13 +74,13 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), String> {
         container_name(other) == name && other.labels.get(LABEL_STACK) == spec.labels.get(LABEL_STACK)
     };
     match others().find(has_it).filter(|_| !name.is_empty()) {
-        Some(other) => Err(format!("the container name {name} is that of service {}. {ADVICE}", other.name)),
+        Some(other) => Err(Conflict::NameInUse { name: name.to_owned(), service: other.name.clone() }),
         None => Ok(()),
     }
 }
 
 /// Refuses a port of the node that other services have too, if their nodes are too few for all of them. `state` has all writes.
-pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), String> {
+pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     let ports = |spec: &ServiceSpec| -> BTreeSet<_> {
         let own = spec
             .ports()
@@ -86,10 +109,7 @@ pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Strin
         }
         // A machine that is in no cluster yet has no nodes.
         if containers > nodes.len().max(1) {
-            return Err(format!(
-                "service {} has port {} of its nodes too, and there are too few nodes for both",
-                other.name, port.0
-            ));
+            return Err(Conflict::PortInUse { port: port.0, service: other.name.clone() });
         }
     }
     Ok(())
@@ -100,18 +120,18 @@ fn container_name(spec: &ServiceSpec) -> &str {
 }
 
 /// An address that a container may have in a network.
-fn usable(network: &NetworkSpec, text: &str) -> Result<IpAddr, String> {
-    let name = &network.name;
-    let address: IpAddr = text.parse().map_err(|_| format!("{text:?} is no address for network {name}"))?;
+fn usable(network: &NetworkSpec, text: &str) -> Result<IpAddr, Conflict> {
+    let name = || network.name.clone();
+    let address: IpAddr =
+        text.parse().map_err(|_| Conflict::InvalidAddress { text: text.to_owned(), network: name() })?;
     let pool = network.subnets().find(|(subnet, _)| subnet.contains(address));
-    let (subnet, pool) =
-        pool.ok_or_else(|| format!("address {address} is not in a subnet of network {name}"))?;
+    let (subnet, pool) = pool.ok_or_else(|| Conflict::OutsideSubnets { address, network: name() })?;
     let (first, last) = subnet::hosts(subnet);
     if address == pool.gateway.parse().unwrap_or(first) {
-        return Err(format!("address {address} is the gateway of network {name}"));
+        return Err(Conflict::Gateway { address, network: name() });
     }
     match (first..=last).contains(&address) {
         true => Ok(address),
-        false => Err(format!("address {address} is no address of a host in network {name}")),
+        false => Err(Conflict::NotHost { address, network: name() }),
     }
 }

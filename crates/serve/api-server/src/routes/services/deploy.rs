@@ -59,9 +59,7 @@ pub async fn check(
     admission.run(&request).await?;
     let (mut preflight, after) = (Preflight::new(&daemon), &admission.copy.state);
     for spec in &admission.new_tasks {
-        conflicts::check_ports(after, spec)
-            .map_err(ApiError::bad_request)
-            .map_err(about("service", &spec.name))?;
+        conflicts::check_ports(after, spec).map_err(ApiError::from).map_err(about("service", &spec.name))?;
         preflight.run(after, spec).await.map_err(about("service", &spec.name))?;
     }
     stream::json(&admission.response)
@@ -332,7 +330,7 @@ impl<'a> Admission<'a> {
             !old.is_stopped() && old.task_template == stored.task_template && old.ports() == stored.ports()
         };
         if self.is_dry_run && !old.is_some_and(|old| has_same_tasks(&old.spec)) {
-            conflicts::check(after, &stored).map_err(ApiError::bad_request)?;
+            conflicts::check(after, &stored)?;
             self.new_tasks.push(stored.clone());
         }
         let Some(existing) = existing else { return Ok(ServiceChange::Create) };
