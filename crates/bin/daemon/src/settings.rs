@@ -460,7 +460,10 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         // This key is accepted, but its parts arrive as separate settings.
         "proxies" => {}
         // The value may have a password.
-        "job-trace" => settings.job_trace = Some(value.parse().map_err(|expected| bad(name, "…", expected))?),
+        "job-trace" => {
+            let expected = gantry_monitoring::job_trace::InvalidTarget::EXPECTED;
+            settings.job_trace = Some(value.parse().map_err(|_| bad(name, "…", expected))?);
+        }
         "alert-rules" => settings.alert_rules = Some(value.into()),
         "alert-webhooks" if value.starts_with("http://") || value.starts_with("https://") => {
             settings.alert_webhooks.push(text());

@@ -36,17 +36,25 @@ pub enum Target {
     Postgres(Box<tokio_postgres::Config>),
 }
 
+/// A text that is not a [`Target`]. It is not repeated, because it may contain a password.
+#[derive(Debug, thiserror::Error)]
+#[error("expected {}", InvalidTarget::EXPECTED)]
+pub struct InvalidTarget;
+
+impl InvalidTarget {
+    /// The accepted forms.
+    pub const EXPECTED: &'static str = "an absolute path or postgres://USER:PASSWORD@HOST/DATABASE";
+}
+
 impl FromStr for Target {
-    type Err = &'static str;
+    type Err = InvalidTarget;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.starts_with('/') {
             return Ok(Self::File(text.into()));
         }
         let config = text.parse().ok().filter(|_| text.starts_with("postgres"));
-        config
-            .map(|config| Self::Postgres(Box::new(config)))
-            .ok_or("an absolute path or postgres://USER:PASSWORD@HOST/DATABASE")
+        config.map(|config| Self::Postgres(Box::new(config))).ok_or(InvalidTarget)
     }
 }
 

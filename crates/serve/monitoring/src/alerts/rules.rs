@@ -5,7 +5,7 @@
 
 use super::{Alert, Severity};
 use crate::metrics::number;
-use gantry_dockerfile::glob::Glob;
+use gantry_dockerfile::glob::{Glob, InvalidPattern};
 use gantry_model::error::chain;
 use gantry_model::{duration, size};
 use serde::{Deserialize, Deserializer};
@@ -183,19 +183,49 @@ enum Number {
     Text(String),
 }
 
-impl TryFrom<RawRule> for Rule {
-    type Error = String;
+/// A rule that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("rule {name:?}: {problem}")]
+pub struct InvalidRule {
+    name: String,
+    problem: RuleProblem,
+}
 
-    fn try_from(rule: RawRule) -> Result<Rule, String> {
+#[derive(Debug, thiserror::Error)]
+enum RuleProblem {
+    #[error("its name may have letters, digits and _ only")]
+    Name,
+    #[error("a built-in rule has this name; its limit stands under \"limits\"")]
+    BuiltIn,
+    #[error(transparent)]
+    Pattern(InvalidPattern),
+    #[error("give one of node, container, service and label")]
+    Scope,
+    #[error("{} is no figure of these", lowercase(*.0))]
+    Metric(Metric),
+    #[error("{text:?} is no limit of {}", lowercase(*.metric))]
+    Limit { text: String, metric: Metric },
+    #[error(transparent)]
+    Duration(duration::InvalidDuration),
+}
+
+fn lowercase(metric: Metric) -> String {
+    format!("{metric:?}").to_lowercase()
+}
+
+impl TryFrom<RawRule> for Rule {
+    type Error = InvalidRule;
+
+    fn try_from(rule: RawRule) -> Result<Rule, InvalidRule> {
         let RawRule { name, figure, .. } = rule;
-        let wrong = |what: String| format!("rule {name:?}: {what}");
+        let wrong = |problem: RuleProblem| InvalidRule { name: name.clone(), problem };
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-            return Err(wrong("its name may have letters, digits and _ only".to_owned()));
+            return Err(wrong(RuleProblem::Name));
         }
         if BUILT_IN.contains(&name.as_str()) {
-            return Err(wrong("a built-in rule has this name; its limit stands under \"limits\"".to_owned()));
+            return Err(wrong(RuleProblem::BuiltIn));
         }
-        let glob = |text: String| Glob::parse(&text).map_err(|error| wrong(error.to_string()));
+        let glob = |text: String| Glob::parse(&text).map_err(|error| wrong(RuleProblem::Pattern(error)));
         let about = match (rule.node, rule.container, rule.service, rule.label) {
             (Some(name), None, None, None) => MetricScope::Node(glob(name)?),
             (None, Some(name), None, None) => MetricScope::Container(glob(name)?),
@@ -204,11 +234,11 @@ impl TryFrom<RawRule> for Rule {
                 Some((key, value)) => MetricScope::Label(key.to_owned(), Some(value.to_owned())),
                 None => MetricScope::Label(label, None),
             },
-            _ => return Err(wrong("give one of node, container, service and label".to_owned())),
+            _ => return Err(wrong(RuleProblem::Scope)),
         };
         let is_node = matches!(about, MetricScope::Node(_));
         if figure == Metric::Disk && !is_node || figure == Metric::Restarts && is_node {
-            return Err(wrong(format!("{figure:?} is no figure of these").to_lowercase()));
+            return Err(wrong(RuleProblem::Metric(figure)));
         }
         let text = match rule.above {
             Number::Plain(number) => number.to_string(),
@@ -223,11 +253,9 @@ impl TryFrom<RawRule> for Rule {
             }
             (None, _) => size::parse(&text).ok().map(|bytes| Limit::Amount(number(bytes))),
         };
-        let above = limit.ok_or_else(|| {
-            wrong(format!("{text:?} is no limit of {}", format!("{figure:?}").to_lowercase()))
-        })?;
+        let above = limit.ok_or_else(|| wrong(RuleProblem::Limit { text, metric: figure }))?;
         let timeout = rule.pending_for.as_deref().map_or(Ok(Duration::from_secs(60)), duration::parse);
-        let timeout = timeout.map_err(|error| wrong(error.to_string()))?;
+        let timeout = timeout.map_err(|error| wrong(RuleProblem::Duration(error)))?;
         Ok(Rule {
             figure,
             about,
