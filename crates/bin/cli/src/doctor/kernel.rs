@@ -2,9 +2,9 @@
 
 use super::Finding;
 use gantry_linux::cgroup::{Hierarchies, Layout};
-use gantry_linux::mount::DetachedMount;
+use gantry_linux::mount::{DetachedMount, MountError};
 use gantry_model::error::chain;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Controllers, and what does not work without each.
 const CONTROLLERS: &[(&str, &str)] = &[
@@ -80,19 +80,30 @@ pub fn overlay(data_root: &Path) -> Finding {
         }
         Err(reason) => Finding::fail(
             "kernel overlayfs",
-            reason,
+            reason.to_string(),
             "containers do not start: their root is an overlay",
             "put the data root on ext4, xfs or btrfs, and use a kernel with CONFIG_OVERLAY_FS",
         ),
     }
 }
 
-fn try_overlay(dir: &Path) -> std::result::Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+enum OverlayError {
+    #[error("make {}: {cause}", .path.display())]
+    CreateDir { path: PathBuf, cause: std::io::Error },
+    #[error("{}", chain(.0))]
+    Mount(MountError),
+}
+
+fn try_overlay(dir: &Path) -> Result<(), OverlayError> {
     let (lower, upper, work) = (dir.join("lower"), dir.join("upper"), dir.join("work"));
     for path in [&lower, &upper, &work] {
-        std::fs::create_dir_all(path).map_err(|e| format!("make {}: {e}", path.display()))?;
+        std::fs::create_dir_all(path)
+            .map_err(|cause| OverlayError::CreateDir { path: path.clone(), cause })?;
     }
-    DetachedMount::overlay(&[lower], Some((&upper, &work)), false, false).map(drop).map_err(|e| chain(&e))
+    DetachedMount::overlay(&[lower], Some((&upper, &work)), false, false)
+        .map(drop)
+        .map_err(OverlayError::Mount)
 }
 
 fn seccomp() -> Finding {

@@ -3,6 +3,7 @@
 
 use super::Finding;
 use crate::client::Client;
+use crate::error::Error;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -48,7 +49,7 @@ const WARNINGS: [(&str, &str, &str, &str); 6] = [
 
 /// The daemon's answers, or why there are none.
 pub struct Daemon {
-    info: Result<Value, String>,
+    info: Result<Value, Error>,
     nodes: Option<Vec<Value>>,
     alerts: Vec<Value>,
 }
@@ -56,7 +57,7 @@ pub struct Daemon {
 impl Daemon {
     /// Asks for what is needed.
     pub async fn ask(client: &Client) -> Self {
-        let info = client.get("/info").await.map_err(|e| gantry_model::error::chain(&e));
+        let info = client.get("/info").await;
         let nodes = client.get::<Value>("/nodes").await.ok().and_then(|n| n.as_array().cloned());
         let alerts = client.get::<Value>("/gantry/alerts").await.ok().and_then(|n| n.as_array().cloned());
         Self { info, nodes, alerts: alerts.unwrap_or_default() }
@@ -86,7 +87,7 @@ impl Daemon {
             Err(reason) => {
                 return vec![Finding::warn(
                     "daemon",
-                    reason.clone(),
+                    gantry_model::error::chain(reason),
                     "nothing runs here",
                     "start it: gantry daemon",
                 )];

@@ -12,20 +12,32 @@ pub struct Ssh {
     socket: Option<String>,
 }
 
+/// Why an SSH address is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidSsh {
+    /// It has the form `user:password@host`.
+    #[error("it has a password, which ssh does not take")]
+    Password,
+    /// The port does not parse.
+    #[error("the port is no number from 0 to 65535")]
+    Port,
+    /// A part is empty, or ssh or a shell could interpret it.
+    #[error("user, host and socket consist of letters, digits and -_.:/@%+")]
+    Characters,
+}
+
 impl Ssh {
     /// Parses what follows `ssh://`. Contexts are imported from others, and both ssh and the far shell read these words. So
     /// only harmless characters pass.
-    pub fn parse(text: &str) -> Result<Ssh, &'static str> {
+    pub fn parse(text: &str) -> Result<Ssh, InvalidSsh> {
         let (authority, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
         let (user, place) =
             authority.rsplit_once('@').map_or((None, authority), |(user, place)| (Some(user), place));
         if user.is_some_and(|user| user.contains(':')) {
-            return Err("it has a password, which ssh does not take");
+            return Err(InvalidSsh::Password);
         }
         let (name, port) = match place.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
-            Some((name, port)) => {
-                (name, Some(port.parse().map_err(|_| "the port is no number from 0 to 65535")?))
-            }
+            Some((name, port)) => (name, Some(port.parse().map_err(|_| InvalidSsh::Port)?)),
             None => (place, None),
         };
         let name = name.trim_start_matches('[').trim_end_matches(']');
@@ -36,7 +48,7 @@ impl Ssh {
                 && word.chars().all(|c| c.is_alphanumeric() || "-_.:/@%+".contains(c))
         };
         if ![user, Some(name), socket].into_iter().flatten().all(is_harmless) {
-            return Err("user, host and socket consist of letters, digits and -_.:/@%+");
+            return Err(InvalidSsh::Characters);
         }
         Ok(Ssh {
             user: user.map(str::to_owned),

@@ -110,7 +110,7 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
             return Ok(());
         }
         let pulled = images::pull(image, platform, is_quiet, context).await;
-        pulled.map_err(|error| format!("{image}: {}", error.sentence()))
+        pulled.map_err(|error| ImageError { image: image.clone(), error })
     };
     all(images, pull, arguments.ignore_pull_failures).await
 }
@@ -127,10 +127,18 @@ async fn chosen(
     Ok(project)
 }
 
+/// The pull or push of one image has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{image}: {}", .error.sentence())]
+struct ImageError {
+    image: String,
+    error: Error,
+}
+
 /// Does something with all images. What fails is told.
 async fn all<I>(
     images: impl Iterator<Item = I>,
-    operation: impl AsyncFn(I) -> Result<(), String>,
+    operation: impl AsyncFn(I) -> Result<(), ImageError>,
     may_fail: bool,
 ) -> Result<()> {
     let mut failed = 0;
@@ -155,7 +163,7 @@ pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()
     let push = async |image: &String| {
         let words = is_quiet.then(|| "--quiet".to_owned()).into_iter().chain([image.clone()]).collect();
         let pushed = async { push::run(parse(words)?, context).await };
-        pushed.await.map_err(|error| format!("{image}: {}", error.sentence()))
+        pushed.await.map_err(|error| ImageError { image: image.clone(), error })
     };
     all(images.into_iter(), push, arguments.ignore_push_failures).await
 }

@@ -54,13 +54,15 @@ pub enum Tokens {
     },
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected a second or more, such as 15m, 12h or 90d")]
+struct InvalidLifetime;
+
 /// Reads a duration, which may be in days, as seconds.
-fn lifetime(text: &str) -> Result<u64, String> {
+fn lifetime(text: &str) -> Result<u64, InvalidLifetime> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok()?.checked_mul(24 * 60 * 60));
     let seconds = days.or_else(|| Some(gantry_model::duration::parse(text).ok()?.as_secs()));
-    seconds
-        .filter(|seconds| *seconds > 0)
-        .ok_or_else(|| "expected a second or more, such as 15m, 12h or 90d".to_owned())
+    seconds.filter(|seconds| *seconds > 0).ok_or(InvalidLifetime)
 }
 
 async fn of_user(user: Option<String>, context: &Context) -> Result<Vec<RecordView<Token>>> {
