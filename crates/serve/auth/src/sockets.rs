@@ -12,6 +12,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -23,7 +24,15 @@ const FILE: &str = "docker.sock";
 pub struct Sockets {
     dir: PathBuf,
     /// What ends each one, or why it is not open.
-    open: watch::Sender<BTreeMap<String, Result<DropGuard, String>>>,
+    open: watch::Sender<BTreeMap<String, Result<DropGuard, ListenError>>>,
+}
+
+/// Why a socket is not open.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("listen on {}: {cause}", .path.display())]
+pub struct ListenError {
+    path: PathBuf,
+    cause: Arc<io::Error>,
 }
 
 /// What of a socket a path of the host is.
@@ -56,10 +65,11 @@ impl Sockets {
     }
 
     /// Waits until this node has tried to open a socket.
-    pub async fn opened(&self, name: &str) -> Result<(), String> {
+    pub async fn opened(&self, name: &str) -> Result<(), ListenError> {
         let mut open = self.open.subscribe();
-        let tried = open.wait_for(|open| open.contains_key(name)).await.map_err(|error| error.to_string())?;
-        tried[name].as_ref().map(drop).map_err(Clone::clone)
+        let tried = open.wait_for(|open| open.contains_key(name)).await;
+        // `self` owns the sender, so the channel cannot close.
+        tried.map_or(Ok(()), |tried| tried[name].as_ref().map(drop).map_err(Clone::clone))
     }
 
     /// Opens the sockets of the rules, and removes all others. While the rules are not known, nothing changes.
@@ -83,9 +93,10 @@ impl Sockets {
                     serve(Listener::Scoped(listener, name.as_str().into()), stop.clone());
                     stop.drop_guard()
                 });
-                let stop = stop.map_err(|error| format!("listen on {}: {error}", self.path(name).display()));
+                let stop =
+                    stop.map_err(|error| ListenError { path: self.path(name), cause: Arc::new(error) });
                 if let Some(error) = stop.as_ref().err().filter(|_| !open.contains_key(name)) {
-                    tracing::warn!(error, "open a scoped socket");
+                    tracing::warn!(%error, "open a scoped socket");
                 }
                 open.insert(name.clone(), stop);
             }

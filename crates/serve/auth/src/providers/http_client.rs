@@ -24,6 +24,18 @@ const CONCURRENCY: usize = 8;
 /// All but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// Why a provider gave no answer.
+#[derive(Debug, thiserror::Error)]
+enum SendError {
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error("{}", chain(.0))]
+    Http(gantry_http_client::Error),
+    /// [`Limited`] boxes its errors.
+    #[error("read its answer: {0}")]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+}
+
 /// The way to one provider.
 pub struct HttpClient {
     pub provider: Provider,
@@ -55,7 +67,7 @@ impl HttpClient {
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.send(url, authorization, form)).await;
         let answer =
             answer.map_err(|_| failed(&format!("no answer within {} seconds", REQUEST_TIMEOUT.as_secs())))?;
-        let (status, body) = answer.map_err(|reason| failed(&reason))?;
+        let (status, body) = answer.map_err(|error| failed(&error.to_string()))?;
         if status == StatusCode::OK {
             // The text of the error might repeat a token.
             return serde_json::from_slice(&body)
@@ -78,7 +90,7 @@ impl HttpClient {
         url: &str,
         authorization: Option<String>,
         form: String,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(StatusCode, Bytes), SendError> {
         let _turn = self.turns.acquire().await;
         let mut request = Request::builder().uri(url).header(header::ACCEPT, "application/json");
         if !form.is_empty() {
@@ -89,11 +101,11 @@ impl HttpClient {
         if let Some(authorization) = authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
-        let request = request.body(Bytes::from(form)).map_err(|error| error.to_string())?;
+        let request = request.body(Bytes::from(form))?;
         let response = gantry_http_client::send(request, &self.config).await;
-        let (head, body) = response.map_err(|error| chain(&error))?.into_parts();
+        let (head, body) = response.map_err(SendError::Http)?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_SIZE).collect().await;
-        Ok((head.status, body.map_err(|error| format!("read its answer: {error}"))?.to_bytes()))
+        Ok((head.status, body.map_err(SendError::Body)?.to_bytes()))
     }
 }
 
