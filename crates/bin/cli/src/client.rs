@@ -406,12 +406,12 @@ async fn response_error(response: Response<Incoming>, operation: String) -> Erro
         Ok(body) => body.to_bytes(),
         Err(source) => return Error::Http { operation, source },
     };
-    let ErrorBody { message, kind } = serde_json::from_slice(&body).unwrap_or_else(|_| {
+    let ErrorBody { message, kind, object } = serde_json::from_slice(&body).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(&body).trim().chars().take(1000).collect::<String>();
         let message = if text.is_empty() { format!("{operation}: HTTP status {status}") } else { text };
-        ErrorBody { message, kind: None }
+        ErrorBody { message, ..ErrorBody::default() }
     });
-    Error::Daemon { status: status.as_u16(), kind, message: without_status(message) }
+    Error::Daemon { status: status.as_u16(), kind, message: without_status(message), object }
 }
 
 /// Refusals of managers begin with `rpc error: code = … desc = `, as Docker's clients expect. That prefix

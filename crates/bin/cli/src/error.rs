@@ -1,7 +1,7 @@
 //! The errors of a command, the sentences that the user reads, and the exit status.
 
 use crate::name::{self, Name};
-use gantry_api::error::ErrorKind;
+use gantry_api::error::{ErrorKind, RefusedObject};
 use gantry_model::error::chain;
 use std::io;
 
@@ -17,6 +17,8 @@ pub enum Error {
         kind: Option<ErrorKind>,
         /// The daemon's sentence.
         message: String,
+        /// The object that was refused, if the request had several.
+        object: Option<Box<RefusedObject>>,
     },
     /// Nobody listens at the address.
     #[error("{}", unreachable(host))]
@@ -156,8 +158,8 @@ impl Error {
     /// Says what a refusal of the daemon is about, if the command asked for many things.
     pub fn about(self, what: &str) -> Error {
         match self {
-            Error::Daemon { status, kind, message } => {
-                Error::Daemon { status, kind, message: format!("{what}: {message}") }
+            Error::Daemon { status, kind, message, object } => {
+                Error::Daemon { status, kind, message: format!("{what}: {message}"), object }
             }
             Error::Stream(message) => Error::Stream(format!("{what}: {message}")),
             Error::Invalid(message) => Error::Invalid(format!("{what}: {message}")),
@@ -208,11 +210,6 @@ impl Error {
     /// The error with its causes, in one line.
     pub fn sentence(&self) -> String {
         chain(self.innermost())
-    }
-
-    /// Whether the daemon lacks the endpoint. That is dockerd or an older Gantry, which name no kind for it.
-    pub fn is_unknown_endpoint(&self) -> bool {
-        matches!(self, Error::Daemon { status: 404, message, .. } if message.ends_with("page not found"))
     }
 
     /// What to do next, if there is anything to say.
@@ -278,7 +275,7 @@ mod tests {
     use super::*;
 
     fn daemon(status: u16, kind: Option<ErrorKind>) -> Error {
-        Error::Daemon { status, kind, message: "refused".to_owned() }
+        Error::Daemon { status, kind, message: "refused".to_owned(), object: None }
     }
 
     #[test]

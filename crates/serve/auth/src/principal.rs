@@ -242,10 +242,7 @@ impl Principal {
             }
             _ => format!("{who} can give it"),
         };
-        ApiError::forbidden(format!(
-            "permission denied: {} may not {deed}: the right {right} is missing. {remedy}",
-            self.name()
-        ))
+        ApiError::denied(format!("{} may not {deed}: the right {right} is missing. {remedy}", self.name()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use gantry_api::error::{ErrorBody, ErrorKind};
+use gantry_api::error::{ErrorBody, ErrorKind, ObjectKind, RefusedObject};
 use gantry_api::filters::FilterError;
 use gantry_api::query::QueryError;
 use gantry_api::time::InvalidTime;
@@ -22,12 +22,37 @@ pub struct ApiError {
     pub message: String,
     /// The kind of error, if clients act on it.
     pub kind: Option<ErrorKind>,
+    object: Option<Box<(ObjectKind, String)>>,
+    /// The length of the outermost prefix of `message`. Callers may append to the message.
+    prefix_len: usize,
 }
 
 impl ApiError {
     /// An error with any status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: gantry_model::error::plain(message.into()), kind: None }
+        Self {
+            status,
+            message: gantry_model::error::plain(message.into()),
+            kind: None,
+            object: None,
+            prefix_len: 0,
+        }
+    }
+
+    fn with_prefix(self, prefix: &str) -> Self {
+        let prefix = format!("{prefix}: ");
+        Self { message: format!("{prefix}{}", self.message), prefix_len: prefix.len(), ..self }
+    }
+
+    /// The message without the prefix from [`Self::unauthorized`], [`Self::denied`] or [`Self::about`].
+    pub fn reason(&self) -> &str {
+        self.message.get(self.prefix_len..).unwrap_or(&self.message)
+    }
+
+    /// Says which of the request's objects was refused.
+    pub fn about(self, kind: ObjectKind, name: String) -> Self {
+        let error = self.with_prefix(&format!("{} {name}", kind.as_str()));
+        Self { object: Some(Box::new((kind, name))), ..error }
     }
 
     /// Adds the kind for clients.
@@ -42,7 +67,12 @@ impl ApiError {
 
     /// Status 401.
     pub fn unauthorized(reason: impl std::fmt::Display) -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, format!("authentication required: {reason}"))
+        Self::new(StatusCode::UNAUTHORIZED, reason.to_string()).with_prefix("authentication required")
+    }
+
+    /// Status 403, because the client lacks a permission.
+    pub fn denied(reason: impl Into<String>) -> Self {
+        Self::forbidden(reason).with_prefix("permission denied")
     }
 
     /// Status 404.
@@ -93,8 +123,11 @@ impl IntoResponse for ApiError {
             return response;
         }
         tracing::debug!(status = self.status.as_u16(), message = %self.message, "refused");
-        let text =
-            serde_json::to_vec(&ErrorBody { message: self.message, kind: self.kind }).unwrap_or_default();
+        let object = self.object.as_deref().map(|(kind, name)| {
+            Box::new(RefusedObject { kind: *kind, name: name.clone(), reason: self.reason().to_owned() })
+        });
+        let text = serde_json::to_vec(&ErrorBody { message: self.message, kind: self.kind, object })
+            .unwrap_or_default();
         let mut response = Response::new(Body::from(text));
         *response.status_mut() = self.status;
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -208,5 +241,26 @@ impl From<AuthnError> for ApiError {
     fn from(error: AuthnError) -> Self {
         let is_token = matches!(error, AuthnError::NoToken | AuthnError::Expired(_));
         Self::unauthorized(error).of_kind(is_token.then_some(ErrorKind::InvalidToken))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_body_names_the_refused_object_and_its_reason() {
+        let mut error = ApiError::denied("no");
+        error.message += ", really";
+        assert_eq!(error.reason(), "no, really");
+        let response = error.about(ObjectKind::Service, "shop_web".to_owned()).into_response();
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        assert_eq!(
+            serde_json::from_slice::<serde_json::Value>(&body).unwrap(),
+            serde_json::json!({
+                "message": "service shop_web: permission denied: no, really",
+                "object": {"kind": "service", "name": "shop_web", "reason": "permission denied: no, really"},
+            })
+        );
     }
 }

@@ -38,6 +38,50 @@ pub struct ErrorBody {
     /// What kind of refusal it is, if a client acts on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ErrorKind>,
+    /// The object that was refused, if the request had several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<Box<RefusedObject>>,
+}
+
+/// One object of a deployment, and why it was refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedObject {
+    /// Its kind.
+    pub kind: ObjectKind,
+    /// Its name.
+    pub name: String,
+    /// The message without the kind and the name.
+    pub reason: String,
+}
+
+/// The kinds of objects in a deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ObjectKind {
+    /// A service.
+    Service,
+    /// A network.
+    Network,
+    /// A secret.
+    Secret,
+    /// A config.
+    Config,
+    /// A kind of a newer daemon.
+    #[serde(other)]
+    Unknown,
+}
+
+impl ObjectKind {
+    /// Its name in messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Service => "service",
+            Self::Network => "network",
+            Self::Secret => "secret",
+            Self::Config => "config",
+            Self::Unknown => "object",
+        }
+    }
 }
 
 #[cfg(test)]
@@ -46,7 +90,11 @@ mod tests {
 
     #[test]
     fn a_kind_stands_beside_dockers_message_or_is_left_out() {
-        let body = ErrorBody { message: "No such image: x".into(), kind: Some(ErrorKind::NoSuchImage) };
+        let body = ErrorBody {
+            message: "No such image: x".into(),
+            kind: Some(ErrorKind::NoSuchImage),
+            object: None,
+        };
         let text = serde_json::to_string(&body).unwrap();
         assert_eq!(text, r#"{"message":"No such image: x","kind":"no-such-image"}"#);
         assert_eq!(serde_json::from_str::<ErrorBody>(&text).unwrap(), body);

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use gantry_api::build::BuildBody;
+use gantry_api::error::ErrorKind;
 use gantry_api::progress::JsonMessage;
 use gantry_api::time::{format, parse_bound};
 use gantry_auth::Principal;
@@ -26,7 +27,7 @@ use gantry_http_server::peer::PeerPid;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, progress, stream};
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_telemetry::span::carried;
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -199,6 +200,10 @@ async fn follow(daemon: Arc<Daemon>, principal: Principal, order: (BuildBody, So
     // Without any news, the order itself was wrong.
     let Some(first) = news.next().await else {
         return match work.await {
+            // Clients take a 404 without a kind to mean that this endpoint does not exist.
+            Ok(Err(error)) if error.status == StatusCode::NOT_FOUND && error.kind.is_none() => {
+                Err(error.of_kind(Some(ErrorKind::NotFound)))
+            }
             Ok(Err(error)) => Err(error),
             _ => Err(ApiError::internal("the build was interrupted")),
         };

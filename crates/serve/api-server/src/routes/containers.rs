@@ -241,8 +241,8 @@ async fn update(
         let container = daemon.engine.containers.get(&id)?;
         // Quotas count what the service's spec says.
         if let Some(service) = container.spec.program.labels.get(gantry_executor::LABEL_SERVICE_NAME) {
-            return Err(ApiError::forbidden(format!(
-                "permission denied: update the resources of container {}: it belongs to service {service}. Use `gantry service update {service}`",
+            return Err(ApiError::denied(format!(
+                "update the resources of container {}: it belongs to service {service}. Use `gantry service update {service}`",
                 container.name
             )));
         }

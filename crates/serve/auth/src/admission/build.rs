@@ -71,9 +71,7 @@ impl AdmittedBuild {
         let (labels, is_noted) = decide(authorizer, client, |principal| {
             // The client's sessions are those of the tenant that it had when it connected.
             if tenant(principal) != tenant(client) {
-                return Err(ApiError::forbidden(
-                    "permission denied: the client's rights have changed. Build again",
-                ));
+                return Err(ApiError::denied("the client's rights have changed. Build again"));
             }
             let labels = match own(authorizer, principal, names, labels.clone()) {
                 // Perhaps no image comes of it.
@@ -190,9 +188,7 @@ fn own(
         image::create(authorizer, principal, Some(name), &mut labels)?;
         // Others trust that only a registry says what a digest means.
         if name.digest().is_some() && !principal.is_unlimited() {
-            return Err(ApiError::forbidden(format!(
-                "permission denied: a build can't give an image the digest in {name}"
-            )));
+            return Err(ApiError::denied(format!("a build can't give an image the digest in {name}")));
         }
     }
     Ok(labels)

@@ -77,9 +77,7 @@ async fn admit(
 /// A container with these labels would pass for a task, or get the state of one.
 pub fn check_labels(labels: &Labels) -> Result<(), ApiError> {
     match labels.keys().find(|key| gantry_engine::is_own_label(key)) {
-        Some(key) => Err(ApiError::forbidden(format!(
-            "permission denied: the label {key} is for the containers of tasks"
-        ))),
+        Some(key) => Err(ApiError::denied(format!("the label {key} is for the containers of tasks"))),
         None => Ok(()),
     }
 }

@@ -142,8 +142,8 @@ fn take_name(authorizer: &Authorizer, principal: &Principal, verb: Verb, name: &
         && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
         && !principal.is_unlimited()
     {
-        return Err(ApiError::forbidden(format!(
-            "permission denied: the name {digits} looks like the id of an image, and would be found before it"
+        return Err(ApiError::denied(format!(
+            "the name {digits} looks like the id of an image, and would be found before it"
         )));
     }
     let holder = (!principal.is_unlimited() && !name.is_empty()).then(|| labels(authorizer, name)).flatten();

@@ -185,8 +185,8 @@ pub async fn roll_back(
     if mounts(&admitted) == mounts(previous) {
         return Ok(());
     }
-    Err(ApiError::forbidden(format!(
-        "permission denied: the previous specification of {} has volumes without the labels of {}: update the service in place of a rollback",
+    Err(ApiError::denied(format!(
+        "the previous specification of {} has volumes without the labels of {}: update the service in place of a rollback",
         resource.name,
         principal.name()
     )))

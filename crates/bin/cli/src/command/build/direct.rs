@@ -126,7 +126,8 @@ pub async fn build(
         answer => answer,
     };
     let answer = match answer {
-        Err(error) if error.is_unknown_endpoint() => return Ok(None),
+        // This endpoint gives each of its own 404s a kind.
+        Err(Error::Daemon { status: 404, kind: None, .. }) => return Ok(None),
         // The order is wrong, or its Dockerfile.
         Err(Error::Daemon { message, .. }) => return Err(Error::Build(message)),
         answer => answer?,

@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::terminal::interrupted;
 use crate::units;
+use gantry_api::error::{ObjectKind, RefusedObject};
 use gantry_compose::{Locations, Project};
 use gantry_model::pull_auth::PullAuth;
 use gantry_resources::application::api::{DeployRequest, DeployResponse};
@@ -249,19 +250,20 @@ impl<'a> Deployments<'a> {
 
     /// Replaces the name of the service or network in a refusal with its place in the files.
     fn locate(&self, error: Error, request: &DeployRequest) -> Error {
-        let Error::Daemon { status, kind, message } = &error else { return error };
-        let about = |noun: &str, name: &str| {
-            let rest = message.strip_prefix(&format!("{noun} {name}: "))?;
-            Some(Error::Daemon { status: *status, kind: *kind, message: rest.to_owned() })
+        let Error::Daemon { status, kind, object: Some(object), .. } = &error else { return error };
+        let RefusedObject { name, reason, .. } = &**object;
+        let unnamed = Error::Daemon { status: *status, kind: *kind, message: reason.clone(), object: None };
+        let located = match object.kind {
+            ObjectKind::Service => {
+                let service = request.services.iter().find(|(_, it)| it.spec.name == *name);
+                service.map(|(key, _)| self.locate_service(key, unnamed))
+            }
+            ObjectKind::Network if self.networks.values().any(|known| known == name) => {
+                Some(self.locate_network(name, unnamed))
+            }
+            _ => None,
         };
-        let service = request
-            .services
-            .iter()
-            .find_map(|(key, it)| Some(self.locate_service(key, about("service", &it.spec.name)?)));
-        let network = || {
-            self.networks.values().find_map(|name| Some(self.locate_network(name, about("network", name)?)))
-        };
-        service.or_else(network).unwrap_or(error)
+        located.unwrap_or(error)
     }
 
     fn locate_service(&self, service: &str, error: Error) -> Error {

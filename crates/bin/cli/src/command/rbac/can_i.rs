@@ -41,9 +41,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     match (arguments.quiet, verdict.allowed) {
         (true, _) => {}
         (false, true) => table::line("yes"),
-        (false, false) => {
-            table::line(&format!("no: {}", verdict.reason.trim_start_matches("permission denied: ")))
-        }
+        (false, false) => table::line(&format!("no: {}", verdict.reason)),
     }
     Error::exit(i64::from(!verdict.allowed))
 }

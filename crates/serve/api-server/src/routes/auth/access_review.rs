@@ -62,14 +62,12 @@ pub async fn can_i(daemon: Shared, asker: Principal, call: RequestContext) -> Re
                 attempt(&daemon, &principal, verb, kind, call.query.text("name").unwrap_or_default(), labels)
                     .await
             }
-            Err(stranger) => {
-                Err(ApiError::forbidden(stranger.message.trim_start_matches("authentication required: ")))
-            }
+            Err(stranger) => Err(ApiError::forbidden(stranger.reason())),
         };
     match outcome {
         Ok(()) => stream::json(&AccessReview { allowed: true, reason: String::new() }),
         Err(refusal) if refusal.status == StatusCode::FORBIDDEN => {
-            stream::json(&AccessReview { allowed: false, reason: refusal.message })
+            stream::json(&AccessReview { allowed: false, reason: refusal.reason().to_owned() })
         }
         Err(error) => Err(error),
     }

@@ -43,8 +43,8 @@ pub async fn inspect(daemon: Shared, principal: Principal, Path(name): Path<Stri
 fn refuse_tokens(principal: &Principal) -> Result<(), ApiError> {
     if !principal.is_interactive() && !principal.is_unlimited() {
         let name = principal.name();
-        return Err(ApiError::forbidden(format!(
-            "permission denied: {name} may not make or change a socket with a token or through a socket. Log in for that"
+        return Err(ApiError::denied(format!(
+            "{name} may not make or change a socket with a token or through a socket. Log in for that"
         )));
     }
     Ok(())

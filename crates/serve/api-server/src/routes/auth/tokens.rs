@@ -49,8 +49,8 @@ pub async fn create(daemon: Shared, principal: Principal, Json(wanted): Json<New
     if user != own {
         principal.require(&any)?;
     } else if !principal.is_interactive() && !principal.may(&any) {
-        return Err(ApiError::forbidden(
-            "permission denied: a token or a socket can't make a token. Log in for that: gantry login --cluster",
+        return Err(ApiError::denied(
+            "a token or a socket can't make a token. Log in for that: gantry login --cluster",
         ));
     }
     // A provider does not tell when it disables a user.

@@ -9,6 +9,7 @@ use super::{check_host, clean, conflicts, http_ingress_warnings, without_effect}
 use crate::daemon::{Daemon, Shared};
 use crate::routes::settings::state;
 use axum::extract::Path;
+use gantry_api::error::ObjectKind;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
@@ -45,22 +46,24 @@ pub async fn check(
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
     for spec in std::mem::take(&mut request.networks) {
-        let about = about("network", &spec.name);
+        let about = about(ObjectKind::Network, &spec.name);
         admission.copy.network(spec).map_err(about)?;
     }
     for spec in std::mem::take(&mut request.secrets) {
-        let about = about("secret", &spec.name);
+        let about = about(ObjectKind::Secret, &spec.name);
         admission.copy.secret(spec).map_err(about)?;
     }
     for spec in std::mem::take(&mut request.configs) {
-        let about = about("config", &spec.name);
+        let about = about(ObjectKind::Config, &spec.name);
         admission.copy.config(spec).map_err(about)?;
     }
     admission.run(&request).await?;
     let (mut preflight, after) = (Preflight::new(&daemon), &admission.copy.state);
     for spec in &admission.new_tasks {
-        conflicts::check_ports(after, spec).map_err(ApiError::from).map_err(about("service", &spec.name))?;
-        preflight.run(after, spec).await.map_err(about("service", &spec.name))?;
+        conflicts::check_ports(after, spec)
+            .map_err(ApiError::from)
+            .map_err(about(ObjectKind::Service, &spec.name))?;
+        preflight.run(after, spec).await.map_err(about(ObjectKind::Service, &spec.name))?;
     }
     stream::json(&admission.response)
 }
@@ -144,10 +147,10 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Clients locate a refusal in their files by this prefix.
-fn about(kind: &str, name: &str) -> impl FnOnce(ApiError) -> ApiError + use<> {
-    let object = format!("{kind} {name}");
-    move |error| ApiError { message: format!("{object}: {}", error.message), ..error }
+/// Clients locate a refusal in their files by its object.
+fn about(kind: ObjectKind, name: &str) -> impl FnOnce(ApiError) -> ApiError + use<> {
+    let name = name.to_owned();
+    move |error| error.about(kind, name)
 }
 
 /// The admission of one deployment. It makes the writes in the order in which the leader will.
@@ -214,18 +217,18 @@ impl<'a> Admission<'a> {
         self.move_ports(request, &first)?;
         for service in first {
             if self.copy.state.service(&service.id).is_some() {
-                self.copy.remove(service).map_err(about("service", &service.spec.name))?;
+                self.copy.remove(service).map_err(about(ObjectKind::Service, &service.spec.name))?;
                 self.spec.remove_first.push(service.id.clone());
             }
         }
         for key in order {
             let wanted = &request.services[key];
-            self.service(key, wanted.clone()).map_err(about("service", &wanted.spec.name))?;
+            self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name))?;
             // An application may have hundreds of services, and other requests wait for this thread.
             tokio::task::yield_now().await;
         }
         for service in last {
-            self.copy.admit_removal(service).map_err(about("service", &service.spec.name))?;
+            self.copy.admit_removal(service).map_err(about(ObjectKind::Service, &service.spec.name))?;
             self.spec.remove_last.push(service.id.clone());
         }
         Ok(())
@@ -244,7 +247,7 @@ impl<'a> Admission<'a> {
             let admitted = self.principal.require(&Resource::service(service).operation(verb));
             admitted
                 .and_then(|()| self.set_ports(id, ports))
-                .map_err(about("service", &service.spec.name))?;
+                .map_err(about(ObjectKind::Service, &service.spec.name))?;
         }
         self.response.moves_ports = !moves.ports.is_empty();
         self.spec.port_moves = moves;
