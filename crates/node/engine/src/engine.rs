@@ -131,12 +131,15 @@ impl Engine {
         Devices::read(&self.config().device_dirs).names()
     }
 
-    /// What does not work now, although nobody gets an error: descriptions of devices, and logs that wait for their receivers.
-    pub fn warnings(&self) -> Vec<String> {
+    /// One warning for each CDI specification that is ignored.
+    pub fn device_warnings(&self) -> Vec<String> {
         let devices = Devices::read(&self.config().device_dirs);
-        let faults =
-            devices.faults().map(|fault| format!("A description of devices is passed over: {fault}"));
-        faults.chain(self.processes.forwarders.warnings()).collect()
+        devices.faults().map(|fault| format!("A description of devices is passed over: {fault}")).collect()
+    }
+
+    /// Warnings about logs that wait for their receivers.
+    pub fn log_warnings(&self) -> Vec<String> {
+        self.processes.forwarders.warnings()
     }
 
     /// The devices that vendors' files describe, each once, also those that have vanished.

@@ -2,7 +2,7 @@
 
 use crate::relays::Relays;
 use crate::subscriptions::Subscriptions;
-use gantry_api::system::InfoResponse;
+use gantry_api::system::{InfoResponse, WarningKind};
 use gantry_auth::Authorizer;
 use gantry_build_service::BuildService;
 use gantry_cluster::Cluster;
@@ -28,7 +28,7 @@ pub struct ApiSettings {
     /// The fields of `/info` that only repeat settings. The handler fills in the others.
     pub info: InfoResponse,
     /// Returns the current warnings about the settings, for `/info`.
-    pub warnings: Box<dyn Fn() -> Vec<String> + Send + Sync>,
+    pub warnings: Box<dyn Fn() -> Vec<(WarningKind, String)> + Send + Sync>,
     /// Whether the daemon runs without root.
     pub is_rootless: bool,
     /// Whether containers get cgroups.

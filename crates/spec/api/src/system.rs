@@ -213,6 +213,30 @@ pub struct InfoResponse {
     /// What does not work on this machine.
     #[serde(deserialize_with = "nullable")]
     pub warnings: Vec<String>,
+    /// The kind of each entry of `warnings`, in the same order.
+    #[serde(rename = "GantryWarningKinds", skip_serializing_if = "Vec::is_empty")]
+    pub warning_kinds: Vec<WarningKind>,
+}
+
+/// What a warning in `/info` is about. `gantry doctor` chooses its advice by this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum WarningKind {
+    /// A setting of the daemon has no effect.
+    IgnoredSetting,
+    /// The disk of the data root is filling up.
+    DiskSpace,
+    /// A rootless daemon has no cgroups.
+    NoCgroups,
+    /// The signature policy cannot be read.
+    SignaturePolicy,
+    /// A CDI specification is invalid.
+    DeviceSpec,
+    /// A log receiver does not take lines.
+    StalledLogs,
+    /// Anything else, and the kinds of a newer daemon.
+    #[serde(other)]
+    Other,
 }
 
 /// Plug-ins by kind.

@@ -4,43 +4,44 @@
 use super::Finding;
 use crate::client::Client;
 use crate::error::Error;
+use gantry_api::system::WarningKind;
 use serde_json::Value;
 use std::path::PathBuf;
 
-/// Words by which a warning of the daemon is known; then its name here, what it costs, and what to do.
-const WARNINGS: [(&str, &str, &str, &str); 6] = [
+/// For each kind of warning: its name here, what it costs, and what to do.
+const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
     (
-        " has no effect: ",
+        WarningKind::IgnoredSetting,
         "daemon setting",
         "it is passed over",
         "nothing, or take the setting out of the daemon's file or flags",
     ),
     (
-        " fills up: ",
+        WarningKind::DiskSpace,
         "daemon disk",
         "pulls and writes of containers will fail",
         "see what stays, and why: `gantry system df`",
     ),
     (
-        "No cgroups are delegated",
+        WarningKind::NoCgroups,
         "daemon cgroups",
         "containers have no limits",
         "run the daemon as a user's service of systemd, on a host with cgroup v2",
     ),
     (
-        "No image can be pulled",
+        WarningKind::SignaturePolicy,
         "daemon signatures",
         "every pull fails",
         "mend the file; the daemon needs no restart",
     ),
     (
-        "A description of devices",
+        WarningKind::DeviceSpec,
         "daemon devices",
         "containers can't get these devices",
         "mend the file, or let the vendor's tool write it again",
     ),
     (
-        "Log lines wait",
+        WarningKind::StalledLogs,
         "daemon logs",
         "lines are dropped when the buffer is full, and 24 hours after their container's end",
         "start the receiver, or give the container other log options",
@@ -95,8 +96,7 @@ impl Daemon {
         };
         let version = info["ServerVersion"].as_str().unwrap_or_default();
         let mut found = vec![Finding::ok("daemon", format!("version {version} answers"))];
-        let warnings = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        found.extend(warnings.map(warning));
+        found.extend(warnings(info));
         found.extend(self.cluster(info));
         found.extend(self.alerts.iter().filter_map(of_alert));
         found
@@ -139,10 +139,17 @@ fn of_alert(alert: &Value) -> Option<Finding> {
     }
 }
 
-/// A warning of the daemon about itself, as in `docker info`.
-fn warning(text: &str) -> Finding {
+/// The warnings of the daemon about itself, as in `docker info`.
+fn warnings(info: &Value) -> Vec<Finding> {
+    let kinds: Vec<WarningKind> =
+        serde_json::from_value(info["GantryWarningKinds"].clone()).unwrap_or_default();
+    let texts = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    texts.enumerate().map(|(index, text)| warning(kinds.get(index), text)).collect()
+}
+
+fn warning(kind: Option<&WarningKind>, text: &str) -> Finding {
     let text = text.strip_prefix("WARNING: ").unwrap_or(text);
-    match WARNINGS.iter().find(|(words, ..)| text.contains(words)) {
+    match WARNINGS.iter().find(|(known, ..)| Some(known) == kind) {
         Some((_, name, cost, remedy)) => Finding::warn(name, text, cost, remedy),
         None => Finding::warn("daemon warning", text, "what the text says", "see the daemon's log"),
     }
@@ -208,8 +215,10 @@ mod tests {
 
     #[test]
     fn a_setting_without_effect_comes_with_what_to_do() {
-        let found = warning("WARNING: ipv6=true has no effect: containers have IPv4 addresses only");
+        let text = "WARNING: ipv6=true has no effect: containers have IPv4 addresses only";
+        let found = &warnings(&json!({"Warnings": [text], "GantryWarningKinds": ["ignored-setting"]}))[0];
         assert!(found.what.starts_with("ipv6=true") && found.remedy.contains("take the setting out"));
+        assert_eq!(warnings(&json!({"Warnings": [text]}))[0].name, "daemon warning");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::settings::{RegistryAccess, Settings};
 use crate::signatures;
-use gantry_api::system::{AddressPool, IndexInfo, InfoResponse, RegistryConfig};
+use gantry_api::system::{AddressPool, IndexInfo, InfoResponse, RegistryConfig, WarningKind};
 use gantry_api_server::ApiSettings;
 use gantry_network::Networks;
 use std::collections::BTreeMap;
@@ -44,14 +44,17 @@ fn info(settings: &Settings, id: &str) -> InfoResponse {
     }
 }
 
-fn warnings(settings: &Settings, networks: &Networks) -> Vec<String> {
+fn warnings(settings: &Settings, networks: &Networks) -> Vec<(WarningKind, String)> {
     let is_rate_ignored = settings.isolation.link_rate.is_some() && networks.reservable_rate().is_none();
+    let ignored_rate =
+        is_rate_ignored.then(|| "--network-rate has no effect: the daemon's log says why".to_owned());
     let current = [
-        settings.rootless().and_then(|dir| dir.network_problem()),
-        is_rate_ignored.then(|| "--network-rate has no effect: the daemon's log says why".to_owned()),
-        signatures::warning(&settings.registries),
+        (WarningKind::Other, settings.rootless().and_then(|dir| dir.network_problem())),
+        (WarningKind::IgnoredSetting, ignored_rate),
+        (WarningKind::SignaturePolicy, signatures::warning(&settings.registries)),
     ];
-    current.into_iter().flatten().chain(settings.warnings.iter().cloned()).collect()
+    let ignored = settings.warnings.iter().map(|text| (WarningKind::IgnoredSetting, text.clone()));
+    current.into_iter().filter_map(|(kind, text)| Some((kind, text?))).chain(ignored).collect()
 }
 
 fn registries(reach: &RegistryAccess) -> RegistryConfig {

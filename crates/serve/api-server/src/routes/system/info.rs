@@ -3,7 +3,9 @@
 use super::VERSION;
 use crate::daemon::{Daemon, Shared};
 use crate::routes::containers::STORAGE_DRIVER;
-use gantry_api::system::{Commit, DeviceInfo, FirewallInfo, InfoResponse, PluginsInfo, RuntimeInfo};
+use gantry_api::system::{
+    Commit, DeviceInfo, FirewallInfo, InfoResponse, PluginsInfo, RuntimeInfo, WarningKind,
+};
 use gantry_http_server::{Reply, RequestContext, stream};
 use gantry_linux::host;
 use jiff::Timestamp;
@@ -20,6 +22,7 @@ pub(super) async fn info(daemon: Shared, call: RequestContext) -> Reply {
     let (nfd, threads) = host::own_use();
     let has = |controller| settings.has_cgroups && host::has_controller(controller);
     let commit = |id: &str| Commit { id: id.to_owned(), expected: (!call.since(49)).then(|| id.to_owned()) };
+    let (warning_kinds, warnings) = warnings(&daemon).into_iter().unzip();
     let answer = InfoResponse {
         containers: number(counts.containers),
         containers_running: number(counts.running),
@@ -80,7 +83,8 @@ pub(super) async fn info(daemon: Shared, call: RequestContext) -> Reply {
         firewall_backend: call.since(49).then(|| FirewallInfo { driver: "nftables".to_owned() }),
         bridge_nf_iptables: bridge_nf,
         bridge_nf_ip6tables: bridge_nf,
-        warnings: warnings(&daemon),
+        warnings,
+        warning_kinds,
         ..settings.info.clone()
     };
     stream::json(&answer)
@@ -144,20 +148,32 @@ fn runtimes(daemon: &Daemon) -> BTreeMap<String, RuntimeInfo> {
 }
 
 /// Lists the features that do not work on this machine.
-fn warnings(daemon: &Daemon) -> Vec<String> {
-    let Daemon { settings, networks, .. } = daemon;
+fn warnings(daemon: &Daemon) -> Vec<(WarningKind, String)> {
+    use WarningKind::{DeviceSpec, DiskSpace, NoCgroups, Other, StalledLogs};
+    let Daemon { settings, networks, engine, .. } = daemon;
     let checks = [
-        (host::has_controller("memory"), "No memory limit support"),
-        (host::has_controller("cpu"), "No cpu limit support"),
-        (host::has_controller("pids"), "No pids limit support"),
-        (settings.has_cgroups, "No cgroups are delegated to this user: no limits, pause, top or stats"),
-        (settings.is_rootless || host::forwarding(), "IPv4 forwarding is disabled"),
+        (host::has_controller("memory"), Other, "No memory limit support"),
+        (host::has_controller("cpu"), Other, "No cpu limit support"),
+        (host::has_controller("pids"), Other, "No pids limit support"),
+        (
+            settings.has_cgroups,
+            NoCgroups,
+            "No cgroups are delegated to this user: no limits, pause, top or stats",
+        ),
+        (settings.is_rootless || host::forwarding(), Other, "IPv4 forwarding is disabled"),
         (
             networks.guaranteed_rate() <= networks.reservable_rate().unwrap_or(0),
+            Other,
             "running tasks were promised more bandwidth than --network-rate allows now: raise it, or replace them",
         ),
     ];
-    let failed = checks.into_iter().filter(|(holds, _)| !holds).map(|(_, text)| text.to_owned());
-    let all = failed.chain(daemon.engine.warnings()).chain(gantry_gc::warning(&daemon.collector));
-    all.chain((settings.warnings)()).map(|text| format!("WARNING: {text}")).collect()
+    let failed =
+        checks.into_iter().filter(|(holds, ..)| !holds).map(|(_, kind, text)| (kind, text.to_owned()));
+    failed
+        .chain(engine.device_warnings().into_iter().map(|text| (DeviceSpec, text)))
+        .chain(engine.log_warnings().into_iter().map(|text| (StalledLogs, text)))
+        .chain(gantry_gc::warning(&daemon.collector).map(|text| (DiskSpace, text)))
+        .chain((settings.warnings)())
+        .map(|(kind, text)| (kind, format!("WARNING: {text}")))
+        .collect()
 }
