@@ -94,6 +94,9 @@ pub struct Scale {
     pub replicas: u64,
     /// Why.
     pub reason: String,
+    /// Whether the number stays as it is because the custom metric could not be fetched.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_metric_unknown: bool,
     /// Since when.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,

@@ -239,12 +239,35 @@ pub struct TaskStatus {
     /// The complete error message, if something went wrong.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub err: String,
+    /// What a pending task waits for, if the planner acts on that.
+    #[serde(rename = "GantryPendingCause", skip_serializing_if = "Option::is_none")]
+    pub pending_cause: Option<PendingCause>,
     /// The container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_status: Option<TaskContainerStatus>,
     /// Ports that the node itself publishes.
     #[serde(deserialize_with = "nullable")]
     pub port_status: PortStatus,
+}
+
+/// Why a task is pending. A quota comes with its limit at that time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PendingCause {
+    /// No node passes the scheduler's filters.
+    NoNode,
+    /// Its owner's CPU quota is used up. In billionths of a CPU.
+    CpuQuota(i64),
+    /// Its owner's memory quota is used up. In bytes.
+    MemoryQuota(i64),
+    /// Its owner's storage quota is used up. In bytes.
+    StorageQuota(i64),
+}
+
+impl PendingCause {
+    /// Whether a quota is used up.
+    pub fn is_quota(self) -> bool {
+        matches!(self, Self::CpuQuota(_) | Self::MemoryQuota(_) | Self::StorageQuota(_))
+    }
 }
 
 /// The container of a task.

@@ -20,8 +20,6 @@ use std::time::Duration;
 
 /// The span for which the policy's speeds hold.
 const MINUTE: Duration = Duration::from_secs(60);
-/// How the reason begins while the user's figure is not known.
-const UNKNOWN_METRIC_PREFIX: &str = "it stays as it is, because its metric is not known: ";
 /// Tasks may use so much more processor time or memory than their share before there are more of them.
 const TOLERANCE: f64 = 0.1;
 
@@ -146,10 +144,14 @@ impl Autoscaler {
         let trouble = seen.metric.and_then(|metric| metric.as_ref().err());
         if let Some(trouble) = trouble.filter(|_| wanted <= present) {
             // People must learn why nothing changes, but only once.
-            let reason = format!("{UNKNOWN_METRIC_PREFIX}{trouble}");
-            let is_said =
-                service.scale.as_ref().is_some_and(|scale| scale.reason.starts_with(UNKNOWN_METRIC_PREFIX));
-            return (!is_said).then(|| Scale { replicas: present, reason, since: Some(now.into()) });
+            let reason = format!("it stays as it is, because its metric is not known: {trouble}");
+            let is_said = service.scale.as_ref().is_some_and(|scale| scale.is_metric_unknown);
+            return (!is_said).then(|| Scale {
+                replicas: present,
+                reason,
+                is_metric_unknown: true,
+                since: Some(now.into()),
+            });
         }
         let has_scale = service.scale.as_ref().is_some_and(|scale| scale.replicas == present);
         let knows_metric = policy.metric.is_none() || seen.metric.is_some();
@@ -158,7 +160,7 @@ impl Autoscaler {
         if wanted == present && has_scale || wanted < present && !is_sure {
             return None;
         }
-        Some(Scale { replicas: wanted, reason, since: Some(now.into()) })
+        Some(Scale { replicas: wanted, reason, is_metric_unknown: false, since: Some(now.into()) })
     }
 
     /// As near to a number as the policy's speeds allow.
@@ -332,18 +334,17 @@ mod tests {
 
     /// Decides once after the other, and returns the number of tasks and the last reason.
     fn play(labels: &[(&str, &str)], moments: &[(i64, Result<f64, String>)]) -> (Vec<u64>, String) {
-        let (mut mind, mut present, mut reason) = (Autoscaler::default(), 1, String::new());
+        let (mut mind, mut stored) = (Autoscaler::default(), Scale { replicas: 1, ..Scale::default() });
         let mut numbers = Vec::new();
         for (second, metric) in moments {
-            let mut service = service(labels, 1, Some(present));
-            service.scale.as_mut().expect("a scale").reason.clone_from(&reason);
+            let service = Service { scale: Some(stored.clone()), ..service(labels, 1, None) };
             let seen = Observation { metric: Some(metric), ..whole(&[]) };
             if let Some(scale) = mind.decide(&service, &policy(&service), seen, at(*second)) {
-                (present, reason) = (scale.replicas, scale.reason);
+                stored = scale;
             }
-            numbers.push(present);
+            numbers.push(stored.replicas);
         }
-        (numbers, reason)
+        (numbers, stored.reason)
     }
 
     #[test]
@@ -356,6 +357,13 @@ mod tests {
         );
         assert_eq!(numbers, [5, 5, 5, 2, 1, 1]);
         assert!(reason.contains("it does not answer"), "{reason}");
+    }
+
+    #[test]
+    fn an_unknown_metric_is_reported_once() {
+        let labels = [("max", "9"), ("metric", "http://a/"), ("metric-each", "10")];
+        let (_, reason) = play(&labels, &[(0, Err("first".to_owned())), (5, Err("second".to_owned()))]);
+        assert_eq!(reason, "it stays as it is, because its metric is not known: first");
     }
 
     #[test]

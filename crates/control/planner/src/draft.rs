@@ -162,6 +162,7 @@ impl<'p> Draft<'p> {
             state,
             message: message.to_owned(),
             err: err.to_owned(),
+            pending_cause: None,
             ..self.state.task(task).map(|task| task.status.clone()).unwrap_or_default()
         };
         self.edits += 1;

@@ -35,7 +35,7 @@ use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
-use gantry_model::task::{NetworkAttachment, Task, TaskState};
+use gantry_model::task::{NetworkAttachment, PendingCause, Task, TaskState};
 use node_cache::NodeCache;
 use preempt::{Claims, priority};
 use quota::QuotaCheck;
@@ -111,7 +111,7 @@ fn serve(
     {
         return std::mem::take(group)
             .all()
-            .for_each(|task| wait(draft, task, PendingStatus::for_node(&reason), Vec::new()));
+            .for_each(|task| wait(draft, task, PendingStatus::held_back(&reason), Vec::new()));
     }
     successor::place_successors(draft, field, service, group);
     let bound = std::mem::take(&mut group.bound);
@@ -181,7 +181,7 @@ fn addressed(
             wait(
                 draft,
                 handle,
-                PendingStatus { state: TaskState::New, message, reason: &reason.to_string() },
+                PendingStatus { state: TaskState::New, message, reason: &reason.to_string(), cause: None },
                 Vec::new(),
             );
             None
@@ -194,11 +194,18 @@ struct PendingStatus<'w> {
     state: TaskState,
     message: &'w str,
     reason: &'w str,
+    cause: Option<PendingCause>,
 }
 
 impl<'w> PendingStatus<'w> {
+    /// Other tasks have to end or start first.
+    fn held_back(reason: &'w str) -> Self {
+        Self { state: TaskState::Pending, message: "pending task scheduling", reason, cause: None }
+    }
+
+    /// No node is suitable.
     fn for_node(reason: &'w str) -> Self {
-        Self { state: TaskState::Pending, message: "pending task scheduling", reason }
+        Self { cause: Some(PendingCause::NoNode), ..Self::held_back(reason) }
     }
 }
 
@@ -214,7 +221,7 @@ fn wait(
     let state = waiting.state.max(task.status.state);
     let status = &task.status;
     let same = status.state == state && status.err == waiting.reason && status.message == waiting.message;
-    if same && attachments.is_empty() {
+    if same && status.pending_cause == waiting.cause && attachments.is_empty() {
         return;
     }
     let mut task = Task::clone(task);
@@ -225,6 +232,7 @@ fn wait(
     task.status.timestamp = Some(draft.now);
     task.status.message = waiting.message.to_owned();
     task.status.err = waiting.reason.to_owned();
+    task.status.pending_cause = waiting.cause;
     draft.put_task(task);
 }
 

@@ -563,6 +563,7 @@ impl State {
         task.status.timestamp = Some(placement.now);
         placement.message.clone_into(&mut task.status.message);
         task.status.err.clear();
+        task.status.pending_cause = None;
         self.indexes.placed(index, handle, task, addresses);
     }
 

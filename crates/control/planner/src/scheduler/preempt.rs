@@ -1,7 +1,7 @@
 //! Preemption: a job that finds no room stops tasks of less urgent jobs. Those start again when there is room. Services are never
 //! stopped for a job. Priorities count among the jobs of one owner.
 
-use super::filter::{Filter, NO_NODE, NodeWithLoad, Requirements};
+use super::filter::{Filter, NodeWithLoad, Requirements};
 use super::node_cache::NodeCache;
 use crate::draft::Draft;
 use crate::index::{holds_resources, is_live};
@@ -10,7 +10,7 @@ use crate::table::Handle;
 use gantry_model::id::NodeId;
 use gantry_model::job::JobSpec;
 use gantry_model::node::Node;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{PendingCause, Task, TaskState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub fn priority(task: &Task) -> i32 {
 /// Whether a task has found no node, and might if others were stopped. An heir waits for one node that it does not name.
 pub fn lacks_capacity(task: &Task) -> bool {
     task.status.state == TaskState::Pending
-        && task.status.err.starts_with(NO_NODE)
+        && task.status.pending_cause == Some(PendingCause::NoNode)
         && task.spec.handover.is_empty()
         && reserved(task) != (0, 0)
 }

@@ -7,13 +7,13 @@
 use super::node_cache::NodeCache;
 use super::successor::{Slot, slot_of};
 use super::{PendingStatus, wait};
-use crate::amounts::Amounts;
+use crate::amounts::{Amounts, Resource};
 use crate::draft::Draft;
 use crate::index::{holds_resources, is_live, is_placed};
 use crate::quota::Quota;
-use crate::state::State;
+use crate::state::{State, upgrade};
 use crate::table::Handle;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{PendingCause, Task, TaskState};
 use std::collections::BTreeMap;
 
 /// The message in the status of a task that waits for its quota.
@@ -21,7 +21,9 @@ const MESSAGE: &str = "pending quota";
 
 /// Whether a task waits for its quota. Stopping others on a node would not help it.
 pub fn waits_for_quota(task: &Task) -> bool {
-    task.status.state == TaskState::Pending && task.status.message == MESSAGE
+    task.status.state == TaskState::Pending
+        && (task.status.pending_cause.is_some_and(PendingCause::is_quota)
+            || upgrade::waits_for_quota(&task.status))
 }
 
 /// What the quota says to the tasks of one template. `None`: there is no quota.
@@ -32,8 +34,6 @@ struct QuotaState {
     cost: Amounts,
     /// They are looked up when the quota is full.
     slots: Option<Slots>,
-    /// How the refusal begins, for each resource.
-    asks: [Option<String>; 3],
 }
 
 /// The tasks that the slots of a service have.
@@ -50,12 +50,7 @@ impl QuotaCheck {
     /// The allowance for tasks like this one.
     pub fn for_task(state: &State, task: &Task) -> Self {
         let quota = state.indexes.accounts.quotas().get(&task.spec.owner);
-        Self(quota.map(|quota| QuotaState {
-            quota: *quota,
-            cost: Amounts::cost(&task.spec),
-            slots: None,
-            asks: Default::default(),
-        }))
+        Self(quota.map(|quota| QuotaState { quota: *quota, cost: Amounts::cost(&task.spec), slots: None }))
     }
 
     /// Whether a task may have a node. If not, its status says why.
@@ -70,14 +65,22 @@ impl QuotaCheck {
         if task.work.is_none() && terms.replaces(&draft.state, handle, task, used) {
             return true;
         }
-        let asks = terms.asks[resource as usize].get_or_insert_with(|| {
-            let (key, limit, cost) = (resource.key(), resource.show(limit), resource.show(cost[resource]));
-            format!("the quota of {owner} for {key} is {limit}: the task asks for {cost}, and ")
+        let stored_limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let cause = Some(match resource {
+            Resource::Cpu => PendingCause::CpuQuota(stored_limit),
+            Resource::Memory => PendingCause::MemoryQuota(stored_limit),
+            Resource::Storage => PendingCause::StorageQuota(stored_limit),
         });
         // The use changes all the time. That must not write all waiting tasks again.
-        if !task.status.err.starts_with(asks.as_str()) {
-            let reason = format!("{asks}others held {}", resource.show(used[resource]));
-            let waiting = PendingStatus { state: TaskState::Pending, message: MESSAGE, reason: &reason };
+        if task.status.pending_cause != cause {
+            let key = resource.key();
+            let [limit, cost, used] =
+                [limit, cost[resource], used[resource]].map(|amount| resource.show(amount));
+            let reason = format!(
+                "the quota of {owner} for {key} is {limit}: the task asks for {cost}, and others held {used}"
+            );
+            let waiting =
+                PendingStatus { state: TaskState::Pending, message: MESSAGE, reason: &reason, cause };
             wait(draft, handle, waiting, Vec::new());
         }
         false

@@ -19,6 +19,7 @@ use gantry_model::node::EngineDescription;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::Version;
 use gantry_model::swarm::FEATURE_VERSION;
+use gantry_model::task::TaskStatus;
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::{Metadata, RawResource, ResourceKey, Settings};
 use serde_json::{Value, json};
@@ -127,6 +128,11 @@ impl State {
 /// Fills in what a node reports about its release.
 pub fn advertise(engine: &mut EngineDescription) {
     (engine.feature_version, engine.knows_jobs, engine.knows_handover) = (FEATURE_VERSION, true, true);
+}
+
+/// Whether a manager of version 0, which stores no `pending_cause`, has made a task wait for its quota.
+pub(crate) fn waits_for_quota(status: &TaskStatus) -> bool {
+    status.pending_cause.is_none() && status.message == "pending quota"
 }
 
 /// Finds a carrier by its id, for a manager of version 0 that forwards the update or removal of its config.
