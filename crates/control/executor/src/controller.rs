@@ -679,7 +679,7 @@ impl TaskController for Controller {
 
     fn was_interrupted(&self) -> bool {
         self.view().is_some_and(|view| {
-            view.has_lost_lease() || view.state.is_lost && self.context.task.work.is_some()
+            view.state.lease_expired || view.state.is_lost && self.context.task.work.is_some()
         })
     }
 

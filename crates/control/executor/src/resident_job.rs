@@ -270,7 +270,7 @@ impl TaskController for CallController {
             None => Failure::ResidentEnded { service: self.task.service_name.clone() },
         };
         let was_stopped = |host: ContainerView| {
-            host.has_lost_lease()
+            host.state.lease_expired
                 || host.state.is_lost
                 || self.engine.containers.was_stopped(host.id.as_str())
         };

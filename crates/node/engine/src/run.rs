@@ -121,5 +121,6 @@ pub(crate) fn lost(reason: &str) -> ExitStatus {
         dropped_log_lines: 0,
         unreported_log_lines: 0,
         error: Some(reason.to_owned()),
+        lease_expired: false,
     }
 }

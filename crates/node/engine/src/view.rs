@@ -101,6 +101,9 @@ pub struct StateView {
     /// Whether nobody saw the end of its last run, because its monitor or the machine died.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lost: bool,
+    /// Whether it was killed, or could not start, because the node's lease had run out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lease_expired: bool,
     /// Start time of the last run.
     pub started_at: Option<Timestamp>,
     /// End time of the last run.
@@ -222,10 +225,5 @@ impl ContainerView {
     /// When it was created, started or ended, whichever was last.
     pub fn last_use(&self) -> Timestamp {
         self.state.last_change().map_or(self.created, |time| time.max(self.created))
-    }
-
-    /// Whether it was killed, or could not start, because the node's lease had run out.
-    pub fn has_lost_lease(&self) -> bool {
-        self.spec.leased && self.state.error.ends_with(gantry_runtime::monitor::lease::EXPIRED_MESSAGE)
     }
 }

@@ -100,7 +100,7 @@ impl Channel {
             }
             FromInit::Listener(listener) => send(self.fd.as_fd(), b"l", Some(listener.as_fd())),
             FromInit::Ready(terminal) => send(self.fd.as_fd(), b"r", terminal.as_ref().map(AsFd::as_fd)),
-            FromInit::Failed(Failure { message, exit_code, errno }) => {
+            FromInit::Failed(Failure { message, exit_code, errno, .. }) => {
                 let errno = errno.and_then(|errno| u8::try_from(errno).ok());
                 let mut packet = errno.map_or(vec![b'f'], |errno| vec![b'e', errno]);
                 packet.push(u8::try_from(*exit_code).unwrap_or(125));

@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::oci::DocumentError;
 
+/// The error of a container that was killed or not started because its lease had run out.
+pub(crate) const LEASE_EXPIRED: &str =
+    "the node's lease has run out, because it has lost touch with the managers";
+
 /// A failed act of the runtime.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -194,6 +198,9 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
+    /// The container may not start without a lease.
+    #[error("start the program: {}", LEASE_EXPIRED)]
+    LeaseExpired,
     /// A command line that is not understood.
     #[error("{0}")]
     Usage(String),
@@ -246,12 +253,15 @@ pub struct Failure {
     /// The kernel's reason (errno(3)), if it was the kernel that refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errno: Option<i32>,
+    /// Whether it is [`Error::LeaseExpired`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lease_expired: bool,
 }
 
 impl Failure {
     /// A failure in which the kernel has no part.
     pub fn new(message: impl Into<String>, exit_code: i32) -> Self {
-        Self { message: message.into(), exit_code, errno: None }
+        Self { message: message.into(), exit_code, errno: None, lease_expired: false }
     }
 
     /// Whether the kernel gave one of these reasons.
@@ -266,6 +276,7 @@ impl From<&Error> for Failure {
             message: gantry_model::error::chain(error),
             exit_code: error.exit_code(),
             errno: error.errno(),
+            lease_expired: matches!(error, Error::LeaseExpired),
         }
     }
 }

@@ -91,6 +91,7 @@ impl Containers {
             let mut record = container.record();
             record.state.exit_code = exit_code;
             record.state.error = error.full_message();
+            record.state.lease_expired = matches!(error, Error::Start(failure) if failure.lease_expired);
             record.state.finished_at = record.has_run.then(Timestamp::now);
             record.spec.auto_remove
         };
@@ -126,6 +127,7 @@ impl Containers {
             record.state.pid = launched.run.pid;
             record.state.exit_code = 0;
             record.state.error.clear();
+            record.state.lease_expired = false;
             record.state.oom_killed = false;
             if let Some(health) = &mut record.state.health {
                 (health.status, health.failing_streak) = (HealthStatus::Starting, 0);
@@ -385,6 +387,7 @@ impl Containers {
             let mut record = container.record();
             record.state.exit_code = code;
             record.state.error = error.full_message();
+            record.state.lease_expired = matches!(&error, Error::Start(failure) if failure.lease_expired);
             let ended = RunOutcome {
                 code,
                 by_user: record.stopped_by_user,
@@ -430,6 +433,7 @@ pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Times
     record.state.exit_code = status.exit_code;
     record.state.error = status.error.clone().unwrap_or_default();
     record.state.oom_killed = status.oom_killed;
+    record.state.lease_expired = status.has_lost_lease();
     // Only a monitor knows when the run began.
     record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);

@@ -136,6 +136,7 @@ impl Containers {
                 // The daemon died between the start and the update of the record.
                 record.state.started_at = Some(Timestamp::now());
                 record.state.error.clear();
+                record.state.lease_expired = false;
             }
         }
         let record = container.record().clone();

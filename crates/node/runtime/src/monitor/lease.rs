@@ -11,9 +11,6 @@ use std::{
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The error of a container that has ended for this reason.
-pub const EXPIRED_MESSAGE: &str = "the node's lease has run out, because it has lost touch with the managers";
-
 /// The longest wait between two looks. The timeout of poll(2) stands still while the machine sleeps.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

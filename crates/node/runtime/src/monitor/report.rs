@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{EXIT_FILE, Failure};
+use crate::error::LEASE_EXPIRED;
 
 /// A line that the monitor writes to its standard output.
 ///
@@ -57,6 +58,9 @@ pub struct ExitStatus {
     /// Why the end could not be handled properly, such as a failed clean-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Read it with [`ExitStatus::has_lost_lease`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lease_expired: bool,
 }
 
 /// `exit.json` could not be read.
@@ -83,6 +87,12 @@ pub enum ExitStatusError {
 }
 
 impl ExitStatus {
+    /// Whether it was killed, or could not start, because its lease had run out.
+    pub fn has_lost_lease(&self) -> bool {
+        // Monitors of the previous release outlive an upgrade, and write only the text.
+        self.lease_expired || self.error.as_deref() == Some(LEASE_EXPIRED)
+    }
+
     /// Reads the exit status from a monitor's folder; none while it runs (or if its monitor was killed).
     pub fn read(dir: &Path) -> Result<Option<ExitStatus>, ExitStatusError> {
         let path = dir.join(EXIT_FILE);

@@ -24,7 +24,7 @@ use super::{
     ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, Failure, MonitorConfig, Report,
     clients::{ClientId, Clients},
     frame::{self, FrameKind, Subscription},
-    lease::{EXPIRED_MESSAGE, Lease},
+    lease::Lease,
     log::Log,
     report::{CONFIGURED, START_COMMAND},
     stdio::{Read, Streams},
@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     atomic_file, clock,
-    error::{Context, Error, Result},
+    error::{Context, Error, LEASE_EXPIRED, Result},
     init, start_socket,
 };
 
@@ -326,7 +326,7 @@ impl Monitor {
         self.read_all_clients();
         self.started_at = clock::now();
         let started = match self.lease.as_mut().is_some_and(|lease| lease.left().is_none()) {
-            true => Err(std::io::Error::other(EXPIRED_MESSAGE)).context(|| "start the program".to_owned()),
+            true => Err(Error::LeaseExpired),
             false => self.target.start(&mut self.streams, &self.config),
         };
         match started {
@@ -372,6 +372,7 @@ impl Monitor {
             dropped_log_lines: 0,
             unreported_log_lines: 0,
             error: Some(message.clone()),
+            lease_expired: matches!(error, Error::LeaseExpired),
         };
         self.remember(&status);
         report(&Report::Failed(Failure { message, ..Failure::from(error) }));
@@ -471,6 +472,7 @@ impl Monitor {
         }
         let (dropped_log_lines, unreported_log_lines) =
             self.log.take().map_or((0, 0), |log| (log.dropped(), log.unreported_drops()));
+        let lease_expired = self.phase == Phase::Fenced && ended.signal().is_some();
         let mut status = ExitStatus {
             exit_code: ended.exit_code(),
             signal: ended.signal(),
@@ -479,8 +481,8 @@ impl Monitor {
             finished_at: clock::now(),
             dropped_log_lines,
             unreported_log_lines,
-            error: (self.phase == Phase::Fenced && ended.signal().is_some())
-                .then(|| EXPIRED_MESSAGE.to_owned()),
+            error: lease_expired.then(|| LEASE_EXPIRED.to_owned()),
+            lease_expired,
         };
         self.remember(&status);
         if let Err(error) = self.target.clean_up() {
