@@ -267,6 +267,7 @@ fn decode_entry(entry: &Value) -> Option<Credentials> {
     (credentials != Credentials::default()).then_some(credentials)
 }
 
+/// Credential helpers have no error codes. Their protocol defines this text for a server that they do not know.
 fn is_unknown_to_helper(error: &Error) -> bool {
     matches!(error, Error::Stream(text) if text.contains("credentials not found"))
 }

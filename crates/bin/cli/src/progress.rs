@@ -72,7 +72,7 @@ impl View {
         }
         let total = message.int("progressDetail.total").max(0).unsigned_abs();
         let current = message.int("progressDetail.current").max(0).unsigned_abs();
-        if self.bars.is_some() && !id.is_empty() && !status.starts_with("Pulling from") {
+        if self.bars.is_some() && !id.is_empty() && !is_pull_heading(status) {
             return self.bar(id, status, current, total);
         }
         // Without a terminal, each state of a layer is printed once, not each step of its bar.
@@ -125,6 +125,11 @@ impl View {
 /// Texts of registries must not control the terminal.
 fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control() || *c == '\t').collect()
+}
+
+/// Whether the id of a message is a tag and not a layer. Docker's progress stream has no field for that.
+fn is_pull_heading(status: &str) -> bool {
+    status.starts_with("Pulling from")
 }
 
 #[cfg(test)]

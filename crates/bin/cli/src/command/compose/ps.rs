@@ -160,10 +160,7 @@ impl Containers {
         let mut row: Row = match self.by_id.get(id) {
             Some(container) => {
                 let mut row = row(container, whole, Timestamp::now());
-                let health = ["unhealthy", "healthy", "starting"]
-                    .into_iter()
-                    .find(|health| container.status.contains(&format!("{health})")))
-                    .unwrap_or_default();
+                let health = health_in_status(&container.status);
                 let name = row.iter().find(|(field, _)| *field == "Names").map(|(_, name)| name.clone());
                 row.extend([("Name", name.unwrap_or_default()), ("Health", health.to_owned())]);
                 row
@@ -190,4 +187,10 @@ impl Containers {
         ]);
         row
     }
+}
+
+/// Docker's container list has the health only in its status text: `Up 3 minutes (health: starting)`.
+fn health_in_status(status: &str) -> &'static str {
+    let mut states = ["unhealthy", "healthy", "starting"].into_iter();
+    states.find(|health| status.contains(&format!("{health})"))).unwrap_or_default()
 }
