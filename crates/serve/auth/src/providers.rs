@@ -184,7 +184,8 @@ pub async fn finish(
     let by = format!("provider {}", ticket.provider);
     // Users that other managers have just made count.
     authorizer.node.cluster.state().await?;
-    let (name, step) = person.admit(&*crate::policy(authorizer)?).map_err(ApiError::forbidden)?;
+    let (name, step) =
+        person.admit(&*crate::policy(authorizer)?).map_err(|error| ApiError::forbidden(error.to_string()))?;
     audit_event.is_of(&name, &by);
     let steps = vec![Step::Rely(Provider::key(&ticket.provider), contact.version), step];
     credentials::open_session(authorizer, audit_event, &name, steps).await

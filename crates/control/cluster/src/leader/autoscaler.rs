@@ -3,6 +3,7 @@
 
 use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use crate::error::Result;
+use crate::executor::TaskError;
 use crate::manager::writes;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::load::ServiceLoad;
@@ -21,6 +22,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a user's figure is fetched.
 const METRIC_FETCH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Why a custom metric is not known.
+#[derive(Debug, thiserror::Error)]
+enum MetricError {
+    #[error("{0}")]
+    Fetch(TaskError),
+    #[error("{address} does not answer")]
+    Timeout { address: String },
+}
+
 /// A scaled service.
 struct ScaledService {
     policy: Policy,
@@ -28,7 +38,7 @@ struct ScaledService {
     version: Version,
     autoscaler: Autoscaler,
     /// The user's figure, or why it is not known.
-    metric: Option<Result<f64, String>>,
+    metric: Option<Result<f64, MetricError>>,
     /// When the figure was last asked for.
     asked: Option<Instant>,
 }
@@ -36,7 +46,7 @@ struct ScaledService {
 pub struct Autoscalers {
     services: HashMap<ServiceId, ScaledService>,
     load_changes: watch::Receiver<u64>,
-    fetches: Tasks<ServiceId, Result<f64, String>>,
+    fetches: Tasks<ServiceId, Result<f64, MetricError>>,
 }
 
 /// What the nodes have reported.
@@ -64,8 +74,8 @@ impl Autoscalers {
             let executor = Arc::clone(&term.manager.executor);
             self.fetches.spawn(id.clone(), async move {
                 match tokio::time::timeout(METRIC_FETCH_INTERVAL, executor.fetch_metric(&address)).await {
-                    Ok(metric) => metric.map_err(|error| error.to_string()),
-                    Err(_) => Err(format!("{address} does not answer")),
+                    Ok(metric) => metric.map_err(MetricError::Fetch),
+                    Err(_) => Err(MetricError::Timeout { address: address.clone() }),
                 }
             });
         }

@@ -6,7 +6,7 @@ use gantry_cluster::executor::TaskContext;
 use gantry_engine::InjectedFile;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ContainerSpec, FileTarget};
-use gantry_model::task_template::TaskValues;
+use gantry_model::task_template::{TaskValues, TemplateError};
 use serde_json::Value;
 
 /// A secret or config that a task's specification names, with the data from the managers.
@@ -101,6 +101,19 @@ impl Payload<'_> {
     }
 }
 
+/// Why a function of a template has no value.
+#[derive(Debug, thiserror::Error)]
+enum FunctionError {
+    #[error("takes one name")]
+    Operands,
+    #[error("{kind} target {target} not found")]
+    NoTarget { kind: String, target: String },
+    #[error(transparent)]
+    Environment(TemplateError),
+    #[error(transparent)]
+    Payload(SpecError),
+}
+
 /// The functions that a template can use: the container's environment, and the other secrets and configs by
 /// their targets.
 fn function(
@@ -109,22 +122,22 @@ fn function(
     values: &TaskValues,
     name: &str,
     operands: &[Value],
-) -> Option<Result<Value, String>> {
+) -> Option<Result<Value, FunctionError>> {
     if !matches!(name, "env" | "secret" | "config") {
         return None;
     }
-    let [Value::String(wanted)] = operands else { return Some(Err("takes one name".to_owned())) };
+    let [Value::String(wanted)] = operands else { return Some(Err(FunctionError::Operands)) };
     if name == "env" {
         let mut pairs = container.env.iter().filter_map(|line| line.split_once('='));
         let found = pairs.rfind(|(key, _)| key == wanted).map_or("", |(_, value)| value);
         // The environment may itself contain templates.
-        return Some(values.expand(found).map(Value::from).map_err(|e| e.to_string()));
+        return Some(values.expand(found).map(Value::from).map_err(FunctionError::Environment));
     }
     let found = all.iter().find(|payload| payload.kind == name && payload.wanted() == wanted);
-    let data = found.ok_or_else(|| format!("{name} target {wanted} not found")).and_then(|payload| {
-        payload.data().map_err(|e| e.to_string()).map(|data| String::from_utf8_lossy(&data).into_owned())
-    });
-    Some(data.map(Value::from))
+    let found =
+        found.ok_or_else(|| FunctionError::NoTarget { kind: name.to_owned(), target: wanted.clone() });
+    let data = found.and_then(|payload| payload.data().map_err(FunctionError::Payload));
+    Some(data.map(|data| Value::from(String::from_utf8_lossy(&data).into_owned())))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::id_token::Claims;
 use gantry_rbac::Policy;
-use gantry_rbac::edit::{self, Step};
+use gantry_rbac::edit::{self, InvalidEdit, Step};
 use gantry_rbac::record::{Group, Origin, Provider, RecordType, User};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -12,10 +12,34 @@ const GROUP_LIMITS: (usize, usize) = (100, 256);
 /// So many users without any right one provider may bring. At some providers, everybody can make an account.
 const MAX_UNPRIVILEGED_USERS: usize = 1000;
 
+/// Why somebody for whom a provider vouches may not log in.
+#[derive(Debug, thiserror::Error)]
+pub enum LoginError {
+    #[error(
+        "the provider {provider} does not tell the claim {claim}. An administrator can choose another one: gantry provider update {provider} --name-claim email"
+    )]
+    NoNameClaim { provider: String, claim: String },
+    #[error("the provider {provider} has not verified your e-mail address, so it can't be your name")]
+    UnverifiedEmail { provider: String },
+    #[error("the user {0} is disabled")]
+    Disabled(String),
+    #[error(transparent)]
+    Invalid(#[from] InvalidEdit),
+    #[error(
+        "the name {0} belongs to another user of the cluster. An administrator can remove that one, or choose another --name-claim"
+    )]
+    NameTaken(String),
+    #[error(
+        "this provider has brought {} users without rights. An administrator can remove some",
+        MAX_UNPRIVILEGED_USERS
+    )]
+    TooManyUsers,
+}
+
 /// What a provider says about somebody.
 pub struct OidcUser {
     /// The name for a new user, or why there is none.
-    name: Result<String, String>,
+    name: Result<String, LoginError>,
     origin: Origin,
 }
 
@@ -55,24 +79,22 @@ impl OidcUser {
         let is_address =
             |name: &str| name_claim == "email" || name_claim == "preferred_username" && name.contains('@');
         let name = match first(name_claim).and_then(Value::as_str) {
-            None => Err(format!(
-                "the provider {at} does not tell the claim {name_claim}. An administrator can choose another one: gantry provider update {at} --name-claim email"
-            )),
-            Some(name) if is_address(name) && !is_verified(name) => Err(format!(
-                "the provider {at} has not verified your e-mail address, so it can't be your name"
-            )),
+            None => Err(LoginError::NoNameClaim { provider: at.clone(), claim: name_claim.clone() }),
+            Some(name) if is_address(name) && !is_verified(name) => {
+                Err(LoginError::UnverifiedEmail { provider: at.clone() })
+            }
             Some(name) => Ok(name.to_owned()),
         };
         Self { name, origin }
     }
 
     /// The name of its user, and the step that makes or updates that. The subject decides who it is: names change.
-    pub fn admit(mut self, policy: &Policy) -> Result<(String, Step), String> {
+    pub fn admit(mut self, policy: &Policy) -> Result<(String, Step), LoginError> {
         self.keep_few_groups(policy);
         let Self { name, origin } = self;
         let is_same = |own: &Origin| (&own.provider, &own.subject) == (&origin.provider, &origin.subject);
         match policy.all::<User>().find(|(_, user)| user.origin.as_ref().is_some_and(is_same)) {
-            Some((_, user)) if user.disabled => Err(format!("the user {} is disabled", user.name)),
+            Some((_, user)) if user.disabled => Err(LoginError::Disabled(user.name.clone())),
             Some((entry, user)) if user.origin.as_ref() == Some(&origin) => {
                 Ok((user.name.clone(), Step::Rely(User::key(&user.name), entry.version)))
             }
@@ -97,14 +119,11 @@ impl OidcUser {
     }
 }
 
-fn check_new(policy: &Policy, new: &User) -> Result<(), String> {
+fn check_new(policy: &Policy, new: &User) -> Result<(), LoginError> {
     edit::check(&new.clone().into()).map_err(|error| error.to_string())?;
     let users = || policy.all::<User>().map(|(_, user)| user);
     if users().any(|user| user.name.eq_ignore_ascii_case(&new.name)) {
-        return Err(format!(
-            "the name {} belongs to another user of the cluster. An administrator can remove that one, or choose another --name-claim",
-            new.name
-        ));
+        return Err(LoginError::NameTaken(new.name.clone()));
     }
     let provider = |user: &User| user.origin.as_ref().map(|origin| origin.provider.clone());
     let is_guest = |user: &User| user.grants.is_empty() && policy.groups_of(user).next().is_none();
@@ -112,9 +131,7 @@ fn check_new(policy: &Policy, new: &User) -> Result<(), String> {
         && users().filter(|user| provider(user) == provider(new) && is_guest(user)).count()
             >= MAX_UNPRIVILEGED_USERS
     {
-        return Err(format!(
-            "this provider has brought {MAX_UNPRIVILEGED_USERS} users without rights. An administrator can remove some"
-        ));
+        return Err(LoginError::TooManyUsers);
     }
     Ok(())
 }
