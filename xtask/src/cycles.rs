@@ -108,7 +108,7 @@ fn first_segments(token: &TokenTree) -> Vec<String> {
 }
 
 /// Returns the tokens without the items that have `#[cfg(test)]`.
-fn product_tokens(tokens: TokenStream) -> Vec<TokenTree> {
+pub fn product_tokens(tokens: TokenStream) -> Vec<TokenTree> {
     let (mut kept, mut is_test_item) = (Vec::new(), false);
     for token in tokens {
         let delimiter = if let TokenTree::Group(group) = &token { Some(group.delimiter()) } else { None };
@@ -138,7 +138,8 @@ fn identifiers(tokens: impl IntoIterator<Item = TokenTree>) -> Vec<String> {
     tokens.into_iter().flat_map(flatten).collect()
 }
 
-fn is_punct(token: &TokenTree, character: char) -> bool {
+/// Whether a token is this punctuation character.
+pub fn is_punct(token: &TokenTree, character: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == character)
 }
 

@@ -11,6 +11,7 @@ mod packages;
 mod previous_build;
 mod reproduce;
 mod rules;
+mod string_errors;
 mod test;
 mod tools;
 mod vm;

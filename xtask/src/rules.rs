@@ -329,6 +329,7 @@ pub fn check_all() -> Outcome {
         broken.extend(crate::names::check(text).into_iter().map(|message| format!("{shown}: {message}")));
     }
     crate::cycles::check(&sources, &mut broken);
+    crate::string_errors::check(&sources, &mut broken);
     if broken.is_empty() {
         eprintln!("check: all rules hold");
         return Ok(());
