@@ -9,10 +9,9 @@ mod policy;
 pub use policy::{InvalidPolicy, InvalidWindow, Policy};
 
 use gantry_model::duration;
-use gantry_model::http_ingress;
 use gantry_model::id::NodeId;
 use gantry_model::load::{ServiceLoad, TaskUsage};
-use gantry_model::service::{Scale, Service, ServiceMode, ServiceSpec};
+use gantry_model::service::{Scale, Service, ServiceMode};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -22,11 +21,6 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Tasks may use so much more processor time or memory than their share before there are more of them.
 const TOLERANCE: f64 = 0.1;
-
-/// Whether a service may have no task for a while. Connections to it wait until it has one.
-pub fn sleeps(spec: &ServiceSpec) -> bool {
-    http_ingress::is_scaled(spec) && matches!(Policy::from_spec(spec), Ok(Some(policy)) if policy.min == 0)
-}
 
 /// What the managers know of a service now. `E` is the error of fetching its custom metric.
 #[derive(Debug)]
@@ -252,6 +246,7 @@ mod tests {
     use super::*;
     use gantry_model::http_ingress::SCALE_PREFIX as PREFIX;
     use gantry_model::load::Traffic;
+    use gantry_model::service::ServiceSpec;
 
     pub fn service(labels: &[(&str, &str)], replicas: u64, present: Option<u64>) -> Service {
         let labels = labels.iter().map(|(key, value)| (format!("{PREFIX}{key}"), (*value).to_owned()));

@@ -20,17 +20,15 @@ pub fn service(state: &State, name: &str) -> Result<Arc<Service>, ValidationErro
 }
 
 /// Finds a job: its service, and its settings.
-pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, JobSpec), ValidationError> {
+pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, Arc<JobSpec>), ValidationError> {
     let service = service(state, name).map_err(|error| match error {
         ValidationError::NotFound { name, .. } => ValidationError::NotFound { kind: "job", name },
         other => other,
     })?;
-    let spec =
-        JobSpec::from_service(&service.spec).map_err(|error| ValidationError::Spec(error.to_string()))?;
-    let spec = spec.ok_or_else(|| {
+    let spec = state.labels(&service.id).job.clone().ok_or_else(|| {
         ValidationError::Precondition(format!("{} is a service, but no job", service.spec.name))
     })?;
-    Ok((service, spec))
+    Ok((service, spec.map_err(ValidationError::Spec)?))
 }
 
 /// Finds a run of a job. Without a number it is the newest that has had its turn, or else the newest.

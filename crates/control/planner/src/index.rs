@@ -7,12 +7,14 @@ pub use accounts::Accounts;
 pub(crate) use accounts::yields;
 pub use names::Names;
 
+use crate::labels::ParsedLabels;
 use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
+use crate::radix::Radix;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
-use gantry_model::job::{self, JobSpec, Run};
+use gantry_model::job::{self, Run};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
@@ -221,6 +223,10 @@ pub struct Indexes {
     pub service_names: Names,
     /// Handles of the services that are no transient jobs.
     pub persistent: NumberSet,
+    /// Parsed labels, by the handle of the service. Services without such labels have no entry.
+    pub labels: Radix<ParsedLabels>,
+    /// Handles of the services whose labels do not parse.
+    pub invalid_labels: NumberSet,
     /// Jobs, by the names of the jobs that they follow.
     pub followers: Names,
     /// Handles of the runs that have not ended.
@@ -369,6 +375,11 @@ impl Indexes {
     /// Updates the indexes after a change to a service.
     pub fn service(&mut self, index: u64, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         self.service_uses(handle, old, new);
+        // The labels alone would not do as a key: the parsers also read the mode, constraints and resource limits.
+        let is_same_spec = old.zip(new).is_some_and(|(old, new)| old.spec == new.spec);
+        if !is_same_spec && let Some(service) = new.or(old) {
+            self.service_labels(handle, &service.id, new.and_then(|new| ParsedLabels::parse(&new.spec)));
+        }
         if let Some(old) = old {
             if new.is_none_or(|new| new.spec.name != old.spec.name) {
                 self.service_names.remove(&old.spec.name, &old.id);
@@ -386,7 +397,6 @@ impl Indexes {
     /// Updates the indexes in which only some services are.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
-        let after = |service: &Service| JobSpec::followed_by(&service.spec).into_iter();
         self.service_ports(old, new);
         self.accounts.service(old, new);
         // New addresses are marked first, so that an address which stays in use is never free in between.
@@ -395,11 +405,21 @@ impl Indexes {
                 self.mark(&vip.network_id, &vip.addr, mark);
             }
         }
-        if let Some(old) = old {
-            after(old).for_each(|other| self.followers.remove(&other.job, &old.id));
+    }
+
+    /// Replaces the parsed labels of a service, and updates the indexes that are derived from them.
+    fn service_labels(&mut self, handle: Handle, id: &ServiceId, new: Option<Arc<ParsedLabels>>) {
+        let old = match &new {
+            Some(new) => self.labels.set(handle, Arc::clone(new)),
+            None => self.labels.take(handle),
+        };
+        let (old, new) = (old.as_deref(), new.as_deref());
+        move_between(&mut self.invalid_labels, handle, old, new, |labels| labels.error().is_some());
+        for leader in old.into_iter().flat_map(ParsedLabels::dependencies) {
+            self.followers.remove(&leader.job, id);
         }
-        if let Some(new) = new {
-            after(new).for_each(|other| self.followers.insert(&other.job, &new.id));
+        for leader in new.into_iter().flat_map(ParsedLabels::dependencies) {
+            self.followers.insert(&leader.job, id);
         }
     }
 
@@ -538,11 +558,18 @@ pub(crate) struct IndexesBuilder {
 
 impl IndexesBuilder {
     /// Does what [`Indexes::service`] does for a new service.
-    pub fn service(&mut self, index: u64, handle: Handle, service: &Service) {
+    pub fn service(
+        &mut self,
+        index: u64,
+        handle: Handle,
+        service: &Service,
+        labels: Option<Arc<ParsedLabels>>,
+    ) {
         let key = service.id.as_str().to_owned();
         self.groups.push(Arc::new(TaskGroup { key, touched: index, ..TaskGroup::default() }));
         self.names.push(&service.spec.name, &service.id);
         self.others.service_uses(handle, None, Some(service));
+        self.others.service_labels(handle, &service.id, labels);
     }
 
     pub fn finish(self) -> Indexes {

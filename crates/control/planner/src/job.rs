@@ -20,7 +20,7 @@ mod view;
 pub use action::apply;
 pub(crate) use action::run_once;
 pub(crate) use due::CLOCK_JUMP_THRESHOLD;
-pub use due::{TimetableError, timetable};
+pub use due::{TimetableError, invalid_schedules, timetable};
 pub use graph::followers;
 pub(crate) use graph::{find_cycle, leaders};
 pub use view::{is_absent, logged, problems, related, run_view, summary};
@@ -47,7 +47,7 @@ const MIN_RUN_RETENTION: Duration = Duration::from_secs(10);
 /// A service that is a job, with its settings.
 struct Job<'s> {
     service: &'s Service,
-    spec: JobSpec,
+    spec: Arc<JobSpec>,
 }
 
 /// Whether there is such a job.
@@ -62,7 +62,12 @@ pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
 
 /// Moves the runs of a service on, if it is a job.
 pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
-    let Some(job) = Job::from_service(service) else { return forget(draft, &service.id) };
+    let job = match &draft.state.labels(&service.id).job {
+        Some(Ok(spec)) => Job { service, spec: Arc::clone(spec) },
+        // The record and the runs stay as they are, so that the job continues once its labels are corrected.
+        Some(Err(_)) => return,
+        None => return forget(draft, &service.id),
+    };
     // Runs end first, so that they are not in the way of new ones.
     for run in job.open(&draft.state) {
         match run.state {
@@ -95,9 +100,9 @@ pub(crate) fn forget(draft: &mut Draft<'_>, id: &ServiceId) {
 }
 
 impl<'s> Job<'s> {
-    /// Labels are checked when they are written.
-    fn from_service(service: &'s Service) -> Option<Self> {
-        Some(Self { service, spec: JobSpec::from_service(&service.spec).ok()?? })
+    /// Returns `None` if the stored service is not a job, or if its labels do not parse.
+    fn from_service(state: &State, service: &'s Service) -> Option<Self> {
+        Some(Self { service, spec: Arc::clone(state.labels(&service.id).valid_job()?) })
     }
 
     fn record(&self, state: &State) -> JobRecord {

@@ -5,6 +5,7 @@
 //! | [`object`], [`change`], [`state`] | the store's objects, the changes to them, and the state that results |
 //! | [`radix`], [`number_set`], [`table`] | values by number, sets of numbers, objects by id; all are cheap to copy |
 //! | [`index`], [`subnet`] | facts derived from the objects: tasks by service and node, loads, accounts, addresses in use |
+//! | [`labels`] | the job, autoscaling and function settings of a stored service |
 //! | `amounts`, `quota` | amounts of CPU, memory and storage; the limits of an owner |
 //! | `eligibility` | whether a node can accept or keep a task |
 //! | `unallocated` | why a service or a task has no address or port yet |
@@ -46,6 +47,7 @@ pub mod index;
 pub mod init;
 pub mod job;
 pub mod kinds;
+pub mod labels;
 pub mod lease;
 pub mod live_migration;
 pub mod maintenance;

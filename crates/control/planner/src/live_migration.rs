@@ -12,7 +12,6 @@ use crate::object::Object;
 use crate::scheduler;
 use crate::state::State;
 use crate::validate::ValidationError;
-use gantry_model::function::Function;
 use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::job;
 use gantry_model::service::{Service, ServiceMode};
@@ -89,7 +88,7 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static st
         () if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) || job::is_job(&service.spec) => {
             "only tasks of replicated services move, and none of jobs"
         }
-        () if matches!(Function::from_spec(&service.spec), Ok(Some(_))) => "a function has no memory to move",
+        () if state.labels(&service.id).function.is_some() => "a function has no memory to move",
         () if task.spec.singleton => "a singleton never runs on two nodes, not even for a moment",
         () if !task.spec.handover.is_empty() => {
             "its sockets and the folder of its hand-overs belong to its node"

@@ -12,6 +12,7 @@ pub use snapshot::{Part, Reader};
 use crate::change::{Change, ChangeError, Precondition, RejectedBatch};
 use crate::error::ValidationError;
 use crate::index::{Addresses, Indexes, NodeLoad};
+use crate::labels::{NO_LABELS, ParsedLabels};
 use crate::number_set::NumberSet;
 use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef};
 use crate::resource::{Resources, StoredResource};
@@ -136,6 +137,18 @@ impl State {
     /// All services but transient jobs. There may be very many of those, and they have neither ports nor steady tasks.
     pub fn persistent_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.services.listed(Some(&self.indexes.persistent))
+    }
+
+    /// Returns the parsed labels of a service. They are empty if the service does not exist.
+    pub fn labels(&self, id: &ServiceId) -> &ParsedLabels {
+        let labels = self.services.handle(id.as_str()).and_then(|handle| self.indexes.labels.get(handle));
+        labels.map_or(&NO_LABELS, Arc::as_ref)
+    }
+
+    /// Returns the services whose labels do not parse, each with its first error.
+    pub fn invalid_labels(&self) -> impl Iterator<Item = (&Arc<Service>, &str)> {
+        let services = self.services.listed(Some(&self.indexes.invalid_labels));
+        services.filter_map(|service| Some((service, self.labels(&service.id).error()?)))
     }
 
     /// The records of all jobs.

@@ -248,14 +248,6 @@ impl JobSpec {
         Ok(Some(spec))
     }
 
-    /// The jobs that a service's job follows. Most follow none, and then the other labels are not read.
-    pub fn followed_by(service: &ServiceSpec) -> Vec<Dependency> {
-        if !all_labels(service).any(|(key, _)| key.strip_prefix(PREFIX) == Some("after")) {
-            return Vec::new();
-        }
-        Self::from_service(service).ok().flatten().map(|job| job.after).unwrap_or_default()
-    }
-
     /// Whether the service is stopped ([`ServiceSpec::is_stopped`]), so that nothing runs.
     pub fn is_stopped(&self) -> bool {
         self.shards.is_empty() && !self.each_node

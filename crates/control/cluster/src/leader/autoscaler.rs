@@ -8,7 +8,7 @@ use crate::manager::writes;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::load::ServiceLoad;
 use gantry_model::node::NodeState;
-use gantry_model::service::{Scale, Service, Version};
+use gantry_model::service::{Scale, Service};
 use gantry_planner::State;
 use gantry_planner::autoscaler::{Autoscaler, Observation, Policy};
 use jiff::Timestamp;
@@ -33,9 +33,7 @@ enum MetricError {
 
 /// A scaled service.
 struct ScaledService {
-    policy: Policy,
-    /// The version of the specification from which the policy was read.
-    version: Version,
+    policy: Arc<Policy>,
     autoscaler: Autoscaler,
     /// The user's figure, or why it is not known.
     metric: Option<Result<f64, MetricError>>,
@@ -91,7 +89,7 @@ impl Controller for Autoscalers {
         let (state, sessions, limit) = (term.state(), &term.manager.sessions, term.manager.heartbeat() * 3);
         self.load_changes.borrow_and_update();
         self.services.retain(|id, _| state.service(id).is_some());
-        state.persistent_services().for_each(|service| track(&mut self.services, service));
+        state.persistent_services().for_each(|service| track(&mut self.services, &state, &service.id));
         self.fetch_metrics(term);
         let mut ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
         let is_whole = !self.services.is_empty()
@@ -105,8 +103,7 @@ impl Controller for Autoscalers {
         let scale = |service: &Arc<Service>| {
             let id = service.id.clone();
             let Some(one) = self.services.get_mut(&id) else {
-                let is_unscaled =
-                    service.scale.is_some() && matches!(Policy::from_spec(&service.spec), Ok(None));
+                let is_unscaled = service.scale.is_some() && state.labels(&id).autoscaling.is_none();
                 return is_unscaled.then_some((id, None));
             };
             let seen = Observation {
@@ -136,20 +133,17 @@ impl Controller for Autoscalers {
     }
 }
 
-/// Reads a service's policy if its specification has changed.
-fn track(watched: &mut HashMap<ServiceId, ScaledService>, service: &Service) {
-    let version = service.spec_since;
-    if watched.get(&service.id).is_none_or(|one| one.version != version) {
-        // Labels are checked when they are written.
-        let Ok(Some(policy)) = Policy::from_spec(&service.spec) else {
-            watched.remove(&service.id);
-            return;
-        };
-        let before = watched.remove(&service.id);
+/// Takes a service's policy if it has changed. With an invalid policy, the service keeps its number of tasks.
+fn track(watched: &mut HashMap<ServiceId, ScaledService>, state: &State, id: &ServiceId) {
+    let Some(policy) = state.labels(id).valid_autoscaling() else {
+        watched.remove(id);
+        return;
+    };
+    if watched.get(id).is_none_or(|one| !Arc::ptr_eq(&one.policy, policy)) {
+        let before = watched.remove(id);
         let is_same = before.as_ref().is_some_and(|one| one.policy.metric == policy.metric);
         let (autoscaler, metric) = before.map(|one| (one.autoscaler, one.metric)).unwrap_or_default();
-        let one =
-            ScaledService { policy, version, autoscaler, metric: metric.filter(|_| is_same), asked: None };
-        watched.insert(service.id.clone(), one);
+        let (policy, metric) = (Arc::clone(policy), metric.filter(|_| is_same));
+        watched.insert(id.clone(), ScaledService { policy, autoscaler, metric, asked: None });
     }
 }

@@ -5,7 +5,7 @@ use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use crate::error::Result;
 use crate::manager::writes;
 use gantry_model::id::ServiceId;
-use gantry_model::job::{JobSpec, Run, RunId};
+use gantry_model::job::{Run, RunId};
 use gantry_planner::{Change, Object, State};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -67,7 +67,7 @@ async fn notify(term: &Term, run: &Run) {
     let text = format!("Run {} of job {} has ended as {}: {}", run.number, run.job, run.state, run.reason);
     let message =
         serde_json::json!({"text": text, "Run": Run { unnotified: false, ..run.clone() }}).to_string();
-    let address = || Some(JobSpec::from_service(&store.read().service(&run.job_id)?.spec).ok()??.webhook);
+    let address = || store.read().labels(&run.job_id).valid_job().map(|job| job.webhook.clone());
     let is_fresh =
         || run.ended_at.is_some_and(|end| store.now().duration_since(end).unsigned_abs() < MAX_MESSAGE_AGE);
     // Otherwise messages could pile up faster than a hook that hangs lets them go. A new leader gives each one a try.

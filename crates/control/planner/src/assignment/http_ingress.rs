@@ -2,12 +2,10 @@
 
 use super::mesh::{addresses_of, gateway_addresses};
 use super::network::lingers;
-use crate::autoscaler::sleeps;
 use crate::state::State;
 use crate::status::serves;
 use crate::subnet::address_of;
 use crate::table::Keyed;
-use gantry_model::function::Function;
 use gantry_model::http_ingress::{self, HttpIngressService, HttpIngressTask};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
@@ -57,12 +55,13 @@ pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool
 }
 
 fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressService> {
+    let parsed = state.labels(&service.id);
     let (is_fronted, is_scaled) =
-        (http_ingress::uses_http_ingress(&service.spec), http_ingress::is_scaled(&service.spec));
+        (http_ingress::uses_http_ingress(&service.spec), parsed.autoscaling.is_some());
     if !is_fronted && !is_scaled {
         return None;
     }
-    let wakes = sleeps(&service.spec);
+    let wakes = parsed.scales_to_zero();
     let those = |which: fn(&State, &Task) -> bool| -> Vec<HttpIngressTask> {
         let found = state.tasks_of_service(&service.id).filter(|task| which(state, task));
         let mut tasks: Vec<HttpIngressTask> = found
@@ -101,7 +100,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         ports,
         is_scaled,
         wakes,
-        is_function: matches!(Function::from_spec(&service.spec), Ok(Some(_))),
+        is_function: parsed.function.is_some(),
         vips: service.endpoint.virtual_ips.iter().filter_map(|vip| address_of(&vip.addr)).collect(),
         published: meshed.map(|port| (port.published_port, port.target_port)).collect(),
         tasks,

@@ -2,7 +2,6 @@
 //! tasks.
 
 use super::network::{data_address, finishes, lingers, receives};
-use crate::autoscaler::sleeps;
 use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
@@ -75,7 +74,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
     if tasks.is_empty() {
         tasks = those(lingers);
     }
-    let wakes = sleeps(&service.spec);
+    let wakes = state.labels(&service.id).scales_to_zero();
     published
         .into_iter()
         .map(|port| IngressPort {

@@ -2,7 +2,6 @@
 //! differences between two states, so one more service costs little even if there are many.
 
 use crate::allocator::{network_of, targets};
-use crate::autoscaler::sleeps;
 use crate::index::is_placed;
 use crate::live_migration::{arrives, holder};
 use crate::object::ClusterNetwork;
@@ -353,6 +352,6 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         vips: vips.filter_map(|vip| address_of(&vip.addr)).collect(),
         backends,
         leaving,
-        wakes: sleeps(&service.spec),
+        wakes: state.labels(&service.id).scales_to_zero(),
     })
 }

@@ -65,7 +65,7 @@ pub(crate) fn run_once(
     service: &Service,
     node: NodeId,
 ) -> Result<(), ValidationError> {
-    let Some(job) = Job::from_service(service) else { return Ok(()) };
+    let Some(job) = Job::from_service(&draft.state, service) else { return Ok(()) };
     let shards =
         job.spec.shards.iter().map(|shard| Shard { node_id: node.clone(), ..shard.clone() }).collect();
     request(draft, &job, |run| Run { shards, ..run })?;
@@ -128,7 +128,7 @@ fn repeat(
     let undone: Vec<(Job<'_>, Arc<Run>)> = services
         .iter()
         .filter_map(|service| {
-            Job::from_service(service).zip(state.runs_of(&service.id).into_iter().rfind(is_part))
+            Job::from_service(&state, service).zip(state.runs_of(&service.id).into_iter().rfind(is_part))
         })
         .filter(|(_, run)| run.state.is_failure() || run.state == RunState::Stopped)
         .collect();

@@ -3,8 +3,11 @@
 use super::{Job, MAX_OPEN_RUNS};
 use crate::draft::Draft;
 use crate::schedule::{self, ScheduleError, Timetable, UnknownZone};
+use crate::state::State;
 use gantry_model::job::{Cause, JobRecord, JobSpec, Missed, PREFIX, RunState};
+use gantry_model::service::Service;
 use jiff::{SignedDuration, Timestamp};
+use std::sync::Arc;
 
 /// A clock that goes back by more was wrong before, and the job does not wait for it. cron(8) has the same limit.
 pub(crate) const CLOCK_JUMP_THRESHOLD: SignedDuration = SignedDuration::from_hours(3);
@@ -26,6 +29,16 @@ pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, Timetab
     Timetable::parse(&spec.schedule, &zone, origin).map_err(TimetableError::Schedule)
 }
 
+/// Returns the jobs whose next time could not be computed because their schedule or time zone does not parse.
+///
+/// Schedules are not parsed with the other labels: the stored next time lets a manager start without parsing any.
+pub fn invalid_schedules(state: &State) -> impl Iterator<Item = (&Arc<Service>, String)> {
+    state.jobs().iter().filter(|record| record.planned.is_none()).filter_map(|record| {
+        let error = timetable(state.labels(&record.id).valid_job()?, record.until).err()?;
+        Some((state.service(&record.id)?, error.to_string()))
+    })
+}
+
 /// Makes the runs whose time has come, and notes the next time.
 pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     let (now, service) = (draft.now.timestamp(), job.service);
@@ -35,7 +48,10 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     if is_due(next) || was_wrong || planned != Some(service.spec_since) {
         let origin = service.created_at.unwrap_or(draft.now).timestamp();
         // This manager may lack a zone that another one had. Then the job is late, and is named so.
-        let Ok(times) = timetable(&job.spec, origin) else { return };
+        let Ok(times) = timetable(&job.spec, origin) else {
+            // `invalid_schedules` finds the job by this.
+            return draft.put_job(JobRecord { planned: None, ..job.record(&draft.state) });
+        };
         let changed = service.updated_at.unwrap_or(draft.now).timestamp().min(now);
         if let Some(earlier) = reached.take_if(|reached| *reached <= now) {
             until = until.max(earlier);

@@ -19,11 +19,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The jobs that follow a job directly.
 pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
     let alike = state.indexes.followers.get(name).iter().filter_map(|id| state.service(id));
-    alike.filter(|other| after(other).any(|leader| leader == name)).cloned().collect()
+    alike.filter(|other| after(state, other).any(|leader| leader == name)).cloned().collect()
 }
 
-fn after(service: &Service) -> impl Iterator<Item = String> + use<> {
-    Job::from_service(service).map(|job| job.spec.after).into_iter().flatten().map(|leader| leader.job)
+fn after<'s>(state: &'s State, service: &Service) -> impl Iterator<Item = &'s str> + use<'s> {
+    state.labels(&service.id).dependencies().map(|leader| leader.job.as_str())
 }
 
 /// The names of all jobs above a job, each with one of its followers on the way there.
@@ -34,7 +34,10 @@ pub(crate) fn leaders(state: &State, name: &str, spec: &JobSpec) -> BTreeMap<Str
         if let Entry::Vacant(place) = found.entry(leader.clone()) {
             let known = state.service_named(&leader).filter(|_| leader != name);
             left.extend(
-                known.into_iter().flat_map(|known| after(known)).map(|above| (above, leader.clone())),
+                known
+                    .into_iter()
+                    .flat_map(|known| after(state, known))
+                    .map(|above| (above.to_owned(), leader.clone())),
             );
             place.insert(follower);
         }
@@ -74,7 +77,7 @@ pub(super) fn belongs(run: &Run, origin: &RunId) -> bool {
 pub(super) fn pass_on(draft: &mut Draft<'_>, ended: &Run) {
     let Some(origin) = &ended.origin else { return };
     for service in followers(&draft.state, &ended.job) {
-        let Some(job) = Job::from_service(&service) else { continue };
+        let Some(job) = Job::from_service(&draft.state, &service) else { continue };
         let runs = draft.state.runs_of(&service.id);
         // With several leaders, the newest run of each counts. So one that runs more often piles nothing up.
         let blocked = runs.iter().find(|run| run.state == RunState::Blocked && job.spec.after.len() > 1);

@@ -299,7 +299,7 @@ pub(super) fn pending_reason(state: &State, run: &Run) -> Option<String> {
 
 /// Says when a run goes on that only waits for a retry.
 pub(super) fn retry(state: &State, run: &Run) -> Option<String> {
-    let job = Job::from_service(state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
+    let job = Job::from_service(state, state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
     let pauses = run.shards.iter().filter_map(|shard| {
         let (last, pause) =
             (shard.attempts.last()?, pause(&job.spec, shard).filter(|pause| !pause.is_zero())?);

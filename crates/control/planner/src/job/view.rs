@@ -91,7 +91,7 @@ pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc
 
 /// A service as a job; `None` if it is none.
 pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model::Job> {
-    let job = Job::from_service(service)?;
+    let job = Job::from_service(state, service)?;
     let (record, runs) = (job.record(state), state.runs_of(&service.id));
     let furthest = runs.iter().map(|run| seen_state(state, run)).filter(|state| !state.has_ended()).max();
     let last = runs.iter().rfind(|run| run.state.has_ended() && run.state != RunState::Skipped);
@@ -108,7 +108,7 @@ pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model
         next: record.next,
         last: last.map(|run| Run { shards: Vec::new(), ..Run::clone(run) }),
         trouble: problem(state, &job, &runs, now),
-        settings: job.spec,
+        settings: Arc::unwrap_or_clone(job.spec),
         spec: None,
     })
 }
@@ -123,7 +123,7 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
     ids.extend(state.open_runs().map(|run| &run.job_id));
     let leaderless = state.indexes.followers.iter().filter(|(leader, _)| is_absent(state, leader));
     ids.extend(leaderless.flat_map(|(_, followers)| followers));
-    let jobs = ids.into_iter().filter_map(|id| Job::from_service(state.service(id)?));
+    let jobs = ids.into_iter().filter_map(|id| Job::from_service(state, state.service(id)?));
     let named = |job: Job<'_>| {
         let found = problem(state, &job, &state.runs_of(&job.service.id), now)?;
         Some((job.service.spec.name.clone(), found))

@@ -8,7 +8,6 @@ use crate::index::{holds_resources, is_live};
 use crate::state::State;
 use crate::table::Handle;
 use gantry_model::id::NodeId;
-use gantry_model::job::JobSpec;
 use gantry_model::node::Node;
 use gantry_model::task::{PendingCause, Task, TaskState};
 use std::cmp::Reverse;
@@ -148,7 +147,5 @@ impl Claims {
 
 /// Whether a task's work would be done later if it is stopped now.
 fn starts_again(state: &State, task: &Task) -> bool {
-    let job =
-        state.service(&task.service_id).and_then(|service| JobSpec::from_service(&service.spec).ok()?);
-    job.is_some_and(|job| job.failover)
+    state.labels(&task.service_id).valid_job().is_some_and(|job| job.failover)
 }

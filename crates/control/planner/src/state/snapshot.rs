@@ -2,6 +2,7 @@
 
 use super::State;
 use crate::index::{Indexes, IndexesBuilder};
+use crate::labels::ParsedLabels;
 use crate::object::{ClusterNetwork, ClusterRecord, Object};
 use crate::table::{Keyed, Table, TableBuilder};
 use gantry_model::job::{JobRecord, Run};
@@ -50,7 +51,7 @@ pub struct Part {
     index: Option<u64>,
     cluster: Option<ClusterRecord>,
     nodes: Vec<Node>,
-    services: Vec<Shared<Service>>,
+    services: Vec<ParsedService>,
     tasks: Vec<Task>,
     networks: Vec<ClusterNetwork>,
     secrets: Vec<Secret>,
@@ -67,6 +68,17 @@ struct Shared<T>(Arc<T>);
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         T::deserialize(from).map(|object| Self(Arc::new(object)))
+    }
+}
+
+/// A service with its parsed labels. Parsing them here spreads the work over the threads that read the parts.
+struct ParsedService(Arc<Service>, Option<Arc<ParsedLabels>>);
+
+impl<'de> Deserialize<'de> for ParsedService {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let Shared(service) = Shared::<Service>::deserialize(from)?;
+        let labels = ParsedLabels::parse(&service.spec);
+        Ok(Self(service, labels))
     }
 }
 
@@ -125,9 +137,9 @@ impl<'de> Deserialize<'de> for Reader {
 impl Reader {
     /// Takes the next part.
     pub fn add(&mut self, mut part: Part) {
-        for Shared(service) in std::mem::take(&mut part.services) {
+        for ParsedService(service, labels) in std::mem::take(&mut part.services) {
             let handle = self.services.push(Arc::clone(&service));
-            self.indexes.service(self.index, handle, &service);
+            self.indexes.service(self.index, handle, &service, labels);
         }
         for Shared(job) in std::mem::take(&mut part.jobs) {
             self.jobs.push(job);

@@ -7,6 +7,7 @@ mod failure_detector;
 mod handover;
 mod job_chaos;
 mod jobs;
+mod labels;
 mod live_migration;
 mod maintenance;
 mod networks;

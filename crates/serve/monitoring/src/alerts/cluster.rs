@@ -10,7 +10,7 @@ use gantry_model::service::{Service, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
-use gantry_planner::job::problems;
+use gantry_planner::job::{invalid_schedules, problems};
 use gantry_planner::status::is_up_to_date;
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
@@ -37,6 +37,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(refused_certificates(&state));
         alerts.extend(invalid_resources(&state));
+        alerts.extend(invalid_services(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         alerts.extend(
             state.persistent_services().filter_map(|service| service_alert(&state, service, rules, now)),
@@ -63,6 +64,18 @@ fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {
         let summary = format!("The stored {key} is invalid and has no effect: {error}.");
         let advice = format!("Update or remove it. To see it: `gantry resource inspect {key}`");
         Alert::new("InvalidResource", Severity::Critical, key.to_string()).summary(summary).advice(advice)
+    })
+}
+
+fn invalid_services(state: &State) -> impl Iterator<Item = Alert> {
+    let labels = state.invalid_labels().map(|(service, error)| (service, error.to_owned()));
+    labels.chain(invalid_schedules(state)).take(MAX_JOB_ALERTS).map(|(service, error)| {
+        let name = &service.spec.name;
+        let summary = format!("The stored labels of service {name} are invalid: {error}.");
+        let advice = format!("Update or remove the service. To see it: `gantry service inspect {name}`");
+        Alert::new("InvalidResource", Severity::Critical, format!("service {name}"))
+            .summary(summary)
+            .advice(advice)
     })
 }
 

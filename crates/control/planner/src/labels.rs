@@ -1,0 +1,74 @@
+//! The parsed labels of a stored service: its job, autoscaling and function settings.
+//!
+//! [`State`](crate::State) parses them when a service's spec is written or a snapshot is loaded. They are never
+//! stored. Labels that were valid when they were written may not parse after an upgrade or a restore, so errors are kept.
+//!
+//! Handover, QoS class and owner labels are not here, because validation copies their values into the task template.
+
+use crate::autoscaler::Policy;
+use gantry_model::function::Function;
+use gantry_model::job::{Dependency, JobSpec};
+use gantry_model::service::ServiceSpec;
+use std::sync::Arc;
+
+/// One group of labels: `None` if the service has none of them, and otherwise their value or the parser's message.
+pub type Setting<T> = Option<Result<Arc<T>, String>>;
+
+/// The settings in the labels of a service and of its containers.
+#[derive(Debug, PartialEq)]
+pub struct ParsedLabels {
+    /// `gantry.job.*`.
+    pub job: Setting<JobSpec>,
+    /// `gantry.scale.*`.
+    pub autoscaling: Setting<Policy>,
+    /// `gantry.function` and `gantry.function.*`.
+    pub function: Setting<Function>,
+}
+
+/// The value for a service without such labels.
+pub(crate) static NO_LABELS: ParsedLabels = ParsedLabels { job: None, autoscaling: None, function: None };
+
+impl ParsedLabels {
+    /// Parses the labels. Returns `None` if the spec has none of them.
+    pub(crate) fn parse(spec: &ServiceSpec) -> Option<Arc<Self>> {
+        let labels = Self {
+            job: setting(JobSpec::from_service(spec)),
+            autoscaling: setting(Policy::from_spec(spec)),
+            function: setting(Function::from_spec(spec)),
+        };
+        (labels != NO_LABELS).then(|| Arc::new(labels))
+    }
+
+    /// Returns the job settings, unless the service is not a job or they do not parse.
+    pub fn valid_job(&self) -> Option<&Arc<JobSpec>> {
+        self.job.as_ref()?.as_ref().ok()
+    }
+
+    /// Returns the autoscaling policy, unless the service has none or it does not parse.
+    pub fn valid_autoscaling(&self) -> Option<&Arc<Policy>> {
+        self.autoscaling.as_ref()?.as_ref().ok()
+    }
+
+    /// Whether the autoscaler may remove the last task. Connections then wait until there is a new one.
+    pub(crate) fn scales_to_zero(&self) -> bool {
+        self.valid_autoscaling().is_some_and(|policy| policy.min == 0)
+    }
+
+    /// Returns the jobs that this one follows.
+    pub(crate) fn dependencies(&self) -> impl Iterator<Item = &Dependency> {
+        self.valid_job().into_iter().flat_map(|job| &job.after)
+    }
+
+    /// Returns the first error, if any labels do not parse.
+    pub(crate) fn error(&self) -> Option<&str> {
+        error(&self.job).or(error(&self.autoscaling)).or(error(&self.function))
+    }
+}
+
+fn setting<T>(parsed: Result<Option<T>, impl ToString>) -> Setting<T> {
+    Some(parsed.transpose()?.map(Arc::new).map_err(|error| error.to_string()))
+}
+
+fn error<T>(setting: &Setting<T>) -> Option<&str> {
+    setting.as_ref()?.as_ref().err().map(String::as_str)
+}
