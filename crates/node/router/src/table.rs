@@ -1,7 +1,7 @@
 //! The table of all routes: which services a request may go to. It is made anew at every change, and never changed.
 
 use crate::backend::Service;
-use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, Target, TcpRoute};
+use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, ServiceRoutes, Target, TcpRoute};
 use crate::middleware::Middleware;
 use crate::protocol::{Challenge, EntryPoint, NodeConfig, Update};
 use crate::rule::MatchInput;
@@ -15,6 +15,8 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct RouterState {
     services: BTreeMap<ServiceId, HttpIngressService>,
+    /// The parsed labels of each of the services.
+    routes: BTreeMap<ServiceId, ServiceRoutes>,
     /// The node and its neighbours.
     pub place: NodeConfig,
     /// Answers to ACME servers.
@@ -28,13 +30,33 @@ impl RouterState {
         if afresh {
             *self = Self::default();
         }
+        let is_known = |new: &HttpIngressService| {
+            self.services.get(&new.id).is_some_and(|old| old.name == new.name && old.labels == new.labels)
+        };
+        let has_same_labels = gone.is_empty() && services.iter().all(is_known);
         for id in gone {
             self.services.remove(&id);
         }
         self.services.extend(services.into_iter().map(|service| (service.id.clone(), service)));
+        if !has_same_labels {
+            self.parse_labels();
+        }
         self.place = place.unwrap_or_else(|| std::mem::take(&mut self.place));
         self.challenges = challenges.unwrap_or_else(|| std::mem::take(&mut self.challenges));
         certificates
+    }
+
+    /// Parses the labels of all services, because a route may use a middleware that another service defines.
+    fn parse_labels(&mut self) {
+        let named = NamedMiddlewares::from_services(self.services.values());
+        self.routes.clear();
+        for (id, service) in &self.services {
+            let routes = labels::read(service, &named);
+            for warning in &routes.warnings {
+                tracing::warn!(service = service.name, warning, "a label has no effect");
+            }
+            self.routes.insert(id.clone(), routes);
+        }
     }
 
     /// Whether there is nothing to do.
@@ -100,7 +122,6 @@ pub struct TcpRouteEntry {
 impl Table {
     /// Makes the table. What the one before has counted goes on.
     pub fn new(known: &RouterState, before: &Self) -> Self {
-        let named = NamedMiddlewares::from_services(known.services.values());
         let mut table = Self { challenges: known.challenges.clone(), ..Self::default() };
         let mut routes: Vec<(Route, Arc<Service>)> = Vec::new();
         for wanted in known.services.values() {
@@ -116,10 +137,7 @@ impl Table {
                 let ports = wanted.published.iter();
                 table.by_port.extend(ports.map(|(port, target)| (*port, (Arc::clone(&service), *target))));
             }
-            let options = labels::read(wanted, &named);
-            for warning in options.warnings {
-                tracing::warn!(service = wanted.name, warning, "a label has no effect");
-            }
+            let options = known.routes[&wanted.id].clone();
             routes.extend(options.routes.into_iter().map(|route| (route, Arc::clone(&service))));
             for route in options.tcp {
                 let (service, names) = (Arc::clone(&service), route.names.clone());
@@ -262,6 +280,30 @@ mod tests {
         let asked = MatchInput { host, path, query: None, method: &Method::GET, headers: &headers, client };
         let found = table.find(&asked, entry_point).map(|wanted| &wanted.shares);
         found.into_iter().flatten().map(|share| share.service.name.as_str()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn labels_are_parsed_again_only_when_some_have_changed() {
+        let shop = service(
+            "shop",
+            &[
+                ("traefik.http.routers.shop.rule", "Host(`a.example`)"),
+                ("traefik.http.routers.shop.middlewares", "v1"),
+            ],
+        );
+        let definer = service("definer", &[("traefik.http.middlewares.v1.addprefix.prefix", "/v1")]);
+        let mut known = RouterState::default();
+        let mut route_after = |update: Update| {
+            known.follow(update);
+            known.routes[&shop.id].routes[0].clone()
+        };
+        let write = |service: HttpIngressService| Update { services: vec![service], ..Update::default() };
+        assert!(route_after(write(shop.clone())).closed.is_some());
+        let first = route_after(write(definer.clone()));
+        assert_eq!(first.closed, None);
+        let second = route_after(write(HttpIngressService { ports: vec![8080], ..shop.clone() }));
+        assert!(Arc::ptr_eq(&first.middlewares[0], &second.middlewares[0]));
+        assert!(route_after(Update { gone: vec![definer.id], ..Update::default() }).closed.is_some());
     }
 
     #[test]
