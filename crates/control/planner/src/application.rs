@@ -19,7 +19,7 @@ use crate::error::ValidationError;
 use crate::state::{State, upgrade};
 use gantry_model::id::ResourceId;
 use gantry_model::service::Service;
-use gantry_resources::application::{Application, DeploymentStatus, LABEL_STACK, SecretKey};
+use gantry_resources::application::{Application, DeploymentStatus, SecretKey};
 use gantry_resources::release::Release;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
@@ -51,10 +51,7 @@ pub struct Submission {
 
 /// Returns the services and jobs of an application.
 pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s Arc<Service>> {
-    state
-        .services()
-        .iter()
-        .filter(move |service| service.spec.labels.get(LABEL_STACK).is_some_and(|own| own == name))
+    state.services_of_stack(name)
 }
 
 /// Returns the secret key of an application, or an empty one.

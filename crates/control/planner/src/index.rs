@@ -19,6 +19,7 @@ use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::task::{Task, TaskState};
+use gantry_resources::application::LABEL_STACK;
 use names::NamesBuilder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +55,20 @@ pub struct NodeTasks {
 }
 
 impl Keyed for NodeTasks {
+    fn key(&self) -> &str {
+        &self.key
+    }
+}
+
+/// The services that have the same stack label.
+#[derive(Debug, Clone, Default)]
+pub struct StackServices {
+    key: String,
+    /// Handles of the services.
+    pub services: NumberSet,
+}
+
+impl Keyed for StackServices {
     fn key(&self) -> &str {
         &self.key
     }
@@ -223,6 +238,8 @@ pub struct Indexes {
     pub service_names: Names,
     /// Handles of the services that are no transient jobs.
     pub persistent: NumberSet,
+    /// Services by their stack label.
+    pub by_stack: Table<StackServices>,
     /// Parsed labels, by the handle of the service. Services without such labels have no entry.
     pub labels: Radix<ParsedLabels>,
     /// Handles of the services whose labels do not parse.
@@ -397,6 +414,7 @@ impl Indexes {
     /// Updates the indexes in which only some services are.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
+        self.service_stack(handle, old, new);
         self.service_ports(old, new);
         self.accounts.service(old, new);
         // New addresses are marked first, so that an address which stays in use is never free in between.
@@ -420,6 +438,26 @@ impl Indexes {
         }
         for leader in new.into_iter().flat_map(ParsedLabels::dependencies) {
             self.followers.insert(&leader.job, id);
+        }
+    }
+
+    fn service_stack(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
+        let old = old.and_then(|service| service.spec.labels.get(LABEL_STACK));
+        let new = new.and_then(|service| service.spec.labels.get(LABEL_STACK));
+        if old == new {
+            return;
+        }
+        if let Some(name) = old
+            && let Some(stack) = self.by_stack.get_mut(name)
+        {
+            stack.services.remove(handle);
+            if stack.services.is_empty() {
+                self.by_stack.remove(name);
+            }
+        }
+        if let Some(name) = new {
+            let stack = self.by_stack.entry(name, |key| StackServices { key, ..StackServices::default() });
+            stack.services.insert(handle);
         }
     }
 

@@ -139,6 +139,11 @@ impl State {
         self.services.listed(Some(&self.indexes.persistent))
     }
 
+    /// Returns the services and jobs whose stack label has this value.
+    pub(crate) fn services_of_stack(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.listed(self.indexes.by_stack.get(name).map(|stack| &stack.services))
+    }
+
     /// Returns the parsed labels of a service. They are empty if the service does not exist.
     pub fn labels(&self, id: &ServiceId) -> &ParsedLabels {
         let labels = self.services.handle(id.as_str()).and_then(|handle| self.indexes.labels.get(handle));

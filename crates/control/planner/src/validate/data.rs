@@ -108,7 +108,7 @@ fn check_unreleased(
         .all::<Release>()
         .filter(|it| is_own(&it.metadata.labels) && it.spec.containers().any(&uses));
     let mut names: Vec<&str> = releases.map(|release| release.metadata.name.as_str()).collect();
-    if names.is_empty() || !state.services().iter().any(|service| is_own(&service.spec.labels)) {
+    if names.is_empty() || state.services_of_stack(application).next().is_none() {
         return Ok(());
     }
     names.sort_unstable();

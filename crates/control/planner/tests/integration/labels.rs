@@ -5,7 +5,8 @@ use crate::world::{World, replicated};
 use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, RunState};
 use gantry_model::service::{Service, ServiceMode};
-use gantry_planner::{Change, Object, State, find, job};
+use gantry_planner::{Change, Object, State, application, find, job};
+use gantry_resources::application::LABEL_STACK;
 use jiff::SignedDuration;
 use std::sync::Arc;
 
@@ -128,4 +129,29 @@ fn a_schedule_that_does_not_parse_is_reported() {
     world.settle();
     assert_eq!(job::invalid_schedules(&world.state).count(), 0);
     assert_eq!(world.state.runs_of(&id).len(), 1);
+}
+
+#[test]
+fn the_services_of_an_application_follow_the_stack_label() {
+    let names = |state: &State, stack: &str| -> Vec<String> {
+        application::services(state, stack).map(|service| service.spec.name.clone()).collect()
+    };
+    let mut world = World::new(1);
+    let [api, db] = ["api", "db"].map(|name| {
+        let mut spec = replicated(name, 1);
+        spec.labels.insert(LABEL_STACK.into(), "shop".into());
+        world.create(spec)
+    });
+    assert_eq!(names(&world.state, "shop"), ["api", "db"]);
+
+    store_label(&mut world, &api, LABEL_STACK, "Shop");
+    for state in [world.state.clone(), reloaded(&world.state)] {
+        assert_eq!(names(&state, "shop"), ["db"]);
+        assert_eq!(names(&state, "Shop"), ["api"]);
+    }
+
+    world.remove(&db);
+    // This service gets the handle of the removed one.
+    world.create(replicated("web", 1));
+    assert_eq!(names(&world.state, "shop"), Vec::<String>::new());
 }
