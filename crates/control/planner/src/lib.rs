@@ -26,6 +26,7 @@
 //! | [`live_migration`] | a running task goes to another node |
 //! | [`failure_detector`] | whether a silent node is dead |
 //! | [`validate`], [`error`] | checks of what clients send; why a request is refused |
+//! | [`write`](mod@write) | the checks and the result of writing a service |
 
 mod allocator;
 mod amounts;
@@ -69,6 +70,7 @@ pub mod table;
 pub mod team;
 mod unallocated;
 pub mod validate;
+pub mod write;
 
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};
 pub use change::{Change, ChangeError, Precondition, RejectedBatch};

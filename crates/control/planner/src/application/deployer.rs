@@ -4,12 +4,13 @@ use super::rollout::Rollout;
 use super::{ports, releases};
 use crate::change::Change;
 use crate::draft::Plan;
+use crate::edit;
 use crate::error::ValidationError;
 use crate::ids::Ids;
 use crate::object::{Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
-use crate::{edit, validate};
+use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
 use gantry_resources::application::{
@@ -227,24 +228,18 @@ impl Step<'_> {
     }
 
     fn create(&mut self, spec: ServiceSpec) -> Result<(), ValidationError> {
-        let spec = validate::service_spec(&self.state, spec, None)?;
-        validate::job_times(&spec, None, self.now)?;
-        let service = Service {
-            trace: self.application.spec.trace.clone(),
-            ..edit::service_created(self.ids.service(), spec)
-        };
-        self.push(Change::create(Object::Service(Box::new(service))))
+        let target = Target::New(self.ids.service());
+        self.push(Change::create(self.written(target, spec)?))
     }
 
-    fn update(&mut self, old: &Service, spec: ServiceSpec) -> Result<(), ValidationError> {
-        let mut spec = validate::service_spec(&self.state, spec, Some(old))?;
-        validate::job_times(&spec, Some(old), self.now)?;
+    fn update(&mut self, old: &Service, mut spec: ServiceSpec) -> Result<(), ValidationError> {
         edit::inherit_pull_auth(&mut spec, Some(&old.spec));
-        let service = Service {
-            trace: self.application.spec.trace.clone(),
-            ..edit::service_updated(old, old.version, spec, self.now)?
-        };
-        self.push(Change::replace(Object::Service(Box::new(service))))
+        self.push(Change::replace(self.written(Target::Existing(old, old.version), spec)?))
+    }
+
+    fn written(&self, target: Target<'_>, spec: ServiceSpec) -> Result<Object, ValidationError> {
+        let service = write::service(&self.state, target, spec, self.now)?;
+        Ok(Object::Service(Box::new(Service { trace: self.application.spec.trace.clone(), ..service })))
     }
 
     fn set_ports(&mut self, services: &BTreeMap<ServiceId, Vec<PortConfig>>) -> Result<(), Failure> {

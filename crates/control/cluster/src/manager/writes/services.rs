@@ -6,18 +6,19 @@ use crate::manager::Manager;
 use crate::request::{RegistryAuthFrom, Reply, Rollback};
 use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, is_job};
-use gantry_model::service::{Service, ServiceSpec, Version};
+use gantry_model::service::{ServiceSpec, Version};
 use gantry_planner::offer::{self, Launch};
+use gantry_planner::write::{self, Target};
 use gantry_planner::{Change, Ids, Object, ObjectRef, edit, find, job, validate};
 
 /// Creates a service.
 pub async fn create(manager: &Manager, spec: ServiceSpec, trace: String) -> Result<Reply> {
     let id = ServiceId::from_random(random()?);
     commit(manager, |state| {
-        let spec = validate::service_spec(state, spec.clone(), None)?;
-        validate::job_times(&spec, None, manager.store.now())?;
-        let reply = Reply::Service { id: id.clone(), warnings: validate::service_warnings(state, &spec) };
-        let service = Service { trace: trace.clone(), ..edit::service_created(id.clone(), spec) };
+        let mut service = write::service(state, Target::New(id.clone()), spec.clone(), manager.store.now())?;
+        service.trace.clone_from(&trace);
+        let reply =
+            Reply::Service { id: id.clone(), warnings: validate::service_warnings(state, &service.spec) };
         Ok((vec![Change::create(Object::Service(Box::new(service)))], reply))
     })
     .await
@@ -43,14 +44,13 @@ pub async fn update(
                 back
             }
             Rollback::No => {
-                let mut spec = validate::service_spec(state, spec.clone(), Some(&service))?;
-                validate::job_times(&spec, Some(&service), now)?;
+                let mut spec = spec.clone();
                 let credentials = match auth {
                     RegistryAuthFrom::Spec => Some(&service.spec),
                     RegistryAuthFrom::PreviousSpec => service.previous_spec.as_deref(),
                 };
                 edit::inherit_pull_auth(&mut spec, credentials);
-                edit::service_updated(&service, version, spec, now)?
+                write::service(state, Target::Existing(&service, version), spec, now)?
             }
         };
         updated.trace.clone_from(&trace);

@@ -12,7 +12,8 @@ use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_planner::validate::{self, ValidationError};
-use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, State, edit};
+use gantry_planner::write::{self, Target};
+use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, State};
 use gantry_rbac::{Kind, Verb};
 
 fn refused(error: ValidationError) -> ApiError {
@@ -81,14 +82,13 @@ impl<'a> DryRun<'a> {
 
     /// Creates a service, or updates `old`. Returns the spec as the managers store it.
     pub fn write(&mut self, spec: ServiceSpec, old: Option<&ServiceId>) -> Result<ServiceSpec, ApiError> {
-        let (old, now) =
-            (old.and_then(|id| self.state.service(id)).map(AsRef::as_ref), self.daemon.cluster.now());
-        let spec = validate::service_spec(&self.state, spec, old).map_err(refused)?;
-        validate::job_times(&spec, old, now).map_err(refused)?;
-        let mut service = match old {
-            Some(old) => edit::service_updated(old, old.version, spec.clone(), now).map_err(refused)?,
-            None => edit::service_created(ServiceId::from_random(random()?), spec.clone()),
+        let target = match old.and_then(|id| self.state.service(id)) {
+            Some(old) => Target::Existing(old, old.version),
+            None => Target::New(ServiceId::from_random(random()?)),
         };
+        let mut service =
+            write::service(&self.state, target, spec, self.daemon.cluster.now()).map_err(refused)?;
+        let spec = service.spec.clone();
         // The planner does this after a real write: the old ports are free, and the new ones are taken.
         service.endpoint.ports = service.spec.ports().to_vec();
         self.apply(Change::force(Object::Service(Box::new(service))))?;

@@ -1,0 +1,41 @@
+//! The write of a service: its checks, and the service that results. Clients, deployments and dry runs share it, so a
+//! dry run refuses what the real write would.
+
+use crate::error::ValidationError;
+use crate::state::State;
+use crate::{edit, validate};
+use gantry_model::id::ServiceId;
+use gantry_model::service::{Service, ServiceSpec, Version};
+use jiff::Timestamp;
+
+/// The service that gets a spec.
+#[derive(Debug)]
+pub enum Target<'s> {
+    /// A new service with this id.
+    New(ServiceId),
+    /// An existing service, and the version that the writer has read.
+    Existing(&'s Service, Version),
+}
+
+/// Checks a spec, and returns the service to store.
+///
+/// # Errors
+///
+/// Fails if the spec is invalid, or if the service has changed since it was read.
+pub fn service(
+    state: &State,
+    target: Target<'_>,
+    spec: ServiceSpec,
+    now: Timestamp,
+) -> Result<Service, ValidationError> {
+    let old = match target {
+        Target::New(_) => None,
+        Target::Existing(old, _) => Some(old),
+    };
+    let spec = validate::service_spec(state, spec, old)?;
+    validate::job_times(&spec, old, now)?;
+    match target {
+        Target::New(id) => Ok(edit::service_created(id, spec)),
+        Target::Existing(old, read) => edit::service_updated(old, read, spec, now),
+    }
+}
