@@ -3,6 +3,7 @@
 
 use super::{clean, ports};
 use crate::daemon::Daemon;
+use crate::routes::jobs::refused;
 use crate::routes::secrets::check_certificate;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
@@ -11,14 +12,9 @@ use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId};
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
-use gantry_planner::validate::{self, ValidationError};
 use gantry_planner::write::{self, Target};
-use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, State};
+use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, State, validate};
 use gantry_rbac::{Kind, Verb};
-
-fn refused(error: ValidationError) -> ApiError {
-    gantry_cluster::Error::from(error).into()
-}
 
 fn random() -> Result<[u8; 17], ApiError> {
     let mut random = [0; 17];
