@@ -27,8 +27,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether an update is running, or a slot needs one.
 pub fn concerns(draft: &Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
-    state_of(service).is_some_and(UpdateState::is_going_on)
-        || slots.values().any(|slot| is_dirty(draft, service, slot))
+    service.is_updating() || slots.values().any(|slot| is_dirty(draft, service, slot))
 }
 
 /// The state of the last update; `None` if there was none, or if a new one has yet to begin.
@@ -47,7 +46,7 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     }
     let dirty: Vec<(&SlotKey, &Slot)> =
         slots.iter().filter(|(_, slot)| is_dirty(draft, service, slot)).collect();
-    let running = state_of(service).is_some_and(UpdateState::is_going_on);
+    let running = service.is_updating();
     if dirty.is_empty() && !running {
         return;
     }
