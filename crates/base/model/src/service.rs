@@ -237,6 +237,14 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// Copies the fields that the managers derive from labels. What a client sends in them has no effect.
+    pub fn copy_derived_fields(&mut self, stored: &Self) {
+        self.class.clone_from(&stored.class);
+        self.owner.clone_from(&stored.owner);
+        self.handover.clone_from(&stored.handover);
+        (self.calls, self.singleton) = (stored.calls, stored.singleton);
+    }
+
     /// What must be free on its node: its own reservations, and what its class promises.
     pub fn reserved(&self) -> Option<TaskResources> {
         let own = self.resources.reservations.clone();

@@ -196,10 +196,7 @@ pub async fn roll_back(
 pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let mut new = new.clone();
     new.task_template.force_update = old.task_template.force_update;
-    // The leader writes these, and clients never see the credentials.
-    new.task_template.class.clone_from(&old.task_template.class);
-    new.task_template.owner.clone_from(&old.task_template.owner);
-    new.task_template.calls = old.task_template.calls;
+    new.task_template.copy_derived_fields(&old.task_template);
     if let (ServiceMode::Replicated { .. }, ServiceMode::Replicated { .. }) = (old.mode, new.mode) {
         new.mode = old.mode;
     }
@@ -379,4 +376,19 @@ fn data(principal: &Principal, state: &State, container: &mut ContainerSpec) -> 
         reference.config_id = config.id.clone();
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_omits_derived_fields_only_scales_a_singleton() {
+        let sent = ServiceSpec { mode: ServiceMode::Replicated { replicas: 0 }, ..ServiceSpec::default() };
+        let mut stored = ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..sent.clone() };
+        stored.task_template.singleton = true;
+        assert!(is_only_operated(&stored, &sent));
+        stored.labels.insert("gantry.singleton".to_owned(), "true".to_owned());
+        assert!(!is_only_operated(&stored, &sent));
+    }
 }

@@ -64,11 +64,9 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
 
 /// Whether a spec equals the stored one in all that such a client can send.
 fn is_same_request(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
-    let (mut template, old) = (spec.task_template.clone(), &stored.task_template);
-    // The leader derives these from labels.
-    (template.class, template.owner, template.calls) = (old.class.clone(), old.owner.clone(), old.calls);
-    (template.singleton, template.handover) = (old.singleton, old.handover.clone());
-    ServiceSpec { task_template: template, ..spec.clone() } == *stored
+    let mut spec = spec.clone();
+    spec.task_template.copy_derived_fields(&stored.task_template);
+    spec == *stored
 }
 
 fn complete_container(new: &mut ContainerSpec, old: &ContainerSpec) {
