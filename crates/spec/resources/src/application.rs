@@ -179,6 +179,11 @@ pub struct PortMoves {
     pub acquire: BTreeMap<ServiceId, Vec<PortConfig>>,
 }
 
+/// Whether an object with these labels belongs to an application.
+pub fn is_part_of(labels: &BTreeMap<String, String>, application: &str) -> bool {
+    labels.get(LABEL_STACK).is_some_and(|name| name == application)
+}
+
 /// Returns the key that a service has in its Compose file, or else its name.
 pub fn service_key(spec: &ServiceSpec) -> &str {
     spec.labels.get(LABEL_SERVICE).unwrap_or(&spec.name)

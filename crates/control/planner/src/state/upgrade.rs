@@ -20,7 +20,7 @@ use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::Version;
 use gantry_model::swarm::FEATURE_VERSION;
 use gantry_model::task::TaskStatus;
-use gantry_resources::application::LABEL_STACK;
+use gantry_resources::application::{LABEL_STACK, is_part_of};
 use gantry_resources::{Metadata, RawResource, ResourceKey, Settings};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -165,7 +165,7 @@ pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
 pub fn secret_key(state: &State, application: &str) -> String {
     let config =
         state.configs().iter().map(|config| &config.spec).find(|spec| spec.name == key_config(application));
-    let config = config.filter(|spec| spec.labels.get(LABEL_STACK).is_some_and(|label| label == application));
+    let config = config.filter(|spec| is_part_of(&spec.labels, application));
     config.map(|spec| spec.data.clone()).unwrap_or_default()
 }
 

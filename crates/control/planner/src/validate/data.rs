@@ -4,9 +4,6 @@ use super::{ValidationError, is_taken, spec};
 use crate::state::State;
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::ContainerSpec;
-use gantry_resources::application::LABEL_STACK;
-use gantry_resources::release::Release;
-use std::collections::BTreeMap;
 
 /// Largest secret, the same as in Docker.
 const MAX_SECRET: usize = 500 * 1024;
@@ -53,22 +50,16 @@ pub fn config_spec(
     Ok(wanted)
 }
 
-/// Checks that no service or release uses a secret.
+/// Checks that no service uses a secret.
 pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), ValidationError> {
     let uses = |container: &ContainerSpec| container.secrets.iter().any(|used| used.secret_id == secret.id);
-    check_unused(state, "secret", &secret.spec.name, uses)?;
-    check_unreleased(state, "secret", &secret.spec, |container| {
-        container.secrets.iter().any(|used| used.secret_name == secret.spec.name)
-    })
+    check_unused(state, "secret", &secret.spec.name, uses)
 }
 
-/// Checks that no service or release uses a config.
+/// Checks that no service uses a config.
 pub fn config_remove(state: &State, config: &Config) -> Result<(), ValidationError> {
     let uses = |container: &ContainerSpec| container.configs.iter().any(|used| used.config_id == config.id);
-    check_unused(state, "config", &config.spec.name, uses)?;
-    check_unreleased(state, "config", &config.spec, |container| {
-        container.configs.iter().any(|used| used.config_name == config.spec.name)
-    })
+    check_unused(state, "config", &config.spec.name, uses)
 }
 
 fn check_unused(
@@ -91,31 +82,6 @@ fn check_unused(
             spec(format!("{kind} '{name}' is in use by the following services: {}", several.join(", ")))
         }
     }
-}
-
-/// Only the object's own application can hold it, and only while it has services: `docker stack rm` removes those
-/// first, and knows nothing about releases.
-fn check_unreleased(
-    state: &State,
-    kind: &str,
-    data: &DataSpec,
-    uses: impl Fn(&ContainerSpec) -> bool,
-) -> Result<(), ValidationError> {
-    let Some(application) = data.labels.get(LABEL_STACK) else { return Ok(()) };
-    let is_own = |labels: &BTreeMap<String, String>| labels.get(LABEL_STACK) == Some(application);
-    let releases = state
-        .resources()
-        .all::<Release>()
-        .filter(|it| is_own(&it.metadata.labels) && it.spec.containers().any(&uses));
-    let mut names: Vec<&str> = releases.map(|release| release.metadata.name.as_str()).collect();
-    if names.is_empty() || state.services_of_stack(application).next().is_none() {
-        return Ok(());
-    }
-    names.sort_unstable();
-    let (name, names) = (&data.name, names.join(" "));
-    spec(format!(
-        "{kind} '{name}' is needed for a rollback: remove the releases first, with `gantry resource rm release {names}`"
-    ))
 }
 
 fn only_labels(wanted: DataSpec, existing: &DataSpec) -> Result<DataSpec, ValidationError> {

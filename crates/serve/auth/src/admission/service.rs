@@ -18,7 +18,7 @@ use gantry_planner::autoscaler;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
-use gantry_resources::application::LABEL_STACK;
+use gantry_resources::application::{LABEL_STACK, is_part_of};
 
 fn refused(error: ValidationError) -> ApiError {
     gantry_cluster::Error::from(error).into()
@@ -91,10 +91,8 @@ fn contents(
 ) -> Result<(), ApiError> {
     let old = old.map(|old| &old.spec);
     // Otherwise one team could block another's deployments by adding a service to its application.
-    if let Some(name) = spec
-        .labels
-        .get(LABEL_STACK)
-        .filter(|name| old.is_none_or(|old| old.labels.get(LABEL_STACK) != Some(name)))
+    if let Some(name) =
+        spec.labels.get(LABEL_STACK).filter(|name| old.is_none_or(|old| !is_part_of(&old.labels, name)))
     {
         application::require_to_join(principal, state, name).map_err(|mut refusal| {
             refusal.message +=

@@ -24,7 +24,8 @@ use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
-    Application, Component, LABEL_STACK, Recreate, Write, is_other_mode, is_unchanged, without_added_labels,
+    Application, Component, LABEL_STACK, Recreate, Write, is_other_mode, is_part_of, is_unchanged,
+    without_added_labels,
 };
 use gantry_resources::release::Release;
 use http::StatusCode;
@@ -134,7 +135,7 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     }
     let mut names: BTreeSet<&String> = remove_first.iter().chain(remove_last).collect();
     for (key, Component { spec, .. }) in services {
-        if spec.labels.get(LABEL_STACK).is_none_or(|label| label != name) {
+        if !is_part_of(&spec.labels, name) {
             return invalid(format!("Services.{key}.Spec.Labels"), &format!("expected {LABEL_STACK}={name}"));
         }
         if !names.insert(&spec.name) {
@@ -198,7 +199,7 @@ impl<'a> Admission<'a> {
     /// Returns a service of this application. A deployment never touches others.
     fn existing(&self, service: &str) -> Option<&'a Service> {
         let found = self.before.service_named(service).map(AsRef::as_ref);
-        found.filter(|found| found.spec.labels.get(LABEL_STACK).is_some_and(|label| label == self.name))
+        found.filter(|found| is_part_of(&found.spec.labels, self.name))
     }
 
     async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
@@ -371,7 +372,7 @@ impl<'a> Admission<'a> {
         });
         let is_removable = |kind, data: &DataSpec| {
             request.prune
-                && data.labels.get(LABEL_STACK).is_some_and(|label| label == name)
+                && is_part_of(&data.labels, name)
                 && principal.may(&Resource::data(kind, "", data).operation(Verb::Delete))
         };
         spec.removable_secrets = self
