@@ -206,6 +206,7 @@ pub enum PutMode {
 }
 
 /// Returns the changes that write a client's name, labels and spec. A new resource also gets the id in `wanted`.
+/// A resource that already has these labels and this spec is not written.
 ///
 /// # Errors
 ///
@@ -243,9 +244,10 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
         _ => return Err(ValidationError::OutOfSequence),
     };
     kind.check(&new)?;
-    let mut changes = vec![Change::Put { object: new.into(), expect }];
-    changes.extend((kind.admit)(state, &state.preview(now, &changes)?, name, now)?);
-    Ok(changes)
+    let is_changed = old != Some(&new);
+    let put = Change::Put { object: new.into(), expect };
+    let others = (kind.admit)(state, &state.preview(now, std::slice::from_ref(&put))?, name, now)?;
+    Ok(is_changed.then_some(put).into_iter().chain(others).collect())
 }
 
 /// Returns the change that writes the status of `read`, and nothing else.

@@ -79,6 +79,18 @@ fn a_write_with_an_old_version_or_of_a_managed_kind_is_refused() {
 }
 
 #[test]
+fn an_identical_write_keeps_the_version() {
+    let mut world = World::new(1);
+    let mut version_after = |settings: &str| {
+        world.put("quota", "a", settings).unwrap();
+        world.resource("quota", "a").unwrap().metadata.version
+    };
+    let first = version_after("cpu=1");
+    assert_eq!(version_after("cpu=1"), first);
+    assert_ne!(version_after("cpu=2"), first);
+}
+
+#[test]
 fn removing_a_resource_in_use_names_its_users() {
     let mut world = World::new(1);
     world.put("qos-class", "small", "memory-protection=64m").unwrap();
