@@ -10,6 +10,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("a dry run shows old and new values, but no secret", dry_run),
     full("a service that is scaled to zero is deployed, verified and rolled back", scaled_to_zero),
     full("Docker's client does not undo a rollback", scale_after_rollback),
+    full("a release and its image tag expire when a later one succeeds", expiry),
     full("docker stack deploy and gantry up take turns", stack_deploy),
 ];
 
@@ -131,6 +132,17 @@ fn scale_after_rollback(bench: &Fixture) {
     for container in ["app-web-1", "app-web-2"] {
         assert_eq!(docker.ok(&format!("exec {container} cat /version")), "good");
     }
+}
+
+fn expiry(bench: &Fixture) {
+    bench.write("Dockerfile", "FROM sample:1\n");
+    let up = |more: &str| bench.try_up(&format!("services: {{web: {{build: ., {more}}}}}"), &[]).code;
+    let is_tagged = || !bench.nodes.docker(1).ok("images -q app-web:release-1").is_empty();
+    for number in 1..=10 {
+        assert_eq!(up(&format!("scale: 0, hostname: h{number}")), 0);
+    }
+    assert_eq!((up("command: ['/missing']"), is_tagged()), (1, true));
+    assert_eq!((up("scale: 0"), is_tagged()), (0, false));
 }
 
 fn stack_deploy(bench: &Fixture) {

@@ -163,13 +163,6 @@ impl Step<'_> {
             || self.has_passed(*timers.settled.get_or_insert(self.now) + STABLE_PERIOD)
         {
             self.remove(&spec.remove_last);
-            if !status.changed.is_empty() {
-                self.plan.changes.extend(releases::remove_unused_data(
-                    &self.state,
-                    &self.application.metadata.name,
-                    spec,
-                ));
-            }
             self.end(&rollout, DeploymentState::Succeeded);
         }
         Ok(())
@@ -266,6 +259,14 @@ impl Step<'_> {
         Ok(())
     }
 
+    /// Adds changes that the store has no reason to refuse. If it does, the controller reports the error.
+    fn extend(&mut self, changes: Vec<Change>) {
+        if let Ok(next) = self.state.preview(self.now, &changes) {
+            self.state = next;
+        }
+        self.plan.changes.extend(changes);
+    }
+
     /// Whether a time has come. If not, the plan wakes then.
     fn has_passed(&mut self, time: Timestamp) -> bool {
         if self.now < time {
@@ -283,13 +284,18 @@ impl Step<'_> {
         }
         let mut status = self.application.status.clone();
         status.deployments.pop();
-        status.deployments.push(self.status);
-        let written = Change::replace(self.application.raw.with_status(&status).into());
+        status.deployments.push(self.status.clone());
+        self.extend(vec![Change::replace(self.application.raw.with_status(&status).into())]);
+        if self.status.state == DeploymentState::Running {
+            return;
+        }
         // A client that sees the end of the deployment must see that of its release.
-        let next =
-            status.running().is_none().then(|| self.state.preview(self.now, std::slice::from_ref(&written)));
-        self.plan.changes.push(written);
-        self.plan.changes.extend(next.into_iter().flatten().flat_map(|next| releases::finish(&next)));
+        self.extend(releases::finish(&self.state));
+        // This comes last, so that the secrets of a release that has just expired are removed with it.
+        if self.status.state == DeploymentState::Succeeded && !self.status.changed.is_empty() {
+            let Typed { metadata, spec, .. } = self.application;
+            self.extend(releases::remove_unused_data(&self.state, &metadata.name, spec));
+        }
     }
 }
 

@@ -32,6 +32,14 @@ fn application_of(release: Typed<'_, Release>) -> &str {
     release.metadata.labels.get(LABEL_STACK).map_or("", String::as_str)
 }
 
+fn has_succeeded(release: &Typed<'_, Release>) -> bool {
+    release.status.state == DeploymentState::Succeeded
+}
+
+fn removal(release: &Typed<'_, Release>) -> Change {
+    Change::delete(ObjectRef::Resource(release.raw.key()))
+}
+
 /// Adds the changes that record a release, unless it equals the latest one and that has succeeded. Returns its number.
 pub(super) fn record(
     state: &State,
@@ -41,13 +49,12 @@ pub(super) fn record(
     changes: &mut Vec<Change>,
 ) -> u64 {
     let (name, all) = (&submission.name, releases(state, &submission.name));
-    let has_succeeded = |release: &&Typed<'_, Release>| release.status.state == DeploymentState::Succeeded;
-    if let Some(last) = all.last().filter(has_succeeded).filter(|last| has_same_services(last.spec, new)) {
+    if let Some(last) = all.last().filter(|last| has_succeeded(last) && has_same_services(last.spec, new)) {
         return last.spec.number;
     }
-    let (good, bad): (Vec<&Typed<'_, Release>>, Vec<_>) = all.iter().rev().partition(has_succeeded);
-    let expired = good.into_iter().skip(MAX_RELEASES - 1).chain(bad.into_iter().skip(MAX_RELEASES));
-    changes.extend(expired.map(|release| Change::delete(ObjectRef::Resource(release.raw.key()))));
+    // Successful releases expire in `finish`, because this one may fail.
+    changes
+        .extend(all.iter().rev().filter(|release| !has_succeeded(release)).skip(MAX_RELEASES).map(removal));
 
     let mut number = all.last().map_or(1, |last| last.spec.number.wrapping_add(1));
     let key = |number| ResourceKey::new(Release::KIND, &format!("{name}.release-{number}"));
@@ -70,13 +77,14 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
     stored.services.len() == new.services.len() && new.services.iter().all(has)
 }
 
-/// Returns the changes that give each release the result of its deployment, if that has ended.
+/// Returns the changes that give each release the result of its deployment, if that has ended. A release that
+/// has succeeded displaces the oldest successful one.
 pub(super) fn finish(state: &State) -> Vec<Change> {
     let unfinished =
         state.resources().all::<Release>().filter(|release| release.status.state == DeploymentState::Running);
     let finish = |release: Typed<'_, Release>| {
         if upgrade::is_number_taken(state, release.raw) {
-            return Some(Change::delete(ObjectRef::Resource(release.raw.key())));
+            return vec![removal(&release)];
         }
         let application = state.resources().get::<Application>(application_of(release));
         let mut deployments =
@@ -88,10 +96,18 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
                 reason: "its deployment is gone".to_owned(),
             },
         };
-        (status.state != DeploymentState::Running)
-            .then(|| Change::replace(release.raw.with_status(&status).into()))
+        if status.state == DeploymentState::Running {
+            return Vec::new();
+        }
+        let mut changes = vec![Change::replace(release.raw.with_status(&status).into())];
+        if status.state == DeploymentState::Succeeded {
+            let all = releases(state, application_of(release));
+            changes
+                .extend(all.iter().rev().filter(|it| has_succeeded(it)).skip(MAX_RELEASES - 1).map(removal));
+        }
+        changes
     };
-    unfinished.filter_map(finish).collect()
+    unfinished.flat_map(finish).collect()
 }
 
 /// Checks that no service or release uses a secret.

@@ -3,8 +3,11 @@
 use crate::resources::write_config;
 use crate::simulation::{Rng, seeds};
 use crate::world::{World, global, replicated, set_image};
+use gantry_model::id::SecretId;
+use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
-    FailureAction, PortConfig, RestartCondition, Scale, Service, ServiceSpec, UpdateConfig, UpdateOrder,
+    FailureAction, PortConfig, RestartCondition, Scale, SecretReference, Service, ServiceSpec, UpdateConfig,
+    UpdateOrder,
 };
 use gantry_planner::application::{self, Deployer, Submission, ports};
 use gantry_planner::validate::ValidationError;
@@ -64,7 +67,12 @@ impl Cluster {
                 .get::<Application>("shop")
                 .map_or(0, |it| it.status.generation()),
             user: "alice".into(),
-            spec: Application { services, port_moves, ..Application::default() },
+            spec: Application {
+                services,
+                port_moves,
+                removable_secrets: world.state.secrets().iter().map(|secret| secret.id.clone()).collect(),
+                ..Application::default()
+            },
             release: Some(Release { services: specs, ..Release::default() }),
             ids: [world.ids.resource(), world.ids.resource()],
         };
@@ -83,6 +91,14 @@ impl Cluster {
             self.world.write(plan.changes);
         }
         panic!("the controller does not come to rest");
+    }
+
+    fn create_secret(&mut self, name: &str, with_labels: &[(&str, &str)]) -> SecretId {
+        let id = SecretId::parse(self.world.ids.resource().as_str()).expect("an id");
+        let spec = DataSpec { name: name.into(), labels: labels(with_labels), ..DataSpec::default() };
+        let secret = Secret { id: id.clone(), spec, ..Secret::default() };
+        self.world.apply(&[Change::create(Object::Secret(Box::new(secret)))]);
+        id
     }
 
     fn cancel(&mut self) {
@@ -167,6 +183,17 @@ fn component(mut spec: ServiceSpec, image: &str, depends_on: &[(&str, Condition)
 
 fn single(image: &str) -> Services {
     [component(replicated("web", 1), image, &[])].into()
+}
+
+fn labels(all: &[(&str, &str)]) -> BTreeMap<String, String> {
+    all.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+fn with_secret(mut services: Services, name: &str) -> Services {
+    for container in services.values_mut().flat_map(|it| &mut it.spec.task_template.container_spec) {
+        container.secrets.push(SecretReference { secret_name: name.into(), ..SecretReference::default() });
+    }
+    services
 }
 
 fn shop(version: u32) -> Services {
@@ -255,6 +282,30 @@ fn failed_releases_are_listed_and_never_displace_the_good_one() {
             .reason
             .starts_with("service web: the new version failed, and the old one is back")
     );
+}
+
+#[test]
+fn the_oldest_good_release_and_its_secret_expire_only_when_another_one_succeeds() {
+    let mut cluster = Cluster::new(1);
+    let secret = cluster.create_secret("word", &[(LABEL_STACK, "shop")]);
+    cluster.deploy(with_secret(single("web:1"), "word"));
+    for version in 2..=10 {
+        cluster.deploy(single(&format!("web:{version}")));
+    }
+    let good = |cluster: &Cluster| -> Vec<u64> {
+        cluster
+            .releases()
+            .into_iter()
+            .filter(|(_, state)| *state == "succeeded")
+            .map(|(number, _)| number)
+            .collect()
+    };
+    cluster.deploy(single("broken"));
+    assert_eq!(good(&cluster), Vec::from_iter(1..=10));
+    assert!(cluster.world.state.secret(&secret).is_some());
+    cluster.deploy(single("web:12"));
+    assert_eq!(good(&cluster), Vec::from_iter((2..=10).chain([12])));
+    assert!(cluster.world.state.secret(&secret).is_none());
 }
 
 #[test]

@@ -119,32 +119,39 @@ pub async fn all(name: &str, context: &Context) -> Result<Vec<StoredRelease>> {
     Ok(releases)
 }
 
-/// Tags the local images of a new release, and untags those of the releases that it has displaced. `before` are the
-/// releases before the submission. The deployment is running by now, so a failure is only a warning.
-pub async fn update_image_tags(
+/// Follows a deployment as [`Deployments::follow`] does. It first tags the local images of a new release, and
+/// afterwards untags those of the releases that have expired. `before` are the releases before the submission.
+pub async fn follow(
     name: &str,
     before: &[StoredRelease],
     submitted: &DeployResponse,
+    deployments: &Deployments<'_>,
     context: &Context,
-) {
+) -> Result<BTreeSet<String>> {
     let Some(number) = submitted.release.filter(|number| before.iter().all(|old| old.spec.number != *number))
     else {
-        return;
+        return deployments.follow(submitted).await;
     };
-    let updated = async {
-        let after = all(name, context).await?;
-        // After a rollback, the tag of a displaced release may be the only one of an image that the new release needs.
-        if let Some(new) = after.iter().find(|release| release.spec.number == number) {
-            new.tag_images(context).await?;
+    let tagged = async {
+        let releases = all(name, context).await?;
+        match releases.iter().find(|release| release.spec.number == number) {
+            Some(new) => new.tag_images(context).await,
+            None => Ok(()),
         }
+    };
+    if let Err(error) = tagged.await {
+        eprintln!("WARNING: a rollback to release {number} may lack its images: {}", error.sentence());
+        // After a rollback, the tag of an expired release may be the only one of an image that the new release needs.
+        return deployments.follow(submitted).await;
+    }
+    let ended = deployments.follow(submitted).await;
+    // A tag that stays only costs disk space, so this does not change the result.
+    if let Ok(after) = all(name, context).await {
         for old in before.iter().filter(|old| after.iter().all(|kept| kept.spec.number != old.spec.number)) {
             old.untag_images(context).await;
         }
-        Ok::<_, Error>(())
-    };
-    if let Err(error) = updated.await {
-        eprintln!("WARNING: a rollback to release {number} may lack its images: {}", error.sentence());
     }
+    ended
 }
 
 /// Whether an image is one that all teams of its node share. A limited client may run it, but give it no name.
@@ -298,7 +305,7 @@ fn warn_about_secrets(plan: &DeployResponse) {
 pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let deployments = Deployments::new(&name, arguments.quiet, context);
-    let (submitted, chosen, services, removed) = loop {
+    let (submitted, changed, chosen, services, removed) = loop {
         // A rollback that is refused must not cancel anything.
         let (seen, releases) = (deployments.generation().await?, all(&name, context).await?);
         let services = project::services(&name, context).await?;
@@ -318,11 +325,10 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
             if !arguments.quiet {
                 eprintln!("{name} goes back to release {}", chosen.number);
             }
-            update_image_tags(&name, &releases, &submitted, context).await;
-            break (submitted, chosen.number, services, removed);
+            let changed = follow(&name, &releases, &submitted, &deployments, context).await?;
+            break (submitted, changed, chosen.number, services, removed);
         }
     };
-    let changed = deployments.follow(&submitted).await?;
     if arguments.quiet {
         return Ok(());
     }

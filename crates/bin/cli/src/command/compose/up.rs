@@ -10,7 +10,7 @@ use super::images::{self, ImageOptions};
 use super::labels::{dependencies, mark, mark_network};
 use super::output::Output;
 use super::project::{self, key};
-use super::releases::{self, Origin};
+use super::releases::{self, Origin, StoredRelease};
 use super::stop::give_containers;
 use super::{
     Files, grace_period, models, ports, preview, provider, resources, rm, unsupported::refuse, watch,
@@ -193,12 +193,12 @@ async fn run_project(
     let facts = gather_facts(&mut project, &arguments.image_options()?, context).await?;
     let mut up =
         Up { arguments: &arguments, project, facts, origin: &origin, deployments: &deployments, context };
-    let Submitted { response, application, existing, removed } = loop {
+    let Submitted { response, application, existing, removed, releases } = loop {
         if let Some(submitted) = up.submit().await? {
             break submitted;
         }
     };
-    let changed = deployments.follow(&response).await?;
+    let changed = releases::follow(&name, &releases, &response, &deployments, context).await?;
     if response.release.is_some() {
         fault::follow_file(&name, &application.faults, arguments.quiet, context).await?;
     }
@@ -229,6 +229,8 @@ struct Submitted {
     existing: Vec<Value>,
     /// The names of those that are removed.
     removed: Vec<String>,
+    /// The releases that the application had before, if the deployment records one.
+    releases: Vec<StoredRelease>,
 }
 
 impl Up<'_> {
@@ -272,8 +274,7 @@ impl Up<'_> {
         else {
             return Ok(None);
         };
-        releases::update_image_tags(&self.project.name, &releases, &response, context).await;
-        Ok(Some(Submitted { response, application, existing, removed }))
+        Ok(Some(Submitted { response, application, existing, removed, releases }))
     }
 }
 
