@@ -46,6 +46,8 @@ pub struct Application {
     pub removable_configs: Vec<ConfigId>,
     /// When the deployment fails if it has not finished.
     pub deadline: Option<Timestamp>,
+    /// The user whose permissions admitted it. It is cancelled if that user is removed or disabled. Root has none.
+    pub submitter: Option<String>,
     /// The W3C trace context of the request, or empty.
     pub trace: String,
 }

@@ -13,6 +13,7 @@ use crate::state::State;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
+use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
     Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, is_unchanged,
     service_key,
@@ -95,6 +96,11 @@ impl Step<'_> {
     /// Fails with a service whose write was refused.
     fn advance(&mut self, timers: &mut Timers) -> Result<(), Failure> {
         let spec = self.application.spec;
+        if let Some(user) = spec.submitter.as_deref().filter(|user| !is_active(&self.state, user)) {
+            self.status.state = DeploymentState::Cancelled;
+            self.status.error = format!("cancelled because the user {user} was removed or disabled");
+            return Ok(());
+        }
         if self.status.stage == Stage::ReleasePorts {
             self.set_ports(&spec.port_moves.release)?;
             self.status.stage = Stage::AcquirePorts;
@@ -297,6 +303,11 @@ impl Step<'_> {
             self.extend(releases::remove_unused_data(&self.state, &metadata.name, spec));
         }
     }
+}
+
+fn is_active(state: &State, user: &str) -> bool {
+    let entry = state.rbac().get(&User::key(user));
+    entry.and_then(|entry| User::from_record(&entry.record)).is_some_and(|user| !user.disabled)
 }
 
 fn refusal(service: &str, error: &ValidationError) -> Failure {

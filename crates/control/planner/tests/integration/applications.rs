@@ -11,7 +11,8 @@ use gantry_model::service::{
 };
 use gantry_planner::application::{self, Deployer, Submission, ports};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::{Change, Object, Planner, upgrade};
+use gantry_planner::{Change, Object, ObjectRef, Planner, upgrade};
+use gantry_rbac::record::{Entry, RecordType, User};
 use gantry_resources::application::{
     Application, Component, Condition, Dependency, DeploymentState, DeploymentStatus, LABEL_HASH,
     LABEL_STACK, Write,
@@ -26,6 +27,8 @@ type Services = BTreeMap<String, Component>;
 struct Cluster {
     world: World,
     deployer: Deployer,
+    /// The user who submits deployments; `None` for root.
+    submitter: Option<String>,
 }
 
 impl Cluster {
@@ -40,7 +43,7 @@ impl Cluster {
         let mut world = World::new(nodes);
         world.broken.insert("broken".into());
         world.short.extend((1..30).map(|version| format!("migrate:{version}")));
-        Self { world, deployer: Deployer::default() }
+        Self { world, deployer: Deployer::default(), submitter: None }
     }
 
     /// Submits a release as the API server does.
@@ -71,6 +74,7 @@ impl Cluster {
                 services,
                 port_moves,
                 removable_secrets: world.state.secrets().iter().map(|secret| secret.id.clone()).collect(),
+                submitter: self.submitter.clone(),
                 ..Application::default()
             },
             release: Some(Release { services: specs, ..Release::default() }),
@@ -361,6 +365,30 @@ fn a_cancelled_deployment_writes_no_more_services() {
     cluster.world.steps(10);
     cluster.plan();
     assert_eq!((cluster.image("migrate"), cluster.releases()), ("", vec![(1, "cancelled")]));
+}
+
+#[test]
+fn a_deployment_is_cancelled_when_its_submitter_is_disabled_or_removed() {
+    let key = User::key("alice");
+    let put_alice = |disabled: bool| {
+        let record = User { name: "alice".into(), disabled, ..User::default() }.into();
+        let entry = Entry { key: key.clone(), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
+        Change::force(Object::Right(Box::new(entry)))
+    };
+    for revocation in [put_alice(true), Change::delete(ObjectRef::Right(key.clone()))] {
+        let mut cluster = Cluster { submitter: Some("alice".into()), ..Cluster::new(1) };
+        cluster.world.apply(&[put_alice(false)]);
+        cluster.submit(shop(1)).unwrap();
+        cluster.plan();
+        cluster.world.apply(&[revocation]);
+        cluster.world.steps(10);
+        assert_eq!(
+            cluster.finish_with(|_| ()).reason(),
+            "cancelled because the user alice was removed or disabled"
+        );
+        assert_eq!((cluster.image("db"), cluster.image("migrate")), ("db:1", ""));
+        assert_eq!(cluster.releases(), [(1, "cancelled")]);
+    }
 }
 
 #[test]

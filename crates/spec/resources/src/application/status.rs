@@ -45,7 +45,7 @@ pub enum DeploymentState {
     Succeeded,
     /// A service failed, or the deadline passed.
     Failed,
-    /// A user cancelled it.
+    /// A user cancelled it, or its submitter was removed or disabled.
     Cancelled,
 }
 

@@ -396,6 +396,7 @@ impl<'a> Admission<'a> {
         spec.deadline = request
             .timeout
             .and_then(|seconds| self.daemon.cluster.now().checked_add(Duration::from_secs(seconds)).ok());
+        spec.submitter = principal.permissions.user.as_deref().map(str::to_owned);
         spec.trace = gantry_telemetry::span::current();
 
         let services: Vec<&Labels> =
