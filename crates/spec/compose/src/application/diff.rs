@@ -1,5 +1,6 @@
 //! The differences between two service specs, in the keys of a Compose file.
 
+use gantry_model::container::{DeviceMapping, Resources, Ulimit};
 use gantry_model::duration;
 use gantry_model::service::{ContainerSpec, PortConfig, PublishMode, ServiceMode, ServiceSpec};
 use gantry_resources::application::api::FieldChange;
@@ -14,7 +15,7 @@ const SENSITIVE_WORDS: [&str; 9] =
 
 /// Compose keys by the path of a field in `ContainerSpec`, `TaskSpec` or `ServiceSpec`. Other paths are converted to
 /// snake case. An empty key stands for a field that users do not set.
-const KEYS: [(&str, &str); 47] = [
+const KEYS: [(&str, &str); 45] = [
     ("Args", "command"),
     ("Command", "entrypoint"),
     ("Dir", "working_dir"),
@@ -31,8 +32,6 @@ const KEYS: [(&str, &str); 47] = [
     ("GantryPullPolicy", "pull_policy"),
     ("GantryContainerName", "container_name"),
     ("GantryReadyPorts", "expose"),
-    ("GantryHooks.PostStart", "post_start"),
-    ("GantryHooks.PreStop", "pre_stop"),
     ("GantryHostConfig.IpcMode", "ipc"),
     ("GantryHostConfig.PidMode", "pid"),
     ("GantryHostConfig.UTSMode", "uts"),
@@ -96,7 +95,8 @@ pub fn diff(old: &ServiceSpec, new: &ServiceSpec, network_name: impl Fn(&str) ->
 fn is_sensitive(key: &str, value: &str) -> bool {
     let has_word = |text: &str| SENSITIVE_WORDS.iter().any(|word| text.to_ascii_lowercase().contains(word));
     let has_userinfo = value.split_once("://").is_some_and(|(_, rest)| rest.contains('@'));
-    let is_command = ["command", "entrypoint", "healthcheck.test", "post_start", "pre_stop"].contains(&key);
+    let is_command =
+        ["command", "entrypoint", "healthcheck.test"].contains(&key) || key.ends_with("].command");
     let is_name = key.starts_with("secrets.") || key.starts_with("configs.") || key.starts_with("volumes.");
     has_userinfo || (!is_name && has_word(key)) || (is_command && has_word(value))
 }
@@ -122,9 +122,7 @@ fn settings(spec: &ServiceSpec, network_name: impl Fn(&str) -> String) -> Settin
     for mut network in std::mem::take(&mut template.networks) {
         let key = format!("networks.{}", network_name(&std::mem::take(&mut network.target)));
         all.insert(key.clone(), "attached".to_owned());
-        let mut options = Settings::new();
-        flatten("", &serde_json::json!(network), &mut options);
-        all.extend(options.into_iter().map(|(path, value)| (format!("{key}.{}", snake_case(&path)), value)));
+        add_fields(&key, &serde_json::json!(network), &mut all);
     }
     let mut container = template.container_spec.take().unwrap_or_default();
     take_lists(&mut container, &mut all);
@@ -143,9 +141,20 @@ fn take_lists(container: &mut ContainerSpec, all: &mut Settings) {
     if let Some(id) = container.image_id.strip_prefix("sha256:").and_then(|id| id.get(..12)) {
         container.image = format!("{} ({id})", container.image);
     }
-    for variable in std::mem::take(&mut container.env) {
-        let (name, value) = variable.split_once('=').unwrap_or((&variable, ""));
-        all.insert(format!("environment.{name}"), if value.is_empty() { "\"\"" } else { value }.to_owned());
+    take_environment("environment", &mut container.env, all);
+    for Ulimit { name, soft, hard } in std::mem::take(&mut container.ulimits) {
+        let limit = if soft == hard { soft.to_string() } else { format!("{{soft: {soft}, hard: {hard}}}") };
+        all.insert(format!("ulimits.{name}"), limit);
+    }
+    let hooks = container.hooks.take().unwrap_or_default();
+    for (list, hooks) in [("post_start", hooks.post_start), ("pre_stop", hooks.pre_stop)] {
+        for (index, mut hook) in hooks.into_iter().enumerate() {
+            take_environment(&format!("{list}[{index}].environment"), &mut hook.env, all);
+            add_fields(&format!("{list}[{index}]"), &serde_json::json!(hook), all);
+        }
+    }
+    if let Some(host) = &mut container.host {
+        take_devices(&mut host.resources, all);
     }
     // Admission adds these.
     container.labels.retain(|key, _| !key.starts_with("gantry.same"));
@@ -167,6 +176,43 @@ fn take_lists(container: &mut ContainerSpec, all: &mut Settings) {
             format!("{name} ({}:{} {:04o})", file.uid, file.gid, file.mode),
         );
     }
+}
+
+fn take_environment(key: &str, variables: &mut Vec<String>, all: &mut Settings) {
+    for variable in std::mem::take(variables) {
+        let (name, value) = variable.split_once('=').unwrap_or((&variable, ""));
+        all.insert(format!("{key}.{name}"), if value.is_empty() { "\"\"" } else { value }.to_owned());
+    }
+}
+
+fn take_devices(resources: &mut Resources, all: &mut Settings) {
+    let mapping = |device: DeviceMapping| {
+        let text = [device.path_on_host, device.path_in_container, device.cgroup_permissions].join(":");
+        text.trim_end_matches(':').to_owned()
+    };
+    let mut devices: Vec<String> = std::mem::take(&mut resources.devices).into_iter().map(mapping).collect();
+    // CDI names in `devices` are stored as requests without capabilities.
+    let (named, requests): (Vec<_>, Vec<_>) =
+        std::mem::take(&mut resources.device_requests).into_iter().partition(|it| it.capabilities.is_empty());
+    devices.extend(named.into_iter().flat_map(|request| request.device_ids));
+    all.extend((!devices.is_empty()).then(|| ("devices".to_owned(), devices.join(", "))));
+    for (index, request) in requests.into_iter().enumerate() {
+        let fields = serde_json::json!({
+            "driver": request.driver,
+            "count": if request.count < 0 { "all".to_owned() } else { request.count.to_string() },
+            "device_ids": request.device_ids,
+            "capabilities": request.capabilities.concat(),
+            "options": request.options,
+        });
+        add_fields(&format!("deploy.resources.reservations.devices[{index}]"), &fields, all);
+    }
+}
+
+/// Adds the fields of an object below a key, in snake case.
+fn add_fields(key: &str, object: &Value, all: &mut Settings) {
+    let mut fields = Settings::new();
+    flatten("", object, &mut fields);
+    all.extend(fields.into_iter().map(|(path, value)| (format!("{key}.{}", snake_case(&path)), value)));
 }
 
 fn port(port: &PortConfig) -> String {
@@ -267,6 +313,37 @@ mod tests {
             "privileged:  -> true",
         ];
         assert_eq!(lines(spec(1), spec(2)), expected);
+    }
+
+    #[test]
+    fn ulimits_devices_and_hooks_have_compose_keys_and_notation() {
+        let container = json!({
+            "Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}, {"Name": "nproc", "Soft": 3, "Hard": 3}],
+            "GantryHostConfig": {
+                "Devices": [{"PathOnHost": "/dev/a", "PathInContainer": "/dev/b", "CgroupPermissions": "rw"}],
+                "DeviceRequests": [
+                    {"Count": -1, "Capabilities": [["gpu"]]},
+                    {"Driver": "cdi", "DeviceIDs": ["vendor.com/class=0"]},
+                ],
+            },
+            "GantryHooks": {
+                "PostStart": [{"Command": ["warm"], "WorkingDir": "/app", "Env": ["TOKEN=x"]}],
+                "PreStop": [{"Command": ["drain", "--password", "x"]}],
+            },
+        });
+        let expected = [
+            r#"deploy.resources.reservations.devices[0].capabilities:  -> ["gpu"]"#,
+            "deploy.resources.reservations.devices[0].count:  -> all",
+            "devices:  -> /dev/a:/dev/b:rw, vendor.com/class=0",
+            r#"post_start[0].command:  -> ["warm"]"#,
+            "post_start[0].environment.TOKEN:  -> (hidden)",
+            "post_start[0].working_dir:  -> /app",
+            "pre_stop[0].command:  -> (hidden)",
+            "ulimits.nofile:  -> {soft: 1, hard: 2}",
+            "ulimits.nproc:  -> 3",
+        ];
+        let spec = |container: Value| json!({"TaskTemplate": {"ContainerSpec": container}});
+        assert_eq!(lines(spec(json!({})), spec(container)), expected);
     }
 
     #[test]
