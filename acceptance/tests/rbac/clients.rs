@@ -26,6 +26,7 @@ pub const CASES: &[Case<Fixture>] = &[
         "one grant covers an existing application, and a viewer cannot check guesses of its secrets",
         one_application,
     ),
+    full("a team keeps its application when root changes it", root_changes),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -268,4 +269,27 @@ configs: {{pages: {{file: pages}}}}"
     }
     deployer.ok("down -p blog");
     assert_eq!(root.ok("resource ls -q application") + &root.ok("resource ls -q release"), "");
+}
+
+fn root_changes(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    let team = root.at(site.socket("a", "deployer,label=team=a").socket());
+    let up = |client: &Docker, config: &str, services: &[&str], version: u32| {
+        let service = format!("{{image: '{IMAGE}', configs: [page], environment: [V={version}]}}");
+        let services: Vec<String> = services.iter().map(|key| format!("{key}: {service}")).collect();
+        let text = format!(
+            "name: blog\nservices: {{{}}}\nconfigs: {{page: {{content: {config}}}}}",
+            services.join(", ")
+        );
+        std::fs::write(&file, text).expect("a file");
+        let answer = client.try_run(["up", "-f", &file.display().to_string()]);
+        succeeds(&answer);
+        answer.err
+    };
+    up(&team, "one", &["web"], 1);
+    has(&up(&root, "two", &["web", "worker"], 1), &["services keep the label team=a"]);
+    assert_eq!(team.ok("compose -p blog exec -T worker cat /page"), "two");
+    up(&team, "two", &["web", "worker"], 2);
+    assert_eq!(team.ok("releases -q -p blog"), "3\n2\n1");
+    team.ok("down -p blog");
 }

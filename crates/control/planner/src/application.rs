@@ -5,6 +5,7 @@
 
 mod deployer;
 pub mod order;
+pub mod ownership;
 pub mod ports;
 mod releases;
 mod rollout;

@@ -17,10 +17,9 @@ use gantry_http_server::{ApiError, Json, Reply, stream};
 use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceSpec};
-use gantry_model::team::OWNER_LABEL;
-use gantry_planner::application::{self, Submission, order, ports};
+use gantry_planner::application::{self, Submission, order, ownership, ports};
 use gantry_planner::{State, find, validate};
-use gantry_rbac::{Kind, Labels, Verb};
+use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
@@ -167,6 +166,10 @@ struct Admission<'a> {
     spec: Application,
     /// The keys of the services that have their stored spec there, and not the requested one.
     kept: BTreeSet<String>,
+    /// The labels that all services had before the deployment.
+    common_labels: Labels,
+    /// The ownership labels that were added to any service.
+    inherited: Labels,
     response: DeployResponse,
     /// The stored specs of the services that get other containers.
     new_tasks: Vec<ServiceSpec>,
@@ -191,6 +194,8 @@ impl<'a> Admission<'a> {
             copy,
             spec,
             kept: BTreeSet::new(),
+            common_labels: common_labels(before, name),
+            inherited: Labels::new(),
             response,
             new_tasks: Vec::new(),
         }
@@ -232,7 +237,29 @@ impl<'a> Admission<'a> {
             self.copy.admit_removal(service).map_err(about(ObjectKind::Service, &service.spec.name))?;
             self.spec.remove_last.push(service.id.clone());
         }
+        self.report_owner();
         Ok(())
+    }
+
+    /// Keeps the ownership labels of a service, or gives a new one those of the application. Admission adds them only
+    /// for a principal whose grants need them, so an administrator would take the application from its team.
+    fn keep_owner(&mut self, spec: &mut ServiceSpec, existing: Option<&Service>) {
+        if self.principal.may(&Operation::on_all(Verb::Update, Kind::Service)) {
+            let old = existing.map(|existing| &existing.spec);
+            let labels = old.map_or(&self.common_labels, |old| &old.labels);
+            let owner = ownership::of(labels, self.principal.policy.deciding_keys());
+            self.inherited.extend(ownership::inherit(spec, old, &owner));
+        }
+    }
+
+    fn report_owner(&mut self) {
+        if self.response.services.values().any(|change| *change != ServiceChange::Keep) {
+            self.response.warnings.extend(self.inherited.iter().map(|(key, value)| {
+                format!("services keep the label {key}={value}, which gives access to them. Set another value in deploy.labels to change that")
+            }));
+        }
+        self.response.owner_labels = common_labels(&self.copy.state, self.name);
+        self.response.owner_labels.retain(|key, value| self.inherited.get(key) == Some(&*value));
     }
 
     fn move_ports(&mut self, request: &DeployRequest, removed: &[&'a Service]) -> Result<(), ApiError> {
@@ -266,6 +293,7 @@ impl<'a> Admission<'a> {
     fn service(&mut self, key: &str, mut wanted: Component) -> Result<(), ApiError> {
         let spec = &mut wanted.spec;
         let existing = self.existing(&spec.name);
+        self.keep_owner(spec, existing);
         let old = existing.filter(|old| !is_other_mode(&old.spec, spec));
         wanted.write = match (existing, old) {
             (_, Some(old)) => Write::Update(old.id.clone()),
@@ -399,11 +427,11 @@ impl<'a> Admission<'a> {
         spec.submitter = principal.permissions.user.as_deref().map(str::to_owned);
         spec.trace = gantry_telemetry::span::current();
 
-        let services: Vec<&Labels> =
-            application::services(&self.copy.state, name).map(|service| &service.spec.labels).collect();
-        let mut labels = common_labels(&services);
+        let mut labels = common_labels(&self.copy.state, name);
         labels.insert(LABEL_STACK.to_owned(), name.to_owned());
-        if services.is_empty() && self.before.resources().get::<Application>(name).is_none() {
+        if application::services(&self.copy.state, name).next().is_none()
+            && self.before.resources().get::<Application>(name).is_none()
+        {
             principal.claim(Verb::Create, Kind::Service, name, &mut labels)?;
         }
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
@@ -430,14 +458,6 @@ fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Re
     release
 }
 
-/// Returns the labels that all services have, except those that only configure a service.
-fn common_labels(services: &[&Labels]) -> Labels {
-    let is_setting = |key: &str| {
-        key != OWNER_LABEL
-            && ["com.docker.compose.", "gantry.", "traefik."].iter().any(|prefix| key.starts_with(prefix))
-    };
-    let mut labels = services.first().copied().cloned().unwrap_or_default();
-    labels
-        .retain(|key, value| !is_setting(key) && services.iter().all(|other| other.get(key) == Some(value)));
-    labels
+fn common_labels(state: &State, name: &str) -> Labels {
+    ownership::common_labels(application::services(state, name).map(|service| &service.spec.labels))
 }
