@@ -27,6 +27,7 @@ pub const CASES: &[Case<Fixture>] = &[
         one_application,
     ),
     full("a team keeps its application when root changes it", root_changes),
+    full("root's rollback does not give a team the config of another", foreign_config),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -292,4 +293,22 @@ fn root_changes(site: &Fixture) {
     up(&team, "two", &["web", "worker"], 2);
     assert_eq!(team.ok("releases -q -p blog"), "3\n2\n1");
     team.ok("down -p blog");
+}
+
+fn foreign_config(site: &Fixture) {
+    let [a, b] = ["a", "b"]
+        .map(|team| site.cli(1).at(site.socket(team, &format!("deployer,label=team={team}")).socket()));
+    let file = site.path("compose.yaml");
+    a.ok("config create page /etc/passwd");
+    for configs in ["[page]", "[]"] {
+        let service = format!("{{image: '{IMAGE}', configs: {configs}}}");
+        let text = format!("name: blog\nservices: {{web: {service}}}\nconfigs: {{page: {{external: true}}}}");
+        std::fs::write(&file, text).expect("a file");
+        a.ok(&format!("up -f {}", file.display()));
+    }
+    a.ok("config rm page");
+    has(&site.cli(1).fails("rollback -p blog").err, &["its config page was removed", "gantry up"]);
+    b.ok("config create page /etc/passwd");
+    has(&site.cli(1).fails("rollback -p blog").err, &["one of another owner has its name"]);
+    a.ok("down -p blog");
 }

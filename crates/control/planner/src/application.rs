@@ -7,6 +7,7 @@ mod deployer;
 pub mod order;
 pub mod ownership;
 pub mod ports;
+pub mod references;
 mod releases;
 mod rollout;
 mod service_state;

@@ -4,12 +4,13 @@ use crate::resources::write_config;
 use crate::simulation::{Rng, seeds};
 use crate::world::{World, global, replicated, set_image};
 use gantry_model::id::SecretId;
+use gantry_model::network::NetworkSpec;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
-    FailureAction, PortConfig, RestartCondition, Scale, SecretReference, Service, ServiceSpec, UpdateConfig,
-    UpdateOrder,
+    FailureAction, NetworkAttachmentConfig, PortConfig, RestartCondition, Scale, SecretReference, Service,
+    ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use gantry_planner::application::{self, Deployer, Submission, ports};
+use gantry_planner::application::{self, Deployer, Submission, ports, references};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, Object, ObjectRef, Planner, upgrade};
 use gantry_rbac::record::{Entry, RecordType, User};
@@ -103,6 +104,14 @@ impl Cluster {
         let secret = Secret { id: id.clone(), spec, ..Secret::default() };
         self.world.apply(&[Change::create(Object::Secret(Box::new(secret)))]);
         id
+    }
+
+    /// Returns why a rollback to release 1 with these services is refused. Grants select the label `team`.
+    fn rollback_refusal(&self, services: &Services) -> Option<String> {
+        let (specs, grant_keys) = (services.values().map(|it| &it.spec), ["team".to_owned()].into());
+        references::check_rollback(&self.world.state, "shop", 1, specs, &grant_keys)
+            .err()
+            .map(|it| it.to_string())
     }
 
     fn cancel(&mut self) {
@@ -236,6 +245,58 @@ fn a_rollback_waits_for_a_migration_that_has_completed_in_an_earlier_release() {
     cluster.submit(shop(1)).unwrap();
     cluster.plan();
     assert_eq!(cluster.finish_with(|cluster| cluster.check_order(1)).state, DeploymentState::Succeeded);
+}
+
+#[test]
+fn a_rollback_does_not_get_the_secret_of_another_owner() {
+    let mut cluster = Cluster::new(1);
+    let mut services = with_secret(single("web:1"), "word");
+    services.get_mut("web").unwrap().spec.labels.insert("team".into(), "a".into());
+    let mut id = cluster.create_secret("word", &[("team", "shared")]);
+    cluster.deploy(services.clone());
+    assert_eq!(cluster.rollback_refusal(&services), None);
+
+    let by_prefix = with_secret(single("web:1"), &id.as_str()[..8]);
+    assert!(cluster.rollback_refusal(&by_prefix).unwrap().contains("was removed"));
+    for (owner, is_refused) in [(&[("team", "b")][..], true), (&[][..], true), (&[("team", "a")][..], false)]
+    {
+        cluster.world.apply(&[Change::delete(ObjectRef::Secret(id))]);
+        id = cluster.create_secret("word", owner);
+        let refusal = cluster.rollback_refusal(&services).unwrap_or_default();
+        assert_eq!(
+            refusal.contains("secret word was removed, and one of another owner"),
+            is_refused,
+            "{refusal}"
+        );
+        assert_eq!(refusal.is_empty(), !is_refused);
+    }
+}
+
+#[test]
+fn a_rollback_says_which_network_is_gone_and_what_to_do() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let mut services = single("web:1");
+    let network = NetworkAttachmentConfig { target: "back".into(), ..NetworkAttachmentConfig::default() };
+    services.get_mut("web").unwrap().spec.task_template.networks.push(network);
+    assert_eq!(
+        cluster.rollback_refusal(&services).unwrap(),
+        "roll back shop to release 1: its network back was removed, for example by `docker stack rm`. Run `gantry up` with the Compose files of that release instead"
+    );
+    cluster.world.create_network("back", NetworkSpec::default());
+    assert_eq!(cluster.rollback_refusal(&services), None);
+}
+
+#[test]
+fn a_waiting_deployment_does_not_get_a_secret_that_took_the_name_of_its_own() {
+    let mut cluster = Cluster::new(1);
+    let own = cluster.create_secret("word", &[]);
+    let mut services = with_secret(single("web:1"), "word");
+    references::pin(&cluster.world.state, &mut services.get_mut("web").unwrap().spec);
+    cluster.submit(services).unwrap();
+    cluster.world.apply(&[Change::delete(ObjectRef::Secret(own.clone()))]);
+    cluster.create_secret("word", &[]);
+    assert_eq!(cluster.finish_with(|_| ()).reason(), format!("service web: secret not found: {own}"));
 }
 
 #[test]

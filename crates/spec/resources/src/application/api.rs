@@ -23,6 +23,9 @@ pub struct DeployRequest {
     pub prune: bool,
     /// Records `services` as a release with this source, such as a directory or a commit.
     pub release_source: Option<String>,
+    /// The release that `services` come from. Each network, secret and config that they name must be the one that the
+    /// release had, or have the same owner.
+    pub rollback_to: Option<u64>,
     /// After this many seconds, the deployment fails if it has not finished.
     pub timeout: Option<u64>,
     /// Becomes the application's secret key, if it has none.

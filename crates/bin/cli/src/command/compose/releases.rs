@@ -271,6 +271,7 @@ fn request(release: &Release, services: &[Value]) -> DeployRequest {
         ports.map(|port| i64::from(port.published_port)).filter(|port| *port > 0).collect();
     let mut request = DeployRequest {
         prune: true,
+        rollback_to: Some(release.number),
         release_source: Some(format!("release {}: {}", release.number, release.source)),
         ..DeployRequest::default()
     };

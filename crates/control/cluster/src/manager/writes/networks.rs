@@ -18,7 +18,7 @@ pub async fn create(manager: &Manager, spec: NetworkSpec) -> Result<Reply> {
     let id = NetworkId::from_random(random()?);
     commit(manager, |state| {
         let spec = validate::network_spec(state, spec.clone())?;
-        let network = Network { id: id.clone(), created: jiff::Timestamp::now().to_string(), spec };
+        let network = Network { id: id.clone(), created: manager.store.now().to_string(), spec };
         let network = ClusterNetwork { network, ..ClusterNetwork::default() };
         Ok((vec![Change::create(Object::Network(Box::new(network)))], ()))
     })

@@ -7,6 +7,7 @@ use super::dry_run::DryRun;
 use super::preflight::Preflight;
 use super::{check_host, clean, conflicts, http_ingress_warnings, without_effect};
 use crate::daemon::{Daemon, Shared};
+use crate::routes::jobs::refused;
 use crate::routes::settings::state;
 use axum::extract::Path;
 use gantry_api::error::ObjectKind;
@@ -17,7 +18,7 @@ use gantry_http_server::{ApiError, Json, Reply, stream};
 use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceSpec};
-use gantry_planner::application::{self, Submission, order, ownership, ports};
+use gantry_planner::application::{self, Submission, order, ownership, ports, references};
 use gantry_planner::{State, find, validate};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::Resource as _;
@@ -210,6 +211,17 @@ impl<'a> Admission<'a> {
     async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
         admission::application::require(self.principal, self.before, self.name, verb)?;
+        if let Some(number) = request.rollback_to {
+            let specs = request.services.values().map(|service| &service.spec);
+            references::check_rollback(
+                self.before,
+                self.name,
+                number,
+                specs,
+                self.principal.policy.deciding_keys(),
+            )
+            .map_err(refused)?;
+        }
         let order = order::sorted(&request.services).map_err(|keys| {
             let keys = keys.join(", ");
             ApiError::bad_request(format!(
@@ -335,6 +347,7 @@ impl<'a> Admission<'a> {
             Some(_) => ServiceChange::Keep,
         };
         spec.task_template.container_spec.iter_mut().for_each(|it| it.pull_auth.clone_from(&credentials));
+        references::pin(&self.copy.state, spec);
         self.response.services.insert(key.to_owned(), change);
         self.spec.services.insert(key.to_owned(), wanted);
         Ok(())
@@ -386,11 +399,10 @@ impl<'a> Admission<'a> {
         let earlier = application::releases(self.before, name);
         for (key, requested) in request.services.iter_mut().filter(|(key, _)| self.kept.contains(*key)) {
             let stored = &spec.services[key].spec;
-            let released = earlier
-                .iter()
-                .rev()
-                .filter_map(|release| release.spec.services.get(key))
-                .find(|it| is_unchanged(stored, it));
+            let released =
+                earlier.iter().rev().filter_map(|release| release.spec.services.get(key)).find(|it| {
+                    is_unchanged(stored, it) && references::has_same_networks(self.before, stored, it)
+                });
             requested.spec.clone_from(released.unwrap_or(stored));
         }
         let release = request.release_source.map(|source| Release {
