@@ -9,10 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use store_spec::StoreSpec;
 
-/// For how long singletons run on after a node's last heartbeat. An election or the restart of a daemon takes less. It is no
-/// setting, because a new leader must know what the old one has promised.
-pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(15);
-
 /// Managers also keep the log in memory. This much is acceptable on a small machine.
 const SNAPSHOT_BYTES: usize = 16 << 20;
 

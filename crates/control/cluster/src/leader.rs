@@ -22,7 +22,7 @@ pub fn register(controllers: &Controllers) {
     controllers.register(notify::Notifier::new);
     controllers.register(autoscaler::Autoscalers::new);
     controllers.register(|_| webhooks::JobWebhooks::default());
-    controllers.register(members::Membership::new);
+    controllers.register(members::MembershipController::new);
     controllers.register(|_| resources::ResourceCollector::default());
 }
 

@@ -8,16 +8,16 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use gantry_cluster::{Cluster, ErrorKind};
-use gantry_executor::certificates::{StoredCertificate, certificates};
+use gantry_executor::certificates::certificates;
 use gantry_http_client::Config;
 use gantry_model::error::chain;
 use gantry_model::http_ingress::{
     self, ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL,
 };
 use gantry_model::secret::DataSpec;
-use gantry_planner::{Change, Ids, ObjectRef, State};
+use gantry_planner::acme::{PlaceOrder, decide};
+use gantry_planner::{Ids, State};
 use gantry_resources::certificate::{Certificate, CertificateStatus};
-use gantry_resources::{Metadata, RawResource, Resource};
 use gantry_router::labels;
 use http_body_util::BodyExt;
 use instant_acme::{
@@ -25,7 +25,7 @@ use instant_acme::{
     Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use jiff::Timestamp;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,14 +97,6 @@ pub struct AcmeController {
     orders: Tasks<()>,
 }
 
-/// An order to place.
-#[derive(Debug, PartialEq, Eq)]
-pub struct PlaceOrder {
-    host: String,
-    /// How many orders for the host have failed in a row.
-    failures: u32,
-}
-
 impl AcmeController {
     /// Creates the controller for one term.
     pub fn new(acme: Arc<Acme>) -> Self {
@@ -138,51 +130,6 @@ impl Controller for AcmeController {
     async fn changed(&mut self, _: &mut StoreWatch) {
         self.orders.wait().await;
     }
-}
-
-/// Returns the changes that keep the resources in step with the hosts and the secrets, and the orders that are due.
-fn decide(
-    state: &State,
-    hosts: &[String],
-    stored: &[StoredCertificate],
-    server: &str,
-    ids: &mut Ids,
-    now: Timestamp,
-) -> (Vec<Change>, Vec<PlaceOrder>) {
-    let (mut changes, mut due, mut managed) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for host in hosts {
-        let covering = || stored.iter().filter(|certificate| certificate.covers(host));
-        let current = || covering().filter(|certificate| !certificate.is_due(now.as_second()));
-        if current().any(|certificate| !certificate.is_ordered()) {
-            continue;
-        }
-        managed.insert(host.as_str());
-        let old = state.resources().get::<Certificate>(host).filter(|old| old.spec.server == server);
-        let is_valid = current().next().is_some();
-        let mut status = old.filter(|_| !is_valid).map(|old| old.status.clone()).unwrap_or_default();
-        let newest = covering().max_by_key(|certificate| certificate.until);
-        status.secret = newest.map(|certificate| certificate.secret.clone()).unwrap_or_default();
-        status.not_after = newest.and_then(|certificate| Timestamp::from_second(certificate.until).ok());
-        if !is_valid && status.retry_at.is_none_or(|at| at <= now) {
-            due.push(PlaceOrder { host: host.clone(), failures: status.failures });
-        }
-        if old.is_none_or(|old| *old.status != status) {
-            let mut new =
-                RawResource::new(Certificate::KIND, host, &Certificate { server: server.to_owned() });
-            new.metadata = state.resources().raw(&new.key()).map_or_else(
-                || Metadata { id: ids.resource(), ..new.metadata.clone() },
-                |old| old.metadata.clone(),
-            );
-            changes.push(Change::write(new.with_status(&status)));
-        }
-    }
-    let unwanted = state
-        .resources()
-        .of_kind(Certificate::KIND)
-        .iter()
-        .filter(|old| !managed.contains(&*old.raw.metadata.name));
-    changes.extend(unwanted.map(|old| Change::delete(ObjectRef::Resource(old.raw.key()))));
-    (changes, due)
 }
 
 /// Places an order. A failure goes into the store, so that the next leader keeps to the backoff, too.
@@ -411,38 +358,5 @@ impl HttpClient for AcmeTransport {
             let answer = gantry_http_client::send(http::Request::from_parts(head, body), &config).await;
             answer.map(BytesResponse::from).map_err(|error| instant_acme::Error::Other(Box::new(error)))
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use jiff::SignedDuration;
-
-    const SERVER: &str = "https://acme.test";
-
-    /// Lets a leader without any memory decide, and applies its changes. Returns the failures of each due order.
-    fn step(state: &mut State, hosts: &[&str], server: &str, now: Timestamp) -> Vec<u32> {
-        let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let (changes, due) = decide(state, &hosts, &[], server, &mut Ids::new([1; 32]), now);
-        state.apply(state.index() + 1, now, &changes).unwrap();
-        due.iter().map(|order| order.failures).collect()
-    }
-
-    #[test]
-    fn a_new_leader_keeps_to_the_backoff_until_the_server_changes() {
-        let (mut state, now) = (State::default(), Timestamp::UNIX_EPOCH);
-        assert_eq!(step(&mut state, &["a.test"], SERVER, now), [0]);
-        let certificate = state.resources().get::<Certificate>("a.test").unwrap();
-        let mut status = certificate.status.clone();
-        status.record_failure("refused".into(), now);
-        let failed = Change::write(certificate.raw.with_status(&status));
-        state.apply(state.index() + 1, now, &[failed]).unwrap();
-
-        assert_eq!(step(&mut state, &["a.test"], SERVER, now + SignedDuration::from_secs(59)), [0; 0]);
-        assert_eq!(step(&mut state, &["a.test"], SERVER, now + SignedDuration::from_secs(60)), [1]);
-        assert_eq!(step(&mut state, &["a.test"], "https://other.test", now), [0]);
-        step(&mut state, &[], SERVER, now);
-        assert!(state.resources().of_kind(Certificate::KIND).is_empty());
     }
 }

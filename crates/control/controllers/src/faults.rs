@@ -91,14 +91,9 @@ impl Controller for FaultController {
             );
         };
         self.seen = state.resources().clone();
-        let (mut faults, mut stopped) = (fault::all(&state), Vec::new());
-        faults.retain(|fault| fault.at(now).0 != SchedulePhase::Over);
-        for fault in &mut faults {
-            if surveys.values().any(|survey| survey.stopped.contains(&fault.id)) {
-                fault.stopped_at = Some(now);
-                stopped.push((fault.spec.name.clone(), fault.id.clone()));
-            }
-        }
+        let faults = fault::active(&state, &surveys, now);
+        let stopped = faults.iter().filter(|fault| fault.stopped_at.is_some());
+        let stopped = stopped.map(|fault| (fault.spec.name.clone(), fault.id.clone())).collect();
         let decision = fault::decide(&ClusterSnapshot::new(&state, &surveys), &faults, now);
         if !decision.to_store.is_empty() {
             self.killed_at = Some(now);

@@ -9,7 +9,10 @@ use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+/// How many heartbeats a node may miss.
+pub const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// At most one node in this many is declared dead at the same time. In a smaller cluster it is one node at
 /// most.
 const MAX_DEAD_DIVISOR: usize = 4;
@@ -23,6 +26,28 @@ pub struct Evidence {
     pub heard: BTreeSet<NodeId>,
     /// By node: the nodes from which it hears nothing, according to its last report.
     pub silent_for: BTreeMap<NodeId, BTreeSet<NodeId>>,
+}
+
+/// What one leader remembers between its checks.
+#[derive(Debug, Default)]
+pub struct FailureDetector {
+    /// The nodes that were found dead at the last check.
+    suspects: BTreeSet<NodeId>,
+}
+
+impl FailureDetector {
+    /// Returns the nodes that are found dead for the second time in a row. Once is not enough, because nodes do not
+    /// all fall silent at the same moment when a network fails.
+    pub fn check(&mut self, state: &State, evidence: &Evidence) -> Vec<NodeId> {
+        let before = std::mem::replace(&mut self.suspects, dead_nodes(state, evidence));
+        self.suspects.intersection(&before).cloned().collect()
+    }
+}
+
+/// Whether a node has missed too many heartbeats. `silent` is the time since this leader last heard it. A leader that
+/// has been `listening` for a shorter time gives the node as long as if it had spoken when the leader began.
+pub fn is_late(silent: Option<Duration>, listening: Duration, period: Duration) -> bool {
+    silent.unwrap_or(listening).min(listening) > period * MAX_MISSED_HEARTBEATS
 }
 
 /// The nodes that are certainly dead.

@@ -15,12 +15,13 @@ pub use snapshot::ClusterSnapshot;
 
 use crate::State;
 use crate::resource::Typed;
-use gantry_model::fault::{Fault, FaultSpec, FaultState, InvalidFault, Policy, SchedulePhase};
-use gantry_model::id::ResourceId;
+use gantry_model::fault::{Fault, FaultSpec, FaultState, InvalidFault, NodeInventory, Policy, SchedulePhase};
+use gantry_model::id::{NodeId, ResourceId};
 use gantry_resources::{FieldError, Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A fault in the store.
@@ -87,6 +88,23 @@ pub fn all(state: &State) -> Vec<StoredFault> {
     let mut all: Vec<StoredFault> = state.resources().all().map(StoredFault::new).collect();
     all.sort_by(|a, b| (a.created_at, &a.id).cmp(&(b.created_at, &b.id)));
     all
+}
+
+/// Returns the faults that are not over according to the store. Those that were stopped at a node have `stopped_at`
+/// set, which the caller must store.
+pub fn active(
+    state: &State,
+    inventories: &BTreeMap<NodeId, NodeInventory>,
+    now: Timestamp,
+) -> Vec<StoredFault> {
+    let mut faults = all(state);
+    faults.retain(|fault| fault.at(now).0 != SchedulePhase::Over);
+    for fault in &mut faults {
+        if inventories.values().any(|inventory| inventory.stopped.contains(&fault.id)) {
+            fault.stopped_at = Some(now);
+        }
+    }
+    faults
 }
 
 /// Refuses names of services and nodes that the cluster does not have. Such a fault would do nothing.

@@ -12,6 +12,21 @@ use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use jiff::Timestamp;
+use std::time::Duration;
+
+/// How long singletons keep running after a node's last heartbeat. An election or a daemon restart takes less. It is
+/// not a setting, because a new leader must know what the old one has promised.
+pub const LEASE_DURATION: Duration = Duration::from_secs(15);
+/// The time that a node has to kill its singletons when its lease has run out.
+const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Whether the singletons of a silent node have certainly stopped. `since_renewal` is the time since this leader last
+/// gave the node a lease, and `term_age` the time since it became the leader.
+pub fn has_expired(since_renewal: Option<Duration>, term_age: Duration, election_timeout: Duration) -> bool {
+    // The previous leader gave out leases until it noticed that it had no majority.
+    let inherited = term_age.saturating_sub(election_timeout * 2);
+    since_renewal.unwrap_or(inherited).min(inherited) > LEASE_DURATION + FENCE_GRACE_PERIOD
+}
 
 /// The nodes that do not answer, or were removed.
 pub fn silent(state: &State) -> impl Iterator<Item = &NodeId> {

@@ -25,9 +25,12 @@
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`live_migration`] | a running task goes to another node |
 //! | [`failure_detector`] | whether a silent node is dead |
+//! | [`membership`] | which managers leave the store's membership; the manager status of nodes |
+//! | [`acme`] | which certificates to order, and when |
 //! | [`validate`], [`error`] | checks of what clients send; why a request is refused |
 //! | [`write`](mod@write) | the checks and the result of writing a service |
 
+pub mod acme;
 mod allocator;
 mod amounts;
 pub mod application;
@@ -52,6 +55,7 @@ pub mod labels;
 pub mod lease;
 pub mod live_migration;
 pub mod maintenance;
+pub mod membership;
 pub mod number_set;
 pub mod object;
 pub mod offer;

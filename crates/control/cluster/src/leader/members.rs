@@ -7,42 +7,22 @@ use crate::manager::Manager;
 use gantry_model::id::NodeId;
 use gantry_model::node::{ManagerStatus, NodeRole, NodeState, Reachability};
 use gantry_planner::State;
+use gantry_planner::membership::{Action, Members, Membership};
 use jiff::Timestamp;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How often to check without a change in the store, which does not know the reachability.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub struct Membership {
-    own: NodeId,
-    /// The nodes that have a manager status. Only the leader writes it, so other nodes need not be checked.
-    listed: BTreeSet<NodeId>,
-}
+pub struct MembershipController(Membership);
 
-/// The store's view of its members.
-pub struct Members {
-    addresses: BTreeMap<NodeId, String>,
-    voters: BTreeSet<NodeId>,
-    reachable: BTreeSet<NodeId>,
-    is_cut_off: bool,
-}
-
-pub enum Action {
-    Remove(NodeId),
-    SetStatus(NodeId, Option<ManagerStatus>),
-    HandOver,
-}
-
-impl Membership {
+impl MembershipController {
     pub fn new(term: &Term) -> Self {
-        let state = term.state();
-        let listed = state.nodes().iter().filter(|node| node.manager_status.is_some());
-        Self { own: term.manager.store.id().clone(), listed: listed.map(|node| node.id.clone()).collect() }
+        Self(Membership::new(&term.state(), term.manager.store.id().clone()))
     }
 }
 
-impl Controller for Membership {
+impl Controller for MembershipController {
     const NAME: &'static str = "membership";
     type Observation = Members;
     type Effect = Action;
@@ -58,35 +38,7 @@ impl Controller for Membership {
     }
 
     fn plan(&mut self, state: &State, members: Members, now: Timestamp) -> Step<Action> {
-        let is_unwanted =
-            |id: &&NodeId| state.node(id).is_none_or(|node| node.spec.role != NodeRole::Manager);
-        let mut actions: Vec<Action> =
-            members.addresses.keys().filter(is_unwanted).cloned().map(Action::Remove).collect();
-        self.listed.extend(members.voters.iter().cloned());
-        for node in self.listed.iter().filter_map(|id| state.node(id)) {
-            let is_voter = members.voters.contains(&node.id);
-            let addr = match is_voter {
-                true => members.addresses.get(&node.id),
-                // A repair or a restore has left it behind. It may lead a generation of its own, so its address must stay known.
-                false if node.spec.role == NodeRole::Manager => {
-                    node.manager_status.as_ref().map(|it| &it.addr)
-                }
-                false => None,
-            };
-            let wanted = addr.map(|addr| ManagerStatus {
-                leader: node.id == self.own,
-                reachability: Some(match is_voter && members.reachable.contains(&node.id) {
-                    true => Reachability::Reachable,
-                    false => Reachability::Unreachable,
-                }),
-                addr: addr.clone(),
-            });
-            if node.manager_status != wanted {
-                actions.push(Action::SetStatus(node.id.clone(), wanted));
-            }
-        }
-        actions.extend(members.is_cut_off.then_some(Action::HandOver));
-        Step::polling(actions, now, POLL_INTERVAL)
+        Step::polling(self.0.plan(state, &members), now, POLL_INTERVAL)
     }
 
     async fn apply(&mut self, term: &Term, actions: Vec<Action>) -> Result<()> {

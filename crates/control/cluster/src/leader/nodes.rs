@@ -1,30 +1,23 @@
 //! Marks nodes as down if their heartbeats fail, or at once if most other nodes say that they are dead. Fences those
 //! whose lease has run out, and records clocks that are off.
 
-use crate::config::LEASE_DURATION;
 use crate::controller::{Controller, Step, StoreWatch, Term};
 use crate::error::Result;
 use futures_util::future::join_all;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
-use gantry_planner::failure_detector::{Evidence, dead_nodes};
-use gantry_planner::{Change, Object, State, clock, lease};
+use gantry_planner::failure_detector::{self, Evidence, FailureDetector, MAX_MISSED_HEARTBEATS};
+use gantry_planner::{Change, State, clock, lease};
 use jiff::Timestamp;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How many heartbeats a node may miss.
-const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// Shortest and longest interval between checks.
 const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
 /// A node that spoke to the leader within this time is not dead, whatever others say.
 const RECENT_CONTACT_WINDOW: Duration = Duration::from_secs(2);
-/// The time that a node has to kill its singletons when its lease has run out.
-const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 pub struct NodeHealth {
-    /// The nodes that were found dead at the last check.
-    suspects: BTreeSet<NodeId>,
+    detector: FailureDetector,
     /// Since when this leader has read heartbeats without a pause.
     listening: Instant,
     /// When the last step ended.
@@ -54,13 +47,12 @@ pub enum Action {
 
 impl NodeHealth {
     pub fn new(term: &Term) -> Self {
-        Self { suspects: BTreeSet::new(), listening: term.since, idle_since: term.since }
+        Self { detector: FailureDetector::default(), listening: term.since, idle_since: term.since }
     }
 
-    /// A leader that has just begun to listen gives each node as much time as if it had just spoken.
     fn is_late(&self, term: &Term, id: &NodeId) -> bool {
-        let heard = term.manager.sessions.last_heard(id).unwrap_or(self.listening);
-        heard.max(self.listening).elapsed() > term.manager.heartbeat() * MAX_MISSED_HEARTBEATS
+        let silent = term.manager.sessions.last_heard(id).map(|heard| heard.elapsed());
+        failure_detector::is_late(silent, self.listening.elapsed(), term.manager.heartbeat())
     }
 }
 
@@ -95,24 +87,14 @@ impl Controller for NodeHealth {
     }
 
     fn plan(&mut self, state: &State, heard: Heartbeats, now: Timestamp) -> Step<Action> {
-        let dead = dead_nodes(state, &heard.evidence);
-        // A node must be found dead twice in a row, because nodes do not all fall silent at the same moment
-        // when a network fails.
-        let mut actions: Vec<Action> =
-            dead.intersection(&self.suspects).cloned().map(Action::MarkDead).collect();
-        self.suspects = dead;
+        let dead = self.detector.check(state, &heard.evidence);
+        let mut actions: Vec<Action> = dead.into_iter().map(Action::MarkDead).collect();
         actions.push(Action::MarkLate(heard.late));
         for id in heard.expired {
             let changes = lease::fence(state, &id, now);
             actions.extend((!changes.is_empty()).then_some(Action::Fence(id, changes)));
         }
-        let record = |(id, skew): (NodeId, i64)| {
-            let node =
-                state.node(&id).filter(|node| (skew - node.clock_skew).abs() >= clock::TOLERANCE_MILLIS)?;
-            let node = Node { clock_skew: clock::noticeable(skew), ..Node::clone(node) };
-            Some(Change::replace(Object::Node(Box::new(node))))
-        };
-        let clocks: Vec<Change> = heard.skews.into_iter().filter_map(record).collect();
+        let clocks = clock::record_skews(state, &heard.skews);
         actions.extend((!clocks.is_empty()).then_some(Action::RecordClocks(clocks)));
         Step::polling(actions, now, (heard.period / 4).clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
     }
@@ -154,10 +136,8 @@ impl Controller for NodeHealth {
 
 /// Whether the singletons of a silent node have certainly ended.
 fn has_lease_expired(term: &Term, id: &NodeId) -> bool {
-    // The leader before this one gave out leases until it noticed that it had no majority.
-    let inherited = term.since + term.manager.timing.election * 2;
-    let renewed = term.manager.sessions.last_lease(id).unwrap_or(inherited).max(inherited);
-    renewed.elapsed() > LEASE_DURATION + FENCE_GRACE_PERIOD
+    let renewed = term.manager.sessions.last_lease(id).map(|renewed| renewed.elapsed());
+    lease::has_expired(renewed, term.since.elapsed(), term.manager.timing.election)
 }
 
 /// Collects which node hears which. Managers also speak to the leader through Raft.

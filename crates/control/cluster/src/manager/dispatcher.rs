@@ -4,7 +4,6 @@
 use super::Manager;
 use crate::assignment::{AssignmentChange, stops_serving};
 use crate::backend::ProposeError;
-use crate::config::LEASE_DURATION;
 use crate::error::Error;
 use crate::identity::Subject;
 use crate::proto::dispatcher_server::Dispatcher;
@@ -19,6 +18,7 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathProblem};
 use gantry_model::task::TaskStatus;
+use gantry_planner::lease::LEASE_DURATION;
 use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
