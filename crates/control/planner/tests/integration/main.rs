@@ -3,6 +3,7 @@
 mod applications;
 mod calendar;
 mod compat;
+mod controllers;
 mod failure_detector;
 mod handover;
 mod job_chaos;
