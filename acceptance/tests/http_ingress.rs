@@ -1,7 +1,7 @@
 //! The front door of three nodes: services that people reach by a host name.
 
 mod autoscaling;
-mod certificates;
+pub mod certificates;
 mod functions;
 mod grpc;
 mod node_failure;

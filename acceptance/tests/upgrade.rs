@@ -9,6 +9,7 @@ mod cluster;
 mod containers;
 mod files;
 mod inventory;
+mod labeled_services;
 
 use acceptance::suite::Suite;
 

@@ -18,7 +18,7 @@ pub const AUTHORITY: &str = "127.0.0.1:15000";
 /// Where the DNS server takes orders.
 pub const DNS: &str = "127.0.0.1:8055";
 /// How long its certificates are good for, in seconds, unless a case needs less.
-const VALIDITY_SECS: u32 = 90 * 86_400;
+pub const VALIDITY_SECS: u32 = 90 * 86_400;
 
 pub const CASES: &[Case<Nodes>] = &[
     case("certificates come by themselves, and requests without TLS are sent on", by_themselves),
@@ -93,14 +93,24 @@ pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
     servers
 }
 
-/// Who has signed the certificate that a node shows for a host, by OpenSSL's client.
-pub fn issuer(nodes: &Nodes, node: usize, host: &str) -> Result<String, String> {
+/// Returns what OpenSSL's client prints about the certificate that a node serves for a host, including its PEM.
+pub fn handshake(nodes: &Nodes, node: usize, port: u16, host: &str) -> Result<String, String> {
     let mut command = Command::new("openssl");
-    command.args(["s_client", "-connect", &format!("{}:443", nodes.address(node)), "-servername", host]);
+    command.args(["s_client", "-connect", &format!("{}:{port}", nodes.address(node)), "-servername", host]);
     let output = wait::output(command.stdin(Stdio::null())).map_err(|e| e.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let line = text.lines().find(|line| line.starts_with("issuer="));
-    line.map(str::to_owned).ok_or_else(|| format!("{text}{}", String::from_utf8_lossy(&output.stderr)))
+    if text.contains("-----END CERTIFICATE-----") {
+        Ok(text)
+    } else {
+        Err(format!("{text}{}", String::from_utf8_lossy(&output.stderr)))
+    }
+}
+
+/// Who has signed the certificate that a node shows for a host, by OpenSSL's client.
+pub fn issuer(nodes: &Nodes, node: usize, host: &str) -> Result<String, String> {
+    let text = handshake(nodes, node, 443, host)?;
+    let line = text.lines().find(|line| line.starts_with("issuer=")).map(str::to_owned);
+    line.ok_or(text)
 }
 
 fn by_themselves(nodes: &Nodes) {

@@ -3,6 +3,7 @@
 use crate::upgrade::builds::{before, install_before, install_current, restart};
 use crate::upgrade::containers;
 use crate::upgrade::inventory::Inventory;
+use crate::upgrade::labeled_services::{LabeledServices, with_legacy_config};
 use acceptance::cluster::{WAIT_TIMEOUT, image, running, values, with_image};
 use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup, client_of};
@@ -57,10 +58,12 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
     services_can_be_used(&nodes);
 }
 
-/// Quotas, users and releases are written by one build and read by the other, in both directions.
+/// Quotas, users and releases are written by one build and read by the other, in both directions. Certificates, labels
+/// and daemon.json keep their effect throughout.
 fn resources() {
-    let nodes = Setup::new(3).run_by(before()).up();
+    let nodes = with_legacy_config(Setup::new(3).run_by(before())).up();
     nodes.import_quick_to_stop(1);
+    let labeled = LabeledServices::create(&nodes);
     let (old, new) = (nodes.docker(1).by(before()), nodes.cli(1));
     let file = nodes.path("compose.yaml");
     let up = |client: &Docker, version: u32| {
@@ -79,6 +82,7 @@ fn resources() {
             install(number);
             restart(&nodes, number);
             wait::until("it has a leader", WAIT_TIMEOUT, || nodes.docker(number).list("nodes"));
+            labeled.assert_same_certificate();
         }
     };
     std::fs::write(nodes.path("word"), "hidden").expect("a file");
@@ -88,6 +92,7 @@ fn resources() {
         0
     );
     up(&old, 1);
+    labeled.assert_working("before");
 
     roll(&|number| {
         install_current(&nodes, number);
@@ -96,6 +101,8 @@ fn resources() {
             assert!(refusal.contains("older release"), "{refusal}");
         }
     });
+    labeled.assert_working("upgraded");
+    labeled.await_certificate_resource();
     assert!(up(&new, 1).contains("as release 1: nothing has changed"));
     assert!(old.fails("rollback -p shop").err.contains("this client is older"));
     new.ok("quota create --cpu 3 second");
@@ -108,6 +115,7 @@ fn resources() {
     new.fails(&format!("up -f {}", file.display()));
 
     roll(&|number| install_before(&nodes, number));
+    labeled.assert_working("downgraded");
     assert_eq!(
         (old.ok("quota ls -q"), old.ok("releases -q -p shop")),
         ("first\nsecond".into(), "2\n1".into())
@@ -123,6 +131,8 @@ fn resources() {
     assert!(up(&new, 2).contains("as release 4: updated web"));
     assert_eq!(new.ok("config ls -q"), "", "the secret key is no config any more");
     roll(&|_| ());
+    labeled.assert_working("finalized");
+    labeled.await_certificate_resource();
     assert_eq!((new.ok("quota ls -q"), new.ok("user ls -q")), ("first\nsecond".into(), "admin".into()));
     assert_eq!(new.ok("releases -q -p shop"), "4\n3\n2\n1");
 }
