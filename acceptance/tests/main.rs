@@ -23,6 +23,7 @@ mod jobs;
 mod log_drivers;
 mod oci;
 mod one_node;
+mod openapi;
 mod package;
 mod plugins;
 mod qos_classes;
@@ -54,6 +55,7 @@ fn main() -> std::process::ExitCode {
     log_drivers::register(&mut suite);
     oci::register(&mut suite);
     one_node::register(&mut suite);
+    openapi::register(&mut suite);
     package::register(&mut suite);
     dashboard::register(&mut suite);
     plugins::register(&mut suite);

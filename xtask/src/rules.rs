@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-credentials", &["task"]),
     ("gantry-http-client", &["model", "task"]),
     ("gantry-resources", &["model", "rbac"]),
+    ("gantry-endpoints", &["model", "api", "rbac", "resources"]),
     ("gantry-rbac", &["model"]),
     ("gantry-plugin", &["model", "http-client", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
@@ -114,6 +115,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "gantry-auth",
         &[
+            "endpoints",
             "model",
             "planner",
             "rbac",
@@ -158,6 +160,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "gantry-monitoring",
         &[
+            "endpoints",
             "model",
             "api",
             "planner",
@@ -199,6 +202,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "gantry-api-server",
         &[
+            "endpoints",
             "model",
             "api",
             "planner",
@@ -265,13 +269,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.
     (
         "gantry-cli",
-        &["model", "http-client", "api", "linux", "dockerfile", "compose", "s3", "rbac", "task", "resources"],
+        &[
+            "endpoints",
+            "model",
+            "http-client",
+            "api",
+            "linux",
+            "dockerfile",
+            "compose",
+            "s3",
+            "rbac",
+            "task",
+            "resources",
+        ],
     ),
     ("gantry", &["cli", "daemon", "network"]),
 ];
 
 /// Crates without a clock, I/O or async code. None of [`IMPURE_WORDS`] may appear in their sources.
-const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rbac", "resources"];
+const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rbac", "resources", "endpoints"];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net::Tcp",

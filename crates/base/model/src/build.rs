@@ -9,11 +9,12 @@ pub use entry::{Entry, Kind};
 
 use crate::digest::Digest;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// One step of a build. BuildKit calls it a vertex.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
     /// Its identity within the build.
     pub digest: Digest,
@@ -22,8 +23,10 @@ pub struct Step {
     /// Steps that it waits for.
     pub inputs: Vec<Digest>,
     /// Start time.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub started: Option<Timestamp>,
     /// End time.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub completed: Option<Timestamp>,
     /// Whether its result came from the cache.
     pub cached: bool,
@@ -32,7 +35,7 @@ pub struct Step {
 }
 
 /// A part of a step that takes time, such as a download or an extraction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Transfer {
     /// The step.
     pub step: Digest,
@@ -43,13 +46,15 @@ pub struct Transfer {
     /// Total number of bytes; 0 if unknown.
     pub total: u64,
     /// Start time.
+    #[schemars(with = "crate::time::Time")]
     pub started: Timestamp,
     /// End time.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub completed: Option<Timestamp>,
 }
 
 /// Output of a step's process.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Output {
     /// The step.
     pub step: Digest,
@@ -57,13 +62,15 @@ pub struct Output {
     pub is_error: bool,
     /// The bytes.
     #[serde(with = "base64_text")]
+    #[schemars(with = "String")]
     pub data: Vec<u8>,
     /// When it was written.
+    #[schemars(with = "crate::time::Time")]
     pub time: Timestamp,
 }
 
 /// The result of a check of the Dockerfile.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Warning {
     /// The step that made the check.
     pub step: Digest,
@@ -83,7 +90,8 @@ pub struct Warning {
 }
 
 /// A message about a build.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BuildEvent")]
 pub enum Event {
     /// A step is new, has started or has ended.
     Step(Step),
@@ -96,7 +104,8 @@ pub enum Event {
 }
 
 /// The answer to a question about a Dockerfile, which there is in place of an image.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BuildReport")]
 pub struct Report {
     /// The document that BuildKit's front end gives, in JSON. Clients print from it.
     pub json: String,

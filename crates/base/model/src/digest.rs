@@ -1,6 +1,7 @@
 //! Digests: the SHA-256 of some content, which identifies it. The id of an image is the digest of its
 //! configuration.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 use std::fmt;
@@ -18,8 +19,9 @@ pub enum InvalidDigest {
 }
 
 /// A SHA-256 digest; printed and parsed as `sha256:<64 lower-case hex digits>`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(with = "String")]
 pub struct Digest([u8; 32]);
 
 impl Digest {

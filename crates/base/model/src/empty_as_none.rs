@@ -1,10 +1,12 @@
 //! Optional values that Docker's JSON writes as an empty text when they are missing.
 //!
-//! This is for fields with `#[serde(with = "crate::blank")]`. A missing value is not the same as an explicit
+//! This is for fields with `#[serde(with = "empty_as_none")]`. A missing value is not the same as an explicit
 //! default, because managers of two releases must find the same objects equal.
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Deserializer, Visitor};
 use serde::ser::Serializer;
+use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
@@ -49,5 +51,22 @@ impl<'de, T: FromStr<Err: Display>> Visitor<'de> for Reader<T> {
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Option<T>, E> {
         if text.is_empty() { Ok(None) } else { text.parse().map(Some).map_err(E::custom) }
+    }
+}
+
+/// The JSON Schema of such a field.
+pub(crate) struct OrEmpty<T>(PhantomData<T>);
+
+impl<T: JsonSchema> JsonSchema for OrEmpty<T> {
+    fn schema_name() -> Cow<'static, str> {
+        format!("{}OrEmpty", T::schema_name()).into()
+    }
+
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        json_schema!({"anyOf": [generator.subschema_for::<T>(), {"const": ""}]})
     }
 }

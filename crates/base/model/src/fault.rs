@@ -21,6 +21,7 @@ pub use settings::{InvalidFault, KEYS, Key, Settings};
 use crate::id::ResourceId;
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub const APPLICATION_LABEL: &str = "gantry.fault.application";
 pub const MAX_NAME_LEN: usize = 50;
 
 /// A fault as users give it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct FaultSpec {
     /// Unique name.
@@ -82,7 +83,7 @@ impl Default for FaultState {
 }
 
 /// A fault as the API shows it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Fault {
     /// Id.
@@ -91,16 +92,19 @@ pub struct Fault {
     /// What was asked for.
     pub spec: FaultSpec,
     /// Its schedule counts from here.
+    #[schemars(with = "crate::time::Time")]
     pub created_at: Timestamp,
     /// When it ends or has ended.
+    #[schemars(with = "crate::time::Time")]
     pub ends_at: Timestamp,
     /// How far it has come.
     pub state: FaultState,
 }
 
 /// What a command has done.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
+#[schemars(rename = "FaultOutcome")]
 pub struct Outcome {
     /// The names of the faults.
     pub faults: Vec<String>,

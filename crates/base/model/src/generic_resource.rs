@@ -1,10 +1,11 @@
 //! Generic resources, such as GPUs, which nodes offer and tasks reserve.
 
 use crate::is_zero;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A generic resource, which is described only by its name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GenericResource {
     /// One particular resource of a kind.
@@ -64,7 +65,7 @@ impl GenericResource {
 }
 
 /// A generic resource with its own name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NamedResource {
     /// Its kind: `gpu`.
@@ -76,7 +77,7 @@ pub struct NamedResource {
 }
 
 /// A number of equal generic resources.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DiscreteResource {
     /// Their kind: `ssd`.

@@ -2,6 +2,7 @@
 //! 36 for cluster objects.
 
 use crate::digest::Digest;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -19,7 +20,8 @@ pub struct InvalidId {
 macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[schemars(with = "String", inline)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(String);
 
@@ -195,7 +197,8 @@ impl<'de> Deserialize<'de> for IdString {
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Default)]
+        #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Default, JsonSchema)]
+        #[schemars(with = "String", inline)]
         #[serde(transparent)]
         pub struct $name(IdString);
 

@@ -16,6 +16,7 @@ use crate::id::{ServiceId, TaskId};
 use crate::service::{Service, ServiceMode, ServiceSpec, Version};
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What the labels of a job begin with.
@@ -174,7 +175,7 @@ string_enum! {
 }
 
 /// Something that is wrong with a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct JobProblem {
     /// Its kind.
@@ -184,7 +185,7 @@ pub struct JobProblem {
 }
 
 /// A job as clients see it (`GET /gantry/jobs`).
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Job {
     /// Id of the service.
@@ -197,6 +198,7 @@ pub struct Job {
     /// What its labels say, with all defaults.
     pub settings: JobSpec,
     /// When it is due next.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub next: Option<Timestamp>,
     /// The newest run that has ended, without its shards.
     pub last: Option<Run>,
@@ -223,4 +225,17 @@ pub enum JobAction {
     Pause,
     /// Start runs again. Those of the pause are not made up for.
     Resume,
+}
+
+/// A time to come, for people to read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct UpcomingTime {
+    /// The moment.
+    #[schemars(with = "crate::time::Time")]
+    pub at: Timestamp,
+    /// The same in the zone of its entry: `Sun 2027-03-28 03:00:00 CEST`.
+    pub local: String,
+    /// What a change of the clocks means for it. Mostly empty.
+    pub note: String,
 }

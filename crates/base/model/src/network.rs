@@ -4,11 +4,12 @@ use crate::id::NetworkId;
 use crate::list::Keyed;
 use crate::nullable;
 use crate::subnet::{IpFamily, Subnet};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The specification of a network: the body of `POST /networks/create`, and the `Spec` of a cluster network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkSpec {
     /// Unique name.
@@ -52,7 +53,7 @@ pub struct NetworkSpec {
 }
 
 /// Refers to the template of a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigFrom {
     /// Name of the configuration-only network.
@@ -60,7 +61,7 @@ pub struct ConfigFrom {
 }
 
 /// Address management of a network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ipam {
     /// `default` or empty.
@@ -75,7 +76,7 @@ pub struct Ipam {
 }
 
 /// One subnet.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IpamConfig {
     /// The subnet in CIDR form.

@@ -8,6 +8,7 @@ use crate::team::OWNER_LABEL;
 use crate::time::Time;
 use crate::{empty_as_none, nullable};
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -57,7 +58,7 @@ pub struct Node {
 }
 
 /// One time of a maintenance window.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Maintenance {
     /// The name of the window.
@@ -65,8 +66,10 @@ pub struct Maintenance {
     /// What it means for its nodes now.
     pub availability: Availability,
     /// When the work on the nodes may begin.
+    #[schemars(with = "crate::time::Time")]
     pub start: Timestamp,
     /// When they take tasks again.
+    #[schemars(with = "crate::time::Time")]
     pub end: Timestamp,
 }
 
@@ -318,4 +321,18 @@ pub struct ManagerStatus {
     pub reachability: Option<Reachability>,
     /// Its address: `host:port`.
     pub addr: String,
+}
+
+/// A window as clients see it (`GET /gantry/maintenance`).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct WindowView {
+    /// Its name.
+    pub name: String,
+    /// Its settings.
+    pub settings: BTreeMap<String, String>,
+    /// The host names of its nodes.
+    pub nodes: Vec<String>,
+    /// Its present or next time; `None` if all are past.
+    pub next: Option<Maintenance>,
 }

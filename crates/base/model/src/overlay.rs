@@ -12,6 +12,7 @@ use crate::id::{NetworkId, NodeId, ServiceId};
 use crate::one_or_many;
 use crate::shared::Shared;
 pub use crate::subnet::{InvalidSubnet, IpFamily, Subnet};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -159,7 +160,9 @@ impl MeshNode {
 }
 
 /// A transport protocol.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Transport {
     /// TCP.

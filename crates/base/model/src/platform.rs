@@ -1,6 +1,7 @@
 //! Platforms: the operating system, processor architecture and variant that an image needs.
 
 use crate::nullable;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -156,7 +157,7 @@ impl FromStr for Platform {
 }
 
 /// A platform in the form of the cluster API.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodePlatform {
     /// `x86_64`.

@@ -1,11 +1,12 @@
 //! Credentials for pulling the image of a task on the cluster's nodes.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The value of the `X-Registry-Auth` header that a client sent with a service: base64 of Docker's
 /// `AuthConfig`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct PullAuth(String);
 

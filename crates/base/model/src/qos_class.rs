@@ -6,6 +6,7 @@ use crate::generic_resource::GenericResource;
 use crate::names::InvalidName;
 use crate::string_enum::{UnknownVariant, string_enum};
 use crate::{duration, is_zero, rate, size};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -38,7 +39,7 @@ string_enum! {
 }
 
 /// One direction of the network, in bits a second. Zero means none.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Bandwidth {
     /// The part of the node's link that each task can always have.
@@ -48,7 +49,7 @@ pub struct Bandwidth {
 }
 
 /// What a class says about the network.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkQos {
     /// To the task.
@@ -67,7 +68,7 @@ impl NetworkQos {
 }
 
 /// A class. Zero means that it says nothing about that.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QosClass {
     /// Its name.
@@ -93,7 +94,7 @@ pub struct QosClass {
 }
 
 /// A class as users write it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QosClassSpec {
     /// Its name.

@@ -25,12 +25,13 @@ use crate::id::{NetworkId, ReportedContainerId, ServiceId};
 use crate::string_enum::string_enum;
 use crate::time::Time;
 use crate::{empty_as_none, is_zero, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The version of an object in the store. A write names the version that the client read.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Version {
     /// Raft index of the last change.
@@ -138,7 +139,7 @@ pub struct ServiceStatus {
 }
 
 /// The specification of a service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceSpec {
     /// Unique name.
@@ -188,7 +189,7 @@ impl ServiceSpec {
 pub const STOPPED_CONSTRAINT: &str = "node.id==(stopped)";
 
 /// The specification of a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskSpec {
     /// The container.
@@ -226,6 +227,7 @@ pub struct TaskSpec {
     pub force_update: u64,
     /// The kind of task; `None` means a container.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<TaskRuntime>")]
     pub runtime: Option<TaskRuntime>,
     /// Whether the task runs only while its node has a lease. The managers set this from the label `gantry.singleton`.
     #[serde(rename = "GantrySingleton", skip_serializing_if = "is_zero")]
@@ -266,7 +268,7 @@ string_enum! {
 }
 
 /// A container outside services on a cluster network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkAttachmentSpec {
     /// Id of the container.
@@ -291,11 +293,12 @@ string_enum! {
 }
 
 /// When to replace an ended task.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskRestartPolicy {
     /// After which ends to replace it; `None` means any.
     #[serde(with = "empty_as_none")]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<RestartCondition>")]
     pub condition: Option<RestartCondition>,
     /// Delay in nanoseconds; `None` means 5 s.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -334,7 +337,7 @@ impl TaskRestartPolicy {
 }
 
 /// Where tasks may run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Placement {
     /// Constraints, such as `node.labels.zone==a`.
@@ -352,7 +355,7 @@ pub struct Placement {
 }
 
 /// One placement preference.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PlacementPreference {
     /// The label to spread over.
@@ -361,7 +364,7 @@ pub struct PlacementPreference {
 }
 
 /// Names the label over whose values tasks are spread.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SpreadOver {
     /// `node.labels.zone` or `engine.labels.…`.
@@ -369,7 +372,7 @@ pub struct SpreadOver {
 }
 
 /// A network that tasks join.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkAttachmentConfig {
     /// Network id or name.
@@ -397,7 +400,7 @@ impl NetworkAttachmentConfig {
 }
 
 /// Log driver of tasks.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogDriver {
     /// Name.

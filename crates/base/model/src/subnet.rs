@@ -1,5 +1,6 @@
 //! Subnets: an IP address of either family, and the length of its prefix.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -52,8 +53,9 @@ impl fmt::Display for IpFamily {
 
 /// An IPv4 or IPv6 subnet: an address and a prefix length. The bits after the prefix are kept, so it can also
 /// stand for one address in a subnet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(with = "String")]
 pub struct Subnet {
     address: IpAddr,
     prefix: u8,

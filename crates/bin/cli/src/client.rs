@@ -1,4 +1,7 @@
-//! A client of the Docker Engine API: one connection for each request, version negotiated once.
+//! The client of the daemon's API: one connection for each request, version negotiated once.
+//!
+//! Gantry's own endpoints are the types of `gantry_endpoints`: see [`Client::call`] and [`Call::from`]. Requests to
+//! Docker's API are built with [`Call`].
 
 pub mod connect;
 pub mod frames;
@@ -10,6 +13,10 @@ use connect::Stream;
 use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
 use gantry_api::error::ErrorBody;
+use gantry_api::filters::Filters;
+use gantry_endpoints::Endpoint;
+use gantry_endpoints::cluster::ConnectToNode;
+use gantry_endpoints::content::Buffered;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
@@ -27,6 +34,14 @@ use tokio::sync::OnceCell;
 
 /// The newest API version this client speaks.
 pub const API_VERSION: &str = "1.51";
+
+/// An endpoint whose response is one JSON value, or empty.
+pub trait TypedEndpoint: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>> {}
+
+impl<E: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>>> TypedEndpoint for E {}
+
+/// The response of such an endpoint.
+pub type Output<E> = <<E as Endpoint>::Response as Buffered>::Value;
 
 /// The body of a request.
 pub type Body = BoxBody<Bytes, io::Error>;
@@ -81,7 +96,7 @@ impl Query {
         if filters.is_empty() {
             return Ok(self);
         }
-        Ok(self.set("filters", filter_json(filters)?))
+        Ok(self.set("filters", parse_filters(filters)?.to_json()))
     }
 
     fn text(&self) -> String {
@@ -91,22 +106,18 @@ impl Query {
     }
 }
 
-/// The JSON form of `--filter` arguments: `{"key":{"value":true}}`.
-pub fn filter_json(filters: &[String]) -> Result<String> {
-    let mut map = serde_json::Map::new();
+/// Parses `--filter key=value` arguments.
+pub fn parse_filters(filters: &[String]) -> Result<Filters> {
+    let mut parsed = Filters::default();
     for filter in filters {
         let Some((key, value)) = filter.split_once('=') else {
             return Err(Error::invalid(format!(
                 "invalid argument {filter:?} for \"-f, --filter\": bad format of filter (expected name=value)"
             )));
         };
-        let entry =
-            map.entry(key.trim().to_lowercase()).or_insert_with(|| Value::Object(serde_json::Map::new()));
-        if let Value::Object(values) = entry {
-            values.insert(value.trim().to_owned(), Value::Bool(true));
-        }
+        parsed.add(&key.trim().to_lowercase(), value.trim());
     }
-    Ok(Value::Object(map).to_string())
+    Ok(parsed)
 }
 
 /// A request's path, query, headers and body.
@@ -117,13 +128,36 @@ pub struct Call {
     headers: Vec<(&'static str, String)>,
     body: Body,
     content_type: Option<&'static str>,
+    /// Whether the path gets the API version as a prefix. Gantry's own endpoints have none.
+    is_versioned: bool,
+}
+
+impl<E: Endpoint<Body: Serialize>> From<E> for Call {
+    fn from(endpoint: E) -> Call {
+        let request = endpoint.into_request();
+        let method = request.method.parse().expect("endpoints have standard methods");
+        let query = Query(request.query.into_iter().map(|(name, value)| (name.to_owned(), value)).collect());
+        let call = Call { query, is_versioned: false, ..Call::new(method, request.path) };
+        match &request.body {
+            Some(body) => call.json(body),
+            None => call,
+        }
+    }
 }
 
 impl Call {
     /// A request without a body.
     pub fn new(method: Method, path: impl Into<String>) -> Call {
         let body = Empty::new().map_err(|never| match never {}).boxed();
-        Call { method, path: path.into(), query: Query::new(), headers: Vec::new(), body, content_type: None }
+        Call {
+            method,
+            path: path.into(),
+            query: Query::new(),
+            headers: Vec::new(),
+            body,
+            content_type: None,
+            is_versioned: true,
+        }
     }
 
     /// `GET`.
@@ -255,20 +289,28 @@ impl Client {
         self.version.get_or_try_init(negotiate).await.map(String::as_str)
     }
 
+    async fn target(&self, call: &Call) -> Result<String> {
+        let prefix = if call.is_versioned { format!("/v{}", self.version().await?) } else { String::new() };
+        Ok(format!("{prefix}{}{}", call.path, call.query.text()))
+    }
+
+    /// Sends a request to one of Gantry's own endpoints, and returns the response.
+    pub async fn call<E: TypedEndpoint>(&self, endpoint: E) -> Result<Output<E>> {
+        self.parse(endpoint.into()).await
+    }
+
+    /// Like [`Client::call`], with the header `X-Registry-Auth`.
+    pub async fn call_with_auth<E: TypedEndpoint>(
+        &self,
+        endpoint: E,
+        auth: Option<String>,
+    ) -> Result<Output<E>> {
+        self.parse(Call::from(endpoint).header_option("X-Registry-Auth", auth)).await
+    }
+
     /// Sends a request, and returns the answer if its status is a success.
     pub async fn send(&self, call: Call) -> Result<Response<Incoming>> {
-        let target = format!("/v{}{}{}", self.version().await?, call.path, call.query.text());
-        self.send_to(call, target).await
-    }
-
-    /// Sends a request to one of Gantry's own endpoints. They have no version, so none is negotiated.
-    pub async fn send_unversioned(&self, call: Call) -> Result<Response<Incoming>> {
-        let target = format!("{}{}", call.path, call.query.text());
-        self.send_to(call, target).await
-    }
-
-    async fn send_to(&self, call: Call, target: String) -> Result<Response<Incoming>> {
-        let operation = format!("{} {}", call.method, call.path);
+        let (operation, target) = (format!("{} {}", call.method, call.path), self.target(&call).await?);
         let response = self.exchange(call, target, false).await?;
         if response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED {
             return Ok(response);
@@ -278,14 +320,16 @@ impl Client {
 
     /// Sends a request and reads the whole answer as JSON. An empty answer, or `null`, is the type's empty value.
     pub async fn json<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
-        let operation = format!("{} {}", call.method, call.path);
-        read(self.send(call).await?, operation).await
+        Ok(self.parse::<Option<T>>(call).await?.unwrap_or_default())
     }
 
-    /// As [`Client::json`], for Gantry's own endpoints.
-    pub async fn json_unversioned<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
+    /// Sends a request and parses the whole answer. An empty one counts as `null`.
+    async fn parse<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
         let operation = format!("{} {}", call.method, call.path);
-        read(self.send_unversioned(call).await?, operation).await
+        let body = self.send(call).await?.into_body().collect().await;
+        let body = body.map_err(|source| Error::Http { operation: operation.clone(), source })?.to_bytes();
+        let text = if body.trim_ascii().is_empty() { b"null".as_slice() } else { &body };
+        serde_json::from_slice(text).map_err(|source| Error::Answer { operation, source })
     }
 
     /// `GET` of a JSON document.
@@ -305,7 +349,7 @@ impl Client {
 
     /// Sends a request that turns the connection into a raw stream.
     pub async fn hijack(&self, call: Call) -> Result<Hijacked> {
-        let target = format!("/v{}{}{}", self.version().await?, call.path, call.query.text());
+        let target = self.target(&call).await?;
         let operation = format!("{} {}", call.method, call.path);
         let response = self.exchange(call, target, true).await?;
         let multiplexed = match response.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok()) {
@@ -330,24 +374,13 @@ impl Client {
             let Some(node) = &self.node else {
                 return exchange_on(host, signed(call), target, upgrade).await;
             };
-            let path = format!("/gantry/nodes/{}/connect", segment(node));
-            let connected = exchange_on(host, signed(Call::post(path.clone())), path, true).await?;
+            let connect = Call::from(ConnectToNode { id: node.clone() });
+            let path = connect.path.clone();
+            let connected = exchange_on(host, signed(connect), path, true).await?;
             let stream = upgraded(connected, format!("connect to node {node}")).await?;
             exchange_on(Box::new(stream), call, target, upgrade).await
         })
     }
-}
-
-/// Reads a whole answer as JSON.
-async fn read<T: DeserializeOwned + Default>(response: Response<Incoming>, operation: String) -> Result<T> {
-    let body = response.into_body().collect().await;
-    let body = body.map_err(|source| Error::Http { operation: operation.clone(), source })?.to_bytes();
-    if body.iter().all(u8::is_ascii_whitespace) {
-        return Ok(T::default());
-    }
-    let answer: Option<T> =
-        serde_json::from_slice(&body).map_err(|source| Error::Answer { operation, source })?;
-    Ok(answer.unwrap_or_default())
 }
 
 /// Sends a request on a new connection.
@@ -433,9 +466,11 @@ mod tests {
 
     #[test]
     fn filters_of_one_key_are_joined() {
-        let text = filter_json(&["label=a=b".into(), "Label=c".into(), "status=running".into()]).unwrap();
+        let text = parse_filters(&["label=a=b".into(), "Label=c".into(), "status=running".into()])
+            .unwrap()
+            .to_json();
         assert_eq!(text, r#"{"label":{"a=b":true,"c":true},"status":{"running":true}}"#);
-        assert!(filter_json(&["x".into()]).is_err());
+        assert!(parse_filters(&["x".into()]).is_err());
     }
 
     #[test]

@@ -4,10 +4,10 @@ pub(crate) mod store_spec;
 
 use gantry_model::id::NodeId;
 use gantry_model::node::Availability;
+use gantry_model::store::StoreSpec;
 use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use store_spec::StoreSpec;
 
 /// Managers also keep the log in memory. This much is acceptable on a small machine.
 const SNAPSHOT_BYTES: usize = 16 << 20;

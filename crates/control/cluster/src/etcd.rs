@@ -19,10 +19,10 @@ pub use tree::Tree;
 
 use crate::backend::key::StoreKey;
 use crate::backend::{Backend, Command, LogProgress, LogState, Members, ProposeError, blocking};
-use crate::config::store_spec::StoreSpec;
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result};
 use gantry_model::id::NodeId;
+use gantry_model::store::StoreSpec;
 use gantry_planner::State;
 use log::Proposal;
 use parking_lot::{RwLock, RwLockReadGuard};

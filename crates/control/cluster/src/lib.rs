@@ -48,9 +48,6 @@ pub(crate) mod store;
 pub use backend::LogState;
 pub use cluster::Cluster;
 pub use cluster::read::public_task;
-pub use cluster::recovery::{Recovery, RepairRequest, RestoreRequest};
-pub use cluster::stores::{ManagerInfo, StoreInfo};
-pub use config::store_spec::StoreSpec;
 pub use config::{
     ClusterMode, InitRequest, JoinRequest, LocalInfo, LocalNodeState, RemoteManager, Rotate, SwarmInfo,
     Timing,
@@ -60,6 +57,7 @@ pub use executor::{
     Adopted, Executor, HttpIngressUpdate, ImageSource, LogChunk, LogMessage, LogMessages, LogOptions,
     LogSource, LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
 };
+pub use gantry_model::store::{ManagerInfo, Recovery, RepairRequest, RestoreRequest, StoreInfo, StoreSpec};
 pub use manager::events::ClusterEvent;
 pub use node::ClusterConfig;
 pub use request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};

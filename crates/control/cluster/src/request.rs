@@ -2,7 +2,6 @@
 //! JSON.
 
 use crate::config::Rotate;
-use crate::config::store_spec::StoreSpec;
 use crate::error::Error;
 use gantry_model::id::{ConfigId, NetworkId, NodeId, ReportedContainerId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobAction, RunId};
@@ -10,6 +9,7 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::node::NodeSpec;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
+use gantry_model::store::StoreSpec;
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
 use gantry_planner::application::Submission;

@@ -19,6 +19,7 @@ use gantry_model::fault::{Fault, FaultSpec, FaultState, InvalidFault, NodeInvent
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_resources::{FieldError, Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -50,10 +51,11 @@ pub struct FaultPolicy {
 }
 
 /// What a new leader must know about a fault.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FaultStatus {
     /// When it was stopped.
+    #[schemars(with = "Option<gantry_model::time::Time>")]
     pub stopped_at: Option<Timestamp>,
     /// The last round in which it did something irreversible.
     pub last_round: u64,
@@ -63,6 +65,7 @@ impl Resource for FaultPolicy {
     const KIND: &'static str = "fault";
     const DESCRIPTION: &'static str = "Faults that are injected into containers and nodes";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Fault;
+    type Spec = gantry_model::fault::Settings;
     type Status = FaultStatus;
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {

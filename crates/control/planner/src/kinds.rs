@@ -1,7 +1,7 @@
 //! The registered kinds of resources, and the writes that apply to all of them.
 //!
 //! To add a kind, implement [`Resource`] and [`Admission`] for its spec, and add it to [`KINDS`]. That gives it
-//! storage, backups, events, watches, RBAC, alerts for invalid values, and `gantry resource`.
+//! storage, backups, events, watches, RBAC, OpenAPI, alerts for invalid values, and `gantry resource`.
 
 use crate::change::{Change, Precondition};
 use crate::error::{self, ValidationError};
@@ -16,7 +16,7 @@ use crate::{edit, validate};
 use gantry_resources::application::Application;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::release::Release;
-use gantry_resources::{FieldError, Metadata, RawResource, Resource, ResourceKey};
+use gantry_resources::{FieldError, KindSchema, Metadata, RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -137,6 +137,8 @@ pub struct Kind {
     pub is_managed: bool,
     /// [`Resource::redact`].
     pub redact: fn(&mut Value),
+    /// Its part of the OpenAPI document.
+    pub schema: KindSchema,
     parse: fn(&StoredResource) -> Result<(), FieldError>,
     /// Takes the states before and after the write, and the name.
     admit: fn(&State, &State, &str, Timestamp) -> Result<Vec<Change>>,
@@ -152,6 +154,7 @@ impl Kind {
             rbac: R::RBAC,
             is_managed: R::IS_MANAGED,
             redact: R::redact,
+            schema: KindSchema::new::<R>(!R::IS_MANAGED),
             parse: |stored| stored.typed::<R>().map(drop),
             admit: |before, after, name, now| {
                 let old = before.resources().get::<R>(name).map(|old| old.spec);

@@ -16,10 +16,8 @@ pub use window::Window;
 use crate::draft::Draft;
 use crate::error::{self, ValidationError};
 use crate::state::State;
-use gantry_model::node::{Availability, Maintenance, Node};
-use gantry_resources::Settings;
+use gantry_model::node::{Availability, Maintenance, Node, WindowView};
 use jiff::Timestamp;
-use serde::Serialize;
 use std::cmp::Reverse;
 
 /// Brings the nodes into the phases of their windows. It remembers what it has worked out, which only saves time.
@@ -77,20 +75,6 @@ impl WindowReconciler {
         (phase != node.maintenance.as_deref())
             .then(|| Node { maintenance: phase.cloned().map(Box::new), ..node.clone() })
     }
-}
-
-/// A window as clients see it (`GET /gantry/maintenance`).
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct WindowView {
-    /// Its name.
-    pub name: String,
-    /// Its settings.
-    pub settings: Settings,
-    /// The host names of its nodes.
-    pub nodes: Vec<String>,
-    /// Its present or next time; `None` if all are past.
-    pub next: Option<Maintenance>,
 }
 
 /// All windows by name.

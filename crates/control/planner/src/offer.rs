@@ -16,9 +16,10 @@ mod launch;
 mod report;
 mod session;
 
+pub use gantry_model::offer::{Event, Offer, Progress, Report};
 pub use launch::{Launch, launch};
-pub use report::{Progress, Report, find_task, reports};
-pub use session::{Event, Offer, Session, SubscribeRequest};
+pub use report::{find_task, reports};
+pub use session::{Session, SubscribeRequest};
 
 use gantry_model::names::InvalidName;
 use gantry_model::team;

@@ -23,6 +23,7 @@ impl Resource for Class {
     const NOUN: &'static str = "class";
     const DESCRIPTION: &'static str = "Shares and limits of CPU, disk and network that services can select";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
+    type Spec = gantry_resources::Settings;
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {

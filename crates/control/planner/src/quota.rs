@@ -29,6 +29,7 @@ impl gantry_resources::Resource for Quota {
     const KIND: &'static str = "quota";
     const DESCRIPTION: &'static str = "Limits on the CPUs, memory, storage and services of an owner";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
+    type Spec = gantry_resources::Settings;
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {

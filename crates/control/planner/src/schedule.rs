@@ -16,6 +16,7 @@ mod tests;
 pub use error::{NeverDue, ScheduleError, SyntaxError, UnknownZone};
 
 use entry::Entry;
+use gantry_model::job::UpcomingTime;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::time::Duration;
@@ -47,17 +48,6 @@ impl Schedule {
 #[derive(Debug, Clone)]
 pub struct Timetable {
     entries: Vec<Entry>,
-}
-
-/// A time to come, for people to read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UpcomingTime {
-    /// The moment.
-    pub at: Timestamp,
-    /// The same in the zone of its entry: `Sun 2027-03-28 03:00:00 CEST`.
-    pub local: String,
-    /// What a change of the clocks means for it. Mostly empty.
-    pub note: String,
 }
 
 impl Timetable {

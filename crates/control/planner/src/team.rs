@@ -16,4 +16,4 @@ mod view;
 pub use crate::quota::Quota;
 pub(crate) use admission::{admit, warnings};
 pub(crate) use ledger::Ledger;
-pub use view::{QuotaStatus, QuotaValues, quota_status, quota_statuses};
+pub use view::{quota_status, quota_statuses};

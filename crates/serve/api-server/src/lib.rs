@@ -12,4 +12,4 @@ mod routing;
 mod subscriptions;
 
 pub use daemon::{ApiSettings, Daemon, HandlerState};
-pub use routes::router;
+pub use routes::{openapi, router};

@@ -5,12 +5,12 @@
 
 use crate::daemon::Daemon;
 use axum::body::Body;
+use gantry_endpoints::applications::LiveMigrationResult;
 use gantry_http_server::ApiError;
 use gantry_model::id::TaskId;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::live_migration::{PREPARE_TIMEOUT, arrives, find_task};
 use http::{Method, Request};
-use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// The old container stays frozen for so much longer than the move may take. Meanwhile its node learns that it has to stop.
@@ -21,19 +21,6 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest answer of a node that is no archive.
 const MAX_RESPONSE_SIZE: usize = 64 << 10;
-
-/// A finished move.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct LiveMigrationResult {
-    /// The new task.
-    #[serde(rename = "TaskID")]
-    task_id: TaskId,
-    /// Its name.
-    name: String,
-    /// From the freeze until the managers have decided, in milliseconds.
-    paused_ms: u128,
-}
 
 /// Moves a task. It is frozen for `timeout` at most.
 pub async fn execute(

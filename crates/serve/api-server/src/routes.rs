@@ -55,14 +55,39 @@ use crate::routing::{Routes, get};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request};
 use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use gantry_auth::guard;
+use gantry_endpoints::openapi::GetOpenApi;
 use gantry_http_server::{ApiError, Reply};
-use std::sync::Arc;
+use gantry_planner::kinds::KINDS;
+use http::header;
+use serde_json::Value;
+use std::sync::{Arc, LazyLock};
 
 /// All endpoints of one daemon.
 pub fn router(daemon: Arc<Daemon>) -> Router {
-    let routes = Router::new()
+    let routes = table()
+        .router
+        .route_layer(middleware::from_fn_with_state(Arc::clone(&daemon.authorizer), guard::decide))
+        .route_layer(middleware::from_fn(trace))
+        .fallback(no_page)
+        .method_not_allowed_fallback(no_page)
+        // Each handler sets its own limit: a small one for JSON bodies, none for archives.
+        .layer(DefaultBodyLimit::disable());
+    let routes = match daemon.authorizer.node.plugins.is_empty() {
+        true => routes,
+        false => routes.layer(middleware::from_fn_with_state(
+            Arc::clone(&daemon.authorizer),
+            gantry_auth::authz_plugins::guard,
+        )),
+    };
+    routes
+        .layer(middleware::from_fn_with_state(Arc::clone(&daemon.authorizer), guard::identify))
+        .with_state(daemon)
+}
+
+fn table() -> Routes {
+    Routes::default()
         .merge(system::routes())
         .merge(containers::routes())
         .merge(exec::routes())
@@ -96,26 +121,40 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(auth::routes())
         .merge(secrets::routes())
         .merge(configs::routes())
-        .merge(Routes::default().route("/metrics", get(metrics)))
+        .route("/metrics", get(metrics))
+        .raw_endpoint::<GetOpenApi, _>(serve_openapi)
         .merge(unsupported::routes())
-        .route_layer(middleware::from_fn_with_state(Arc::clone(&daemon.authorizer), guard::decide))
-        .route_layer(middleware::from_fn(trace))
-        .fallback(no_page)
-        .method_not_allowed_fallback(no_page)
-        // Each handler sets its own limit: a small one for JSON bodies, none for archives.
-        .layer(DefaultBodyLimit::disable());
-    let routes = match daemon.authorizer.node.plugins.is_empty() {
-        true => routes,
-        false => routes.layer(middleware::from_fn_with_state(
-            Arc::clone(&daemon.authorizer),
-            gantry_auth::authz_plugins::guard,
-        )),
-    };
-    routes
-        .layer(middleware::from_fn_with_state(Arc::clone(&daemon.authorizer), guard::identify))
-        .with_state(daemon)
+}
+
+/// Returns the OpenAPI document of the endpoints below `/gantry`.
+pub fn openapi() -> Value {
+    let kinds: Vec<_> = KINDS.iter().map(|kind| kind.schema).collect();
+    gantry_endpoints::openapi::document(&table().operations, &kinds, gantry_auth::endpoints::is_public)
+}
+
+async fn serve_openapi() -> Reply {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi().to_string());
+    Ok(([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str()).into_response())
 }
 
 async fn no_page() -> ApiError {
     ApiError::not_found("page not found")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn every_route_has_a_required_permission() {
+        let Routes { docker_paths, operations, .. } = table();
+        let routed: BTreeSet<&str> = operations.iter().map(|it| it.path).chain(docker_paths).collect();
+        assert_eq!(routed, gantry_auth::endpoints::paths().collect());
+    }
+
+    #[test]
+    fn every_route_below_gantry_is_described() {
+        assert_eq!(table().docker_paths.into_iter().find(|path| path.starts_with("/gantry")), None);
+    }
 }

@@ -3,30 +3,66 @@
 //! axum wraps each handler in several generic services, and rustc proves again for each of them that the handler's
 //! future is `Send`. For the API's few hundred handlers that was a third of this crate's compile time.
 
+mod endpoint;
+
+pub use endpoint::{Input, Params};
+
 use crate::daemon::Daemon;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter};
+use endpoint::EndpointHandler;
 use futures_util::future::BoxFuture;
+use gantry_endpoints::{Endpoint, Operation};
+use http::Method;
 use std::sync::Arc;
 
 type State = Arc<Daemon>;
 
 /// A part of the API's routing table.
 #[derive(Default)]
-pub struct Routes(axum::Router<State>);
-
-impl Routes {
-    /// Adds a path. See [`axum::Router::route`].
-    pub fn route(self, path: &str, methods: Methods) -> Self {
-        Self(self.0.route(path, methods.0))
-    }
+pub struct Routes {
+    pub router: axum::Router<State>,
+    /// The paths of Docker's API.
+    pub docker_paths: Vec<&'static str>,
+    /// Gantry's own endpoints.
+    pub operations: Vec<&'static Operation>,
 }
 
-impl From<Routes> for axum::Router<State> {
-    fn from(routes: Routes) -> Self {
-        routes.0
+impl Routes {
+    /// Adds a path of Docker's API. See [`axum::Router::route`].
+    pub fn route(mut self, path: &'static str, methods: Methods) -> Self {
+        self.docker_paths.push(path);
+        Self { router: self.router.route(path, methods.0), ..self }
+    }
+
+    /// Adds one of Gantry's endpoints. The handler's last argument is the request, and it returns the value of the
+    /// response.
+    pub fn endpoint<E: Endpoint, A>(self, handler: impl EndpointHandler<E, A>) -> Self {
+        self.add(
+            E::OPERATION,
+            ErasedHandler(Arc::new(move |request, state| handler.clone().call(request, state))),
+        )
+    }
+
+    /// Adds an endpoint whose handler builds the response itself, because it streams or chooses the status.
+    pub fn raw_endpoint<E: Endpoint, T>(self, handler: impl Handler<T, State>) -> Self {
+        self.add(E::OPERATION, ErasedHandler::new(handler))
+    }
+
+    fn add(mut self, operation: &'static Operation, handler: ErasedHandler) -> Self {
+        let method = Method::from_bytes(operation.method.as_bytes()).ok().and_then(|it| it.try_into().ok());
+        let methods = axum::routing::on(method.expect("endpoints have standard methods"), handler);
+        self.operations.push(operation);
+        Self { router: self.router.route(operation.path, methods), ..self }
+    }
+
+    /// Adds all routes of another part.
+    pub fn merge(mut self, other: Self) -> Self {
+        self.docker_paths.extend(other.docker_paths);
+        self.operations.extend(other.operations);
+        Self { router: self.router.merge(other.router), ..self }
     }
 }
 

@@ -28,7 +28,7 @@ use Requirement::{All, Any, Everything, Handler, Nothing, On};
 
 /// A method or `*`, and paths as the router has them.
 const TABLE: &[(&str, Requirement)] = &[
-    ("GET /_ping /version /info /gantry/schedule /gantry/whoami /gantry/can-i", Nothing),
+    ("GET /_ping /version /info /gantry/openapi.json /gantry/schedule /gantry/whoami /gantry/can-i", Nothing),
     // Each event is filtered, and the node that is reached decides for itself.
     ("GET /events", Nothing),
     ("POST /gantry/nodes/{id}/connect /gantry/login /gantry/login/begin /gantry/login/finish", Nothing),
@@ -118,7 +118,10 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /gantry/jobs/{id} /gantry/jobs/{id}/next /gantry/jobs/{id}/runs", On(Read, ResourceParam::Job)),
     ("GET /gantry/jobs/{id}/runs/{run} /gantry/jobs/{id}/runs/{run}/graph", On(Read, ResourceParam::Job)),
     ("GET /gantry/jobs/{id}/runs/{run}/logs", On(Logs, ResourceParam::Job)),
-    ("POST /gantry/jobs/{id}/{action}", On(Operate, ResourceParam::Job)),
+    (
+        "POST /gantry/jobs/{id}/run /gantry/jobs/{id}/stop /gantry/jobs/{id}/pause /gantry/jobs/{id}/resume",
+        On(Operate, ResourceParam::Job),
+    ),
     ("DELETE /gantry/jobs/{id}", On(Delete, ResourceParam::Job)),
     ("GET /secrets", Any(Read, Kind::Secret)),
     ("POST /secrets/create /configs/create", Handler),
@@ -235,6 +238,11 @@ pub fn requirement(method: &Method, route: &str) -> Requirement {
     of_route.iter().find(|(known, _)| [method, "*"].contains(known)).map_or(Everything, |(_, need)| *need)
 }
 
+/// Returns the paths that have a requirement, as the router has them.
+pub fn paths() -> impl Iterator<Item = &'static str> {
+    REQUIREMENTS.keys().copied()
+}
+
 /// Whether a path is for clients that nobody knows yet.
 pub fn is_public(path: &str) -> bool {
     path == "/_ping" || path == "/gantry/login" || path.starts_with("/gantry/login/")
@@ -243,20 +251,6 @@ pub fn is_public(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
-
-    /// axum does not list its routes, so the sources are read.
-    #[test]
-    fn the_table_and_the_router_have_the_same_paths() {
-        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../api-server/src");
-        let files = std::fs::read_dir(sources.join("routes")).unwrap().map(|entry| entry.unwrap().path());
-        let files = files.filter(|path| path.is_file()).chain([sources.join("routes.rs")]);
-        let text: String = files.map(|path| std::fs::read_to_string(path).unwrap()).collect();
-        let routed: BTreeSet<&str> =
-            text.split(".route(").skip(1).filter_map(|rest| rest.split('"').nth(1)).collect();
-        let listed: BTreeSet<&str> = REQUIREMENTS.keys().copied().collect();
-        assert_eq!(routed.symmetric_difference(&listed).collect::<Vec<_>>(), Vec::<&&str>::new());
-    }
 
     #[test]
     fn endpoints_ask_only_for_rights_that_the_documents_list() {

@@ -17,8 +17,9 @@ mod user;
 
 pub use discovery::settle;
 
-use crate::Authorizer;
-use crate::{AuditEvent, credentials};
+pub use gantry_endpoints::auth::{LoginCallback, PendingLogin};
+
+use crate::{AuditEvent, Authorizer, credentials};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use discovery::Metadata;
@@ -30,7 +31,7 @@ use gantry_rbac::record::{Provider, RecordType};
 use http_client::{HttpClient, form};
 use id_token::{Claims, ExpectedClaims};
 use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,30 +54,6 @@ struct ProviderClient {
     web: HttpClient,
     version: u64,
     metadata: Mutex<Option<(Instant, Arc<Metadata>)>>,
-}
-
-/// A log-in that has begun.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PendingLogin {
-    /// Where the browser goes.
-    #[serde(rename = "URL")]
-    url: String,
-    /// What the browser brings back.
-    state: String,
-    /// What the client keeps to itself.
-    ticket: String,
-}
-
-/// The end of a log-in: the ticket, and the parameters with which the browser came back.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct LoginCallback {
-    ticket: String,
-    state: String,
-    code: String,
-    /// The parameter `iss`.
-    issuer: String,
 }
 
 impl Providers {

@@ -10,10 +10,10 @@ pub mod rules;
 mod webhook;
 
 use crate::Monitor;
+use gantry_endpoints::monitoring::{self as api, Severity};
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use rules::{ActiveRules, Rules};
-use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,19 +24,8 @@ use tokio_util::sync::CancellationToken;
 /// Time between two looks.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How bad it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// Something does not work.
-    Critical,
-    /// Something will soon not work, or works less well.
-    Warning,
-}
-
 /// Something that needs attention.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alert {
     /// The rule, such as `DiskFull`.
     pub rule: Cow<'static, str>,
@@ -51,11 +40,15 @@ pub struct Alert {
     /// When it began.
     pub since: Timestamp,
     /// Whether every manager sees it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_of_cluster: bool,
     /// For how long it must be so before anybody is told.
-    #[serde(skip)]
     pending_for: Duration,
+}
+
+impl From<Alert> for api::Alert {
+    fn from(Alert { rule, severity, about, summary, advice, since, is_of_cluster, .. }: Alert) -> Self {
+        Self { rule: rule.into_owned(), severity, about, summary, advice, since, is_of_cluster }
+    }
 }
 
 impl Alert {
@@ -113,15 +106,16 @@ impl Alerts {
     }
 
     /// Those that have lasted long enough, the worst first.
-    pub fn current(&self) -> Vec<Alert> {
+    pub fn current(&self) -> Vec<api::Alert> {
         let now = Timestamp::now();
-        let mut due: Vec<Alert> = self.lock().values().filter(|alert| alert.is_due(now)).cloned().collect();
+        let mut due: Vec<api::Alert> =
+            self.lock().values().filter(|alert| alert.is_due(now)).cloned().map(Into::into).collect();
         due.sort_by_key(|alert| (alert.severity, alert.since));
         due
     }
 
     /// The same; `None` before the first look.
-    pub fn known(&self) -> Option<Vec<Alert>> {
+    pub fn known(&self) -> Option<Vec<api::Alert>> {
         self.has_looked.load(Ordering::Relaxed).then(|| self.current())
     }
 

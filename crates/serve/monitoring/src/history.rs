@@ -15,11 +15,11 @@ pub use volumes::measure_volumes;
 
 use crate::Monitor;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
+use gantry_endpoints::monitoring::Charts;
 use gantry_engine::ContainerView;
 use gantry_engine::stats::Stats;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
-use serde::Serialize;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -183,24 +183,6 @@ fn rates(old: &Reading, new: &Reading, seconds: f64) -> Values {
         rate(4) as f32,
         new.processes as f32,
     ]
-}
-
-/// The figures as clients get them: one list for each, with the same length.
-#[derive(Debug, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Charts {
-    times: Vec<u32>,
-    #[serde(rename = "CPU")]
-    cpu: Vec<f32>,
-    memory: Vec<f32>,
-    received: Vec<f32>,
-    sent: Vec<f32>,
-    read: Vec<f32>,
-    written: Vec<f32>,
-    processes: Vec<f32>,
-    /// Only volumes have it, and they have nothing else.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    size: Vec<f32>,
 }
 
 /// Which part of the history is wanted.

@@ -1,11 +1,12 @@
 //! `POST` and `GET /gantry/artifacts?name=NAME`: small documents that a registry keeps under a name, such as published
 //! applications. Docker's clients talk to registries themselves, so Docker has no such endpoint.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The documents under a name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Artifact {
     /// What kind of artifact this is, as a media type.
@@ -21,7 +22,7 @@ pub struct Artifact {
 }
 
 /// A document of an artifact.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Document {
     /// Its media type.

@@ -4,12 +4,13 @@
 
 use crate::auth::AuthConfig;
 use gantry_model::build::{Event, Report};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// What is to be built.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BuildBody {
     /// Options of the Dockerfile front end, under BuildKit's names: `target`, `build-arg:V`, `label:L`, `platform`, `no-cache` …
@@ -54,7 +55,7 @@ impl BuildBody {
 }
 
 /// A build cache outside the daemon.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cache {
     /// `registry`, `local` or `inline`.
     pub kind: String,
@@ -69,7 +70,7 @@ impl fmt::Debug for Cache {
 }
 
 /// A secret's value in base64. It is never printed.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SecretValue(pub String);
 
@@ -80,7 +81,7 @@ impl fmt::Debug for SecretValue {
 }
 
 /// A folder that the client has open. The daemon finds it by the process at the other end of the connection.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Dir {
     /// The client's descriptor.
     pub descriptor: i32,
@@ -94,7 +95,7 @@ pub struct Dir {
 }
 
 /// An image that was built.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BuiltImage {
     /// Its id.
     pub id: String,
@@ -109,7 +110,7 @@ pub struct BuiltImage {
 }
 
 /// A line of the answer.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub enum BuildMessage {
     /// Something happened.
     Event(Event),

@@ -2,6 +2,7 @@
 
 use crate::config::{ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, PortBinding};
 use gantry_model::nullable;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ pub struct CreateBody {
 gantry_model::flatten_fields!(CreateBody: config);
 
 /// Answer of `POST /containers/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CreateResponse {
     /// Full id.

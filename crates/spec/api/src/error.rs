@@ -1,9 +1,10 @@
 //! The body of every refusal: `{"message": "…"}`, where Gantry adds a kind that programs can ask for.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The refusals that a client acts on. Docker has only texts for them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
     /// The container does not exist.
@@ -30,7 +31,7 @@ pub enum ErrorKind {
 }
 
 /// What a refused request gets with its status code.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// The whole reason, for a person.
     #[serde(default)]
@@ -44,7 +45,7 @@ pub struct ErrorBody {
 }
 
 /// One object of a deployment, and why it was refused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedObject {
     /// Its kind.
     pub kind: ObjectKind,
@@ -55,7 +56,7 @@ pub struct RefusedObject {
 }
 
 /// The kinds of objects in a deployment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ObjectKind {
     /// A service.

@@ -9,14 +9,16 @@
 //! | `POST /gantry/migration/finish` | | progress messages |
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
 /// Which Docker is taken over, and how. Paths are those of the daemon's machine. It holds secrets, so it can't be printed.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
+#[schemars(rename = "MigrationRequest")]
 pub struct Request {
     /// Docker's socket; `None`: the usual one.
     pub socket: Option<PathBuf>,
@@ -33,8 +35,9 @@ pub struct Request {
 }
 
 /// What a migration would do.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
+#[schemars(rename = "MigrationPlan")]
 pub struct Plan {
     /// The Docker that was found, in words.
     pub source: String,
@@ -53,8 +56,9 @@ pub struct Plan {
 }
 
 /// One of Docker's things.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(rename = "MigrationItem")]
 pub struct Item {
     /// What it is.
     pub kind: Kind,
@@ -69,8 +73,9 @@ pub struct Item {
 }
 
 /// The kinds of things, in the order of a plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "MigrationKind")]
 pub enum Kind {
     /// An image.
     Image,
@@ -95,12 +100,14 @@ impl fmt::Display for Kind {
 }
 
 /// Where a migration stands.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(rename = "MigrationStatus")]
 pub struct Status {
     /// The phase.
     pub phase: Phase,
     /// When it began.
+    #[schemars(with = "gantry_model::time::Time")]
     pub since: Timestamp,
     /// Docker's folder.
     pub data_root: PathBuf,
@@ -113,8 +120,9 @@ pub struct Status {
 }
 
 /// The phases of a migration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "MigrationPhase")]
 pub enum Phase {
     /// Docker is being stopped, and Gantry starts everything.
     Switching,

@@ -1,9 +1,10 @@
 //! Progress messages: one JSON object a line, as pull, push, load and import stream them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One line of a progress stream.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JsonMessage {
     /// Text printed as it is.
@@ -33,7 +34,7 @@ pub struct JsonMessage {
 }
 
 /// Bytes done and to do; `{}` when there is nothing to count.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProgressDetail {
     /// Done.
@@ -45,7 +46,7 @@ pub struct ProgressDetail {
 }
 
 /// A failure.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ErrorDetail {
     /// Exit code of a build step.

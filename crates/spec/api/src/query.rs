@@ -148,6 +148,18 @@ impl Query {
     }
 }
 
+/// Collects names and values that are already decoded.
+impl<'a> FromIterator<(&'a str, &'a str)> for Query {
+    fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(pairs: I) -> Self {
+        let parameter = |(name, value): (&str, &str)| Parameter {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            is_read: AtomicBool::new(false),
+        };
+        Self(pairs.into_iter().map(parameter).collect())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

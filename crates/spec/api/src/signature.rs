@@ -1,10 +1,11 @@
 //! `GET /gantry/signatures?name=NAME`: the signatures by which an image meets the node's rule for its name. An image that does
 //! not meet it is an error.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// An image that may be pulled.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VerifiedImage {
     /// The digest that its name leads to.
@@ -16,7 +17,7 @@ pub struct VerifiedImage {
 }
 
 /// A signature that counts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Signature {
     /// The rule's name for who has made it.

@@ -1,6 +1,7 @@
 //! Volumes: the bodies and answers of create, list, inspect and prune.
 
 use gantry_model::nullable;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub struct VolumeCreateBody {
 }
 
 /// One volume.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeInfo {
     /// RFC 3339.
@@ -52,7 +53,7 @@ pub struct VolumeInfo {
 }
 
 /// Disk usage of a volume.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeUsage {
     /// Containers that use it.

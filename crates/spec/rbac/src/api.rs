@@ -3,14 +3,16 @@
 use crate::Grant;
 use crate::record::{Token, User};
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What the text of a token begins with. Its id and `_` follow, and then the secret.
 pub const TOKEN_PREFIX: &str = "gantry_";
 
 /// A record as the API shows it.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(rename = "{S}View")]
 pub struct RecordView<S> {
     /// The record, without its secrets.
     #[serde(flatten)]
@@ -19,6 +21,7 @@ pub struct RecordView<S> {
     pub version: u64,
     /// When it was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<gantry_model::time::Time>")]
     pub created_at: Option<Timestamp>,
     /// For a user, whether it has a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,7 +35,7 @@ pub struct RecordView<S> {
 }
 
 /// `POST /gantry/users`.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NewUser {
     /// The user.
@@ -43,7 +46,7 @@ pub struct NewUser {
 }
 
 /// `PUT /gantry/users/NAME/password`.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NewPassword {
     /// The new one. An empty one removes it.
@@ -53,7 +56,7 @@ pub struct NewPassword {
 }
 
 /// `POST /gantry/login`.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Login {
     /// The user's name.
@@ -63,7 +66,7 @@ pub struct Login {
 }
 
 /// `POST /gantry/tokens`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NewToken {
     /// Whose it is; empty means the client's user.
@@ -77,7 +80,7 @@ pub struct NewToken {
 }
 
 /// The answer with a new token or session. Nobody can read its text again.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IssuedToken {
     /// What the store has, without the hash.
@@ -88,7 +91,7 @@ pub struct IssuedToken {
 }
 
 /// `GET /gantry/whoami`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Whoami {
     /// The user, `root`, or `socket:NAME`.
@@ -100,6 +103,7 @@ pub struct Whoami {
     pub token_id: String,
     /// When that ends.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<gantry_model::time::Time>")]
     pub expires_at: Option<Timestamp>,
     /// The user's groups.
     pub groups: Vec<String>,
@@ -112,7 +116,7 @@ pub struct Whoami {
 }
 
 /// `GET /gantry/can-i`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AccessReview {
     /// The decision.

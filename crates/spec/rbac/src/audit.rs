@@ -1,11 +1,13 @@
 //! One line of the audit log. It has no body, query or header of a request, so it has no secret.
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How a request ended.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "AuditOutcome")]
 pub enum Outcome {
     /// It has no answer: it still runs, its client went away, or the daemon died.
     #[default]
@@ -31,10 +33,11 @@ impl Outcome {
 }
 
 /// Who did what from where.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditEntry {
     /// When the request came. No two requests of one node have the same time.
+    #[schemars(with = "gantry_model::time::Time")]
     pub time: Timestamp,
     /// The node that took it.
     pub node: String,
@@ -63,7 +66,7 @@ pub struct AuditEntry {
 }
 
 /// The answer of `GET /gantry/audit`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditPage {
     /// The newest lines that fit, the oldest of them first.

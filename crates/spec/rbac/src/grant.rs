@@ -3,6 +3,7 @@
 use crate::Labels;
 use crate::name::{InvalidName, NameSyntax};
 use crate::terms::{Kind, UnknownTerm, Verb};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,8 +15,9 @@ pub(crate) const ALL: &str = "all";
 const MAX_GRANT_LEN: usize = 2048;
 
 /// Gives verbs and roles. They hold for a thing that has one of the kinds, one of the names, and all of the labels.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(with = "String")]
 pub struct Grant {
     /// Names of roles.
     pub roles: BTreeSet<String>,

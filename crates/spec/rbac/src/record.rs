@@ -4,6 +4,7 @@ use crate::Grant;
 use crate::name::{InvalidName, NameSyntax};
 use gantry_model::list::Keyed;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,7 +13,7 @@ use std::fmt;
 pub const ROOT: &str = "root";
 
 /// A person or a program that logs in.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct User {
     /// Also the common name of its client certificates, and the name of its accounts on the nodes.
@@ -29,7 +30,7 @@ pub struct User {
 }
 
 /// What a provider said about a user at the last log-in.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Origin {
     /// The provider's name here.
@@ -57,7 +58,7 @@ impl fmt::Debug for Password {
 }
 
 /// Grants for several users.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Group {
     /// Its name.
@@ -69,7 +70,7 @@ pub struct Group {
 }
 
 /// Grants under a name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Role {
     /// Its name.
@@ -81,7 +82,7 @@ pub struct Role {
 }
 
 /// A secret text with which a user needs no password, until a time.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Token {
     /// The part of the text that is not secret.
@@ -93,6 +94,7 @@ pub struct Token {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hash: String,
     /// Its end.
+    #[schemars(with = "gantry_model::time::Time")]
     pub expires_at: Timestamp,
     /// Whether a log-in has made it.
     pub session: bool,
@@ -103,7 +105,7 @@ pub struct Token {
 }
 
 /// A socket of the API on each node, whose clients have few rights.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Socket {
     /// Its name, and that of its folder.
@@ -115,7 +117,7 @@ pub struct Socket {
 }
 
 /// A provider of OpenID Connect.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Provider {
     /// Its name here.

@@ -16,7 +16,7 @@ pub struct UnknownTerm {
 macro_rules! string_enum {
     ($(#[$about:meta])* $name:ident, $what:literal: $($variant:ident = $word:literal, $meaning:literal;)+) => {
         $(#[$about])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
         pub enum $name {
             $(#[doc = $meaning] #[serde(rename = $word)] $variant,)+
         }

@@ -14,6 +14,7 @@ use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::id::{ConfigId, SecretId, ServiceId};
 use gantry_model::service::{PortConfig, ServiceSpec};
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
 
 /// The latest deployment of an application, after admission.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Application {
     /// The salt for the names of its secrets.
@@ -45,6 +46,7 @@ pub struct Application {
     /// The same for configs.
     pub removable_configs: Vec<ConfigId>,
     /// When the deployment fails if it has not finished.
+    #[schemars(with = "Option<gantry_model::time::Time>")]
     pub deadline: Option<Timestamp>,
     /// The user whose permissions admitted it. It is cancelled if that user is removed or disabled. Root has none.
     pub submitter: Option<String>,
@@ -56,6 +58,7 @@ impl Resource for Application {
     const KIND: &'static str = "application";
     const DESCRIPTION: &'static str = "Services that `gantry up` deploys together";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Service;
+    type Spec = Self;
     type Status = ApplicationStatus;
 
     fn parse(_: &Metadata, spec: &Value) -> Result<Self, FieldError> {
@@ -74,7 +77,7 @@ impl Resource for Application {
 
 /// The name of a secret ends with a hash of this key and its content. Anyone who has the key can check guesses of the
 /// content offline, so only those who may update the application get it.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SecretKey(pub String);
 
@@ -85,7 +88,7 @@ impl fmt::Debug for SecretKey {
 }
 
 /// A service within a deployment.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Component {
     /// The desired spec. Registry credentials go into its container spec.
@@ -105,7 +108,7 @@ impl From<ServiceSpec> for Component {
 }
 
 /// When the tasks of a service with an unchanged spec are replaced.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Recreate {
     /// If they have failed, or if a dependency with `restart` has changed.
@@ -128,7 +131,7 @@ impl Recreate {
 pub type Dependencies = BTreeMap<String, Dependency>;
 
 /// An entry of Compose's `depends_on`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Dependency {
     /// The state to wait for.
@@ -140,7 +143,7 @@ pub struct Dependency {
 }
 
 /// The `condition` of a dependency.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
     /// `service_started`.
@@ -154,7 +157,7 @@ pub enum Condition {
 
 /// What the submitter was allowed to do with a service name. The write happens later, when the name may belong to a
 /// service of somebody else.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Write {
     /// Create the service.
@@ -170,7 +173,7 @@ pub enum Write {
 
 /// Published ports that move from one service to another. They move first, between the old containers. So the order
 /// of the services does not matter, and a service that is rolled back has a port.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortMoves {
     /// The ports that move.

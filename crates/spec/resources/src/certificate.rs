@@ -2,6 +2,7 @@
 
 use crate::{FieldError, Metadata, Resource, from_value};
 use jiff::{SignedDuration, Timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ const MAX_BACKOFF: SignedDuration = SignedDuration::from_hours(12);
 
 /// The certificate for one hostname, which is also the name of the resource. The ACME controller creates one for
 /// each hostname that no certificate of a user covers. The chain and the key are in a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Certificate {
     /// The URL of the ACME server's directory.
@@ -19,18 +20,20 @@ pub struct Certificate {
 }
 
 /// The state of a certificate and of its orders.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CertificateStatus {
     /// The name of the secret with the chain and the key; empty until the first order succeeds.
     pub secret: String,
     /// When the certificate expires.
+    #[schemars(with = "Option<gantry_model::time::Time>")]
     pub not_after: Option<Timestamp>,
     /// How many orders in a row have failed.
     pub failures: u32,
     /// Why the last one failed.
     pub error: String,
     /// No order is placed before this time.
+    #[schemars(with = "Option<gantry_model::time::Time>")]
     pub retry_at: Option<Timestamp>,
 }
 
@@ -48,6 +51,7 @@ impl Resource for Certificate {
     const DESCRIPTION: &'static str = "TLS certificates that are ordered from an ACME server";
     // The names are the hostnames of all teams.
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::System;
+    type Spec = Self;
     type Status = CertificateStatus;
 
     fn parse(_: &Metadata, spec: &Value) -> Result<Self, FieldError> {

@@ -12,4 +12,4 @@ pub mod release;
 mod resource;
 
 pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};
-pub use resource::{FieldError, Resource, Settings, from_value};
+pub use resource::{FieldError, KindSchema, Resource, Settings, from_value};

@@ -3,6 +3,7 @@
 use gantry_model::id::ResourceId;
 use gantry_model::service::Version;
 use gantry_model::time::Time;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::fmt;
 
 /// A resource whose spec and status are JSON. The store never interprets them, so a value that this release cannot
 /// parse is kept.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RawResource {
     /// The kind, such as `quota`.
@@ -52,7 +53,7 @@ fn to_value(value: &impl Serialize) -> Value {
 }
 
 /// The fields that all resources have. Clients set the name and the labels.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Metadata {
     /// Distinguishes the resource from earlier ones with the same name.
@@ -83,7 +84,7 @@ pub struct Metadata {
 }
 
 /// The kind and name of a resource.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResourceKey {
     /// The kind.
@@ -106,7 +107,7 @@ impl fmt::Display for ResourceKey {
 }
 
 /// An element of `GET /gantry/resources`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct KindInfo {
     /// The kind.

@@ -3,13 +3,14 @@
 use crate::application::{Dependencies, DeploymentState};
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::service::{ContainerSpec, ServiceSpec};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// A release. Its name is `APPLICATION.release-NUMBER`, and its label `com.docker.stack.namespace` names the
 /// application.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Release {
     /// Its number within the application, from 1.
@@ -26,7 +27,7 @@ pub struct Release {
 }
 
 /// How the deployment of a release went.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReleaseStatus {
     /// Whether and how it has ended.
@@ -46,6 +47,7 @@ impl Resource for Release {
     const KIND: &'static str = "release";
     const DESCRIPTION: &'static str = "Versions of applications, for `gantry rollback`";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Service;
+    type Spec = Self;
     type Status = ReleaseStatus;
 
     fn parse(_: &Metadata, spec: &Value) -> Result<Self, FieldError> {

@@ -1,6 +1,7 @@
 //! The trait that gives a kind of resource its types.
 
 use crate::raw::Metadata;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -20,8 +21,10 @@ pub trait Resource: Sized + Send + Sync + 'static {
     const DESCRIPTION: &'static str;
     /// The RBAC kind whose permissions apply.
     const RBAC: gantry_rbac::Kind;
+    /// The spec as clients write it, for the OpenAPI document. This is `Self` unless [`Resource::parse`] converts it.
+    type Spec: JsonSchema;
     /// What a controller reports about it.
-    type Status: Default + Serialize + DeserializeOwned + Send + Sync;
+    type Status: Default + JsonSchema + Serialize + DeserializeOwned + Send + Sync;
 
     /// Parses a spec, and checks everything that does not depend on other objects.
     ///
@@ -32,6 +35,34 @@ pub trait Resource: Sized + Send + Sync + 'static {
 
     /// Removes credentials from a spec before the API serves it.
     fn redact(_spec: &mut Value) {}
+}
+
+/// What the OpenAPI document says about a kind.
+#[derive(Debug, Clone, Copy)]
+pub struct KindSchema {
+    /// [`Resource::KIND`].
+    pub name: &'static str,
+    /// [`Resource::DESCRIPTION`].
+    pub description: &'static str,
+    /// Whether clients can create and update resources of the kind.
+    pub is_writable: bool,
+    /// Returns the schema of [`Resource::Spec`].
+    pub spec: fn(&mut SchemaGenerator) -> Schema,
+    /// Returns the schema of [`Resource::Status`], which is `null` until a controller writes it.
+    pub status: fn(&mut SchemaGenerator) -> Schema,
+}
+
+impl KindSchema {
+    /// Describes the kind `R`.
+    pub const fn new<R: Resource>(is_writable: bool) -> Self {
+        Self {
+            name: R::KIND,
+            description: R::DESCRIPTION,
+            is_writable,
+            spec: SchemaGenerator::subschema_for::<R::Spec>,
+            status: SchemaGenerator::subschema_for::<Option<R::Status>>,
+        }
+    }
 }
 
 /// An invalid field of a resource.

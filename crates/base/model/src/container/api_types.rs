@@ -1,15 +1,16 @@
 //! Types that Docker's API uses for containers, services and images: health checks, mounts, sets.
 
 use crate::{is_zero, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// An empty JSON object. Docker uses it as the value in maps that stand for sets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}
 
 /// A health check. Times are in nanoseconds; 0 means that the value is inherited or the default.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthConfig {
     /// `[]` (inherited), `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", line]`.
@@ -33,7 +34,7 @@ pub struct HealthConfig {
 }
 
 /// A mount in the form of `--mount`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
     /// `bind`, `volume`, `tmpfs`, `image`.
@@ -64,7 +65,7 @@ pub struct Mount {
 }
 
 /// Options of the mount of an image.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageOptions {
     /// The part of the image to mount.
@@ -73,7 +74,7 @@ pub struct ImageOptions {
 }
 
 /// Options of a bind mount.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BindOptions {
     /// Propagation: `rprivate` and so on.
@@ -94,7 +95,7 @@ pub struct BindOptions {
 }
 
 /// Options of a volume mount.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeOptions {
     /// Whether an empty volume stays empty, instead of getting the image's files.
@@ -112,7 +113,7 @@ pub struct VolumeOptions {
 }
 
 /// A driver's name and options.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DriverConfig {
     /// Driver name.
@@ -124,7 +125,7 @@ pub struct DriverConfig {
 }
 
 /// Options of a tmpfs mount.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TmpfsOptions {
     /// Size in bytes; 0 means no limit.

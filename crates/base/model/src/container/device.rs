@@ -1,11 +1,12 @@
 //! Requests for devices that their vendors describe in files (Container Device Interface).
 
 use crate::{null_if_empty, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A request for devices, in the form of Docker's API: by their names, or by what they can do.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceRequest {
     /// `cdi` if the names are whole (`nvidia.com/gpu=0`), otherwise a vendor such as `nvidia`, or nothing.
@@ -16,12 +17,15 @@ pub struct DeviceRequest {
     pub count: i64,
     /// Names of devices.
     #[serde(rename = "DeviceIDs", deserialize_with = "nullable", serialize_with = "null_if_empty")]
+    #[schemars(with = "Option<Vec<String>>")]
     pub device_ids: Vec<String>,
     /// What they can do. One of the lists must be met, and the classes of devices are such abilities: `gpu`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
+    #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub capabilities: Vec<Vec<String>>,
     /// Options of the driver.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
+    #[schemars(with = "Option<BTreeMap<String, String>>")]
     pub options: BTreeMap<String, String>,
 }
 

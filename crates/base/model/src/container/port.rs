@@ -1,6 +1,7 @@
 //! Ports of a container, and the host addresses on which they are published.
 
 use crate::overlay::Transport;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -12,8 +13,9 @@ use std::str::FromStr;
 pub struct InvalidPort(String);
 
 /// A port of a container, in the form `80/tcp`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(with = "String")]
 pub struct Port {
     /// Number, 1 to 65535.
     pub number: u16,

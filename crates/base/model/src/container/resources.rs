@@ -2,10 +2,11 @@
 
 use super::DeviceRequest;
 use crate::{null_if_empty, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Resource limits. 0 means no limit unless a field says otherwise.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Resources {
     /// Relative CPU weight, 2 to 262144.
@@ -61,9 +62,11 @@ pub struct Resources {
     pub devices: Vec<DeviceMapping>,
     /// Device rules: `c 1:3 rwm`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
+    #[schemars(with = "Option<Vec<String>>")]
     pub device_cgroup_rules: Vec<String>,
     /// Requests for GPUs and similar devices.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
+    #[schemars(with = "Option<Vec<DeviceRequest>>")]
     pub device_requests: Vec<DeviceRequest>,
     /// Soft memory limit in bytes.
     #[serde(deserialize_with = "nullable")]
@@ -85,7 +88,7 @@ pub struct Resources {
 }
 
 /// A device of the host for the container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceMapping {
     /// Path on the host.
@@ -98,7 +101,7 @@ pub struct DeviceMapping {
 }
 
 /// Rate limit of a block device.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ThrottleDevice {
     /// Device node on the host.
@@ -108,7 +111,7 @@ pub struct ThrottleDevice {
 }
 
 /// Weight of a block device.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WeightDevice {
     /// Device node on the host.
@@ -118,7 +121,7 @@ pub struct WeightDevice {
 }
 
 /// A ulimit of processes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ulimit {
     /// Name in lower case without `RLIMIT_`: `nofile`.

@@ -2,6 +2,7 @@
 
 use super::Port;
 use crate::id::SandboxId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A container's berth. The first container that starts makes it, from its own settings for networks and ports. It lasts
@@ -15,7 +16,7 @@ pub struct SharedSandbox {
 }
 
 /// A socket that listens on all addresses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListeningSocket {
     /// Its name in `LISTEN_FDNAMES`.

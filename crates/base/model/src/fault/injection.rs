@@ -5,12 +5,13 @@ use super::record::RequestCounts;
 use crate::id::{NetworkId, ReportedContainerId, ResourceId, SandboxId, ServiceId, TaskId};
 use crate::subnet::Subnet;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// A container or a node that is hit.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Victim {
     /// The container's id; `None`: the node itself.
@@ -20,7 +21,7 @@ pub struct Victim {
 }
 
 /// One fault's effect on one victim, in one round.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Injection {
     /// The fault.
@@ -36,6 +37,7 @@ pub struct Injection {
     /// The addresses at the other end; `None`: anybody.
     pub peers: Option<Vec<Subnet>>,
     /// The end, in the cluster's time.
+    #[schemars(with = "crate::time::Time")]
     pub ends_at: Timestamp,
     /// The node's host name.
     pub node: String,

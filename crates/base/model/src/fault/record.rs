@@ -3,10 +3,11 @@
 use super::Fault;
 use super::settings::percent;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Counted requests.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RequestCounts {
     /// All of them.
@@ -48,7 +49,7 @@ impl RequestCounts {
 }
 
 /// Something that a fault has done or seen.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "What", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum FaultEvent {
     /// An injection has begun.
@@ -115,10 +116,12 @@ pub enum FaultEvent {
 }
 
 /// One line of the record.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(rename = "FaultRecordEntry")]
 pub struct Entry {
     /// When, in the cluster's time as far as the node knows it.
+    #[schemars(with = "crate::time::Time")]
     pub time: Timestamp,
     /// The host name of the node that has noted it.
     pub node: String,
@@ -128,7 +131,7 @@ pub struct Entry {
 }
 
 /// The requests of one subject.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RequestRow {
     /// A probe, or a service behind the front door.
@@ -140,7 +143,7 @@ pub struct RequestRow {
 }
 
 /// The health of one service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthRow {
     /// The service, or a container outside services.
@@ -156,8 +159,9 @@ pub struct HealthRow {
 }
 
 /// What a fault has done, and what happened meanwhile.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
+#[schemars(rename = "FaultReport")]
 pub struct Report {
     /// The fault.
     pub fault: Fault,

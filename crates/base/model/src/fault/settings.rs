@@ -3,6 +3,7 @@
 use crate::duration::{self, InvalidDuration};
 use crate::size::InvalidSize;
 use crate::subnet::InvalidSubnet;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -132,7 +133,8 @@ pub(super) enum InvalidValue {
 }
 
 /// The values of each setting. In JSON a single value needs no list, and a number or `true` no quotes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "FaultSettings")]
 pub struct Settings(pub BTreeMap<String, Vec<String>>);
 
 impl<'de> Deserialize<'de> for Settings {

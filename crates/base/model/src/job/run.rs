@@ -11,11 +11,12 @@ use crate::id::{NodeId, ServiceId, TaskId};
 use crate::service::Version;
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The id of a run: that of its job, a dot, and its number. Two leaders that make the same run give it the same id.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct RunId(String);
 
@@ -94,7 +95,7 @@ string_enum! {
 }
 
 /// A run. Its times are those of the managers' clock.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Run {
     /// Id.
@@ -114,12 +115,16 @@ pub struct Run {
     /// The run with which its graph began, which may be this one. `None`: no other job follows.
     pub origin: Option<RunId>,
     /// The time that it stands for. All runs of a graph have that of the first.
+    #[schemars(with = "crate::time::Time")]
     pub due: Timestamp,
     /// When it could have started. The deadline counts from here.
+    #[schemars(with = "crate::time::Time")]
     pub ready_at: Timestamp,
     /// When its turn came.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub started_at: Option<Timestamp>,
     /// When it ended.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub ended_at: Option<Timestamp>,
     /// How far it is.
     pub state: RunState,
@@ -145,7 +150,7 @@ impl Run {
 }
 
 /// The end of another job's run, for which a run has waited.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpstreamRun {
     /// The name of the other job.
@@ -170,7 +175,7 @@ impl UpstreamRun {
 }
 
 /// One part of a run's work.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Shard {
     /// Its name: the user's, the host name of its node, or its number.
@@ -218,7 +223,7 @@ string_enum! {
 }
 
 /// One task's try at a shard.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Attempt {
     /// Id of the task.
@@ -232,8 +237,10 @@ pub struct Attempt {
     /// How far it is.
     pub state: AttemptState,
     /// When the managers learned that it runs.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub started_at: Option<Timestamp>,
     /// When they learned of its end.
+    #[schemars(with = "Option<crate::time::Time>")]
     pub ended_at: Option<Timestamp>,
     /// The exit code of its program.
     pub exit_code: Option<i64>,

@@ -6,6 +6,7 @@ use crate::http_ingress::all_labels;
 use crate::service::{ServiceMode, ServiceSpec};
 use crate::string_enum::{UnknownVariant, string_enum};
 use crate::url::http_call;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -61,8 +62,9 @@ string_enum! {
 }
 
 /// Another job that a job follows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(rename = "JobDependency")]
 pub struct Dependency {
     /// Its name.
     pub job: String,
@@ -71,7 +73,7 @@ pub struct Dependency {
 }
 
 /// How a warm container is told to run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase", rename_all_fields = "PascalCase")]
 pub enum ResidentTrigger {
     /// By a line on its standard input.
@@ -86,7 +88,7 @@ pub enum ResidentTrigger {
 }
 
 /// The settings of a job. In JSON, durations are texts such as `1m30s`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct JobSpec {
     /// Its times, with `;` between them; may be empty.
@@ -101,14 +103,17 @@ pub struct JobSpec {
     pub missed: Missed,
     /// How late a run may start.
     #[serde(with = "duration::text")]
+    #[schemars(with = "String")]
     pub deadline: Duration,
     /// How often a shard is tried again after a failure.
     pub retries: usize,
     /// The pause before the first retry. Each later one is twice as long.
     #[serde(with = "duration::text")]
+    #[schemars(with = "String")]
     pub backoff: Duration,
     /// How long an attempt may run; zero means no limit.
     #[serde(with = "duration::text")]
+    #[schemars(with = "String")]
     pub timeout: Duration,
     /// A job takes the room of those with a lower number.
     pub priority: i32,
@@ -128,6 +133,7 @@ pub struct JobSpec {
     pub keep: usize,
     /// For how long it keeps them.
     #[serde(with = "duration::text")]
+    #[schemars(with = "String")]
     pub keep_for: Duration,
     /// The address that is told about failures; may be empty.
     pub webhook: String,

@@ -5,12 +5,13 @@ use crate::container::{Empty, HealthConfig, Mount, Ulimit};
 use crate::id::{ConfigId, SecretId};
 use crate::nullable;
 use crate::pull_auth::PullAuth;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The container of a task.
 // Large parts that few services have are boxed: a manager may hold a hundred thousand of these.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerSpec {
     /// Image reference, preferably with a digest.
@@ -105,6 +106,7 @@ pub struct ContainerSpec {
         with = "crate::empty_as_none",
         skip_serializing_if = "Option::is_none"
     )]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<PullPolicy>")]
     pub pull_policy: Option<PullPolicy>,
     /// The id of the image. A name may lead to another image later, and an image that was built here is in no registry
     /// (only in Gantry).
@@ -154,7 +156,7 @@ impl ContainerSpec {
 }
 
 /// Security options of a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Privileges {
     /// Whether exec gives no process more privileges.
@@ -175,7 +177,7 @@ pub struct Privileges {
 }
 
 /// Whether AppArmor confines a task.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AppArmor {
     /// `default` or `disabled`.
@@ -184,7 +186,7 @@ pub struct AppArmor {
 }
 
 /// The system call filter of a task.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SeccompFilter {
     /// `default`, `unconfined`, `custom`.
@@ -196,7 +198,7 @@ pub struct SeccompFilter {
 }
 
 /// SELinux labels of a task.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SelinuxContext {
     /// Whether labels are turned off.
@@ -212,7 +214,7 @@ pub struct SelinuxContext {
 }
 
 /// The source of a container's account on Windows.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CredentialSpec {
     /// Name of a config.
@@ -224,7 +226,7 @@ pub struct CredentialSpec {
 }
 
 /// DNS settings of a task.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DnsConfig {
     /// Servers.
@@ -239,7 +241,7 @@ pub struct DnsConfig {
 }
 
 /// The file for a secret or config in the container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileTarget {
     /// Name or absolute path.
@@ -256,7 +258,7 @@ pub struct FileTarget {
 }
 
 /// A secret that a task gets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretReference {
     /// The file in the container.
@@ -270,7 +272,7 @@ pub struct SecretReference {
 }
 
 /// A config that a task gets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigReference {
     /// The file in the container.

@@ -2,6 +2,7 @@
 
 use crate::container::ListeningSocket;
 use crate::url::http_call;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +11,7 @@ use std::str::FromStr;
 const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
 
 /// What the tasks of a service hand over.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Handover {
     /// The sockets that the program gets, in the order of their descriptors.
@@ -29,7 +30,7 @@ impl Handover {
 }
 
 /// How a program's state goes to its successor.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Transfer {
     /// How the program is asked.
@@ -41,8 +42,9 @@ pub struct Transfer {
 }
 
 /// How a program is asked to hand over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(with = "String")]
 pub enum HandoverTrigger {
     /// By the signal of this name.
     Signal(String),

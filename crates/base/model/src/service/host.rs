@@ -3,13 +3,15 @@
 use crate::container::Resources;
 use crate::nullable;
 use crate::string_enum::string_enum;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The options of a container that Docker's services lack. Names and forms are those of `HostConfig`, and of
 /// `ContainerConfig` for the domain name. An option that services have is refused here.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", remote = "Self")]
+#[schemars(!remote)]
 pub struct HostOptions {
     /// Whether it gets all capabilities and devices, and no confinement.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
@@ -64,6 +66,7 @@ pub struct HostOptions {
     pub domainname: String,
     /// Devices, and limits for which services have no field.
     #[serde(flatten, skip_deserializing)]
+    #[schemars(!skip_deserializing)]
     pub resources: Resources,
 }
 
@@ -112,7 +115,7 @@ impl HostOptions {
 }
 
 /// Programs that run in a container at certain moments.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Hooks {
     /// After its start. If one fails, the task fails.
@@ -124,7 +127,7 @@ pub struct Hooks {
 }
 
 /// One program that runs in a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Hook {
     /// The program and its arguments.

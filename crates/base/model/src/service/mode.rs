@@ -2,11 +2,13 @@
 
 use crate::container::Empty;
 use crate::json::Value;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
 /// How many tasks a service has, and whether they are meant to end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "RawServiceMode", inline)]
 pub enum ServiceMode {
     /// A number of equal tasks.
     Replicated {
@@ -67,8 +69,9 @@ impl fmt::Display for ServiceMode {
 struct MultipleModesError;
 
 /// Docker's form: an object with a field for each mode, of which exactly one is set.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
+#[schemars(rename = "ServiceMode")]
 struct RawServiceMode {
     #[serde(skip_serializing_if = "Option::is_none")]
     replicated: Option<Replicated>,
@@ -80,13 +83,13 @@ struct RawServiceMode {
     global_job: Option<Empty>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 struct Replicated {
     replicas: Option<u64>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 struct ReplicatedJob {
     max_concurrent: Option<u64>,

@@ -3,6 +3,7 @@
 use crate::overlay::Transport;
 use crate::string_enum::{UnknownVariant, string_enum};
 use crate::{empty_as_none, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
 
@@ -29,11 +30,12 @@ string_enum! {
 }
 
 /// Published ports, and what a service's name resolves to.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSpec {
     /// What its name resolves to; `None` means a virtual address.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<EndpointMode>")]
     pub mode: Option<EndpointMode>,
     /// Ports.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
@@ -41,7 +43,7 @@ pub struct EndpointSpec {
 }
 
 /// A published port.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortConfig {
     /// Name.
@@ -60,6 +62,7 @@ pub struct PortConfig {
     pub publish_mode: PublishMode,
     /// The only address of a node at which the port answers; `None` means all (only in Gantry).
     #[serde(rename = "GantryHostIP", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<IpAddr>")]
     pub host_ip: Option<IpAddr>,
     /// In a request, `published_port` is the first of a range that ends here, and the first free one is chosen (only in
     /// Gantry). Managers never keep it.

@@ -2,10 +2,11 @@
 
 use crate::generic_resource::GenericResource;
 use crate::{is_zero, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Limits and reservations of a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ResourceRequirements {
     /// Limits for the task.
@@ -17,7 +18,7 @@ pub struct ResourceRequirements {
 }
 
 /// Amounts of resources.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskResources {
     /// Billionths of a CPU.

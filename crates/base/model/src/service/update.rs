@@ -5,6 +5,7 @@ use crate::duration::nanos;
 use crate::string_enum::string_enum;
 use crate::time::Time;
 use crate::{empty_as_none, nullable};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ impl UpdateState {
 }
 
 /// How to replace tasks after a change of the specification.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateConfig {
     /// How many tasks to replace at the same time; 0 means all.
@@ -85,6 +86,7 @@ pub struct UpdateConfig {
     pub delay: i64,
     /// What happens if too many tasks fail; `None` means pause.
     #[serde(with = "empty_as_none")]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<FailureAction>")]
     pub failure_action: Option<FailureAction>,
     /// How long a new task is monitored, in nanoseconds; 0 means 5 s.
     #[serde(deserialize_with = "nullable")]
@@ -94,6 +96,7 @@ pub struct UpdateConfig {
     pub max_failure_ratio: f64,
     /// The order; `None` means stop-first.
     #[serde(with = "empty_as_none")]
+    #[schemars(with = "crate::empty_as_none::OrEmpty<UpdateOrder>")]
     pub order: Option<UpdateOrder>,
 }
 

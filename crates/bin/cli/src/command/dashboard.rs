@@ -4,13 +4,12 @@
 
 mod managers;
 
-use crate::client::{Call, Client};
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use clap::Args;
+use gantry_endpoints::internal::CreateDashboardLink;
 use managers::Managers;
-use serde_json::Value;
 use std::io::{ErrorKind, Write};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -40,11 +39,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Ok(Arc::new(Client::new(own.host().another(address)?).with_token(own.token().map(str::to_owned))))
     });
     let managers = Arc::new(Managers::new(Arc::clone(&own), fallbacks.collect::<Result<_>>()?));
-    let link: Value = own.json_unversioned(Call::post("/gantry/panel/link")).await?;
+    let link = own.call(CreateDashboardLink {}).await?;
     managers.refresh_loop().await;
     let listener = listen(arguments.port).await?;
     let port = listener.local_addr().map_err(|source| io_error("look at the own port", source))?.port();
-    let address = format!("http://localhost:{port}/#token={}", link.text("Token"));
+    let address = format!("http://localhost:{port}/#token={}", link.token);
     println!("The link is good for one browser. Ctrl-C ends the panel.\nThe panel is at {address}");
     let _page = if arguments.no_browser { None } else { open(&address) };
     loop {

@@ -1,6 +1,8 @@
 //! Commands with several operands: each operand is tried, each failure is reported, and one failure makes the
 //! command fail.
 
+use crate::client::TypedEndpoint;
+use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 
@@ -24,4 +26,16 @@ pub async fn each(
         }
     }
     if failed == 0 { Ok(()) } else { Err(Error::Several(failed)) }
+}
+
+/// Sends a request for each name, and prints the names for which it succeeded.
+pub async fn call_each<E: TypedEndpoint>(
+    names: &[String],
+    request: impl Fn(String) -> E,
+    context: &Context,
+) -> Result<()> {
+    each(names, async |name| {
+        context.client.call(request(name.to_owned())).await.map(|_| Some(name.to_owned()))
+    })
+    .await
 }

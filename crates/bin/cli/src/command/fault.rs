@@ -6,14 +6,13 @@ mod game_day;
 mod list;
 mod report;
 
-use crate::client::{Call, Query, segment};
+use crate::client::parse_filters;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Subcommand;
-use gantry_model::fault::{self, APPLICATION_LABEL, FaultSpec};
-
-const FAULTS: &str = "/gantry/faults";
+use gantry_endpoints::faults::{CreateFault, ListFaults, RemoveFault};
+use gantry_model::fault::{APPLICATION_LABEL, FaultSpec};
 
 /// Management of faults on purpose.
 #[derive(Debug, Subcommand)]
@@ -54,11 +53,6 @@ impl Fault {
     }
 }
 
-/// A path below a fault.
-pub fn path(fault: &str, rest: &str) -> String {
-    format!("{FAULTS}/{}{rest}", segment(fault))
-}
-
 fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
 }
@@ -70,8 +64,8 @@ pub async fn follow_file(
     is_quiet: bool,
     context: &Context,
 ) -> Result<()> {
-    let query = Query::new().filters(&[format!("label={APPLICATION_LABEL}={application}")])?;
-    let known: Vec<fault::Fault> = match context.client.json(Call::get(FAULTS).query(query)).await {
+    let filters = parse_filters(&[format!("label={APPLICATION_LABEL}={application}")])?;
+    let known = match context.client.call(ListFaults { filters }).await {
         // The daemon is older than this client.
         Err(error) if error.is_not_found() && wanted.is_empty() => return Ok(()),
         other => other?,
@@ -82,7 +76,7 @@ pub async fn follow_file(
     for new in &new {
         match context
             .client
-            .execute(Call::post(FAULTS).query(Query::new().flag("check", true)).json(new))
+            .execute(CreateFault { check: true, replace: false, body: (*new).clone() }.into())
             .await
         {
             Err(Error::Daemon { status: 409, .. }) if known.iter().any(|old| old.spec.name == new.name) => {}
@@ -90,10 +84,10 @@ pub async fn follow_file(
         }
     }
     for old in known.iter().filter(|old| !wanted.contains(&old.spec)) {
-        context.client.execute(Call::delete(path(old.id.as_str(), ""))).await?;
+        context.client.call(RemoveFault { name: old.id.to_string() }).await?;
     }
     for new in new {
-        context.client.execute(Call::post(FAULTS).json(new)).await?;
+        context.client.call(CreateFault { check: false, replace: false, body: new.clone() }).await?;
         if !is_quiet {
             eprintln!("The fault {0} begins. `gantry fault report {0}` tells what it does.", new.name);
         }

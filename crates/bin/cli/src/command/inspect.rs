@@ -7,6 +7,9 @@ use crate::error::{Error, Result};
 use crate::table;
 use crate::template::Template;
 use clap::Args;
+use gantry_endpoints::faults::InspectFault;
+use gantry_endpoints::jobs::InspectJob;
+use gantry_endpoints::resources::{InspectQosClass, InspectQuota, InspectWindow};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -111,11 +114,11 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         }
         Kind::Node => Call::get(format!("/nodes/{}", segment(name))),
         Kind::Service => Call::get(format!("/services/{}", segment(name))),
-        Kind::Job => Call::get(super::job::path(name, "")),
-        Kind::Class => Call::get(super::qos_class::path(name)),
-        Kind::Quota => Call::get(super::quota::QUOTAS.path(name)),
-        Kind::Maintenance => Call::get(super::maintenance::WINDOWS.path(name)),
-        Kind::Fault => Call::get(super::fault::path(name, "")),
+        Kind::Job => InspectJob { id: name.into() }.into(),
+        Kind::Class => InspectQosClass { name: name.into() }.into(),
+        Kind::Quota => InspectQuota { owner: name.into() }.into(),
+        Kind::Maintenance => InspectWindow { name: name.into() }.into(),
+        Kind::Fault => InspectFault { name: name.into() }.into(),
         Kind::Task => Call::get(format!("/tasks/{}", segment(name))),
         Kind::Secret => Call::get(format!("/secrets/{}", segment(name))),
         Kind::Config => Call::get(format!("/configs/{}", segment(name))),

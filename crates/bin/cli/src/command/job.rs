@@ -11,11 +11,12 @@ mod run;
 mod settings;
 mod update;
 
-use crate::client::segment;
+use crate::command::each::call_each;
 use crate::command::inspect::KindArgs;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_endpoints::jobs::{InspectJobRun, JobRunGraph, PauseJob, ResumeJob};
 use gantry_model::duration;
 use gantry_model::job::Run;
 use jiff::Timestamp;
@@ -65,8 +66,8 @@ impl Job {
             Job::Logs(arguments) => logs::run(arguments, context).await,
             Job::Ls(arguments) => list::run(arguments, context).await,
             Job::Next(arguments) => next::run(arguments, context).await,
-            Job::Pause(arguments) => control::ask(arguments, "/pause", context).await,
-            Job::Resume(arguments) => control::ask(arguments, "/resume", context).await,
+            Job::Pause(arguments) => call_each(&arguments.jobs, |id| PauseJob { id }, context).await,
+            Job::Resume(arguments) => call_each(&arguments.jobs, |id| ResumeJob { id }, context).await,
             Job::Rm(arguments) => control::remove(arguments, context).await,
             Job::Run(arguments) => run::run(arguments, context).await,
             Job::Stop(arguments) => control::stop(arguments, context).await,
@@ -75,19 +76,14 @@ impl Job {
     }
 }
 
-/// A path below a job.
-pub fn path(job: &str, rest: &str) -> String {
-    format!("/gantry/jobs/{}{rest}", segment(job))
-}
-
-/// A path below a run.
-fn run_path(run: &Run, rest: &str) -> String {
-    path(&run.job, &format!("/runs/{}{rest}", run.number))
+/// A run and those that it is connected with by dependencies.
+async fn graph(run: &Run, context: &Context) -> Result<Vec<Run>> {
+    context.client.call(JobRunGraph { id: run.job.clone(), run: run.number.to_string() }).await
 }
 
 /// A run by its number, or `last`.
 async fn find_run(job: &str, run: &str, context: &Context) -> Result<Run> {
-    context.client.get(path(job, &format!("/runs/{}", segment(run)))).await
+    context.client.call(InspectJobRun { id: job.into(), run: run.into() }).await
 }
 
 /// A time on the clocks of a job's zone.

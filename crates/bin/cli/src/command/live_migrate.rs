@@ -1,12 +1,10 @@
 //! `gantry live-migrate`
 
-use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use serde_json::Value;
+use gantry_endpoints::applications::MoveTask;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -25,13 +23,12 @@ pub struct Arguments {
 
 /// Moves the task, and waits until it runs on the other node.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query = Query::new().set("node", &arguments.node).set("timeout", &arguments.timeout);
-    let call = Call::post(format!("/gantry/tasks/{}/move", segment(&arguments.task))).query(query);
-    let moved: Value = context.client.json(call).await?;
+    let request = MoveTask { id: arguments.task, node: arguments.node.clone(), timeout: arguments.timeout };
+    let moved = context.client.call(request).await?;
     if arguments.quiet {
-        table::line(moved.text("TaskID"));
+        table::line(moved.task_id.as_str());
     } else {
-        let (name, pause) = (moved.text("Name"), moved.int("PausedMs"));
+        let (name, pause) = (moved.name, moved.paused_ms);
         table::line(&format!("{name} runs on {}, after a pause of {pause} ms", arguments.node));
     }
     Ok(())

@@ -1,19 +1,20 @@
 //! `gantry maintenance …`
 
+use crate::command::compose::project::ensure_cluster;
+use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::job::local;
-use crate::command::settings::{Collection, Listing};
+use crate::command::settings::{Listing, merged};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
-use crate::table::List;
-use crate::units;
+use crate::table::{self, List};
 use clap::{Args, Subcommand};
+use gantry_endpoints::resources::{CreateWindow, InspectWindow, ListWindows, RemoveWindow, UpdateWindow};
+use gantry_model::node::{Availability, WindowView};
+use gantry_resources::Settings;
 use serde::Serialize;
 use serde_json::Value;
-
-/// Where the API has them.
-pub const WINDOWS: Collection = Collection("/gantry/maintenance");
 
 /// Management of maintenance windows.
 #[derive(Debug, Subcommand)]
@@ -68,19 +69,35 @@ pub struct Arguments {
 impl Maintenance {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
-        let window = match self {
-            Maintenance::Create(arguments) => WINDOWS.create(&arguments.name, &arguments, context).await?,
-            Maintenance::Update(arguments) => WINDOWS.update(&arguments.name, &arguments, context).await?,
+        let client = &context.client;
+        let name = match self {
+            Maintenance::Create(arguments) => {
+                ensure_cluster(context).await?;
+                client
+                    .call(CreateWindow { body: merged(&arguments.name, Settings::new(), &arguments) })
+                    .await?;
+                arguments.name
+            }
+            Maintenance::Update(arguments) => {
+                let old = client.call(InspectWindow { name: arguments.name.clone() }).await?;
+                let body = merged(&arguments.name, old.settings, &arguments);
+                client.call(UpdateWindow { name: arguments.name.clone(), body }).await?;
+                arguments.name
+            }
             Maintenance::Inspect(arguments) => {
                 return inspect::typed(arguments, Kind::Maintenance, context).await;
             }
             Maintenance::Ls(listing) => {
-                return list(&context.client.get(WINDOWS.0).await?).print(&listing.shape());
+                return list(client.call(ListWindows {}).await?).print(&listing.shape());
             }
-            Maintenance::Rm { names } => return WINDOWS.remove(&names, context).await,
+            Maintenance::Rm { names } => {
+                return call_each(&names, |name| RemoveWindow { name }, context).await;
+            }
         };
+        table::line(&name);
+        let window = client.call(InspectWindow { name }).await?;
         let info: Value = context.client.get("/info").await?;
-        match i64::try_from(window.list("Nodes").len()) {
+        match i64::try_from(window.nodes.len()) {
             Ok(0) => eprintln!("WARNING: no node meets its constraints"),
             Ok(count) if count == info.int("Swarm.Nodes") => {
                 eprintln!("WARNING: it drains all nodes, so nothing runs meanwhile");
@@ -91,7 +108,7 @@ impl Maintenance {
     }
 }
 
-fn list(windows: &Value) -> List {
+fn list(windows: Vec<WindowView>) -> List {
     let columns = [
         ("NAME", "Name"),
         ("WHEN", "When"),
@@ -101,21 +118,20 @@ fn list(windows: &Value) -> List {
         ("NODES", "Nodes"),
     ];
     let mut list = List::new(&columns, "Name");
-    for window in windows.list("") {
-        let time = |path| local(units::moment(window.text(path)), window.text("Settings.zone"));
-        let state = match window.text("Next.Availability") {
-            "active" => "planned",
-            "pause" => "pausing",
-            "drain" => "draining",
-            _ => "over",
+    for WindowView { name, settings, nodes, next } in windows {
+        let setting = |key| settings.get(key).map_or("", String::as_str);
+        let state = match next.as_ref().map(|next| next.availability) {
+            Some(Availability::Active) => "planned",
+            Some(Availability::Pause) => "pausing",
+            Some(Availability::Drain) => "draining",
+            None => "over",
         };
-        let nodes: Vec<&str> = window.list("Nodes").iter().filter_map(Value::as_str).collect();
         list.push([
-            ("Name", window.text("Name").to_owned()),
-            ("When", window.text("Settings.schedule").to_owned()),
+            ("Name", name),
+            ("When", setting("schedule").to_owned()),
             ("State", state.to_owned()),
-            ("Start", time("Next.Start")),
-            ("End", time("Next.End")),
+            ("Start", local(next.as_ref().map(|next| next.start), setting("zone"))),
+            ("End", local(next.as_ref().map(|next| next.end), setting("zone"))),
             ("Nodes", nodes.join(",")),
         ]);
     }

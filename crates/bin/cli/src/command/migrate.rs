@@ -1,17 +1,19 @@
 //! `gantry migrate`
 
 use super::prompt;
-use crate::client::{Call, Query, frames::Documents};
+use crate::client::{Call, frames::Documents};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::{self, ProgressOutput};
 use crate::{table, terminal, units};
 use clap::{Args, ValueEnum};
 use gantry_api::migration::{Phase, Plan, Request, Status};
+use gantry_endpoints::node::{
+    FinishMigration, InspectMigration, PlanMigration, RevertMigration, StartMigration,
+};
 use gantry_model::secret::DataSpec;
 use std::path::{Path, PathBuf};
 
-const PATH: &str = "/gantry/migration";
 const NEXT_STEPS_HINT: &str = "`gantry migrate --back` gives everything back to Docker.\n\
     `gantry migrate --finish` frees Docker's room on the disk, when you are sure. Don't purge Docker's package before that.";
 
@@ -70,7 +72,7 @@ enum Engine {
 
 /// Shows, begins or ends a migration.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let status: Option<Status> = match context.client.json_unversioned(Call::get(PATH)).await {
+    let status = match context.client.call(InspectMigration {}).await {
         Err(error) if error.is_not_found() => {
             return Err(Error::invalid(format!(
                 "the daemon at {} is no Gantry that can migrate: name Gantry's with -H",
@@ -88,11 +90,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if is_open && !arguments.agrees(question)? {
             return Err(Error::Exit(1));
         }
-        return follow(
-            Call::post(format!("{PATH}/back")).query(Query::new().flag("force", arguments.force)),
-            context,
-        )
-        .await;
+        return follow(RevertMigration { force: arguments.force }.into(), context).await;
     }
     if arguments.finish {
         if is_open
@@ -100,7 +98,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         {
             return Err(Error::Exit(1));
         }
-        return follow(Call::post(format!("{PATH}/finish")), context).await;
+        return follow(FinishMigration {}.into(), context).await;
     }
     table::line(&if arguments.format.is_some() { json(&status) } else { describe(status.as_ref()) });
     Ok(())
@@ -157,8 +155,7 @@ fn read_secret(name: &str, file: &str) -> Result<String> {
 
 async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
     let mut request = arguments.request()?;
-    let plan: Plan =
-        context.client.json_unversioned(Call::post(format!("{PATH}/plan")).json(&request)).await?;
+    let plan = context.client.call(PlanMigration { body: request.clone() }).await?;
     table::line(&if arguments.format.is_some() { json(&plan) } else { show(&plan) });
     if let Some(name) =
         request.secrets.keys().find(|name| !plan.secrets.contains(name)).filter(|_| plan.obstacles.is_empty())
@@ -186,13 +183,13 @@ async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
     if !arguments.agrees("\nDocker is stopped, and Gantry takes its place.")? {
         return Err(Error::Exit(1));
     }
-    follow(Call::post(PATH).json(&request), context).await?;
+    follow(StartMigration { body: request }.into(), context).await?;
     table::line(NEXT_STEPS_HINT);
     Ok(())
 }
 
 async fn follow(call: Call, context: &Context) -> Result<()> {
-    let documents = Documents::new(context.client.send_unversioned(call).await?.into_body());
+    let documents = Documents::new(context.client.send(call).await?.into_body());
     progress::follow(documents, ProgressOutput::Stdout, |_| {}).await
 }
 

@@ -1,20 +1,19 @@
 //! `gantry qos-class …`
 
-use crate::client::{Call, segment};
 use crate::command::compose::project::ensure_cluster;
-use crate::command::each::each;
+use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
+use crate::command::settings::merged;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
+use gantry_endpoints::resources::{
+    CreateQosClass, InspectQosClass, ListQosClasses, NamedSettings, RemoveQosClass, UpdateQosClass,
+};
 use gantry_model::qos_class::QosClassSpec;
-use http::Method;
+use gantry_resources::Settings;
 use serde::Serialize;
-use serde_json::Value;
-
-const QOS_CLASSES: &str = "/gantry/classes";
 
 /// Management of quality classes.
 #[derive(Debug, Subcommand)]
@@ -84,15 +83,12 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// A class with these settings above its own.
-    fn on(&self, mut spec: QosClassSpec) -> Result<QosClassSpec> {
-        let given = serde_json::to_value(self).unwrap_or_default();
-        let given = given.as_object().into_iter().flatten();
-        spec.settings
-            .extend(given.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))));
-        spec.settings.retain(|_, value| !value.is_empty());
-        spec.name.clone_from(&self.name);
-        spec.to_qos_class().map(|_| spec).map_err(|error| Error::invalid(error.to_string()))
+    /// Applies the flags to these settings, and validates the result.
+    fn on(&self, settings: Settings) -> Result<NamedSettings> {
+        let NamedSettings { name, settings } = merged(&self.name, settings, self);
+        let spec = QosClassSpec { name, settings, ..QosClassSpec::default() };
+        spec.to_qos_class().map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(NamedSettings { name: spec.name, settings: spec.settings })
     }
 }
 
@@ -105,36 +101,27 @@ impl QosClass {
             QosClass::Ls { format, quiet } => {
                 list(&ListOptions { format: format.as_deref(), quiet }, context).await
             }
-            QosClass::Rm { names } => {
-                each(&names, async |name| {
-                    context.client.execute(Call::delete(path(name))).await.map(|()| Some(name.to_owned()))
-                })
-                .await
-            }
+            QosClass::Rm { names } => call_each(&names, |name| RemoveQosClass { name }, context).await,
             QosClass::Update(arguments) => update(&arguments, context).await,
         }
     }
 }
 
-/// The path of a class.
-pub fn path(name: &str) -> String {
-    format!("{QOS_CLASSES}/{}", segment(name))
-}
-
 async fn create(arguments: &Arguments, context: &Context) -> Result<()> {
-    let spec = arguments.on(QosClassSpec::default())?;
+    let body = arguments.on(Settings::new())?;
     ensure_cluster(context).await?;
-    context.client.execute(Call::post(QOS_CLASSES).json(&spec)).await?;
-    table::line(&spec.name);
+    context.client.call(CreateQosClass { body }).await?;
+    table::line(&arguments.name);
     Ok(())
 }
 
 async fn update(arguments: &Arguments, context: &Context) -> Result<()> {
-    let spec = arguments.on(context.client.get(path(&arguments.name)).await?)?;
+    let name = &arguments.name;
+    let body = arguments.on(context.client.call(InspectQosClass { name: name.clone() }).await?.settings)?;
     ensure_cluster(context).await?;
-    let answer: Value = context.client.json(Call::new(Method::PUT, path(&spec.name)).json(&spec)).await?;
-    table::line(&spec.name);
-    for service in answer.list("Services").iter().filter_map(Value::as_str) {
+    let updated = context.client.call(UpdateQosClass { name: name.clone(), body }).await?;
+    table::line(name);
+    for service in updated.services {
         eprintln!("The tasks of {service} are being replaced.");
     }
     Ok(())
@@ -142,7 +129,7 @@ async fn update(arguments: &Arguments, context: &Context) -> Result<()> {
 
 async fn list(shape: &ListOptions<'_>, context: &Context) -> Result<()> {
     let mut list = List::new(&[("NAME", "Name"), ("SETTINGS", "Settings"), ("SERVICES", "Services")], "Name");
-    for spec in context.client.get::<Vec<QosClassSpec>>(QOS_CLASSES).await? {
+    for spec in context.client.call(ListQosClasses {}).await? {
         list.push([
             ("Name", spec.name),
             ("Settings", table::labels(&spec.settings)),

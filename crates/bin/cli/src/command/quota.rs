@@ -1,28 +1,18 @@
 //! `gantry quota …`
 
+use crate::command::compose::project::ensure_cluster;
+use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
-use crate::command::settings::{Collection, Listing};
+use crate::command::settings::{Listing, merged};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
-use crate::table::List;
+use crate::table::{self, List};
 use crate::units;
 use clap::{Args, Subcommand};
+use gantry_endpoints::resources::{CreateQuota, InspectQuota, ListQuotas, RemoveQuota, UpdateQuota};
+use gantry_model::team::QuotaStatus;
+use gantry_resources::Settings;
 use serde::Serialize;
-use serde_json::Value;
-
-/// Where the API has them.
-pub const QUOTAS: Collection = Collection("/gantry/quotas");
-
-/// A column's field, the API's figure, and how that is written.
-type Figure = (&'static str, &'static str, fn(i64) -> String);
-
-const METRICS: [Figure; 4] = [
-    ("CPU", "NanoCPUs", |nanos| (nanos as f64 / 1e9).to_string()),
-    ("Memory", "MemoryBytes", units::bytes),
-    ("Storage", "StorageBytes", units::bytes),
-    ("Services", "Services", |count| count.to_string()),
-];
 
 /// Management of quotas.
 #[derive(Debug, Subcommand)]
@@ -71,38 +61,68 @@ pub struct Arguments {
 impl Quota {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
-        let standing = match self {
-            Quota::Create(arguments) => QUOTAS.create(&arguments.owner, &arguments, context).await?,
-            Quota::Update(arguments) => QUOTAS.update(&arguments.owner, &arguments, context).await?,
+        let client = &context.client;
+        let owner = match self {
+            Quota::Create(arguments) => {
+                ensure_cluster(context).await?;
+                client
+                    .call(CreateQuota { body: merged(&arguments.owner, Settings::new(), &arguments) })
+                    .await?;
+                arguments.owner
+            }
+            Quota::Update(arguments) => {
+                let old = client.call(InspectQuota { owner: arguments.owner.clone() }).await?;
+                let body = merged(&arguments.owner, old.settings, &arguments);
+                client.call(UpdateQuota { owner: arguments.owner.clone(), body }).await?;
+                arguments.owner
+            }
             Quota::Inspect(arguments) => return inspect::typed(arguments, Kind::Quota, context).await,
-            Quota::Ls(listing) => return list(&context.client.get(QUOTAS.0).await?).print(&listing.shape()),
-            Quota::Rm { owners } => return QUOTAS.remove(&owners, context).await,
+            Quota::Ls(listing) => return list(client.call(ListQuotas {}).await?).print(&listing.shape()),
+            Quota::Rm { owners } => return call_each(&owners, |owner| RemoveQuota { owner }, context).await,
         };
-        warnings(&standing).for_each(|warning| eprintln!("WARNING: {warning}"));
+        table::line(&owner);
+        let status = client.call(InspectQuota { owner }).await?;
+        warnings(&status).for_each(|warning| eprintln!("WARNING: {warning}"));
         Ok(())
     }
 }
 
-/// What of an owner is outside its quota.
-fn warnings(standing: &Value) -> impl Iterator<Item = String> {
-    let owner = standing.text("Name");
-    let above = METRICS.into_iter().filter_map(move |(field, key, show)| {
-        let (used, limit) = (standing.at("Used").int(key), standing.at("Limits").at(key).as_i64()?);
-        let (field, text) = (field.to_lowercase(), format!("{} of {}", show(used), show(limit)));
-        (used > limit).then(|| {
-            format!(
-                "{owner} is above its quota for {field}, with {text}: nothing is stopped, but no more starts"
-            )
-        })
+/// The usage and the limit of one resource.
+struct Metric {
+    column: &'static str,
+    used: i64,
+    limit: Option<i64>,
+    format: fn(i64) -> String,
+}
+
+fn metrics(QuotaStatus { used, limits, .. }: &QuotaStatus) -> [Metric; 4] {
+    let metric = |column, used, limit, format: fn(i64) -> String| Metric { column, used, limit, format };
+    [
+        metric("CPU", used.nano_cpus, limits.nano_cpus, |nanos| (nanos as f64 / 1e9).to_string()),
+        metric("Memory", used.memory_bytes, limits.memory_bytes, units::bytes),
+        metric("Storage", used.storage_bytes, limits.storage_bytes, units::bytes),
+        metric("Services", used.services, limits.services, |count| count.to_string()),
+    ]
+}
+
+/// Describes what exceeds the quota, or is not counted by it.
+fn warnings(status: &QuotaStatus) -> impl Iterator<Item = String> {
+    let owner = &status.name;
+    let above = metrics(status).into_iter().filter_map(move |Metric { column, used, limit, format }| {
+        let limit = limit.filter(|limit| used > *limit)?;
+        let (field, text) = (column.to_lowercase(), format!("{} of {}", format(used), format(limit)));
+        Some(format!(
+            "{owner} is above its quota for {field}, with {text}: nothing is stopped, but no more starts"
+        ))
     });
-    let unbounded = standing.list("Unbounded").iter().filter_map(Value::as_str);
+    let unbounded = status.unbounded.iter();
     above.chain(
         unbounded
             .map(|name| format!("service {name} lacks a limit, so it can take more than the quota counts")),
     )
 }
 
-fn list(standings: &Value) -> List {
+fn list(statuses: Vec<QuotaStatus>) -> List {
     let columns = [
         ("OWNER", "Name"),
         ("CPU", "CPU"),
@@ -114,16 +134,15 @@ fn list(standings: &Value) -> List {
         ("WAITING", "Waiting"),
     ];
     let mut list = List::new(&columns, "Name");
-    for standing in standings.list("") {
-        let metrics = METRICS.map(|(field, key, show)| {
-            let limit = standing.at("Limits").at(key).as_i64().map(|limit| format!(" / {}", show(limit)));
-            (field, show(standing.at("Used").int(key)) + &limit.unwrap_or_default())
+    for status in statuses {
+        let metrics = metrics(&status).map(|Metric { column, used, limit, format }| {
+            (column, format(used) + &limit.map(|limit| format!(" / {}", format(limit))).unwrap_or_default())
         });
         list.push(metrics.into_iter().chain([
-            ("Name", standing.text("Name").to_owned()),
-            ("Weight", standing.int("Weight").to_string()),
-            ("Share", format!("{:.0}%", standing.at("Share").as_f64().unwrap_or_default() * 100.0)),
-            ("Waiting", standing.int("Waiting").to_string()),
+            ("Name", status.name),
+            ("Weight", status.weight.to_string()),
+            ("Share", format!("{:.0}%", status.share * 100.0)),
+            ("Waiting", status.waiting.to_string()),
         ]));
     }
     list

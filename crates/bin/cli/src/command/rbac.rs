@@ -12,21 +12,17 @@ pub mod token;
 pub mod user;
 pub mod whoami;
 
-use crate::client::{Call, Query, segment};
+use crate::client::TypedEndpoint;
 use crate::command::compose::project::ensure_cluster;
-use crate::command::each::each;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{table, units};
 use clap::Args;
+use gantry_endpoints::content::Buffered;
 use gantry_rbac::Grant;
 use gantry_rbac::api::RecordView;
-use gantry_rbac::record::RecordType;
-use http::Method;
 use jiff::Timestamp;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::fmt::Display;
 
 /// The end of the help of commands that take grants.
@@ -106,57 +102,38 @@ fn created<S>(shown: &RecordView<S>) -> String {
     shown.created_at.map_or_else(|| "built in".to_owned(), |time| units::ago(Timestamp::now(), Some(time)))
 }
 
-/// The path of all records of a sort.
-fn collection<S: RecordType>() -> String {
-    format!("/gantry/{}s", S::NOUN)
-}
-
-/// The path of one record.
-fn path<S: RecordType>(name: &str) -> String {
-    format!("{}/{}", collection::<S>(), segment(name))
-}
-
-async fn all<S: RecordType + DeserializeOwned>(context: &Context) -> Result<Vec<RecordView<S>>> {
-    context.client.get(collection::<S>()).await
-}
-
 /// Creates a record. The first one makes a node outside clusters a cluster of its own.
-async fn create<S: RecordType>(name: &str, body: &impl Serialize, context: &Context) -> Result<()> {
+async fn create(name: &str, request: impl TypedEndpoint, context: &Context) -> Result<()> {
     ensure_cluster(context).await?;
-    context.client.execute(Call::post(collection::<S>()).json(body)).await?;
+    context.client.call(request).await?;
     table::line(name);
     Ok(())
 }
 
-/// Changes a record, unless somebody else does at the same time.
-async fn update<S>(name: &str, context: &Context, change: impl FnOnce(&mut S) -> Result<()>) -> Result<()>
+/// Changes a record, unless somebody else does at the same time. `write` gets the name, the version and the record.
+async fn update<S, R, W>(
+    name: &str,
+    read: fn(String) -> R,
+    write: fn(String, Option<u64>, S) -> W,
+    context: &Context,
+    change: impl FnOnce(&mut S) -> Result<()>,
+) -> Result<()>
 where
-    S: RecordType + Default + Serialize + DeserializeOwned,
+    R: TypedEndpoint<Response: Buffered<Value = RecordView<S>>>,
+    W: TypedEndpoint,
 {
-    let mut shown: RecordView<S> = context.client.get(path::<S>(name)).await?;
+    let mut shown = context.client.call(read(name.to_owned())).await?;
     change(&mut shown.record)?;
-    let call = Call::new(Method::PUT, path::<S>(name)).query(Query::new().set("version", shown.version));
-    context.client.execute(call.json(&shown.record)).await?;
+    context.client.call(write(name.to_owned(), Some(shown.version), shown.record)).await?;
     table::line(name);
     Ok(())
-}
-
-async fn remove<S: RecordType>(names: &[String], query: Query, context: &Context) -> Result<()> {
-    each(names, async |name| {
-        context
-            .client
-            .execute(Call::delete(path::<S>(name)).query(query.clone()))
-            .await
-            .map(|()| Some(name.to_owned()))
-    })
-    .await
 }
 
 impl Inspect {
-    async fn run<S: RecordType>(self, context: &Context) -> Result<()> {
+    async fn run<E: TypedEndpoint>(self, request: fn(String) -> E, context: &Context) -> Result<()> {
         let (mut found, mut missing) = (Vec::new(), Vec::new());
-        for name in &self.names {
-            match context.client.get(path::<S>(name)).await {
+        for name in self.names {
+            match context.client.json(request(name).into()).await {
                 Ok(value) => found.push(value),
                 Err(error) if error.is_not_found() => missing.push(error.sentence()),
                 Err(error) => return Err(error),

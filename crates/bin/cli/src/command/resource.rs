@@ -1,15 +1,15 @@
 //! `gantry resource …`: lists, inspects and removes resources of any kind.
 
-use crate::client::{Call, Query, segment};
+use crate::client::parse_filters;
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Subcommand;
+use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, RemoveResource};
 use gantry_resources::{KindInfo, RawResource};
 use jiff::Timestamp;
-use serde_json::Value;
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -51,15 +51,12 @@ pub enum Resource {
     },
 }
 
-/// Returns the API path of a resource.
-pub fn path(kind: &str, name: &str) -> String {
-    format!("/gantry/resources/{}/{}", segment(kind), segment(name))
-}
-
 /// Returns the resources of a kind that match the filters.
 pub async fn list(kind: &str, filters: &[String], context: &Context) -> Result<Vec<RawResource>> {
-    let call = Call::get(format!("/gantry/resources/{}", segment(kind)));
-    context.client.json(call.query(Query::new().filters(filters)?)).await
+    context
+        .client
+        .call(ListResources { kind: kind.into(), filters: parse_filters(filters)?, watch: false })
+        .await
 }
 
 impl Resource {
@@ -68,21 +65,23 @@ impl Resource {
         match self {
             Self::Inspect { format, kind, names } => {
                 let mut found = Vec::new();
-                for name in &names {
-                    found.push(context.client.get::<Value>(path(&kind, name)).await?);
+                for name in names {
+                    found.push(serde_json::json!(
+                        context.client.call(InspectResource { kind: kind.clone(), name }).await?
+                    ));
                 }
                 inspect::print(&found, &[], format.as_deref())
             }
             Self::Ls { filter, format, quiet, kind } => {
                 let rows = match kind {
                     Some(kind) => resource_rows(&list(&kind, &filter, context).await?),
-                    None => kind_rows(context.client.get("/gantry/resources").await?),
+                    None => kind_rows(context.client.call(ListKinds {}).await?),
                 };
                 rows.print(&ListOptions { format: format.as_deref(), quiet })
             }
             Self::Rm { kind, names } => {
                 for name in &names {
-                    context.client.execute(Call::delete(path(&kind, name))).await?;
+                    context.client.call(RemoveResource { kind: kind.clone(), name: name.clone() }).await?;
                     table::line(name);
                 }
                 Ok(())

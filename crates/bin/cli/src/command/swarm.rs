@@ -17,6 +17,7 @@ pub mod update;
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_endpoints::cluster::FinalizeUpgrade;
 
 /// Management of the cluster.
 #[derive(Debug, Subcommand)]
@@ -61,7 +62,7 @@ impl Swarm {
             Swarm::JoinToken(arguments) => join_token::run(arguments, context).await,
             Swarm::Leave(arguments) => leave::run(arguments, context).await,
             Swarm::FinalizeUpgrade => {
-                context.client.execute(crate::client::Call::post("/gantry/upgrade/finalize")).await?;
+                context.client.call(FinalizeUpgrade {}).await?;
                 let version = gantry_model::swarm::FEATURE_VERSION;
                 crate::table::line(&format!("The cluster has feature version {version}."));
                 Ok(())

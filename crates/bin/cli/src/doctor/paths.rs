@@ -5,6 +5,7 @@ use super::Finding;
 use crate::client::Client;
 use crate::error::Error;
 use gantry_api::system::WarningKind;
+use gantry_endpoints::monitoring::{Alert, ListAlerts};
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -52,7 +53,7 @@ const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
 pub struct Daemon {
     info: Result<Value, Error>,
     nodes: Option<Vec<Value>>,
-    alerts: Vec<Value>,
+    alerts: Vec<Alert>,
 }
 
 impl Daemon {
@@ -60,7 +61,7 @@ impl Daemon {
     pub async fn ask(client: &Client) -> Self {
         let info = client.get("/info").await;
         let nodes = client.get::<Value>("/nodes").await.ok().and_then(|n| n.as_array().cloned());
-        let alerts = client.get::<Value>("/gantry/alerts").await.ok().and_then(|n| n.as_array().cloned());
+        let alerts = client.call(ListAlerts {}).await;
         Self { info, nodes, alerts: alerts.unwrap_or_default() }
     }
 
@@ -121,9 +122,9 @@ impl Daemon {
 }
 
 /// An alert about the front door, jobs or clocks.
-fn of_alert(alert: &Value) -> Option<Finding> {
-    let (what, remedy) = (text(&alert["Summary"]), text(&alert["Advice"]));
-    match alert["Rule"].as_str()? {
+fn of_alert(alert: &Alert) -> Option<Finding> {
+    let (what, remedy) = (alert.summary.clone(), alert.advice.clone());
+    match alert.rule.as_str() {
         "FrontDoorClosed" => {
             Some(Finding::fail("front door", what, "nobody reaches services by name here", &remedy))
         }
@@ -223,7 +224,15 @@ mod tests {
 
     #[test]
     fn what_is_wrong_at_the_front_door_is_a_finding() {
-        let alert = |rule: &str| json!({"Rule": rule, "Summary": "It is so.", "Advice": "Do this"});
+        let alert = |rule: &str| Alert {
+            rule: rule.into(),
+            severity: gantry_endpoints::monitoring::Severity::Warning,
+            about: String::new(),
+            summary: "It is so.".into(),
+            advice: "Do this".into(),
+            since: jiff::Timestamp::UNIX_EPOCH,
+            is_of_cluster: false,
+        };
         let found = of_alert(&alert("CertificateRefused")).expect("a finding");
         assert_eq!(
             (found.verdict, found.what.as_str(), found.remedy.as_str()),

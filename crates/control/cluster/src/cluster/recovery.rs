@@ -4,9 +4,6 @@
 mod repair;
 mod restore;
 
-pub use repair::RepairRequest;
-pub use restore::RestoreRequest;
-
 use super::Cluster;
 use super::lifecycle::wait_joined;
 use crate::backend::key::StoreKey;
@@ -17,6 +14,7 @@ use crate::manager::Manager;
 use crate::node::{Node, Settings};
 use crate::request::Request;
 use crate::store::store_dir::Description;
+use gantry_model::store::Recovery;
 use gantry_model::time::Time;
 use gantry_planner::State;
 use jiff::Timestamp;
@@ -26,19 +24,6 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &str = "gantry swarm backup ";
 const SEAL_LABEL: &str = "the backup";
 const REJOIN_HINT: &str = "it drops its own state and follows. If it is gone for good, demote and remove it.";
-
-/// What a repair or a restore does, or has done.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Recovery {
-    /// The store in which the state goes on.
-    #[serde(rename = "URL")]
-    pub url: String,
-    /// Whether changes that were acknowledged may be lost.
-    pub may_lose: bool,
-    /// Sentences for people: what the state is, what may be lost, and what becomes of the other nodes.
-    pub notes: Vec<String>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Backup {

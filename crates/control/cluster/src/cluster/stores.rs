@@ -2,61 +2,18 @@
 
 use super::Cluster;
 use crate::backend::key::StoreKey;
-use crate::config::store_spec::{EMBEDDED, StoreSpec};
 use crate::error::{Error, ErrorKind, Result};
 use crate::etcd::Tree;
 use crate::manager::Manager;
 use crate::request::Request;
 use futures_util::StreamExt;
-use gantry_model::id::NodeId;
-use serde::Serialize;
+use gantry_model::store::{EMBEDDED, ManagerInfo, StoreInfo, StoreSpec};
 use std::time::{Duration, Instant};
 
 /// How long the managers may take to start with a new store.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a manager that has lost the leader's answer waits for a sign that the state has moved.
 const LOST_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A cluster's store.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct StoreInfo {
-    /// `embedded`, or the address of the etcd.
-    #[serde(rename = "URL")]
-    pub url: String,
-    /// What the keys in etcd begin with; empty for the embedded store.
-    pub prefix: String,
-    /// Grows with each move, repair and restore.
-    pub generation: u64,
-    /// The managers, by their names.
-    pub managers: Vec<ManagerInfo>,
-}
-
-/// What one manager has of the store.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ManagerInfo {
-    /// Its id.
-    #[serde(rename = "NodeID")]
-    pub node_id: NodeId,
-    /// The name of its host.
-    pub hostname: String,
-    /// `host:port`.
-    pub addr: String,
-    /// Whether it leads.
-    pub leader: bool,
-    /// The index of the newest change that it has; 0 if it does not answer.
-    pub index: u64,
-    /// What is wrong with it; empty if nothing is.
-    pub error: String,
-}
-
-impl StoreInfo {
-    /// Whether a manager leads whose store takes writes.
-    pub fn works(&self) -> bool {
-        self.managers.iter().any(|manager| manager.leader && manager.error.is_empty())
-    }
-}
 
 async fn collect_info(manager: &Manager) -> Result<StoreInfo> {
     let (store, state) = (manager.store.description(), manager.store.read());

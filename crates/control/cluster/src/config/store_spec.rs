@@ -1,40 +1,11 @@
-//! A store as users name it: `embedded`, or the address of an etcd with what is needed to be let in.
+//! Parses the URL of a store: `embedded`, or the address of an etcd.
 
 use crate::error::{Error, Result};
-use serde::{Deserialize, Serialize};
-use std::fmt;
+use gantry_model::store::StoreSpec;
 use std::net::Ipv6Addr;
 
-/// The name of the managers' own Raft log.
-pub const EMBEDDED: &str = "embedded";
 const DEFAULT_PORT: u16 = 2379;
 const DEFAULT_PREFIX: &str = "/gantry";
-
-/// A store that a cluster is to use.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct StoreSpec {
-    /// `embedded`, or `etcd://HOST[:PORT],…[/PREFIX]`. `etcds://` asks for TLS even without certificates.
-    #[serde(rename = "URL")]
-    pub url: String,
-    /// The authorities that sign etcd's certificates, as PEM. If it is empty, the host's are used.
-    #[serde(rename = "CACert")]
-    pub ca_cert: String,
-    /// The managers' certificate for etcd, as PEM.
-    pub cert: String,
-    /// The key of that certificate, as PEM.
-    pub key: String,
-    /// The managers' user in etcd.
-    pub user: String,
-    /// The password of that user.
-    pub password: String,
-}
-
-impl fmt::Debug for StoreSpec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoreSpec").field("url", &self.url).finish_non_exhaustive()
-    }
-}
 
 /// Where an etcd is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,32 +18,27 @@ pub(crate) struct Address {
     pub tls: bool,
 }
 
-impl StoreSpec {
-    /// Whether it names the managers' own Raft log.
-    pub fn is_embedded(&self) -> bool {
-        self.url.is_empty() || self.url == EMBEDDED
-    }
-
+impl Address {
     /// The address of the etcd; `None` for the embedded store.
-    pub(crate) fn address(&self) -> Result<Option<Address>> {
-        if self.is_embedded() {
-            return match *self == (Self { url: self.url.clone(), ..Self::default() }) {
+    pub(crate) fn of(spec: &StoreSpec) -> Result<Option<Address>> {
+        if spec.is_embedded() {
+            return match *spec == (StoreSpec { url: spec.url.clone(), ..StoreSpec::default() }) {
                 true => Ok(None),
                 false => Err(Error::invalid("the embedded store takes no certificate and no user")),
             };
         }
         // The message must not repeat the password.
-        if self.url.contains('@') {
+        if spec.url.contains('@') {
             return Err(Error::invalid("the store's address holds a user: give it with --store-user"));
         }
-        let invalid = |reason: &str| Error::invalid(format!("invalid store {:?}: {reason}", self.url));
-        let Some((scheme @ ("etcd" | "etcds"), rest)) = self.url.split_once("://") else {
+        let invalid = |reason: &str| Error::invalid(format!("invalid store {:?}: {reason}", spec.url));
+        let Some((scheme @ ("etcd" | "etcds"), rest)) = spec.url.split_once("://") else {
             return Err(invalid("it is neither \"embedded\" nor etcd://HOST:PORT,…[/PREFIX]"));
         };
-        if self.cert.is_empty() != self.key.is_empty() {
+        if spec.cert.is_empty() != spec.key.is_empty() {
             return Err(invalid("--store-cert and --store-key belong together"));
         }
-        if self.user.is_empty() != self.password.is_empty() {
+        if spec.user.is_empty() != spec.password.is_empty() {
             return Err(invalid("a user needs a password, and a password a user"));
         }
         let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -87,7 +53,7 @@ impl StoreSpec {
         Ok(Some(Address {
             members: hosts.split(',').map(member).collect::<Result<_>>()?,
             prefix: prefix.to_owned(),
-            tls: scheme == "etcds" || !self.ca_cert.is_empty() || !self.cert.is_empty(),
+            tls: scheme == "etcds" || !spec.ca_cert.is_empty() || !spec.cert.is_empty(),
         }))
     }
 }
@@ -109,7 +75,7 @@ mod tests {
     use super::*;
 
     fn address(url: &str) -> Result<Option<Address>> {
-        StoreSpec { url: url.into(), ..StoreSpec::default() }.address()
+        Address::of(&StoreSpec { url: url.into(), ..StoreSpec::default() })
     }
 
     #[test]

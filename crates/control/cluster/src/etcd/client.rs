@@ -12,12 +12,13 @@ use super::proto::{
     WatchResponse,
 };
 use super::tls;
-use crate::config::store_spec::{Address, StoreSpec};
+use crate::config::store_spec::Address;
 use crate::error::{Error, Result, chain};
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::{cause_of, is_transport};
 use futures_util::stream::{self, StreamExt};
 use futures_util::{TryFutureExt, future};
+use gantry_model::store::StoreSpec;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -84,7 +85,7 @@ impl Connection {
 impl Client {
     /// A client that connects on its first use.
     pub fn new(spec: &StoreSpec) -> Result<Self> {
-        let address = spec.address()?.ok_or_else(|| Error::invalid("the embedded store is no etcd"))?;
+        let address = Address::of(spec)?.ok_or_else(|| Error::invalid("the embedded store is no etcd"))?;
         let tls = address.tls.then(|| tls::config(spec)).transpose()?;
         Ok(Self { shared: Arc::new(Shared { spec: spec.clone(), address, tls, last: Mutex::default() }) })
     }

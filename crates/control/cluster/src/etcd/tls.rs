@@ -1,8 +1,8 @@
 //! TLS to etcd, with the certificates that the user gave.
 
-use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
 use gantry_http_client::tls::{Trust, TrustError};
+use gantry_model::store::StoreSpec;
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -11,13 +11,14 @@
 
 use crate::backend::key::StoreKey;
 use crate::backend::{Seed, blocking, digest};
-use crate::config::store_spec::{EMBEDDED, StoreSpec};
+use crate::config::store_spec::Address;
 use crate::error::{Error, Result};
 use crate::etcd::{self, Access};
 use crate::identity::files::{self, remove};
 use crate::identity::keystore::Keystore;
 use crate::raft;
 use gantry_model::format;
+use gantry_model::store::{EMBEDDED, StoreSpec};
 use gantry_planner::State;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -41,7 +42,7 @@ pub struct Description {
 impl Description {
     /// The store that a user names. Its generation is not known yet.
     pub fn asked(spec: &StoreSpec, key: StoreKey) -> Result<Self> {
-        Ok(Self { generation: 0, etcd: spec.address()?.map(|_| Access { spec: spec.clone(), key }) })
+        Ok(Self { generation: 0, etcd: Address::of(spec)?.map(|_| Access { spec: spec.clone(), key }) })
     }
 
     /// The same place, for the generation that begins with this seed.

@@ -91,7 +91,7 @@ fn resolve<'s>(state: &State, spec: &'s ServiceSpec) -> Vec<(&'static str, &'s s
     let mut all = Vec::new();
     for target in targets(spec).filter(|target| !is_of_node(target)) {
         let found = find::network(state, target).ok();
-        let found = found.filter(|it| it.network.id == target || it.network.spec.name == target);
+        let found = found.filter(|it| it.network.id.as_str() == target || it.network.spec.name == target);
         let found = found.map(|it| Found {
             labels: it.network.spec.labels.clone(),
             created_at: it.network.created.parse().ok(),
@@ -122,7 +122,7 @@ fn targets(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
 /// A network of the node, or one that does not exist, keeps its name.
 fn network_id(state: &State, target: &str) -> String {
     let found = find::network(state, target).ok().filter(|_| !is_of_node(target));
-    found.map_or_else(|| target.to_owned(), |found| found.network.id.clone())
+    found.map_or_else(|| target.to_owned(), |found| found.network.id.to_string())
 }
 
 fn id_or_name<'s>(id: &'s str, name: &'s str) -> &'s str {

@@ -40,6 +40,7 @@ impl Resource for Window {
     const NOUN: &'static str = "maintenance window";
     const DESCRIPTION: &'static str = "Times at which nodes are drained";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
+    type Spec = Settings;
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {

@@ -3,16 +3,15 @@
 //! A new session begins with the states of all tasks. So nothing is lost with a connection, a manager or a leader.
 
 use super::capacity::Capacity;
-use super::report::{Progress, Report};
 use crate::amounts::{Amounts, Resource};
 use crate::maintenance::Window;
 use crate::state::State;
 use crate::table::Keyed;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Maintenance, Node};
+use gantry_model::offer::{Event, Offer, Progress, Report};
 use gantry_model::time::Time;
 use jiff::Timestamp;
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,56 +34,6 @@ pub struct SubscribeRequest {
     pub nano_cpus: i64,
     /// The same for bytes of memory.
     pub memory_bytes: i64,
-}
-
-/// Room on one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Offer {
-    /// Its id.
-    #[serde(rename = "ID")]
-    pub id: String,
-    /// The id of the node.
-    #[serde(rename = "NodeID")]
-    pub node_id: NodeId,
-    /// Its host name.
-    pub hostname: String,
-    /// Its labels.
-    pub labels: BTreeMap<String, String>,
-    /// Billionths of a CPU.
-    #[serde(rename = "NanoCPUs")]
-    pub nano_cpus: i64,
-    /// Bytes.
-    pub memory_bytes: i64,
-    /// Whether the node is reserved for the subscriber's owner.
-    pub reserved: bool,
-    /// The node's next maintenance.
-    pub maintenance: Option<Maintenance>,
-    /// When it is rescinded at the latest.
-    pub expires: Timestamp,
-}
-
-/// What a subscriber is told.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(tag = "Type", rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub enum Event {
-    /// The first event.
-    Subscribed {
-        /// All tasks that the scheduler has not acknowledged.
-        tasks: Vec<Report>,
-    },
-    /// There is room.
-    Offer(Offer),
-    /// An offer is no longer good.
-    Rescind {
-        /// Its id.
-        #[serde(rename = "ID")]
-        id: String,
-        /// Why.
-        reason: &'static str,
-    },
-    /// A task has a new state.
-    Update(Report),
 }
 
 /// What a subscriber has said about a node.
@@ -188,7 +137,7 @@ impl Session {
             jobs.extend(group.and_then(|group| ServiceId::parse(group.key()).ok()));
         }
         let report = |state: &State, job: &ServiceId| {
-            Report::for_service(state, &self.request.scheduler, state.service(job)?)
+            super::report::report(state, &self.request.scheduler, state.service(job)?)
         };
         let (mut gone, mut news) = (Vec::new(), Vec::new());
         for job in &jobs {

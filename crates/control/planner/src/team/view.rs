@@ -5,56 +5,13 @@ use super::admission::asked;
 use crate::amounts::{Amounts, Resource};
 use crate::quota::Quota;
 use crate::state::State;
-use gantry_resources::{Settings, from_value};
-use serde::Serialize;
+use gantry_model::team::{QuotaStatus, QuotaValues};
+use gantry_resources::from_value;
 use std::collections::BTreeMap;
 
-/// How an owner stands (`GET /gantry/quotas`).
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct QuotaStatus {
-    /// The name of the owner.
-    pub name: String,
-    /// Whether it has a quota. Otherwise only services name it.
-    pub has_quota: bool,
-    /// The quota as it was written.
-    pub settings: Settings,
-    /// The same as numbers; `None` means no limit.
-    pub limits: QuotaValues<Option<i64>>,
-    /// What its tasks hold now.
-    pub used: QuotaValues<i64>,
-    /// What the steady tasks of its services ask for.
-    pub asked: QuotaValues<i64>,
-    /// Its weight.
-    pub weight: u32,
-    /// Its part of the cluster's processors or memory, whichever is larger, from 0 to 1.
-    pub share: f64,
-    /// How many of its tasks wait for the quota or for a node.
-    pub waiting: u64,
-    /// Its services from before the quota that lack a limit.
-    pub unbounded: Vec<String>,
-}
-
-/// One figure for each thing that a quota limits.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct QuotaValues<T> {
-    /// Billionths of a CPU.
-    #[serde(rename = "NanoCPUs")]
-    pub nano_cpus: T,
-    /// Bytes.
-    pub memory_bytes: T,
-    /// Bytes.
-    pub storage_bytes: T,
-    /// Services and jobs.
-    pub services: T,
-}
-
-impl<T> QuotaValues<T> {
-    fn new(figure: impl Fn(Resource) -> T, services: T) -> Self {
-        let [nano_cpus, memory_bytes, storage_bytes] = Resource::ALL.map(figure);
-        Self { nano_cpus, memory_bytes, storage_bytes, services }
-    }
+fn quota_values<T>(value: impl Fn(Resource) -> T, services: T) -> QuotaValues<T> {
+    let [nano_cpus, memory_bytes, storage_bytes] = Resource::ALL.map(value);
+    QuotaValues { nano_cpus, memory_bytes, storage_bytes, services }
 }
 
 /// How one owner stands, if it has a quota or a service.
@@ -93,7 +50,7 @@ pub fn quota_statuses(state: &State) -> Vec<QuotaStatus> {
     let finish = |(mut standing, sum): (QuotaStatus, Amounts)| {
         standing.unbounded.sort();
         QuotaStatus {
-            asked: QuotaValues::new(|resource| sum.api_value(resource), standing.used.services),
+            asked: quota_values(|resource| sum.api_value(resource), standing.used.services),
             ..standing
         }
     };
@@ -107,11 +64,11 @@ fn status_from_indexes(state: &State, ledger: &Ledger, owner: &str) -> QuotaStat
     let narrow = |number: i128| i64::try_from(number).unwrap_or(i64::MAX);
     QuotaStatus {
         name: owner.to_owned(),
-        limits: QuotaValues::new(
+        limits: quota_values(
             |resource| quota.limit(resource).map(narrow),
             quota.services.map(|most| narrow(most.into())),
         ),
-        used: QuotaValues::new(|resource| used.api_value(resource), narrow(services.into())),
+        used: quota_values(|resource| used.api_value(resource), narrow(services.into())),
         weight: quota.weight,
         share: ledger.share(state, owner, Amounts::default()) * f64::from(quota.weight),
         ..QuotaStatus::default()

@@ -51,7 +51,7 @@ fn told(session: &mut Session, world: &World) -> Vec<String> {
         }
         Event::Rescind { id, reason } => format!("{id}: {reason}"),
         Event::Update(report) => format!("{} {:?}", report.name, report.state),
-        Event::Subscribed { .. } => unreachable!(),
+        Event::Subscribed { .. } | Event::Heartbeat | Event::Error { .. } => unreachable!(),
     };
     events(session, world).into_iter().map(words).collect()
 }

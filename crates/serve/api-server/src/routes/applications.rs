@@ -3,59 +3,46 @@
 use super::services::deploy;
 use super::settings::{missing, state};
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
-use axum::extract::Path;
+use crate::routing::Routes;
 use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_auth::{Principal, admission};
+use gantry_endpoints::applications::{
+    CancelDeployment, CreateOneOffContainer, GetSecretKey, InspectApplication,
+};
+use gantry_endpoints::internal::LockApplication;
 use gantry_engine::CreateRequest;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_http_server::ApiError;
 use gantry_model::container::ReadOnlyDepth;
-use gantry_model::service::ServiceSpec;
 use gantry_planner::application;
 use gantry_rbac::{Kind, Verb};
 use gantry_resources::Resource;
-use gantry_resources::application::Application;
-use http::StatusCode;
-use serde::Deserialize;
+use gantry_resources::application::{Application, ApplicationStatus, SecretKey};
 use std::collections::BTreeMap;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/applications/{name}", get(inspect))
-        .route("/gantry/applications/{name}/secret-key", get(secret_key))
-        .route("/gantry/applications/{name}/check", post(deploy::check))
-        .route("/gantry/applications/{name}/deploy", post(deploy::submit))
-        .route("/gantry/applications/{name}/cancel", post(cancel))
-        .route("/gantry/applications/{name}/lock", post(refuse_old_client))
-        .route("/gantry/services/containers", post(create))
-}
-
-/// Body of `POST /gantry/services/containers`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct OneOffBody {
-    /// The service whose containers this one is like.
-    service: ServiceSpec,
-    /// What differs, as in `POST /containers/create`.
-    container: CreateBody,
-    /// Whether it has the service's names in its networks, too.
-    use_aliases: bool,
+        .endpoint(inspect)
+        .endpoint(secret_key)
+        .endpoint(deploy::check)
+        .endpoint(deploy::submit)
+        .endpoint(cancel)
+        .endpoint(refuse_old_client)
+        .endpoint(create)
 }
 
 /// Creates a container that is like those of a service, but belongs to no task.
 async fn create(
     daemon: Shared,
     principal: Principal,
-    call: RequestContext,
-    Json(mut body): Json<OneOffBody>,
-) -> Reply {
+    CreateOneOffContainer { name, mut body }: CreateOneOffContainer,
+) -> Result<CreateResponse, ApiError> {
     if !body.use_aliases {
         body.service.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
     }
     let CreateBody { config, host_config, .. } = body.container;
     let asked = CreateRequest {
-        name: call.query.text("name").map(str::to_owned),
+        name,
         image_id: None,
         platform: None,
         spec: gantry_api::config::spec(config, host_config, ReadOnlyDepth::All)?,
@@ -80,36 +67,48 @@ async fn create(
     let request = request.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
     let answer = CreateResponse { id: created.id.to_string(), warnings: created.warnings };
-    stream::with_status(StatusCode::CREATED, &answer)
+    Ok(answer)
 }
 
 /// Returns the status of the recent deployments.
-async fn inspect(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+async fn inspect(
+    daemon: Shared,
+    principal: Principal,
+    InspectApplication { name }: InspectApplication,
+) -> Result<ApplicationStatus, ApiError> {
     let state = state(&daemon).await?;
     let found = state.resources().get::<Application>(&name).ok_or_else(|| missing::<Application>(&name))?;
     admission::application::require(&principal, &state, &name, Verb::Read)?;
-    stream::json(&application::with_progress(&state, found, daemon.cluster.now()))
+    Ok(application::with_progress(&state, found, daemon.cluster.now()))
 }
 
-async fn secret_key(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+async fn secret_key(
+    daemon: Shared,
+    principal: Principal,
+    GetSecretKey { name }: GetSecretKey,
+) -> Result<SecretKey, ApiError> {
     let state = state(&daemon).await?;
     principal.require_some(Verb::Create, Kind::Secret)?;
     admission::application::require(&principal, &state, &name, Verb::Update)?;
-    stream::json(&application::secret_key(&state, &name))
+    Ok(application::secret_key(&state, &name))
 }
 
 /// Cancels the running deployment, if there is one.
-async fn cancel(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+async fn cancel(
+    daemon: Shared,
+    principal: Principal,
+    CancelDeployment { name }: CancelDeployment,
+) -> Result<(), ApiError> {
     principal.audit_event.is_about("cancel", Application::KIND, &name);
     admission::application::require(&principal, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
     let user = principal.name();
     daemon.cluster.update_status::<Application>(&name, |_, status| status.cancel(&user)).await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
 /// Clients of cluster feature version 0 deploy by themselves, and go on without a lock after a 404. They see no
 /// releases here, so they would remove the secrets that those need.
-async fn refuse_old_client(Path(name): Path<String>) -> Reply {
+async fn refuse_old_client(LockApplication { name }: LockApplication) -> Result<(), ApiError> {
     Err(ApiError::bad_request(format!(
         "change application {name}: this client is older than the cluster's leader: upgrade it"
     )))

@@ -8,36 +8,50 @@ mod sockets;
 mod tokens;
 mod users;
 
-use crate::routing::{Routes, delete, get, post, put};
+use crate::routing::Routes;
+use gantry_endpoints::auth::{
+    CreateGroup, CreateRole, InspectGroup, InspectProvider, InspectRole, InspectUser, ListGroups,
+    ListProviders, ListRoles, ListUsers, RemoveProvider, RemoveRole, UpdateGroup, UpdateRole, UpdateUser,
+};
 use gantry_rbac::record::{Group, Provider, Role, User};
 use records::{create, inspect, list, remove, update};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/users", get(list::<User>).post(users::create))
-        .route("/gantry/users/{name}", get(inspect::<User>).put(update::<User>).delete(users::remove))
-        .route("/gantry/users/{name}/password", put(users::set_password))
-        .route("/gantry/groups", get(list::<Group>).post(create::<Group>))
-        .route(
-            "/gantry/groups/{name}",
-            get(inspect::<Group>).put(update::<Group>).delete(users::remove_group),
-        )
-        .route("/gantry/roles", get(list::<Role>).post(create::<Role>))
-        .route("/gantry/roles/{name}", get(inspect::<Role>).put(update::<Role>).delete(remove::<Role>))
-        .route("/gantry/providers", get(list::<Provider>).post(providers::create))
-        .route(
-            "/gantry/providers/{name}",
-            get(inspect::<Provider>).put(providers::update).delete(remove::<Provider>),
-        )
-        .route("/gantry/sockets", get(sockets::list).post(sockets::create))
-        .route("/gantry/sockets/{name}", get(sockets::inspect).put(sockets::update).delete(sockets::remove))
-        .route("/gantry/tokens", get(tokens::list).post(tokens::create))
-        .route("/gantry/tokens/{name}", delete(tokens::remove))
-        .route("/gantry/login", post(tokens::login))
-        .route("/gantry/login/begin", post(providers::begin))
-        .route("/gantry/login/finish", post(providers::finish))
-        .route("/gantry/whoami", get(access_review::whoami))
-        .route("/gantry/can-i", get(access_review::can_i))
-        .route("/gantry/audit", get(audit::read))
+        .endpoint(|daemon, _: ListUsers| list::<User>(daemon))
+        .endpoint(users::create)
+        .endpoint(|daemon, it: InspectUser| inspect::<User>(daemon, it.name))
+        .endpoint(|daemon, audit, it: UpdateUser| update(daemon, audit, it.name, it.version, it.body))
+        .endpoint(users::remove)
+        .endpoint(users::set_password)
+        .endpoint(|daemon, _: ListGroups| list::<Group>(daemon))
+        .endpoint(|daemon, audit, it: CreateGroup| create(daemon, audit, it.body))
+        .endpoint(|daemon, it: InspectGroup| inspect::<Group>(daemon, it.name))
+        .endpoint(|daemon, audit, it: UpdateGroup| update(daemon, audit, it.name, it.version, it.body))
+        .endpoint(users::remove_group)
+        .endpoint(|daemon, _: ListRoles| list::<Role>(daemon))
+        .endpoint(|daemon, audit, it: CreateRole| create(daemon, audit, it.body))
+        .endpoint(|daemon, it: InspectRole| inspect::<Role>(daemon, it.name))
+        .endpoint(|daemon, audit, it: UpdateRole| update(daemon, audit, it.name, it.version, it.body))
+        .endpoint(|daemon, audit, it: RemoveRole| remove::<Role>(daemon, audit, it.name))
+        .endpoint(|daemon, _: ListProviders| list::<Provider>(daemon))
+        .endpoint(providers::create)
+        .endpoint(|daemon, it: InspectProvider| inspect::<Provider>(daemon, it.name))
+        .endpoint(providers::update)
+        .endpoint(|daemon, audit, it: RemoveProvider| remove::<Provider>(daemon, audit, it.name))
+        .endpoint(sockets::list)
+        .endpoint(sockets::create)
+        .endpoint(sockets::inspect)
+        .endpoint(sockets::update)
+        .endpoint(sockets::remove)
+        .endpoint(tokens::list)
+        .endpoint(tokens::create)
+        .endpoint(tokens::remove)
+        .endpoint(tokens::login)
+        .endpoint(providers::begin)
+        .endpoint(providers::finish)
+        .endpoint(access_review::whoami)
+        .endpoint(access_review::can_i)
+        .endpoint(audit::read)
 }

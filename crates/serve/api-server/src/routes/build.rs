@@ -22,6 +22,7 @@ use gantry_build_service::classic::{self, BuildParams, ContextSource};
 use gantry_build_service::local::{self, Source};
 use gantry_builder::{CacheRecord, PruneRequest, StorageLimits};
 use gantry_buildkit::{HttpBuildEvent, HttpBuildRequest, Server, SessionHandshake};
+use gantry_endpoints::images::{BuildFromArchives, BuildLocal};
 use gantry_http_server::hijack::Hijack;
 use gantry_http_server::peer::PeerPid;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, progress, stream};
@@ -46,8 +47,8 @@ pub(super) fn routes() -> Routes {
         .route("/build", post(build))
         .route("/build/cancel", post(cancel))
         .route("/build/prune", post(prune))
-        .route("/gantry/build", post(build_local))
-        .route("/gantry/build/archive", post(build_sent))
+        .raw_endpoint::<BuildLocal, _>(build_local)
+        .raw_endpoint::<BuildFromArchives, _>(build_sent)
 }
 
 /// `POST /grpc`: the client calls the builder.
@@ -230,7 +231,8 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let until = ["until", "unused-for"].into_iter().find_map(|name| filters.one(name)).unwrap_or("");
     let unused_since = parse_bound(until, Timestamp::now())?;
     let wanted = known[1..7].iter().filter_map(|name| Some(format!("{name}={}", filters.one(name)?)));
-    let filter = Filter::parse(&[wanted.collect::<Vec<_>>().join(",")]).map_err(ApiError::bad_request)?;
+    let filter = Filter::parse(&[wanted.collect::<Vec<_>>().join(",")])
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
     let number = |name: &str| call.query.number::<u64>(name).map(Option::unwrap_or_default);
     let reserved = number("keep-storage")?.max(number("reserved-space")?);
     let limits =

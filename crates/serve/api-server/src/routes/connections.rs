@@ -3,53 +3,19 @@
 //! The kernel's tables of sockets tell it. Connections that have just ended stay there for a minute.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get};
-use gantry_http_server::{ApiError, Reply, stream};
+use crate::routing::Routes;
+use gantry_endpoints::monitoring::{ConnectionCount, Connections, ContainerConnections, ListConnections};
+use gantry_http_server::ApiError;
 use gantry_model::container::ContainerStatus;
-use gantry_model::id::ContainerId;
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The endpoint.
 pub(super) fn routes() -> Routes {
-    Routes::default().route("/gantry/connections", get(connections))
+    Routes::default().endpoint(connections)
 }
 
-/// Whom a container calls, and who calls it.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ContainerConnections {
-    #[serde(rename = "ContainerID")]
-    container_id: ContainerId,
-    name: String,
-    /// Its service, if it belongs to one.
-    #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
-    service_id: Option<String>,
-    #[serde(flatten)]
-    talks: Connections,
-}
-
-/// The connections of a container. Of one that has ended, only the side that closed it first still knows.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Connections {
-    /// Those that it has opened: the others' addresses and ports.
-    calls: Vec<ConnectionCount>,
-    /// Those that others have opened: their addresses, and the container's ports.
-    called_by: Vec<ConnectionCount>,
-}
-
-/// Connections to one address and port.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ConnectionCount {
-    address: IpAddr,
-    port: u16,
-    count: usize,
-}
-
-async fn connections(daemon: Shared) -> Reply {
+async fn connections(daemon: Shared, _: ListConnections) -> Result<Vec<ContainerConnections>, ApiError> {
     let running = daemon.engine.containers.list().into_iter();
     let running: Vec<_> = running.filter(|view| view.state.status == ContainerStatus::Running).collect();
     let read = gantry_task::spawn_blocking(move || {
@@ -60,14 +26,18 @@ async fn connections(daemon: Shared) -> Reply {
                 service_id: view.spec.program.labels.get("com.docker.swarm.service.id").cloned(),
                 container_id: view.id,
                 name: view.name,
-                talks: parse_connections(&tables),
+                connections: parse_connections(&tables),
             }
         };
-        running.into_iter().map(caller).filter(|one| one.talks != Connections::default()).collect::<Vec<_>>()
+        running
+            .into_iter()
+            .map(caller)
+            .filter(|one| one.connections != Connections::default())
+            .collect::<Vec<_>>()
     });
     let callers =
         read.await.map_err(|error| ApiError::internal(format!("read the tables of sockets: {error}")))?;
-    stream::json(&callers)
+    Ok(callers)
 }
 
 /// The connections in the tables of sockets. Others have opened those at whose local port somebody listens.

@@ -1,29 +1,30 @@
-//! `gantry dashboard`'s way in.
-//!
-//! `POST /gantry/panel/link`: a link for one log-in as the client. `POST /gantry/panel/connect`: the connection becomes one to the panel.
-//! `POST /gantry/panel/end`: ends a session that another manager has ended.
+//! The endpoints through which `gantry dashboard` reaches the dashboard.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, post};
+use crate::routing::Routes;
 use axum::Extension;
 use gantry_auth::Principal;
 use gantry_dashboard::AccessMode;
+use gantry_endpoints::internal::{
+    ConnectToDashboard, CreateDashboardLink, DashboardLink, EndDashboardSession,
+};
 use gantry_http_server::peer::Client;
-use gantry_http_server::{ApiError, Hijack, Reply, RequestContext, stream};
+use gantry_http_server::{ApiError, Hijack, Reply};
 use gantry_rbac::Identity;
-use http::StatusCode;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default()
-        .route("/gantry/panel/link", post(link))
-        .route("/gantry/panel/connect", post(connect))
-        .route("/gantry/panel/end", post(end))
+    Routes::default().endpoint(link).raw_endpoint::<ConnectToDashboard, _>(connect).endpoint(end)
 }
 
-async fn link(daemon: Shared, principal: Principal, Extension(client): Extension<Client>) -> Reply {
+async fn link(
+    daemon: Shared,
+    principal: Principal,
+    Extension(client): Extension<Client>,
+    _: CreateDashboardLink,
+) -> Result<DashboardLink, ApiError> {
     principal.audit_event.is_about("link", "panel", "");
-    stream::json(&serde_json::json!({ "Token": daemon.dashboard.access.link(&principal, &client)? }))
+    Ok(DashboardLink { token: daemon.dashboard.access.link(&principal, &client)? })
 }
 
 /// The connection has no rights: each request on it needs a session. Its guesses count as the client's.
@@ -36,11 +37,8 @@ async fn connect(axum::extract::State(daemon): Shared, principal: Principal, hij
     hijack.upgrade("tcp", async move |client| gantry_dashboard::serve(router, client).await)
 }
 
-async fn end(daemon: Shared, call: RequestContext) -> Reply {
-    let until = call.query.text("until").and_then(|text| text.parse().ok());
-    let (Some(id), Some(until)) = (call.query.text("id"), until) else {
-        return Err(ApiError::bad_request("id and until are needed"));
-    };
-    daemon.dashboard.access.end(id, until);
-    stream::empty(StatusCode::NO_CONTENT)
+async fn end(daemon: Shared, EndDashboardSession { id, until }: EndDashboardSession) -> Result<(), ApiError> {
+    let until = until.ok_or_else(|| ApiError::bad_request("parameter until is missing"))?;
+    daemon.dashboard.access.end(&id, until);
+    Ok(())
 }

@@ -2,13 +2,14 @@
 
 use super::containers::lifecycle_size;
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::{Params, Routes, get, post};
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request};
 use bytes::Bytes;
 use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
 use gantry_auth::{PinnedId, Principal};
+use gantry_endpoints::node::OpenTerminal;
 use gantry_engine::error::Conflict;
 use gantry_engine::{ExecSpec, ExecStart, ExecView, Processes};
 use gantry_http_server::websocket::{Handshake, Payload};
@@ -24,7 +25,7 @@ pub(super) fn routes() -> Routes {
         .route("/exec/{id}/start", post(start))
         .route("/exec/{id}/resize", post(resize))
         .route("/exec/{id}/json", get(inspect))
-        .route("/gantry/exec/{id}/terminal", get(terminal))
+        .raw_endpoint::<OpenTerminal, _>(terminal)
 }
 
 async fn create(
@@ -98,13 +99,12 @@ async fn start(
 /// Starts an exec whose stdio are the frames of a WebSocket, for web pages with a terminal.
 async fn terminal(
     daemon: Shared,
-    Path(id): Path<String>,
-    call: RequestContext,
+    Params(OpenTerminal { id, h, w }): Params<OpenTerminal>,
     headers: HeaderMap,
     hijack: Hijack,
 ) -> Reply {
     let handshake = Handshake::read(&headers, Payload::Binary)?;
-    let console_size = Some(lifecycle_size(&call)?).filter(|size| *size != (0, 0));
+    let console_size = Some((h.unwrap_or(0), w.unwrap_or(0))).filter(|size| *size != (0, 0));
     let id = Processes::parse_id(&id)?;
     let started = daemon.engine.processes.start(&id, ExecStart::Attached { console_size }).await?;
     let attachment = started.ok_or_else(|| ApiError::internal("the exec was started without its stdio"))?;

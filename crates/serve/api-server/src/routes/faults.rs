@@ -3,39 +3,51 @@
 mod operations;
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::{Input, Params, Routes};
 use axum::extract::Path;
 use gantry_auth::Principal;
+use gantry_endpoints::faults::{
+    ALL, ActiveInjections, CreateFault, CreatedFault, GetFaultReport, InspectFault, ListFaults,
+    ListInjections, RemoveFault, StopFault,
+};
+use gantry_endpoints::internal::{
+    GetInjectionRecord, RemoveInjectionRecord, SetInjections, StopInjections, SurveyInjections,
+};
 use gantry_executor::faults::injections;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
-use gantry_model::fault::{FaultSpec, InjectionRequest};
+use gantry_http_server::{ApiError, Json, Reply, stream};
+use gantry_model::fault::{Fault, InjectionRequest, Outcome, Report};
 use gantry_model::id::ResourceId;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use jiff::SignedDuration;
 use operations::OnNameConflict;
-use serde_json::json;
 
 /// The filters for lists of faults.
 const FILTERS: [&str; 3] = ["label", "name", "state"];
-/// In place of a name, which never begins like this.
-const ALL: &str = "_all";
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/faults", get(list).post(create))
-        .route("/gantry/faults/{name}", get(inspect).delete(remove))
-        .route("/gantry/faults/{name}/stop", post(stop))
-        .route("/gantry/faults/{name}/report", get(report))
-        .route("/gantry/injections", get(active_injections).put(reconcile))
-        .route("/gantry/injections/survey", get(inventory))
-        .route("/gantry/injections/stop", post(stop_here))
-        .route("/gantry/injections/records/{id}", get(record).delete(forget))
+        .endpoint(list)
+        .raw_endpoint::<CreateFault, _>(create)
+        .endpoint(inspect)
+        .endpoint(remove)
+        .endpoint(stop)
+        .endpoint(report)
+        .endpoint(active_injections)
+        .raw_endpoint::<SetInjections, _>(reconcile)
+        .raw_endpoint::<SurveyInjections, _>(inventory)
+        .endpoint(stop_here)
+        .raw_endpoint::<GetInjectionRecord, _>(record)
+        .endpoint(forget)
 }
 
-async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
-    let filters = call.query.filters()?.only(&FILTERS)?;
+async fn list(
+    daemon: Shared,
+    principal: Principal,
+    ListFaults { filters }: ListFaults,
+) -> Result<Vec<Fault>, ApiError> {
+    let filters = filters.only(&FILTERS)?;
     let all = operations::all(&daemon).await?.into_iter().map(|fault| fault.view(daemon.cluster.now()));
     let wanted = all.filter(|fault| {
         filters.part("name", &fault.spec.name)
@@ -43,40 +55,41 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
             && filters.labels(&fault.spec.labels)
             && principal.may(&Operation::on_all(Verb::Read, Kind::Fault))
     });
-    stream::json(&wanted.collect::<Vec<_>>())
+    Ok(wanted.collect())
 }
 
-/// With `check=1` nothing is created. With `replace=1` a fault of this name that is over goes.
-async fn create(daemon: Shared, call: RequestContext, Json(spec): Json<FaultSpec>) -> Reply {
-    let namesake =
-        if call.query.strict_flag("replace")? { OnNameConflict::Goes } else { OnNameConflict::Stays };
-    if call.query.strict_flag("check")? {
+async fn create(
+    daemon: Shared,
+    Input(CreateFault { check, replace, body: spec }): Input<CreateFault>,
+) -> Reply {
+    let namesake = if replace { OnNameConflict::Goes } else { OnNameConflict::Stays };
+    if check {
         operations::check(&daemon, &spec, namesake).await?;
         return stream::empty(StatusCode::NO_CONTENT);
     }
     let id = operations::create(&daemon, &spec, namesake).await?;
-    stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
+    stream::with_status(StatusCode::CREATED, &CreatedFault { id })
 }
 
-async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&operations::find(&daemon, &name).await?.1.view(daemon.cluster.now()))
+async fn inspect(daemon: Shared, InspectFault { name }: InspectFault) -> Result<Fault, ApiError> {
+    Ok(operations::find(&daemon, &name).await?.1.view(daemon.cluster.now()))
 }
 
-async fn remove(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&operations::remove(&daemon, &name).await?)
+async fn remove(daemon: Shared, RemoveFault { name }: RemoveFault) -> Result<Outcome, ApiError> {
+    operations::remove(&daemon, &name).await
 }
 
-async fn stop(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&operations::stop(&daemon, Some(name.as_str()).filter(|name| *name != ALL)).await?)
+async fn stop(daemon: Shared, StopFault { name }: StopFault) -> Result<Outcome, ApiError> {
+    operations::stop(&daemon, Some(name.as_str()).filter(|name| *name != ALL)).await
 }
 
-async fn report(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&operations::report(&daemon, &name).await?)
+async fn report(daemon: Shared, GetFaultReport { name }: GetFaultReport) -> Result<Report, ApiError> {
+    operations::report(&daemon, &name).await
 }
 
-async fn active_injections(daemon: Shared) -> Reply {
+async fn active_injections(daemon: Shared, _: ListInjections) -> Result<ActiveInjections, ApiError> {
     let (injections, warnings) = operations::active_injections(&daemon).await;
-    stream::json(&json!({ "Injections": injections, "Warnings": warnings }))
+    Ok(ActiveInjections { injections, warnings })
 }
 
 async fn reconcile(daemon: Shared, Json(orders): Json<InjectionRequest>) -> Reply {
@@ -88,18 +101,19 @@ async fn reconcile(daemon: Shared, Json(orders): Json<InjectionRequest>) -> Repl
     )
 }
 
-async fn inventory(daemon: Shared, call: RequestContext) -> Reply {
-    let age = call.query.all("age").find_map(|millis| millis.parse().ok()).map(SignedDuration::from_millis);
-    stream::json(
-        &injections::inventory(&daemon.faults, &call.query.all("label").collect(), age.unwrap_or_default())
-            .await,
-    )
+async fn inventory(
+    daemon: Shared,
+    Params(SurveyInjections { label, age }): Params<SurveyInjections>,
+) -> Reply {
+    let (keys, age) =
+        (label.iter().map(String::as_str).collect(), SignedDuration::from_millis(age.unwrap_or(0)));
+    stream::json(&injections::inventory(&daemon.faults, &keys, age).await)
 }
 
-async fn stop_here(daemon: Shared, call: RequestContext) -> Reply {
-    let faults = call.query.all("fault").map(id).collect::<Result<_, _>>()?;
+async fn stop_here(daemon: Shared, StopInjections { fault }: StopInjections) -> Result<(), ApiError> {
+    let faults = fault.iter().map(|fault| id(fault)).collect::<Result<_, _>>()?;
     daemon.faults.injections.stop(&faults).await;
-    stream::json(&())
+    Ok(())
 }
 
 async fn record(daemon: Shared, Path(fault): Path<String>) -> Reply {
@@ -109,12 +123,12 @@ async fn record(daemon: Shared, Path(fault): Path<String>) -> Reply {
     )
 }
 
-async fn forget(daemon: Shared, Path(fault): Path<String>) -> Reply {
+async fn forget(
+    daemon: Shared,
+    RemoveInjectionRecord { id: fault }: RemoveInjectionRecord,
+) -> Result<(), ApiError> {
     let removed = daemon.faults.injections.forget(&id(&fault)?).await;
-    stream::json(
-        &removed
-            .map_err(|error| ApiError::internal(format!("remove the record of fault {fault}: {error}")))?,
-    )
+    removed.map_err(|error| ApiError::internal(format!("remove the record of fault {fault}: {error}")))
 }
 
 fn id(text: &str) -> Result<ResourceId, ApiError> {

@@ -1,61 +1,34 @@
-//! `GET /gantry/gc`: what a collection would remove, what stays, and why. `POST` collects. With `all=1` the disk
-//! counts as full.
+//! The endpoints for garbage collection.
 
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get};
+use crate::routing::Routes;
+use gantry_endpoints::node::{GcDecision, GcEntry, GcReport, PreviewGc, RunGc};
 use gantry_gc::{Disposition, GcError, Kind, ReclaimTarget, Report, Verdict};
-use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_http_server::ApiError;
 use gantry_model::error::chain;
-use jiff::Timestamp;
-use serde::Serialize;
 use std::sync::Arc;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default().route("/gantry/gc", get(forecast).post(collect))
+    Routes::default().endpoint(forecast).endpoint(collect)
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct GcResponse {
-    enabled: bool,
-    disk_size: u64,
-    disk_used: u64,
-    high: u64,
-    low: u64,
-    things: Vec<Entry>,
+async fn forecast(daemon: Shared, PreviewGc { all }: PreviewGc) -> Result<GcReport, ApiError> {
+    answer(&daemon, gantry_gc::forecast(&daemon.collector, reclaim_target(&daemon, all)).await)
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Entry {
-    kind: Kind,
-    #[serde(rename = "ID")]
-    id: String,
-    name: String,
-    size: u64,
-    last_used: Timestamp,
-    fate: &'static str,
-    #[serde(rename = "Why")]
-    reason: String,
+async fn collect(daemon: Shared, RunGc { all }: RunGc) -> Result<GcReport, ApiError> {
+    answer(&daemon, gantry_gc::collect(Arc::clone(&daemon.collector), reclaim_target(&daemon, all)).await)
 }
 
-async fn forecast(daemon: Shared, call: RequestContext) -> Reply {
-    answer(&daemon, gantry_gc::forecast(&daemon.collector, reclaim_target(&daemon, &call)).await)
+fn reclaim_target(daemon: &Daemon, all: bool) -> ReclaimTarget {
+    if all { ReclaimTarget::Everything } else { gantry_gc::watermarks(&daemon.collector) }
 }
 
-async fn collect(daemon: Shared, call: RequestContext) -> Reply {
-    answer(&daemon, gantry_gc::collect(Arc::clone(&daemon.collector), reclaim_target(&daemon, &call)).await)
-}
-
-fn reclaim_target(daemon: &Daemon, call: &RequestContext) -> ReclaimTarget {
-    if call.query.flag("all") { ReclaimTarget::Everything } else { gantry_gc::watermarks(&daemon.collector) }
-}
-
-fn answer(daemon: &Daemon, report: Result<Report, GcError>) -> Reply {
+fn answer(daemon: &Daemon, report: Result<Report, GcError>) -> Result<GcReport, ApiError> {
     let Report { disk, verdicts } = report.map_err(|error| ApiError::internal(chain(&error)))?;
     let settings = daemon.collector.settings();
-    stream::json(&GcResponse {
+    Ok(GcReport {
         enabled: settings.is_enabled,
         disk_size: disk.size,
         disk_used: disk.used(),
@@ -65,19 +38,25 @@ fn answer(daemon: &Daemon, report: Result<Report, GcError>) -> Reply {
     })
 }
 
-fn entry(Verdict { resource, fate, bytes }: Verdict) -> Entry {
-    let word = match fate {
-        Disposition::Goes(_) => "goes",
-        Disposition::CouldGo => "could go",
-        Disposition::Stays(_) => "stays",
+fn entry(Verdict { resource, fate, bytes }: Verdict) -> GcEntry {
+    let decision = match fate {
+        Disposition::Goes(_) => GcDecision::Remove,
+        Disposition::CouldGo => GcDecision::Removable,
+        Disposition::Stays(_) => GcDecision::Keep,
     };
-    Entry {
-        kind: resource.kind,
+    GcEntry {
+        kind: match resource.kind {
+            Kind::Container => "container",
+            Kind::Volume => "volume",
+            Kind::Image => "image",
+            Kind::BuildCache => "build-cache",
+        }
+        .to_owned(),
         id: resource.id,
         name: resource.name,
         size: bytes,
         last_used: resource.used,
-        fate: word,
+        fate: decision,
         reason: fate.reason(),
     }
 }

@@ -2,17 +2,18 @@
 //! `container`, `service` or `volume` (its size), and `span=hour|day|now`.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get};
-use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use crate::routing::Routes;
+use gantry_endpoints::monitoring::{Charts, GetUsageHistory};
+use gantry_http_server::ApiError;
 use gantry_monitoring::history::{Subject, TimeRange};
 
 /// The endpoint.
 pub(super) fn routes() -> Routes {
-    Routes::default().route("/gantry/history", get(history))
+    Routes::default().endpoint(history)
 }
 
-async fn history(daemon: Shared, call: RequestContext) -> Reply {
-    let span = match call.query.text("span").unwrap_or("hour") {
+async fn history(daemon: Shared, request: GetUsageHistory) -> Result<Charts, ApiError> {
+    let span = match request.span.as_deref().unwrap_or("hour") {
         "hour" => TimeRange::Hour,
         "day" => TimeRange::Day,
         "now" => TimeRange::Now,
@@ -21,12 +22,10 @@ async fn history(daemon: Shared, call: RequestContext) -> Reply {
             return Err(ApiError::bad_request(message));
         }
     };
-    let subject = match (call.query.text("container"), call.query.text("service")) {
-        (Some(name), _) => Subject::Container(daemon.engine.containers.get(name)?.id.to_string()),
-        (None, Some(service)) => Subject::Service(service.to_owned()),
-        (None, None) => {
-            call.query.text("volume").map_or(Subject::Node, |name| Subject::Volume(name.to_owned()))
-        }
+    let subject = match (request.container, request.service) {
+        (Some(name), _) => Subject::Container(daemon.engine.containers.get(&name)?.id.to_string()),
+        (None, Some(service)) => Subject::Service(service),
+        (None, None) => request.volume.map_or(Subject::Node, Subject::Volume),
     };
-    stream::json(&daemon.monitor.history.charts(&subject, span))
+    Ok(daemon.monitor.history.charts(&subject, span))
 }

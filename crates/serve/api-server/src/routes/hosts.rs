@@ -1,39 +1,21 @@
 //! `GET /gantry/hosts`: the host names for which the front door answers, as the managers know them.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get};
+use crate::routing::Routes;
 use gantry_auth::Principal;
 use gantry_auth::resource::sees_service;
+use gantry_endpoints::applications::{IngressRoute, ListRoutes};
 use gantry_executor::certificates::certificates;
-use gantry_http_server::{Reply, stream};
+use gantry_http_server::ApiError;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
 use gantry_planner::assignment::http_ingress_services;
 use gantry_resources::certificate::Certificate;
 use gantry_router::labels::{self, NamedMiddlewares};
-use serde::Serialize;
 
 /// The endpoint.
 pub(super) fn routes() -> Routes {
-    Routes::default().route("/gantry/hosts", get(list))
-}
-
-/// One route.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Row {
-    /// What it takes, in the words of the labels.
-    route: String,
-    service: String,
-    /// The port of the containers.
-    port: u16,
-    /// How many tasks accept requests.
-    tasks: usize,
-    /// The end of the certificate's time, in seconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    certificate_until: Option<i64>,
-    /// Why nobody gets an answer, or no certificate.
-    trouble: String,
+    Routes::default().endpoint(list)
 }
 
 /// What the last task of a service without tasks has complained about.
@@ -43,7 +25,7 @@ fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
     Some(format!("no task runs: {}", last.status.err))
 }
 
-async fn list(daemon: Shared, principal: Principal) -> Reply {
+async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec<IngressRoute>, ApiError> {
     let state = daemon.cluster.state().await?;
     let services = http_ingress_services(&state);
     let named = NamedMiddlewares::from_services(services.iter().map(|service| &**service));
@@ -63,7 +45,7 @@ async fn list(daemon: Shared, principal: Principal) -> Reply {
             let trouble =
                 route.closed.or_else(|| no_certificate.map(|certificate| certificate.status.error.clone()));
             let trouble = trouble.or_else(|| why_no_task(&state, service));
-            rows.push(Row {
+            rows.push(IngressRoute {
                 port: service.port(route.target.port),
                 service: service.name.clone(),
                 tasks: service.tasks.len(),
@@ -74,5 +56,5 @@ async fn list(daemon: Shared, principal: Principal) -> Reply {
         }
     }
     rows.sort_by(|a, b| a.route.cmp(&b.route));
-    stream::json(&rows)
+    Ok(rows)
 }

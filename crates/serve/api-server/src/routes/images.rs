@@ -44,9 +44,10 @@ pub(super) fn routes() -> Routes {
         .route("/images/prune", post(prune))
         .route("/images/{*rest}", any(by_name))
         .route("/distribution/{*rest}", get(transfer::distribution))
-        .route("/gantry/signatures", get(verify::verify))
-        .route("/gantry/artifacts", get(artifact::pull).post(artifact::push))
         .route("/commit", post(transfer::commit))
+        .endpoint(verify::verify)
+        .endpoint(artifact::pull)
+        .endpoint(artifact::push)
 }
 
 /// Dispatches requests for one image by method and the last part of the path.

@@ -2,23 +2,24 @@
 
 use super::tasks::log_stream;
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
-use axum::extract::Path;
+use crate::routing::{Params, Routes};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use gantry_auth::resource::sees_service;
 use gantry_auth::{PinnedId, Principal};
 use gantry_cluster::{Cluster, LogMessage, LogMessages};
+use gantry_endpoints::jobs::{
+    InspectJob, InspectJobRun, JobRunGraph, JobRunLogs, ListJobRuns, ListJobs, NextJobTimes, PauseJob,
+    PreviewSchedule, RemoveJob, ResumeJob, RunJob, StopJob,
+};
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 use gantry_model::id::TaskId;
-use gantry_model::job::{Job, JobAction, Run, RunId, RunState};
+use gantry_model::job::{Job, JobAction, Run, RunId, RunState, UpcomingTime};
 use gantry_model::service::Service;
 use gantry_planner::schedule::{self, Timetable};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find, job};
-use http::StatusCode;
 use jiff::Timestamp;
-use serde_json::json;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -30,23 +31,27 @@ const UPCOMING_LIMITS: (usize, usize) = (10, 1000);
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/jobs", get(list))
-        .route("/gantry/jobs/{id}", get(inspect).delete(remove))
-        .route("/gantry/jobs/{id}/{action}", post(apply_action))
-        .route("/gantry/jobs/{id}/next", get(next))
-        .route("/gantry/jobs/{id}/runs", get(history))
-        .route("/gantry/jobs/{id}/runs/{run}", get(inspect_run))
-        .route("/gantry/jobs/{id}/runs/{run}/graph", get(graph))
-        .route("/gantry/jobs/{id}/runs/{run}/logs", get(logs))
-        .route("/gantry/schedule", get(try_schedule))
+        .raw_endpoint::<ListJobs, _>(list)
+        .endpoint(inspect)
+        .endpoint(remove)
+        .endpoint(run)
+        .endpoint(|daemon, id, it: StopJob| apply_action(daemon, id, JobAction::Stop(it.run)))
+        .endpoint(|daemon, id, _: PauseJob| apply_action(daemon, id, JobAction::Pause))
+        .endpoint(|daemon, id, _: ResumeJob| apply_action(daemon, id, JobAction::Resume))
+        .endpoint(next)
+        .endpoint(history)
+        .endpoint(inspect_run)
+        .endpoint(graph)
+        .raw_endpoint::<JobRunLogs, _>(logs)
+        .endpoint(try_schedule)
 }
 
 pub(super) fn refused(error: ValidationError) -> ApiError {
     gantry_cluster::Error::from(error).into()
 }
 
-async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
-    let filters = call.query.filters()?.only(&FILTERS)?;
+async fn list(daemon: Shared, principal: Principal, Params(ListJobs { filters }): Params<ListJobs>) -> Reply {
+    let filters = filters.only(&FILTERS)?;
     if daemon.cluster.is_inactive() {
         return stream::json(&Vec::<Job>::new());
     }
@@ -68,96 +73,103 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     listed.await.map_err(|error| ApiError::internal(format!("list the jobs: {error}")))?
 }
 
-async fn inspect(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+async fn inspect(daemon: Shared, PinnedId(id): PinnedId, _: InspectJob) -> Result<Job, ApiError> {
     let state = daemon.cluster.state().await?;
     let (service, _) = find::job(&state, &id).map_err(refused)?;
     let spec = Some(daemon.cluster.service(service.id.as_str()).await?.spec);
-    stream::json(&job::summary(&state, &service, daemon.cluster.now()).map(|job| Job { spec, ..job }))
+    let job = job::summary(&state, &service, daemon.cluster.now());
+    Ok(Job { spec, ..job.ok_or_else(|| ApiError::not_found(format!("no such job: {id}")))? })
 }
 
-async fn remove(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+async fn remove(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    RemoveJob { force, .. }: RemoveJob,
+) -> Result<(), ApiError> {
     let state = daemon.cluster.state().await?;
     let (service, _) = find::job(&state, &id).map_err(refused)?;
     let name = &service.spec.name;
-    if let Some(other) = job::followers(&state, name).first().filter(|_| !call.query.flag("force")) {
+    if let Some(other) = job::followers(&state, name).first().filter(|_| !force) {
         let other = &other.spec.name;
         return Err(ApiError::conflict(format!(
             "job {other} follows job {name}: remove or change it first, or use force"
         )));
     }
     daemon.cluster.remove_service(service.id.as_str()).await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
+}
+
+async fn run(daemon: Shared, id: PinnedId, request: RunJob) -> Result<Vec<Run>, ApiError> {
+    let action = match request {
+        RunJob { failed: true, run, .. } => JobAction::RunFailed(run),
+        RunJob { alone: true, .. } => JobAction::RunAlone,
+        _ => JobAction::Run,
+    };
+    apply_action(daemon, id, action).await
 }
 
 async fn apply_action(
     daemon: Shared,
     PinnedId(id): PinnedId,
-    Path((_, action)): Path<(String, String)>,
-    call: RequestContext,
-) -> Reply {
-    let run = call.query.number("run")?;
-    let action = match action.as_str() {
-        "run" if call.query.strict_flag("failed")? => JobAction::RunFailed(run),
-        "run" if call.query.strict_flag("alone")? => JobAction::RunAlone,
-        "run" => JobAction::Run,
-        "stop" => JobAction::Stop(run),
-        "pause" => JobAction::Pause,
-        "resume" => JobAction::Resume,
-        _ => return Err(ApiError::not_found("page not found")),
-    };
+    action: JobAction,
+) -> Result<Vec<Run>, ApiError> {
     let runs = daemon.cluster.ask_job(&id, action).await?;
     let state = daemon.cluster.known_state().unwrap_or_default();
-    shown(&state, runs.iter().filter_map(|id| state.run(id)))
+    Ok(shown(&state, runs.iter().filter_map(|id| state.run(id))))
 }
 
-fn shown<'r>(state: &State, runs: impl Iterator<Item = &'r Arc<Run>>) -> Reply {
-    stream::json(&runs.map(|run| job::run_view(state, run)).collect::<Vec<Run>>())
+fn shown<'r>(state: &State, runs: impl Iterator<Item = &'r Arc<Run>>) -> Vec<Run> {
+    runs.map(|run| job::run_view(state, run)).collect()
 }
 
-async fn next(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
+async fn next(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    request: NextJobTimes,
+) -> Result<Vec<UpcomingTime>, ApiError> {
     let (service, spec) = find::job(&*daemon.cluster.state().await?, &id).map_err(refused)?;
     let now = daemon.cluster.now();
     let origin = service.created_at.map_or(now, |created| created.timestamp());
     upcoming(
         &job::timetable(&spec, origin).map_err(|error| ApiError::bad_request(error.to_string()))?,
-        &call,
-        now,
+        start(request.from, now)?,
+        request.count,
     )
 }
 
 /// The times of a schedule that no job has yet.
-async fn try_schedule(daemon: Shared, call: RequestContext) -> Reply {
+async fn try_schedule(daemon: Shared, request: PreviewSchedule) -> Result<Vec<UpcomingTime>, ApiError> {
     let now = daemon.cluster.now();
-    let zone = schedule::zone(call.query.text("zone").unwrap_or("UTC"))
+    let zone = schedule::zone(request.zone.as_deref().unwrap_or("UTC"))
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let times = Timetable::parse(call.query.required("schedule")?, &zone, now)
+    let times = Timetable::parse(&request.schedule, &zone, now)
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    times.check(from(&call, now)?).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    upcoming(&times, &call, now)
+    let from = start(request.from, now)?;
+    times.check(from).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    upcoming(&times, from, request.count)
 }
 
-fn from(call: &RequestContext, now: Timestamp) -> Result<Timestamp, ApiError> {
-    Ok(gantry_api::time::parse_bound(call.query.get("from").unwrap_or(""), now)?.unwrap_or(now))
+fn start(from: Option<String>, now: Timestamp) -> Result<Timestamp, ApiError> {
+    Ok(gantry_api::time::parse_bound(&from.unwrap_or_default(), now)?.unwrap_or(now))
 }
 
-fn upcoming(times: &Timetable, call: &RequestContext, now: Timestamp) -> Reply {
-    let count = call.query.number("count")?.unwrap_or(UPCOMING_LIMITS.0);
+fn upcoming(times: &Timetable, from: Timestamp, count: Option<usize>) -> Result<Vec<UpcomingTime>, ApiError> {
+    let count = count.unwrap_or(UPCOMING_LIMITS.0);
     if count > UPCOMING_LIMITS.1 {
         return Err(ApiError::bad_request(format!(
             "invalid count {count}: expected at most {}",
             UPCOMING_LIMITS.1
         )));
     }
-    let coming = times.upcoming(from(call, now)?, count).into_iter();
-    stream::json(
-        &coming
-            .map(|time| json!({"At": time.at, "Local": time.local, "Note": time.note}))
-            .collect::<Vec<_>>(),
-    )
+    Ok(times.upcoming(from, count))
 }
 
-async fn history(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
-    let filters = call.query.filters()?.only(&["state", "cause"])?;
+async fn history(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    ListJobRuns { filters, limit, .. }: ListJobRuns,
+) -> Result<Vec<Run>, ApiError> {
+    let filters = filters.only(&["state", "cause"])?;
     if let Some(error) = filters.values("state").find_map(|word| word.parse::<RunState>().err()) {
         return Err(ApiError::bad_request(error.to_string()));
     }
@@ -167,7 +179,7 @@ async fn history(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -
     let runs = runs.filter(|run| {
         filters.exact("state", run.state.as_str()) && filters.exact("cause", run.cause.as_str())
     });
-    stream::json(&runs.take(call.query.number("limit")?.unwrap_or(usize::MAX)).collect::<Vec<Run>>())
+    Ok(runs.take(limit.unwrap_or(usize::MAX)).collect())
 }
 
 /// Finds a run by its job, and its number or `last`.
@@ -183,33 +195,33 @@ fn find_run(state: &State, id: &str, run: &str) -> Result<(Arc<Service>, Arc<Run
 async fn inspect_run(
     daemon: Shared,
     PinnedId(id): PinnedId,
-    Path((_, run)): Path<(String, String)>,
-) -> Reply {
+    InspectJobRun { run, .. }: InspectJobRun,
+) -> Result<Run, ApiError> {
     let state = daemon.cluster.state().await?;
-    stream::json(&job::run_view(&state, &find_run(&state, &id, &run)?.1))
+    Ok(job::run_view(&state, &find_run(&state, &id, &run)?.1))
 }
 
 async fn graph(
     daemon: Shared,
     principal: Principal,
     PinnedId(id): PinnedId,
-    Path((_, run)): Path<(String, String)>,
-) -> Reply {
+    JobRunGraph { run, .. }: JobRunGraph,
+) -> Result<Vec<Run>, ApiError> {
     let state = daemon.cluster.state().await?;
     let (service, run) = find_run(&state, &id, &run)?;
     let is_seen =
         |run: &&Arc<Run>| state.service(&run.job_id).is_none_or(|job| sees_service(&principal, &job.spec));
-    shown(&state, job::related(&state, &service, &run).iter().filter(is_seen))
+    Ok(shown(&state, job::related(&state, &service, &run).iter().filter(is_seen)))
 }
 
 async fn logs(
     daemon: Shared,
     PinnedId(id): PinnedId,
-    Path((_, run)): Path<(String, String)>,
+    Params(JobRunLogs { run, shard: shards, names, .. }): Params<JobRunLogs>,
     call: RequestContext,
 ) -> Reply {
     let (_, run) = find_run(&*daemon.cluster.state().await?, &id, &run)?;
-    let shards: Vec<String> = call.query.all("shard").map(str::to_owned).collect();
+
     let is_unknown =
         |name: &&String| !run.shards.is_empty() && run.shards.iter().all(|shard| shard.name != **name);
     if let Some(name) = shards.iter().find(is_unknown) {
@@ -220,7 +232,7 @@ async fn logs(
     }
     let (options, shape) = log_stream(&call, false)?;
     let mut messages = daemon.cluster.run_logs(run.id.clone(), shards, options).await?;
-    if call.query.flag("names") {
+    if names {
         messages = named(messages, daemon.cluster.clone(), run.id.clone());
     }
     Ok(shape.respond(messages, &call))

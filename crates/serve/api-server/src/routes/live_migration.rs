@@ -2,11 +2,15 @@
 //! endpoints below `/gantry/moves` of the two nodes.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::{Params, Routes};
 use axum::body::Body;
 use axum::extract::Path;
 use gantry_auth::PinnedId;
-use gantry_http_server::{ApiError, Reply, RequestContext, body, stream};
+use gantry_endpoints::applications::{LiveMigrationResult, MoveTask};
+use gantry_endpoints::internal::{
+    CheckLiveMigration, CheckpointContainer, RestoreContainer, ResumeContainer,
+};
+use gantry_http_server::{ApiError, Reply, body, stream};
 use gantry_planner::live_migration::MAX_FREEZE_DURATION;
 use http::StatusCode;
 use std::time::Duration;
@@ -14,37 +18,45 @@ use std::time::Duration;
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/tasks/{id}/move", post(move_task))
-        .route("/gantry/moves/{container}", get(check).post(depart).put(arrive).delete(resume))
+        .endpoint(move_task)
+        .endpoint(check)
+        .raw_endpoint::<CheckpointContainer, _>(depart)
+        .raw_endpoint::<RestoreContainer, _>(arrive)
+        .endpoint(resume)
 }
 
 /// The parameter `timeout`: how long the task may be frozen.
-fn timeout(call: &RequestContext, most: Duration) -> Result<Duration, ApiError> {
-    let text = call.query.required("timeout")?;
+fn timeout(text: &str, most: Duration) -> Result<Duration, ApiError> {
     let time = gantry_model::duration::parse(text).ok().filter(|time| !time.is_zero() && *time <= most);
     time.ok_or_else(|| ApiError::bad_request(format!("timeout {text:?} is no duration up to {most:?}")))
 }
 
-async fn move_task(daemon: Shared, PinnedId(task): PinnedId, call: RequestContext) -> Reply {
-    let (node, timeout) = (call.query.required("node")?.to_owned(), timeout(&call, MAX_FREEZE_DURATION)?);
+async fn move_task(
+    daemon: Shared,
+    PinnedId(task): PinnedId,
+    request: MoveTask,
+) -> Result<LiveMigrationResult, ApiError> {
+    let (node, timeout) = (request.node, timeout(&request.timeout, MAX_FREEZE_DURATION)?);
     // It goes on if the client is gone.
     let moved =
         gantry_task::spawn(
             async move { crate::live_migration::execute(&daemon, &task, &node, timeout).await },
         );
-    stream::json(&moved.await.map_err(|error| ApiError::internal(format!("move a task: {error}")))??)
+    moved.await.map_err(|error| ApiError::internal(format!("move a task: {error}")))?
 }
 
 /// Answers with the id of the container's image.
-async fn check(daemon: Shared, Path(container): Path<String>) -> Reply {
+async fn check(
+    daemon: Shared,
+    CheckLiveMigration { container }: CheckLiveMigration,
+) -> Result<String, ApiError> {
     daemon.engine.containers.check_live_migration(&container).await?;
-    stream::json(&daemon.engine.containers.get(&container)?.image_id)
+    Ok(daemon.engine.containers.get(&container)?.image_id.map(|id| id.to_string()).unwrap_or_default())
 }
 
-async fn depart(daemon: Shared, Path(container): Path<String>, call: RequestContext) -> Reply {
-    let limit = timeout(&call, MAX_FREEZE_DURATION + crate::live_migration::FREEZE_MARGIN)?;
-    let archive =
-        daemon.engine.containers.depart(&container, call.query.required("move")?.to_owned(), limit).await?;
+async fn depart(daemon: Shared, Params(request): Params<CheckpointContainer>) -> Reply {
+    let limit = timeout(&request.timeout, MAX_FREEZE_DURATION + crate::live_migration::FREEZE_MARGIN)?;
+    let archive = daemon.engine.containers.depart(&request.container, request.migration, limit).await?;
     Ok(stream::tar(tokio::fs::File::from_std(archive)))
 }
 
@@ -53,7 +65,10 @@ async fn arrive(daemon: Shared, Path(container): Path<String>, archive: Body) ->
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn resume(daemon: Shared, Path(container): Path<String>, call: RequestContext) -> Reply {
-    daemon.engine.containers.resume(&container, Some(call.query.required("move")?.to_owned())).await?;
-    stream::empty(StatusCode::NO_CONTENT)
+async fn resume(
+    daemon: Shared,
+    ResumeContainer { container, migration }: ResumeContainer,
+) -> Result<(), ApiError> {
+    daemon.engine.containers.resume(&container, Some(migration)).await?;
+    Ok(())
 }

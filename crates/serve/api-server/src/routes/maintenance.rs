@@ -1,38 +1,35 @@
 //! The endpoints below `/gantry/maintenance`.
 
-use super::settings::{self, NamedSettings, state};
+use super::settings::{self, state};
 use crate::daemon::Shared;
-use crate::routing::{Routes, get};
-use axum::extract::Path;
-use gantry_http_server::{Json, Reply, stream};
+use crate::routing::Routes;
+use gantry_endpoints::resources::{CreateWindow, InspectWindow, ListWindows, RemoveWindow, UpdateWindow};
+use gantry_http_server::ApiError;
+use gantry_model::node::WindowView;
 use gantry_planner::maintenance::{self, Window};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default()
-        .route("/gantry/maintenance", get(list).post(create))
-        .route("/gantry/maintenance/{name}", get(inspect).put(update).delete(remove))
+    Routes::default().endpoint(list).endpoint(create).endpoint(inspect).endpoint(update).endpoint(remove)
 }
 
-async fn list(daemon: Shared) -> Reply {
-    stream::json(&maintenance::views(&*state(&daemon).await?, daemon.cluster.now()))
+async fn list(daemon: Shared, _: ListWindows) -> Result<Vec<WindowView>, ApiError> {
+    Ok(maintenance::views(&*state(&daemon).await?, daemon.cluster.now()))
 }
 
-async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, InspectWindow { name }: InspectWindow) -> Result<WindowView, ApiError> {
     let all = maintenance::views(&*state(&daemon).await?, daemon.cluster.now());
-    stream::json(
-        all.iter().find(|window| window.name == name).ok_or_else(|| settings::missing::<Window>(&name))?,
-    )
+    all.into_iter().find(|window| window.name == name).ok_or_else(|| settings::missing::<Window>(&name))
 }
 
-async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
+async fn create(daemon: Shared, CreateWindow { body: wanted }: CreateWindow) -> Result<(), ApiError> {
     settings::create::<Window>(&daemon, &wanted).await
 }
 
-async fn update(daemon: Shared, Path(name): Path<String>, Json(wanted): Json<NamedSettings>) -> Reply {
+async fn update(daemon: Shared, UpdateWindow { name, body: wanted }: UpdateWindow) -> Result<(), ApiError> {
     settings::replace::<Window>(&daemon, &name, &wanted.settings).await
 }
 
-async fn remove(daemon: Shared, Path(name): Path<String>) -> Reply {
+async fn remove(daemon: Shared, RemoveWindow { name }: RemoveWindow) -> Result<(), ApiError> {
     settings::remove::<Window>(&daemon, &name).await
 }

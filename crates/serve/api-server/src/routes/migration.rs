@@ -1,25 +1,29 @@
 //! The endpoints below `/gantry/migration`; [`gantry_api::migration`] lists them.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
-use gantry_api::migration::Request;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, progress, stream};
+use crate::routing::{Params, Routes};
+use gantry_api::migration::{Plan, Request, Status};
+use gantry_endpoints::node::{
+    FinishMigration, InspectMigration, PlanMigration, RevertMigration, StartMigration,
+};
+use gantry_http_server::{ApiError, Json, Reply, progress};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/migration", get(status).post(switch))
-        .route("/gantry/migration/plan", post(plan))
-        .route("/gantry/migration/back", post(back))
-        .route("/gantry/migration/finish", post(finish))
+        .endpoint(status)
+        .endpoint(plan)
+        .raw_endpoint::<StartMigration, _>(switch)
+        .raw_endpoint::<RevertMigration, _>(back)
+        .raw_endpoint::<FinishMigration, _>(finish)
 }
 
-async fn status(daemon: Shared) -> Reply {
-    stream::json(&daemon.migrations.status().map_err(api_error)?)
+async fn status(daemon: Shared, _: InspectMigration) -> Result<Option<Status>, ApiError> {
+    daemon.migrations.status().map_err(api_error)
 }
 
-async fn plan(daemon: Shared, Json(request): Json<Request>) -> Reply {
-    stream::json(&daemon.migrations.plan(&request).await.map_err(api_error)?)
+async fn plan(daemon: Shared, PlanMigration { body: request }: PlanMigration) -> Result<Plan, ApiError> {
+    daemon.migrations.plan(&request).await.map_err(api_error)
 }
 
 async fn switch(daemon: Shared, Json(request): Json<Request>) -> Reply {
@@ -29,8 +33,7 @@ async fn switch(daemon: Shared, Json(request): Json<Request>) -> Reply {
     .await
 }
 
-async fn back(daemon: Shared, call: RequestContext) -> Reply {
-    let force = call.query.flag("force");
+async fn back(daemon: Shared, Params(RevertMigration { force }): Params<RevertMigration>) -> Reply {
     progress::run(|reports| async move { daemon.migrations.back(force, reports).await.map_err(api_error) })
         .await
 }

@@ -7,6 +7,7 @@ use axum::extract::Path;
 use gantry_api::filters::Filters;
 use gantry_auth::resource::sees_task;
 use gantry_auth::{Principal, forwarded_identity};
+use gantry_endpoints::cluster::ConnectToNode;
 use gantry_http_server::{ApiError, Hijack, Json, Reply, RequestContext, stream};
 use gantry_model::node::{Availability, Node, NodeSpec};
 use gantry_model::task::Task;
@@ -21,7 +22,7 @@ pub(super) fn routes() -> Routes {
         .route("/nodes", get(list))
         .route("/nodes/{id}", get(inspect).delete(remove))
         .route("/nodes/{id}/update", post(update))
-        .route("/gantry/nodes/{id}/connect", post(connect))
+        .raw_endpoint::<ConnectToNode, _>(connect)
 }
 
 /// The filters for lists of nodes.

@@ -1,21 +1,20 @@
 //! The endpoints below `/gantry/classes`.
 
-use super::settings::{self, NamedSettings};
+use super::settings;
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get};
-use axum::extract::Path;
-use gantry_http_server::{ApiError, Json, Reply, stream};
+use crate::routing::Routes;
+use gantry_endpoints::resources::{
+    CreateQosClass, InspectQosClass, ListQosClasses, RemoveQosClass, UpdateQosClass, UpdatedServices,
+};
+use gantry_http_server::ApiError;
 use gantry_model::qos_class::QosClassSpec;
 use gantry_planner::kinds::PutMode;
 use gantry_planner::qos_class::{self, Class};
 use gantry_resources::{RawResource, Resource};
-use serde_json::json;
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default()
-        .route("/gantry/classes", get(list).post(create))
-        .route("/gantry/classes/{name}", get(inspect).put(update).delete(remove))
+    Routes::default().endpoint(list).endpoint(create).endpoint(inspect).endpoint(update).endpoint(remove)
 }
 
 async fn all(daemon: &Daemon) -> Result<Vec<QosClassSpec>, ApiError> {
@@ -30,15 +29,18 @@ async fn find(daemon: &Daemon, name: &str) -> Result<QosClassSpec, ApiError> {
         .ok_or_else(|| ApiError::not_found(format!("no such class: {name}")))
 }
 
-async fn list(daemon: Shared) -> Reply {
-    stream::json(&all(&daemon).await?)
+async fn list(daemon: Shared, _: ListQosClasses) -> Result<Vec<QosClassSpec>, ApiError> {
+    all(&daemon).await
 }
 
-async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&find(&daemon, &name).await?)
+async fn inspect(
+    daemon: Shared,
+    InspectQosClass { name }: InspectQosClass,
+) -> Result<QosClassSpec, ApiError> {
+    find(&daemon, &name).await
 }
 
-async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
+async fn create(daemon: Shared, CreateQosClass { body: wanted }: CreateQosClass) -> Result<(), ApiError> {
     if QosClassSpec::built_in().any(|class| class.name == wanted.name) {
         return Err(ApiError::conflict(format!("class {} already exists", wanted.name)));
     }
@@ -46,7 +48,10 @@ async fn create(daemon: Shared, Json(wanted): Json<NamedSettings>) -> Reply {
 }
 
 /// Replaces the settings. Responds with the services that were updated with them.
-async fn update(daemon: Shared, Path(name): Path<String>, Json(wanted): Json<NamedSettings>) -> Reply {
+async fn update(
+    daemon: Shared,
+    UpdateQosClass { name, body: wanted }: UpdateQosClass,
+) -> Result<UpdatedServices, ApiError> {
     let class = QosClassSpec { settings: wanted.settings, ..find(&daemon, &name).await? };
     let values = class.to_qos_class().map_err(|error| ApiError::bad_request(error.to_string()))?;
     let before = daemon.cluster.state().await?;
@@ -55,12 +60,11 @@ async fn update(daemon: Shared, Path(name): Path<String>, Json(wanted): Json<Nam
         .cluster
         .put_resource(RawResource::new(Class::KIND, &name, &class.settings), PutMode::Apply)
         .await?;
-    let updated: Vec<&String> =
-        qos_class::behind(&before, &values).map(|service| &service.spec.name).collect();
-    stream::json(&json!({ "Services": updated }))
+    let services = qos_class::behind(&before, &values).map(|service| service.spec.name.clone()).collect();
+    Ok(UpdatedServices { services })
 }
 
-async fn remove(daemon: Shared, Path(name): Path<String>) -> Reply {
+async fn remove(daemon: Shared, RemoveQosClass { name }: RemoveQosClass) -> Result<(), ApiError> {
     if find(&daemon, &name).await?.is_built_in {
         return Err(ApiError::forbidden(format!("class {name} is built in, and can only be updated")));
     }

@@ -1,42 +1,38 @@
-//! The node's own registry.
-//!
-//! `GET /gantry/registry`: what it holds, and what cleaning would free. `POST /gantry/registry/prune`: cleans it now, as its
-//! timer does each hour.
+//! The endpoints for the node's own registry.
 
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
-use gantry_http_server::{ApiError, Reply, stream};
+use crate::routing::Routes;
+use gantry_endpoints::images::{
+    BlobUsage, InspectRegistry, PruneRegistry, PrunedBlobs, RegistryInfo, Repository,
+};
+use gantry_http_server::ApiError;
 use gantry_model::error::chain;
 use gantry_registry::{Options, Registry};
-use serde_json::{Value, json};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default().route("/gantry/registry", get(show)).route("/gantry/registry/prune", post(prune))
+    Routes::default().endpoint(show).endpoint(prune)
 }
 
-async fn show(daemon: Shared) -> Reply {
+async fn show(daemon: Shared, _: InspectRegistry) -> Result<RegistryInfo, ApiError> {
     let address = daemon.settings.registry_address.map(|address| address.to_string());
     let (tags, usage, waste) = ask(&daemon, "look at the registry", |registry| {
         Ok((registry.tags()?, registry.usage()?, registry.reclaimable(Options::default().blob_grace)?))
     })
     .await?;
-    let repositories: Vec<Value> =
-        tags.into_iter().map(|(name, tags)| json!({"Name": name, "Tags": tags})).collect();
-    stream::json(&json!({
-        "Address": address,
-        "Folder": daemon.settings.registry_dir.to_string_lossy(),
-        "Repositories": repositories,
-        "Blobs": usage.blobs,
-        "Size": usage.bytes,
-        "Waste": {"Blobs": waste.blobs, "Size": waste.bytes},
-    }))
+    Ok(RegistryInfo {
+        address,
+        directory: daemon.settings.registry_dir.to_string_lossy().into_owned(),
+        repositories: tags.into_iter().map(|(name, tags)| Repository { name, tags }).collect(),
+        usage: BlobUsage { blobs: usage.blobs as u64, size: usage.bytes },
+        reclaimable: BlobUsage { blobs: waste.blobs, size: waste.bytes },
+    })
 }
 
-async fn prune(daemon: Shared) -> Reply {
+async fn prune(daemon: Shared, _: PruneRegistry) -> Result<PrunedBlobs, ApiError> {
     let grace = Options::default().blob_grace;
     let done = ask(&daemon, "clean the registry", move |registry| registry.collect(grace)).await?;
-    stream::json(&json!({"Blobs": done.blobs, "SpaceReclaimed": done.bytes}))
+    Ok(PrunedBlobs { blobs: done.blobs, space_reclaimed: done.bytes })
 }
 
 /// Does something with the registry that blocks.

@@ -3,13 +3,14 @@
 use super::jobs::refused;
 use super::settings::state;
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
-use axum::extract::Path;
+use crate::routing::{Input, Params, Routes};
 use futures_util::{StreamExt, stream as streams};
 use gantry_auth::Principal;
 use gantry_auth::resource::{require_for_resource, sees_resource};
 use gantry_cluster::ErrorKind;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_endpoints::cluster::FinalizeUpgrade;
+use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, PutResource, RemoveResource};
+use gantry_http_server::{ApiError, Reply, stream};
 use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
 use gantry_rbac::Verb;
@@ -20,16 +21,18 @@ use std::sync::Arc;
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/resources", get(list_kinds))
-        .route("/gantry/resources/{kind}", get(list))
-        .route("/gantry/resources/{kind}/{name}", get(inspect).put(put).delete(remove))
-        .route("/gantry/upgrade/finalize", post(finalize_upgrade))
+        .endpoint(list_kinds)
+        .raw_endpoint::<ListResources, _>(list)
+        .endpoint(inspect)
+        .raw_endpoint::<PutResource, _>(put)
+        .endpoint(remove)
+        .endpoint(finalize_upgrade)
 }
 
-async fn list_kinds() -> Reply {
+async fn list_kinds(_: ListKinds) -> Result<Vec<KindInfo>, ApiError> {
     let info =
         |kind: &Kind| KindInfo { kind: kind.name.to_owned(), description: kind.description.to_owned() };
-    stream::json(&KINDS.iter().map(info).collect::<Vec<_>>())
+    Ok(KINDS.iter().map(info).collect())
 }
 
 /// The resources of one kind that a request asks for, and that its client may read.
@@ -52,10 +55,10 @@ fn redacted(kind: &Kind, resource: &RawResource) -> RawResource {
     resource
 }
 
-async fn list(daemon: Shared, principal: Principal, Path(kind): Path<String>, call: RequestContext) -> Reply {
-    let kind = kinds::find(&kind).map_err(refused)?;
-    let selection = Selection { kind, filters: call.query.filters()?.only(&["label", "name"])? };
-    if call.query.strict_flag("watch")? {
+async fn list(daemon: Shared, principal: Principal, Params(request): Params<ListResources>) -> Reply {
+    let kind = kinds::find(&request.kind).map_err(refused)?;
+    let selection = Selection { kind, filters: request.filters.only(&["label", "name"])? };
+    if request.watch {
         let state = daemon.cluster.state().await?;
         return Ok(watch(daemon.0, principal, selection, state));
     }
@@ -92,9 +95,13 @@ fn watch(
     stream::json_lines(batches.flatten())
 }
 
-async fn inspect(daemon: Shared, principal: Principal, Path((kind, name)): Path<(String, String)>) -> Reply {
+async fn inspect(
+    daemon: Shared,
+    principal: Principal,
+    InspectResource { kind, name }: InspectResource,
+) -> Result<RawResource, ApiError> {
     let (kind, state) = (kinds::find(&kind).map_err(refused)?, state(&daemon).await?);
-    stream::json(&redacted(kind, find(&principal, Verb::Read, kind, &name, &state)?))
+    Ok(redacted(kind, find(&principal, Verb::Read, kind, &name, &state)?))
 }
 
 fn find<'s>(
@@ -114,8 +121,7 @@ fn find<'s>(
 async fn put(
     daemon: Shared,
     principal: Principal,
-    Path((kind, name)): Path<(String, String)>,
-    Json(mut resource): Json<RawResource>,
+    Input(PutResource { kind, name, body: mut resource }): Input<PutResource>,
 ) -> Reply {
     let kind = kinds::find(&kind).map_err(refused)?;
     for (field, given, wanted) in
@@ -144,13 +150,17 @@ async fn put(
     stream::empty(status)
 }
 
-async fn remove(daemon: Shared, principal: Principal, Path((kind, name)): Path<(String, String)>) -> Reply {
+async fn remove(
+    daemon: Shared,
+    principal: Principal,
+    RemoveResource { kind, name }: RemoveResource,
+) -> Result<(), ApiError> {
     let (kind, state) = (kinds::find(&kind).map_err(refused)?, state(&daemon).await?);
     daemon.cluster.remove_resource(find(&principal, Verb::Delete, kind, &name, &state)?.key()).await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
-async fn finalize_upgrade(daemon: Shared) -> Reply {
+async fn finalize_upgrade(daemon: Shared, _: FinalizeUpgrade) -> Result<(), ApiError> {
     daemon.cluster.raise_feature_version().await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }

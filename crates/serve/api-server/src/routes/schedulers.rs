@@ -5,15 +5,16 @@ mod subscription;
 use super::jobs::refused;
 use super::services;
 use crate::daemon::{Daemon, Shared};
-use crate::routing::{Routes, get, post};
+use crate::routing::{Input, Routes};
 use axum::extract::Path;
-use gantry_http_server::{ApiError, Json, JsonWithWarnings, Reply, RequestContext, stream};
+use gantry_endpoints::schedulers::{
+    AcceptOffer, Acceptance, AcknowledgeTask, DeclineOffer, InspectSchedulerTask, KillTask, Launched,
+    ListSchedulerTasks, QueueTasks, QueuedTasks, Subscribe, Subscription,
+};
+use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::job::JobAction;
-use gantry_model::service::ServiceSpec;
 use gantry_planner::offer::{self, Launch, SubscribeRequest};
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::time::Duration;
 
 /// How long a declined offer is not made again: unless the scheduler says otherwise, and at most.
@@ -22,41 +23,27 @@ const DECLINE_DURATION_LIMITS: (Duration, Duration) = (Duration::from_secs(5), D
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/schedulers/{name}/subscribe", post(subscribe))
-        .route("/gantry/schedulers/{name}/accept", post(accept))
-        .route("/gantry/schedulers/{name}/decline", post(decline))
-        .route("/gantry/schedulers/{name}/tasks", get(list).post(queue))
-        .route("/gantry/schedulers/{name}/tasks/{task}", get(inspect).delete(acknowledge))
-        .route("/gantry/schedulers/{name}/tasks/{task}/kill", post(kill))
+        .raw_endpoint::<Subscribe, _>(subscribe)
+        .raw_endpoint::<AcceptOffer, _>(accept)
+        .endpoint(decline)
+        .endpoint(list)
+        .raw_endpoint::<QueueTasks, _>(queue)
+        .endpoint(inspect)
+        .endpoint(acknowledge)
+        .endpoint(kill)
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct SubscribeBody {
-    owner: String,
-    #[serde(rename = "NanoCPUs")]
-    nano_cpus: i64,
-    memory_bytes: i64,
-}
-
-async fn subscribe(daemon: Shared, Path(scheduler): Path<String>, Json(body): Json<SubscribeBody>) -> Reply {
-    let SubscribeBody { owner, nano_cpus, memory_bytes } = body;
+async fn subscribe(daemon: Shared, Input(Subscribe { name: scheduler, body }): Input<Subscribe>) -> Reply {
+    let Subscription { owner, nano_cpus, memory_bytes } = body;
     offer::check_names(&scheduler, &owner).map_err(|error| ApiError::bad_request(error.to_string()))?;
     subscription::open(daemon.0, SubscribeRequest { scheduler, owner, nano_cpus, memory_bytes }).await
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct AcceptBody {
-    offer: String,
-    tasks: Vec<ServiceSpec>,
 }
 
 async fn accept(
     daemon: Shared,
     Path(scheduler): Path<String>,
     call: RequestContext,
-    JsonWithWarnings(body, ignored): JsonWithWarnings<AcceptBody>,
+    JsonWithWarnings(body, ignored): JsonWithWarnings<Acceptance>,
 ) -> Reply {
     let session = daemon.state.schedulers.get(&scheduler)?;
     let (owner, node) = {
@@ -74,19 +61,12 @@ async fn accept(
     launched
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct QueueBody {
-    owner: String,
-    tasks: Vec<ServiceSpec>,
-}
-
 /// Tasks without an offer. A full cluster makes no offers, so this is how a scheduler claims its owner's share.
 async fn queue(
     daemon: Shared,
     Path(scheduler): Path<String>,
     call: RequestContext,
-    JsonWithWarnings(body, ignored): JsonWithWarnings<QueueBody>,
+    JsonWithWarnings(body, ignored): JsonWithWarnings<QueuedTasks>,
 ) -> Reply {
     launch(&daemon, &call, Launch { scheduler, owner: body.owner, node: None, tasks: body.tasks }, ignored)
         .await
@@ -97,18 +77,13 @@ async fn launch(daemon: &Daemon, call: &RequestContext, mut wanted: Launch, igno
         services::prepare(daemon, call, spec).await?;
     }
     daemon.cluster.launch(wanted).await?;
-    stream::with_status(StatusCode::CREATED, &json!({ "Warnings": ignored }))
+    stream::with_status(StatusCode::CREATED, &Launched { warnings: ignored })
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DeclineBody {
-    /// Empty for all offers, also those to come.
-    offer: String,
-    refuse_seconds: Option<f64>,
-}
-
-async fn decline(daemon: Shared, Path(scheduler): Path<String>, Json(body): Json<DeclineBody>) -> Reply {
+async fn decline(
+    daemon: Shared,
+    DeclineOffer { name: scheduler, body }: DeclineOffer,
+) -> Result<(), ApiError> {
     let rest = body.refuse_seconds.map_or(Ok(DECLINE_DURATION_LIMITS.0), Duration::try_from_secs_f64);
     let rest = rest
         .map_err(|error| ApiError::bad_request(format!("invalid RefuseSeconds: {error}")))?
@@ -118,25 +93,34 @@ async fn decline(daemon: Shared, Path(scheduler): Path<String>, Json(body): Json
         (session, "") => session.rest(rest, daemon.cluster.now()),
         (session, offer) => session.close(offer, rest, daemon.cluster.now()),
     }
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
-async fn list(daemon: Shared, Path(scheduler): Path<String>) -> Reply {
-    stream::json(&offer::reports(&*daemon.cluster.state().await?, &scheduler))
+async fn list(
+    daemon: Shared,
+    ListSchedulerTasks { name: scheduler }: ListSchedulerTasks,
+) -> Result<Vec<offer::Report>, ApiError> {
+    Ok(offer::reports(&*daemon.cluster.state().await?, &scheduler))
 }
 
-async fn inspect(daemon: Shared, Path((scheduler, task)): Path<(String, String)>) -> Reply {
-    stream::json(&offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?.1)
+async fn inspect(
+    daemon: Shared,
+    InspectSchedulerTask { name: scheduler, task }: InspectSchedulerTask,
+) -> Result<offer::Report, ApiError> {
+    Ok(offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?.1)
 }
 
-async fn kill(daemon: Shared, Path((scheduler, task)): Path<(String, String)>) -> Reply {
+async fn kill(daemon: Shared, KillTask { name: scheduler, task }: KillTask) -> Result<(), ApiError> {
     let (job, _) = offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?;
     daemon.cluster.ask_job(job.id.as_str(), JobAction::Stop(None)).await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
 /// The scheduler has heard of the end of a task, so its record and its log can go.
-async fn acknowledge(daemon: Shared, Path((scheduler, task)): Path<(String, String)>) -> Reply {
+async fn acknowledge(
+    daemon: Shared,
+    AcknowledgeTask { name: scheduler, task }: AcknowledgeTask,
+) -> Result<(), ApiError> {
     let (job, report) =
         offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?;
     if !report.state.has_ended() {
@@ -145,5 +129,5 @@ async fn acknowledge(daemon: Shared, Path((scheduler, task)): Path<(String, Stri
         )));
     }
     daemon.cluster.remove_service(job.id.as_str()).await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }

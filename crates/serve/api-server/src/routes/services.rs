@@ -16,11 +16,12 @@ use gantry_api::filters::Filters;
 use gantry_auth::resource::sees_service;
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
+use gantry_endpoints::applications::WaitUntilSettled;
+use gantry_endpoints::internal::CheckTask;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::container::Log;
 use gantry_model::http_ingress::{self, HttpIngressService};
-use gantry_model::service::LogDriver;
-use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
+use gantry_model::service::{LogDriver, Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job, team};
 use gantry_planner::status::service_status;
 use gantry_rbac::{Kind, Verb};
@@ -36,8 +37,8 @@ pub(super) fn routes() -> Routes {
         .route("/services/{id}", get(inspect).delete(remove))
         .route("/services/{id}/update", post(update))
         .route("/services/{id}/logs", get(logs))
-        .route("/gantry/tasks/check", post(preflight::answer))
-        .route("/gantry/settled", post(settled))
+        .raw_endpoint::<CheckTask, _>(preflight::answer)
+        .endpoint(settled)
 }
 
 /// How many random names are tried for a service before the last error is returned.
@@ -269,9 +270,9 @@ async fn update(
 }
 
 /// `POST /gantry/settled`: answers when published ports and names lead to the tasks that run now.
-async fn settled(daemon: Shared) -> Reply {
+async fn settled(daemon: Shared, _: WaitUntilSettled) -> Result<(), ApiError> {
     daemon.cluster.settle().await?;
-    stream::empty(StatusCode::NO_CONTENT)
+    Ok(())
 }
 
 async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {

@@ -2,11 +2,14 @@
 
 use super::swarm::{advertised, need_root, resolve};
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::Routes;
 use axum::body::Body;
 use axum::response::IntoResponse;
-use gantry_cluster::{RepairRequest, RestoreRequest, StoreSpec};
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
+use gantry_endpoints::cluster::{
+    BackUpStore, GetStoreKey, InspectStore, MoveStore, RepairStore, RestoreStore,
+};
+use gantry_http_server::{ApiError, Reply, body, stream};
+use gantry_model::store::{Recovery, RestoreRequest, StoreInfo};
 use http::header;
 
 /// The largest backup. One of 200 000 tasks has a hundredth of that.
@@ -15,25 +18,25 @@ const MAX_BACKUP_SIZE: usize = 2 << 30;
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .route("/gantry/store", get(inspect))
-        .route("/gantry/store/key", get(key))
-        .route("/gantry/store/move", post(move_to))
-        .route("/gantry/store/backup", get(backup))
-        .route("/gantry/store/restore", post(restore))
-        .route("/gantry/store/repair", post(repair))
+        .endpoint(inspect)
+        .raw_endpoint::<GetStoreKey, _>(key)
+        .endpoint(move_to)
+        .raw_endpoint::<BackUpStore, _>(backup)
+        .raw_endpoint::<RestoreStore, _>(restore)
+        .endpoint(repair)
 }
 
 /// Work that must not stop half way when its client is gone.
-async fn to_the_end<T: serde::Serialize + Send + 'static>(
+async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = gantry_cluster::Result<T>> + Send + 'static,
-) -> Reply {
+) -> Result<T, ApiError> {
     let outcome =
         gantry_task::spawn(work).await.map_err(|e| ApiError::internal(format!("work on the store: {e}")))?;
-    stream::json(&outcome?)
+    Ok(outcome?)
 }
 
-async fn inspect(daemon: Shared) -> Reply {
-    stream::json(&daemon.cluster.store().await?)
+async fn inspect(daemon: Shared, _: InspectStore) -> Result<StoreInfo, ApiError> {
+    Ok(daemon.cluster.store().await?)
 }
 
 /// The key is plain text, which authorization plug-ins are not shown.
@@ -41,11 +44,11 @@ async fn key(daemon: Shared) -> Reply {
     Ok(daemon.cluster.store_key()?.into_response())
 }
 
-async fn move_to(daemon: Shared, call: RequestContext, Json(to): Json<StoreSpec>) -> Reply {
+async fn move_to(daemon: Shared, MoveStore { dry_run, body: to }: MoveStore) -> Result<StoreInfo, ApiError> {
     if to.url.is_empty() {
         return Err(ApiError::bad_request("move the state: the request names no store (URL)"));
     }
-    let dry_run = call.query.strict_flag("dryRun")?;
+
     to_the_end(async move { daemon.cluster.move_store(to, dry_run).await }).await
 }
 
@@ -67,9 +70,9 @@ async fn restore(daemon: Shared, content: Body) -> Reply {
         ..asked
     };
     let backup = parts.next().unwrap_or_default().to_vec();
-    to_the_end(async move { daemon.cluster.restore(request, backup).await }).await
+    stream::json(&to_the_end(async move { daemon.cluster.restore(request, backup).await }).await?)
 }
 
-async fn repair(daemon: Shared, Json(request): Json<RepairRequest>) -> Reply {
+async fn repair(daemon: Shared, RepairStore { body: request }: RepairStore) -> Result<Recovery, ApiError> {
     to_the_end(async move { daemon.cluster.repair(request).await }).await
 }

@@ -4,12 +4,13 @@
 //! says whether it would.
 
 use crate::daemon::Shared;
-use crate::routing::{Routes, get, post};
+use crate::routing::{Params, Routes, get, post};
 use axum::body::Body;
 use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
 use gantry_auth::resource::ResourceParam;
 use gantry_auth::{Principal, admission};
+use gantry_endpoints::node::{BackUpVolume, RestoreVolume};
 use gantry_engine::{OverwritePolicy, VolumeRequest, VolumeView};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
 use gantry_rbac::{Kind, Operation, Verb};
@@ -21,10 +22,10 @@ pub(super) fn routes() -> Routes {
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))
-        .route("/gantry/volumes/backup", get(backup))
-        .route("/gantry/volumes/restore", post(restore))
         // The volumes of plug-ins may have slashes in their names.
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
+        .raw_endpoint::<BackUpVolume, _>(backup)
+        .raw_endpoint::<RestoreVolume, _>(restore)
 }
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -84,26 +85,23 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     })
 }
 
-fn name(call: &RequestContext) -> Result<&str, ApiError> {
-    call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))
-}
-
-async fn backup(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
-    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), name(&call)?);
+async fn backup(
+    daemon: Shared,
+    principal: Principal,
+    Params(BackUpVolume { name }): Params<BackUpVolume>,
+) -> Reply {
+    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), &name);
     principal.require(
-        &ResourceParam::Volume
-            .find(&daemon.authorizer, name(&call)?, None, &principal)
-            .await?
-            .operation(Verb::Use),
+        &ResourceParam::Volume.find(&daemon.authorizer, &name, None, &principal).await?.operation(Verb::Use),
     )?;
-    let backup = daemon.engine.volumes.backup(name(&call)?).await?;
+    let backup = daemon.engine.volumes.backup(&name).await?;
     Ok(stream::chunks("application/zstd", tokio_util::io::ReaderStream::with_capacity(backup, 128 << 10)))
 }
 
-async fn restore(daemon: Shared, call: RequestContext, backup: Body) -> Reply {
-    let occupied = if call.query.flag("force") { OverwritePolicy::Replace } else { OverwritePolicy::Refuse };
-    let (volumes, name) = (&daemon.engine.volumes, name(&call)?);
-    if call.query.flag("check") {
+async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup: Body) -> Reply {
+    let occupied = if request.force { OverwritePolicy::Replace } else { OverwritePolicy::Refuse };
+    let (volumes, name) = (&daemon.engine.volumes, &request.name);
+    if request.check {
         volumes.check_restore(name, occupied)?;
         return stream::empty(StatusCode::NO_CONTENT);
     }

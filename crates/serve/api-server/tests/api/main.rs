@@ -4,6 +4,7 @@
 mod fields;
 mod harness;
 mod list;
+mod openapi;
 mod parameters;
 mod settings;
 

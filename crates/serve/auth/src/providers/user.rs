@@ -120,7 +120,7 @@ impl OidcUser {
 }
 
 fn check_new(policy: &Policy, new: &User) -> Result<(), LoginError> {
-    edit::check(&new.clone().into()).map_err(|error| error.to_string())?;
+    edit::check(&new.clone().into())?;
     let users = || policy.all::<User>().map(|(_, user)| user);
     if users().any(|user| user.name.eq_ignore_ascii_case(&new.name)) {
         return Err(LoginError::NameTaken(new.name.clone()));

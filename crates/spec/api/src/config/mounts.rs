@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
 /// Why the options of a mount are invalid.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, thiserror::Error)]
 enum InvalidOptions {
     #[error("invalid mode: {0}")]
     ConflictingAccess(String),

@@ -3,11 +3,12 @@
 use super::{Component, SecretKey};
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::DataSpec;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The body of `POST /gantry/applications/{name}/deploy`, and of its dry run, `POST /gantry/applications/{name}/check`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployRequest {
     /// The application's generation when the client read it, or 0 for a new one. The answer is 409 if another
@@ -39,7 +40,7 @@ pub struct DeployRequest {
 }
 
 /// Its response.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployResponse {
     /// The generation of the new deployment; 0 for a dry run.
@@ -58,7 +59,7 @@ pub struct DeployResponse {
 }
 
 /// What a deployment does with a service.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "Action", content = "Diff", rename_all = "lowercase")]
 pub enum ServiceChange {
     /// Nothing.
@@ -73,7 +74,7 @@ pub enum ServiceChange {
 }
 
 /// A setting that changes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FieldChange {
     /// The key in a Compose file, such as `environment.PORT`.

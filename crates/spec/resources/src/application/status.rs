@@ -1,11 +1,12 @@
 //! The status of an application and its deployments.
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most recent deployments of an application.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApplicationStatus {
     /// Oldest first. A few are kept, so that a client still finds its result after the next one was submitted.
@@ -35,7 +36,7 @@ impl ApplicationStatus {
 }
 
 /// The state of a deployment or of its release.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DeploymentState {
     /// The managers are working on it.
@@ -62,7 +63,7 @@ impl DeploymentState {
 }
 
 /// The steps of a deployment, in order.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
     /// Services give up the ports that move.
@@ -75,7 +76,7 @@ pub enum Stage {
 }
 
 /// The status of one deployment. Services are named by their keys.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeploymentStatus {
     /// Its number within the application, from 1.
@@ -83,6 +84,7 @@ pub struct DeploymentStatus {
     /// Who submitted it.
     pub user: String,
     /// When.
+    #[schemars(with = "gantry_model::time::Time")]
     pub started_at: Timestamp,
     /// The release that it deploys. A deployment of only some services has none.
     pub release: Option<u64>,
@@ -118,7 +120,7 @@ impl DeploymentStatus {
 }
 
 /// The state of a service, for people.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Progress {
     /// A few words, such as `waits for db`.
@@ -128,7 +130,7 @@ pub struct Progress {
 }
 
 /// A service that has failed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Failure {
     /// Its key.

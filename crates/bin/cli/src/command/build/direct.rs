@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::pipe::{Writer, pipe};
 use gantry_api::build::{BuildBody, BuildMessage, Dir};
 use gantry_dockerfile::ignore::Patterns;
+use gantry_endpoints::images::{BuildFromArchives, BuildLocal};
 use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -108,7 +109,7 @@ pub async fn build(
     progress: &mut Progress,
     context: &Context,
 ) -> Result<Option<BuildOutcome>> {
-    let answer = match context.client.send_unversioned(Call::post("/gantry/build").json(order)).await {
+    let answer = match context.client.send(BuildLocal { body: order.clone() }.into()).await {
         Err(Error::Daemon { status: 415, message, .. }) => {
             let (archives, writer) = archives(order, source, dirs, &message)?;
             let rest: Box<dyn AsyncRead + Send + Sync + Unpin> = match source {
@@ -118,8 +119,8 @@ pub async fn build(
                 _ => Box::new(tokio::io::empty()),
             };
             let call =
-                Call::post("/gantry/build/archive").stream(archives.chain(rest), "application/octet-stream");
-            let answer = context.client.send_unversioned(call).await;
+                Call::from(BuildFromArchives {}).stream(archives.chain(rest), "application/octet-stream");
+            let answer = context.client.send(call).await;
             writer.end().await?;
             answer
         }

@@ -2,7 +2,6 @@
 
 use super::project::{self, key};
 use super::report::Report;
-use crate::client::{Call, segment};
 use crate::command::service::converge;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -11,6 +10,9 @@ use crate::terminal::interrupted;
 use crate::units;
 use gantry_api::error::{ObjectKind, RefusedObject};
 use gantry_compose::{Locations, Project};
+use gantry_endpoints::applications::{
+    CancelDeployment, CheckDeployment, GetSecretKey, InspectApplication, SubmitDeployment,
+};
 use gantry_model::pull_auth::PullAuth;
 use gantry_resources::application::api::{DeployRequest, DeployResponse};
 use gantry_resources::application::{
@@ -61,17 +63,13 @@ impl<'a> Deployments<'a> {
         Self { locations: project.locations.clone(), networks, ..self }
     }
 
-    fn path(&self, rest: &str) -> String {
-        format!("/gantry/applications/{}{rest}", segment(self.name))
-    }
-
     /// Returns the secret key, which is empty if there is none yet.
     pub async fn secret_key(&self) -> Result<SecretKey> {
-        self.context.client.get(self.path("/secret-key")).await
+        self.context.client.call(GetSecretKey { name: self.name.into() }).await
     }
 
     async fn status(&self) -> Result<ApplicationStatus> {
-        match self.context.client.get(self.path("")).await {
+        match self.context.client.call(InspectApplication { name: self.name.into() }).await {
             Err(error) if error.is_not_found() => Ok(ApplicationStatus::default()),
             other => other,
         }
@@ -121,7 +119,7 @@ impl<'a> Deployments<'a> {
                     )));
                 }
                 IfRunning::Cancel => {
-                    self.context.client.execute(Call::post(self.path("/cancel"))).await?;
+                    self.context.client.call(CancelDeployment { name: name.into() }).await?;
                     eprintln!("cancelled the deployment of {name} that {user} started {ago}");
                 }
                 IfRunning::Wait => {
@@ -140,7 +138,8 @@ impl<'a> Deployments<'a> {
 
     /// Returns what a deployment would do, or the first reason to refuse it.
     pub async fn check(&self, request: &DeployRequest) -> Result<DeployResponse> {
-        let answer = self.context.client.json(Call::post(self.path("/check")).json(request)).await;
+        let answer =
+            self.context.client.call(CheckDeployment { name: self.name.into(), body: request.clone() }).await;
         answer.map_err(|error| self.locate(error, request))
     }
 
@@ -155,7 +154,7 @@ impl<'a> Deployments<'a> {
         match self
             .context
             .client
-            .json::<DeployResponse>(Call::post(self.path("/deploy")).json(&request))
+            .call(SubmitDeployment { name: self.name.into(), body: request.clone() })
             .await
         {
             Ok(response) => {

@@ -3,7 +3,6 @@
 
 use super::unsupported::refuse;
 use super::{Files, digests, project, pull, remote};
-use crate::client::{Call, Query};
 use crate::command::{parse, prompt};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -14,6 +13,7 @@ use clap::Args;
 use gantry_api::artifact::{Artifact, Document};
 use gantry_compose::model::MountKind;
 use gantry_compose::{Portable, Project, portable};
+use gantry_endpoints::images::PushArtifact;
 use std::collections::BTreeMap;
 
 /// What the artifact is.
@@ -72,9 +72,9 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         documents: documents(made),
         ..Artifact::default()
     };
-    let call = Call::post("/gantry/artifacts").query(Query::new().set("name", &arguments.name));
-    let call = call.header_option("X-Registry-Auth", context.config()?.header_for(&arguments.name)?);
-    let pushed: Artifact = context.client.json_unversioned(call.json(&artifact)).await?;
+    let auth = context.config()?.header_for(&arguments.name)?;
+    let push = PushArtifact { name: arguments.name.clone(), body: artifact };
+    let pushed = context.client.call_with_auth(push, auth).await?;
     table::line(&format!("{}@{}", arguments.name, pushed.digest));
     Ok(())
 }

@@ -12,9 +12,10 @@ use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::auth::ReviewAccess;
+use gantry_endpoints::resources::RemoveResource;
 use gantry_model::reference::Reference;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
-use gantry_rbac::api::AccessReview;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{Component, DeploymentState, LABEL_STACK, is_unchanged};
 use gantry_resources::release::{Release, ReleaseStatus};
@@ -45,9 +46,9 @@ impl StoredRelease {
         self.status.state == DeploymentState::Succeeded
     }
 
-    /// Returns its API path.
-    pub fn path(&self) -> String {
-        resource::path(Release::KIND, &self.metadata.name)
+    /// Returns the request that removes it.
+    pub fn removal(&self) -> RemoveResource {
+        RemoveResource { kind: Release::KIND.into(), name: self.metadata.name.clone() }
     }
 
     /// Returns the services that differ from those of another release. One that is gone has a minus.
@@ -156,12 +157,13 @@ pub async fn follow(
 
 /// Whether an image is one that all teams of its node share. A limited client may run it, but give it no name.
 async fn is_shared_image(image: &str, context: &Context) -> bool {
-    let query = Query::new().set("verb", "update").set("kind", "image").set("name", image);
-    context
-        .client
-        .json::<AccessReview>(Call::get("/gantry/can-i").query(query))
-        .await
-        .is_ok_and(|verdict| !verdict.allowed)
+    let review = ReviewAccess {
+        verb: "update".into(),
+        kind: "image".into(),
+        name: Some(image.to_owned()),
+        ..ReviewAccess::default()
+    };
+    context.client.call(review).await.is_ok_and(|verdict| !verdict.allowed)
 }
 
 /// Arguments of `gantry releases`.

@@ -5,14 +5,14 @@
 //! each file that they extend or read variables from.
 
 use super::local_host::LocalHost;
-use crate::client::{Call, Query};
 use crate::command::deploy::{self, Source};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gantry_api::artifact::{Artifact, Document};
+use gantry_api::artifact::Document;
 use gantry_compose::Cause;
+use gantry_endpoints::images::PullArtifact;
 use gantry_model::digest::Digest;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -67,9 +67,8 @@ async fn copy(address: &str, context: &Context) -> Result<String> {
             .ok_or_else(|| Error::invalid("the repository has no compose.yaml there"))?;
         return Ok(file.display().to_string());
     };
-    let call = Call::get("/gantry/artifacts").query(Query::new().set("name", name));
-    let call = call.header_option("X-Registry-Auth", context.config()?.header_for(name)?);
-    let found: Artifact = context.client.json_unversioned(call).await?;
+    let auth = context.config()?.header_for(name)?;
+    let found = context.client.call_with_auth(PullArtifact { name: name.to_owned() }, auth).await?;
     let digest = Digest::parse(&found.digest).map_err(|error| Error::Stream(error.to_string()))?;
     let dir = deploy::sources().join(digest.hex());
     std::fs::create_dir_all(&dir).map_err(Error::io(format!("make {}", dir.display())))?;

@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, LABEL_HASH, service_name};
+use gantry_endpoints::resources::RemoveResource;
 use gantry_model::network::NetworkSpec;
 use gantry_model::overlay::Subnet;
 use gantry_model::secret::DataSpec;
@@ -208,25 +209,27 @@ pub async fn remove_services(names: &[String], context: &Context) -> Result<()> 
 
 /// Removes the secrets, configs and releases of an application, and the application itself.
 pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
-    let mut paths = Vec::new();
+    let mut removals: Vec<Call> = Vec::new();
     for release in releases::all(name, context).await? {
         release.untag_images(context).await;
-        paths.push(release.path());
+        removals.push(release.removal().into());
     }
     for kind in ["secrets", "configs"] {
         let all: Value =
             context.client.json(Call::get(format!("/{kind}")).query(of_application(name)?)).await?;
-        paths.extend(all.list("").iter().map(|data| format!("/{kind}/{}", segment(data.text("ID")))));
+        removals.extend(
+            all.list("").iter().map(|data| Call::delete(format!("/{kind}/{}", segment(data.text("ID"))))),
+        );
     }
     let kind = application::Application::KIND;
-    paths.extend(
+    removals.extend(
         resource::list(kind, &[format!("name={name}")], context)
             .await?
             .iter()
-            .map(|_| resource::path(kind, name)),
+            .map(|_| RemoveResource { kind: kind.into(), name: name.into() }.into()),
     );
-    for path in paths {
-        context.client.execute(Call::delete(path)).await?;
+    for removal in removals {
+        context.client.execute(removal).await?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::images::{self, ImageOptions};
 use super::{Files, project, resources, up};
-use crate::client::{Call, Query};
+use crate::client::Query;
 use crate::command::container::settings::Settings;
 use crate::command::container::{path, run};
 use crate::command::parse;
@@ -12,9 +12,9 @@ use crate::session::{self, Streams};
 use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
-use gantry_api::container::CreateResponse;
+use gantry_api::container::CreateBody;
+use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
 use gantry_model::service::{PublishMode, ServiceSpec};
-use serde_json::json;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -135,10 +135,14 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("draw a name: {error}")))?;
     let [a, b, c] = random;
     let usual = || format!("{}-{service}-run-{a:02x}{b:02x}{c:02x}", project.name);
-    let query = Query::new().set("name", arguments.name.clone().unwrap_or_else(usual));
-    let body = json!({"Service": spec, "Container": request, "UseAliases": arguments.use_aliases});
-    let call = Call::post("/gantry/services/containers").query(query).json(&body);
-    let created: CreateResponse = context.client.json_unversioned(call).await?;
+    let name = Some(arguments.name.clone().unwrap_or_else(usual));
+    let container = CreateBody {
+        config: request.config,
+        host_config: request.host,
+        networking_config: request.networking,
+    };
+    let body = OneOffContainer { service: spec, container, use_aliases: arguments.use_aliases };
+    let created = context.client.call(CreateOneOffContainer { name, body }).await?;
     created.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
     if arguments.detach {
         context.client.post(path(&created.id, "/start"), Query::new()).await.map_err(start_status)?;

@@ -3,10 +3,11 @@
 //! Sessions and tokens go to whoever takes over. So a manager that nobody has named must prove who it is: by a certificate
 //! that passes the same check as that of the first one, or by a socket of the same owner on this machine.
 
-use crate::client::{Call, Client, Hijacked};
+use crate::client::{Client, Hijacked};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::json::JsonPath;
+use gantry_endpoints::internal::ConnectToDashboard;
 use gantry_model::node::Node;
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
@@ -130,7 +131,7 @@ impl Managers {
 
 async fn connect(manager: &Client, time_limit: Duration) -> Result<Hijacked> {
     let silent = |_| super::io_error("wait for an answer", std::io::ErrorKind::TimedOut.into());
-    timeout(time_limit, manager.hijack(Call::post("/gantry/panel/connect"))).await.map_err(silent)?
+    timeout(time_limit, manager.hijack(ConnectToDashboard {}.into())).await.map_err(silent)?
 }
 
 /// The folder counts, too: in one that is open to all, anybody could take the place of a socket that has gone.

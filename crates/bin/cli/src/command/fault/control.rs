@@ -1,11 +1,13 @@
 //! `gantry fault stop` and `gantry fault rm`
 
-use super::{path, warn};
-use crate::client::Call;
+use super::warn;
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
+use gantry_endpoints::Endpoint;
+use gantry_endpoints::content::Json;
+use gantry_endpoints::faults::{RemoveFault, StopFault};
 use gantry_model::fault::Outcome;
 use std::cell::Cell;
 
@@ -30,10 +32,10 @@ pub struct Remove {
 
 /// Stops faults. Fails unless all nodes are known to have let go.
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
-    let names = if arguments.all { vec!["_all".to_owned()] } else { arguments.names };
+    let names = if arguments.all { vec![gantry_endpoints::faults::ALL.to_owned()] } else { arguments.names };
     let is_unsure = Cell::new(false);
     let stop = async |name: &str| {
-        let outcome = ask(Call::post(path(name, "/stop")), context).await?;
+        let outcome = ask(StopFault { name: name.into() }, context).await?;
         is_unsure.set(is_unsure.get() || !outcome.warnings.is_empty());
         Ok(lines(&outcome))
     };
@@ -43,12 +45,16 @@ pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
 
 /// Removes faults.
 pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
-    each(&arguments.names, async |name| Ok(lines(&ask(Call::delete(path(name, "")), context).await?))).await
+    each(&arguments.names, async |name| Ok(lines(&ask(RemoveFault { name: name.into() }, context).await?)))
+        .await
 }
 
 /// Prints the warnings of the answer.
-pub async fn ask(call: Call, context: &Context) -> Result<Outcome> {
-    let outcome: Outcome = context.client.json(call).await?;
+pub async fn ask(
+    request: impl Endpoint<Body = (), Response = Json<Outcome>>,
+    context: &Context,
+) -> Result<Outcome> {
+    let outcome = context.client.call(request).await?;
     warn(&outcome.warnings);
     Ok(outcome)
 }

@@ -1,12 +1,12 @@
 //! `gantry fault create`
 
-use super::{FAULTS, game_day, path, report};
-use crate::client::{Call, Query};
+use super::{game_day, report};
 use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use gantry_endpoints::faults::{CreateFault, GetFaultReport};
 use gantry_model::fault::{FaultEvent, FaultSpec, KEYS, Report, Settings};
 use std::time::Duration;
 
@@ -87,11 +87,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let policy =
         spec.policy().map_err(|error| Error::invalid(format!("invalid fault {}: {error}", spec.name)))?;
     ensure_cluster(context).await?;
-    let query = Query::new().flag("replace", arguments.replace);
     if arguments.wait {
-        return game_day::play(&[spec], query, None, context).await;
+        return game_day::play(&[spec], arguments.replace, None, context).await;
     }
-    context.client.execute(Call::post(FAULTS).query(query).json(&spec)).await?;
+    context.client.call(CreateFault { check: false, replace: arguments.replace, body: spec.clone() }).await?;
     table::line(&spec.name);
     if !arguments.detach && policy.schedule.after.is_zero() {
         // The fault is there, whatever becomes of this. It may have cut off a node that has a part of the record.
@@ -103,7 +102,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 /// Says whom a new fault hits, or why nobody.
 async fn report_start(name: &str, context: &Context) -> Result<()> {
     loop {
-        let Report { mut entries, .. } = context.client.get(path(name, "/report")).await?;
+        let Report { mut entries, .. } = context.client.call(GetFaultReport { name: name.into() }).await?;
         entries.retain(|entry| {
             matches!(
                 entry.what,

@@ -1,13 +1,13 @@
 //! `gantry fault run`: a game day. The managers play the faults, so these end by themselves if this process is killed.
 
-use super::{FAULTS, control, path, report};
-use crate::client::{Call, Query};
+use super::{control, report};
 use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
+use gantry_endpoints::faults::{CreateFault, StopFault};
 use gantry_model::fault::{Entry, FaultEvent, FaultSpec, Report, Settings};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -50,19 +50,15 @@ struct GameDay {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let faults = read(&arguments.file)?;
     ensure_cluster(context).await?;
-    let query = Query::new().flag("replace", true);
     // Nothing begins unless all can.
     for spec in &faults {
-        context
-            .client
-            .execute(Call::post(FAULTS).query(query.clone().flag("check", true)).json(spec))
-            .await?;
+        context.client.execute(CreateFault { check: true, replace: true, body: spec.clone() }.into()).await?;
     }
     if arguments.check {
         faults.iter().for_each(|spec| table::line(&spec.name));
         return Ok(());
     }
-    play(&faults, query, arguments.format.as_deref(), context).await
+    play(&faults, true, arguments.format.as_deref(), context).await
 }
 
 fn read(file: &Path) -> Result<Vec<FaultSpec>> {
@@ -87,13 +83,19 @@ fn read(file: &Path) -> Result<Vec<FaultSpec>> {
 }
 
 /// Creates faults, shows what they do, and gives their reports. An interruption or an error stops them.
-pub async fn play(faults: &[FaultSpec], query: Query, format: Option<&str>, context: &Context) -> Result<()> {
+pub async fn play(
+    faults: &[FaultSpec],
+    replace: bool,
+    format: Option<&str>,
+    context: &Context,
+) -> Result<()> {
     let mut made = Vec::new();
     let work = async {
         for spec in faults {
             // An interruption may come while the answer is on its way.
             made.push(spec.name.clone());
-            let created = context.client.execute(Call::post(FAULTS).query(query.clone()).json(spec)).await;
+            let created =
+                context.client.call(CreateFault { check: false, replace, body: spec.clone() }).await;
             created.inspect_err(|_| drop(made.pop()))?;
         }
         follow(faults, context).await
@@ -107,7 +109,7 @@ pub async fn play(faults: &[FaultSpec], query: Query, format: Option<&str>, cont
         return report::finish(&outcome?, format, |_| Vec::new());
     };
     for name in &made {
-        match control::ask(Call::post(path(name, "/stop")), context).await {
+        match control::ask(StopFault { name: name.clone() }, context).await {
             Ok(_) => {
                 eprintln!("The fault {name} is stopped. `gantry fault report {name}` tells what it did.")
             }

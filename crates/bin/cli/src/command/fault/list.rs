@@ -1,16 +1,16 @@
 //! `gantry fault ls` and `gantry fault ps`
 
-use super::{FAULTS, warn};
-use crate::client::{Call, Query};
+use super::warn;
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::faults::{ActiveInjections, ListFaults, ListInjections};
 use gantry_model::duration;
 use gantry_model::fault::{Fault, Injection, Policy, Schedule, Settings};
 use jiff::Timestamp;
-use serde::Deserialize;
 use std::time::Duration;
 
 /// Arguments of `ls`.
@@ -43,8 +43,7 @@ pub struct Injections {
 
 /// Lists faults.
 pub async fn faults(arguments: Arguments, context: &Context) -> Result<()> {
-    let faults: Vec<Fault> =
-        context.client.json(Call::get(FAULTS).query(Query::new().filters(&arguments.filter)?)).await?;
+    let faults = context.client.call(ListFaults { filters: parse_filters(&arguments.filter)? }).await?;
     let columns = [
         ("NAME", "Name"),
         ("EFFECT", "Effect"),
@@ -69,16 +68,9 @@ pub async fn faults(arguments: Arguments, context: &Context) -> Result<()> {
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ActiveInjections {
-    injections: Vec<Injection>,
-    warnings: Vec<String>,
-}
-
 /// Lists injections.
 pub async fn injections(arguments: Injections, context: &Context) -> Result<()> {
-    let ActiveInjections { mut injections, warnings } = context.client.get("/gantry/injections").await?;
+    let ActiveInjections { mut injections, warnings } = context.client.call(ListInjections {}).await?;
     warn(&warnings);
     injections.retain(|one| arguments.names.is_empty() || arguments.names.contains(&one.name));
     injections

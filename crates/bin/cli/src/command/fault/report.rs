@@ -1,11 +1,12 @@
 //! `gantry fault report`
 
-use super::{list, path, warn};
+use super::{list, warn};
 use crate::command::inspect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
+use gantry_endpoints::faults::GetFaultReport;
 use gantry_model::duration;
 use gantry_model::fault::{Entry, FaultEvent, Report, RequestCounts};
 use std::time::Duration;
@@ -29,8 +30,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// The reports of faults.
 pub async fn fetch(names: &[String], context: &Context) -> Result<Vec<Report>> {
-    futures_util::future::try_join_all(names.iter().map(|name| context.client.get(path(name, "/report"))))
-        .await
+    futures_util::future::try_join_all(
+        names.iter().map(|name| context.client.call(GetFaultReport { name: name.clone() })),
+    )
+    .await
 }
 
 /// Prints reports with the lines of their records, and fails if an expectation was not met.

@@ -1,11 +1,10 @@
 //! `gantry image verify`
 
-use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_api::signature::VerifiedImage;
+use gantry_endpoints::images::VerifyImage;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -24,10 +23,8 @@ pub struct Arguments {
 /// Prints who has signed an image. Fails if the daemon would refuse it, or has no rule for it.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let Arguments { platform, format, image } = arguments;
-    let call =
-        Call::get("/gantry/signatures").query(Query::new().set("name", &image).option("platform", platform));
-    let call = call.header_option("X-Registry-Auth", context.config()?.header_for(&image)?);
-    let verified: VerifiedImage = context.client.json(call).await?;
+    let auth = context.config()?.header_for(&image)?;
+    let verified = context.client.call_with_auth(VerifyImage { name: image, platform }, auth).await?;
     if format.is_some() {
         table::line(&serde_json::json!(verified).to_string());
         return Ok(());

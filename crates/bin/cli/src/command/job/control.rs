@@ -1,20 +1,19 @@
 //! `gantry job pause`, `resume`, `stop` and `rm`
 
-use super::{path, run};
-use crate::client::{Call, Query};
+use super::run;
 use crate::command::each::each;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_model::job::Run;
+use gantry_endpoints::jobs::{RemoveJob, StopJob};
 
 /// Arguments of `pause` and `resume`.
 #[derive(Debug, Args)]
 pub struct Names {
     /// Jobs
     #[arg(required = true, value_name = "JOB")]
-    jobs: Vec<String>,
+    pub jobs: Vec<String>,
 }
 
 /// Arguments of `rm`.
@@ -39,22 +38,10 @@ pub struct Stop {
     run: Option<u64>,
 }
 
-/// Sends the same request to each job.
-pub async fn ask(names: Names, action: &str, context: &Context) -> Result<()> {
-    each(&names.jobs, async |name| {
-        context.client.post(path(name, action), Query::new()).await?;
-        Ok(Some(name.to_owned()))
-    })
-    .await
-}
-
 /// Removes each job. One that others follow waits until these are gone, if they are named, too.
 pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
     let remove = async |name: &str| {
-        context
-            .client
-            .execute(Call::delete(path(name, "")).query(Query::new().flag("force", arguments.force)))
-            .await?;
+        context.client.call(RemoveJob { id: name.into(), force: arguments.force }).await?;
         Ok::<_, Error>(Some(name.to_owned()))
     };
     let mut left = arguments.names.jobs;
@@ -74,8 +61,7 @@ pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
 
 /// Stops runs, and prints their numbers.
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
-    let call = Call::post(path(&arguments.job, "/stop")).query(Query::new().option("run", arguments.run));
-    let runs: Vec<Run> = context.client.json(call).await?;
+    let runs = context.client.call(StopJob { id: arguments.job.clone(), run: arguments.run }).await?;
     if runs.is_empty() {
         eprintln!("job {} has no such run that is open", arguments.job);
     }

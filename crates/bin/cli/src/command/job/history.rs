@@ -1,13 +1,14 @@
 //! `gantry job history`
 
-use super::{find_run, local, path, run_path, took};
-use crate::client::{Call, Query};
+use super::{find_run, graph, local, took};
+use crate::client::parse_filters;
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table::{Column, List, ListOptions};
 use clap::Args;
+use gantry_endpoints::jobs::ListJobRuns;
 use gantry_model::job::{Attempt, Run, Shard};
 use std::collections::BTreeSet;
 
@@ -63,16 +64,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let zone = job.text("Settings.Zone");
     let list = if arguments.graph {
         let top = find_run(&arguments.job, arguments.run.as_deref().unwrap_or("last"), context).await?;
-        runs(&RUNS, context.client.get(run_path(&top, "/graph")).await?, zone)
+        runs(&RUNS, graph(&top, context).await?, zone)
     } else if let Some(run) = &arguments.run {
         attempts(&find_run(&arguments.job, run, context).await?, zone)
     } else {
-        let query = Query::new().option("limit", arguments.last).filters(&arguments.filter)?;
-        runs(
-            &RUNS[1..],
-            context.client.json(Call::get(path(&arguments.job, "/runs")).query(query)).await?,
-            zone,
-        )
+        let request = ListJobRuns {
+            id: arguments.job.clone(),
+            filters: parse_filters(&arguments.filter)?,
+            limit: arguments.last,
+        };
+        runs(&RUNS[1..], context.client.call(request).await?, zone)
     };
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }

@@ -1,12 +1,13 @@
 //! `gantry job ls`
 
 use super::local;
-use crate::client::{Call, Query};
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::jobs::ListJobs;
 use gantry_model::job::{Condition, Dependency, Job, JobSpec};
 use jiff::Timestamp;
 
@@ -26,8 +27,7 @@ pub struct Arguments {
 
 /// Lists jobs.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query = Query::new().filters(&arguments.filter)?;
-    let mut jobs: Vec<Job> = context.client.json(Call::get("/gantry/jobs").query(query)).await?;
+    let mut jobs = context.client.call(ListJobs { filters: parse_filters(&arguments.filter)? }).await?;
     jobs.sort_by(|a, b| units::natural(&a.name, &b.name));
     let columns = [
         ("NAME", "Name"),

@@ -1,11 +1,12 @@
 //! `gantry job logs`
 
-use super::{find_run, run_path};
-use crate::client::{Call, Query, frames};
+use super::find_run;
+use crate::client::frames;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::jobs::JobRunLogs;
 use gantry_model::job::Run;
 
 /// Arguments.
@@ -43,19 +44,23 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         eprintln!("run {} has no log: {}", run.number, run.reason);
     }
     let since = arguments.since.map(|text| units::parse_since(&text, jiff::Timestamp::now())).transpose()?;
-    let query = Query::new()
-        .flag("follow", arguments.follow)
-        .flag("names", !arguments.raw)
-        .flag("timestamps", arguments.timestamps)
-        .option("since", since)
-        .set("tail", arguments.tail);
-    print(&run, arguments.shard.iter().fold(query, |query, shard| query.set("shard", shard)), context).await
+    let options = JobRunLogs {
+        follow: arguments.follow,
+        names: !arguments.raw,
+        timestamps: arguments.timestamps,
+        since,
+        tail: Some(arguments.tail),
+        shard: arguments.shard,
+        ..JobRunLogs::default()
+    };
+    print(&run, options, context).await
 }
 
 /// Copies the output of a run to that of this program.
-pub async fn print(run: &Run, query: Query, context: &Context) -> Result<()> {
-    let call = Call::get(run_path(run, "/logs")).query(query.set("stdout", 1).set("stderr", 1));
-    let reader = frames::reader(context.client.send(call).await?);
+pub async fn print(run: &Run, options: JobRunLogs, context: &Context) -> Result<()> {
+    let (id, run) = (run.job.clone(), run.number.to_string());
+    let request = JobRunLogs { id, run, stdout: true, stderr: true, ..options };
+    let reader = frames::reader(context.client.send(request.into()).await?);
     frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr())
         .await
         .map_err(Error::printing("read the log"))

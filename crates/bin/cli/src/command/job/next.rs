@@ -1,7 +1,5 @@
 //! `gantry job next`
 
-use super::path;
-use crate::client::{Call, Query};
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
@@ -9,8 +7,8 @@ use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::jobs::{NextJobTimes, PreviewSchedule};
 use jiff::Timestamp;
-use serde_json::Value;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -38,23 +36,24 @@ pub struct Arguments {
 /// Lists the coming times, with the nights marked on which clocks change.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let from = arguments.from.map(|text| units::parse_since(&text, Timestamp::now())).transpose()?;
-    let query = Query::new().set("count", arguments.count).option("from", from);
-    let call = match &arguments.job {
+    let count = Some(arguments.count);
+    let times = match &arguments.job {
         Some(job) => {
             if let state @ ("paused" | "stopped") =
                 object(Kind::Job, job, false, context).await?.text("State")
             {
                 eprintln!("job {job} is {state}, so it does not run at these times");
             }
-            Call::get(path(job, "/next")).query(query)
+            context.client.call(NextJobTimes { id: job.clone(), count, from }).await?
         }
-        None => Call::get("/gantry/schedule")
-            .query(query.set("schedule", arguments.schedule.join(";")).option("zone", arguments.zone)),
+        None => {
+            let (schedule, zone) = (arguments.schedule.join(";"), arguments.zone);
+            context.client.call(PreviewSchedule { schedule, zone, count, from }).await?
+        }
     };
-    let times: Vec<Value> = context.client.json(call).await?;
     let mut list = List::new(&[("TIME", "Local"), ("UTC", "At"), ("NOTE", "Note")], "At");
     for time in &times {
-        list.push(["Local", "At", "Note"].map(|field| (field, time.text(field).to_owned())));
+        list.push([("Local", time.local.clone()), ("At", time.at.to_string()), ("Note", time.note.clone())]);
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     if times.len() < arguments.count {

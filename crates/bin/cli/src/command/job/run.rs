@@ -1,11 +1,11 @@
 //! `gantry job run`
 
-use super::{logs, path, run_path, took};
-use crate::client::{Call, Query};
+use super::{find_run, graph, logs, took};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
+use gantry_endpoints::jobs::{JobRunLogs, RunJob};
 use gantry_model::job::{Run, RunId, RunState};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,11 +37,13 @@ pub struct Arguments {
 
 /// Starts a run, and follows it and the runs after it. Ends with the exit code of the first one that fails.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query = Query::new()
-        .flag("alone", arguments.no_downstream)
-        .flag("failed", arguments.failed)
-        .option("run", arguments.run);
-    let runs: Vec<Run> = context.client.json(Call::post(path(&arguments.job, "/run")).query(query)).await?;
+    let request = RunJob {
+        id: arguments.job.clone(),
+        alone: arguments.no_downstream,
+        failed: arguments.failed,
+        run: arguments.run,
+    };
+    let runs = context.client.call(request).await?;
     if arguments.detach {
         runs.iter().for_each(|run| table::line(&run.number.to_string()));
         return Ok(());
@@ -64,7 +66,8 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
             if quiet {
                 Ok(())
             } else {
-                logs::print(&run, Query::new().flag("follow", true).flag("names", true), context).await
+                logs::print(&run, JobRunLogs { follow: true, names: true, ..JobRunLogs::default() }, context)
+                    .await
             }
         };
         let ((), run) = tokio::try_join!(output, ended(&run, context))?;
@@ -89,7 +92,7 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
 /// The runs that follow an ended one directly, once the managers have decided about them.
 async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
     loop {
-        let mut runs: Vec<Run> = context.client.get(run_path(run, "/graph")).await?;
+        let mut runs = graph(run, context).await?;
         runs.retain(|next| next.needs.iter().any(|need| need.job == run.job && need.run == run.number));
         if !runs.iter().any(|next| next.state == RunState::Blocked && next.reason.is_empty()) {
             return Ok(runs);
@@ -102,7 +105,7 @@ async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
 pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
     let (mut before, mut said) = (String::new(), String::new());
     loop {
-        let now: Run = context.client.get(run_path(run, "")).await?;
+        let now = find_run(&run.job, &run.number.to_string(), context).await?;
         if now.state.has_ended() {
             return Ok(now);
         }

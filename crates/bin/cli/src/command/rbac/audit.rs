@@ -1,13 +1,14 @@
 //! `gantry audit`
 
-use crate::client::{Call, Query};
-use crate::command::system::events;
+use crate::client::parse_filters;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List, ListOptions};
 use crate::template::Template;
+use crate::units;
 use clap::Args;
-use gantry_rbac::audit::{AuditEntry, AuditPage};
+use gantry_endpoints::auth::ReadAuditLog;
+use gantry_rbac::audit::AuditEntry;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,25 +63,32 @@ pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
         Template::parse(format)?;
     }
     let mut warned = BTreeSet::new();
-    let mut ask = async |query: Query, most: usize| {
-        let call = Call::get("/gantry/audit").query(query.set("limit", most).flag("local", arguments.local));
-        let excerpt: AuditPage = context.client.json(call).await?;
+    let time = |text: &Option<String>| {
+        text.as_deref().map(|text| units::parse_since(text, Timestamp::now())).transpose()
+    };
+    let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
+    let filters = parse_filters(&arguments.filter)?;
+    let mut ask = async |since, until, most| {
+        let request = ReadAuditLog {
+            since,
+            until,
+            limit: Some(most),
+            filters: filters.clone(),
+            local: arguments.local,
+        };
+        let excerpt = context.client.call(request).await?;
         let news = excerpt.warnings.into_iter().filter(|warning| warned.insert(warning.clone()));
         news.for_each(|warning| eprintln!("WARNING: lines are missing: {warning}"));
         Result::<_>::Ok(excerpt.lines)
     };
-    let lately = || events::query(Some(&(Timestamp::now() - OVERLAP).to_string()), None, &arguments.filter);
+    let lately = || Some((Timestamp::now() - OVERLAP).to_string());
     let key = |line: &AuditEntry| (line.time, line.node.clone(), line.status);
     let mut seen: BTreeSet<_> = if arguments.follow {
-        ask(lately()?, MAX_LINES).await?.iter().map(key).collect()
+        ask(lately(), None, MAX_LINES).await?.iter().map(key).collect()
     } else {
         BTreeSet::new()
     };
-    let lines = ask(
-        events::query(arguments.since.as_deref(), arguments.until.as_deref(), &arguments.filter)?,
-        arguments.tail,
-    )
-    .await?;
+    let lines = ask(since, until, arguments.tail).await?;
     let shape = ListOptions { format: arguments.format.as_deref(), quiet: false };
     list(&lines).print(&shape)?;
     seen.extend(lines.iter().map(key));
@@ -90,7 +98,7 @@ pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
     }
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let mut lines = ask(lately()?, MAX_LINES).await?;
+        let mut lines = ask(lately(), None, MAX_LINES).await?;
         lines.retain(|line| seen.insert(key(line)));
         seen.retain(|(time, ..)| *time > Timestamp::now() - OVERLAP * 2);
         list(&lines).render(&shape)?.lines().skip(has_head.into()).for_each(table::line);

@@ -3,13 +3,11 @@
 //! A browser on another machine finds nothing at that port. Its user then pastes the address at which it has ended.
 
 use super::login::{check_host, keep};
-use crate::client::Call;
 use crate::command::dashboard;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
+use gantry_endpoints::auth::{BeginLogin, FinishLogin, LoginCallback, ProviderLogin};
 use percent_encoding::percent_decode_str;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -35,9 +33,9 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     };
     let listener = listener.map_err(Error::io("listen for the browser"))?;
     let own = listener.local_addr().map_err(Error::io("look at the own port"))?;
-    let wish = json!({"Provider": provider, "RedirectURI": format!("http://{own}/callback")});
-    let begun: Value = context.client.json(Call::post("/gantry/login/begin").json(&wish)).await?;
-    let (url, state) = (begun.text("URL"), begun.text("State"));
+    let body = ProviderLogin { provider: provider.to_owned(), redirect: format!("http://{own}/callback") };
+    let begun = context.client.call(BeginLogin { body }).await?;
+    let (url, state) = (begun.url.as_str(), begun.state.as_str());
     println!("Log in at this address:\n\n    {url}\n");
     println!(
         "A browser on another machine ends at a page that it can't load. Paste the address of that page here."
@@ -53,9 +51,13 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
         return Err(Error::Stream(format!("the provider {provider} has refused: {}", reason.escape_debug())));
     }
     let part = |name: &str| back.get(name).map_or("", String::as_str);
-    let end =
-        json!({"Ticket": begun.text("Ticket"), "State": state, "Code": part("code"), "Issuer": part("iss")});
-    keep(&context.client.json(Call::post("/gantry/login/finish").json(&end)).await?, context)
+    let body = LoginCallback {
+        ticket: begun.ticket.clone(),
+        state: state.to_owned(),
+        code: part("code").to_owned(),
+        issuer: part("iss").to_owned(),
+    };
+    keep(&context.client.call(FinishLogin { body }).await?, context)
 }
 
 /// The parameters of an address that ends this log-in. Any page and any user of this machine can send others.

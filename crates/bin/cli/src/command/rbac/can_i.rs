@@ -1,11 +1,10 @@
 //! `gantry can-i`
 
-use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::Args;
-use gantry_rbac::api::AccessReview;
+use gantry_endpoints::auth::ReviewAccess;
 use gantry_rbac::{Kind, Verb};
 
 /// Arguments.
@@ -33,11 +32,15 @@ pub struct Arguments {
 
 /// Prints `yes`, or `no` and the reason. The exit status is 1 for no.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query =
-        Query::new().set("verb", arguments.verb).set("kind", arguments.kind).option("name", arguments.name);
-    let query = arguments.label.iter().fold(query, |query, label| query.set("label", label));
-    let query = query.option("user", arguments.user).option("socket", arguments.as_socket);
-    let verdict: AccessReview = context.client.json(Call::get("/gantry/can-i").query(query)).await?;
+    let review = ReviewAccess {
+        verb: arguments.verb.to_string(),
+        kind: arguments.kind.to_string(),
+        name: arguments.name,
+        label: arguments.label,
+        user: arguments.user,
+        socket: arguments.as_socket,
+    };
+    let verdict = context.client.call(review).await?;
     match (arguments.quiet, verdict.allowed) {
         (true, _) => {}
         (false, true) => table::line("yes"),

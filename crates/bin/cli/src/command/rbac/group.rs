@@ -1,12 +1,13 @@
 //! `gantry group …`
 
 use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined};
-use crate::client::Query;
+use crate::command::each::call_each;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::List;
 use clap::Subcommand;
+use gantry_endpoints::auth::{CreateGroup, InspectGroup, ListGroups, RemoveGroup, UpdateGroup};
 use gantry_rbac::Grant;
 use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Group;
@@ -57,17 +58,23 @@ impl Groups {
         match self {
             Groups::Create { name, grant, claim } => {
                 let group = Group { name, grants: grant, claims: claim.into_iter().collect() };
-                super::create::<Group>(&group.name, &group, context).await
+                super::create(&group.name.clone(), CreateGroup { body: group }, context).await
             }
-            Groups::Inspect(arguments) => arguments.run::<Group>(context).await,
-            Groups::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
-            Groups::Rm(Names { names }) => super::remove::<Group>(&names, Query::new(), context).await,
+            Groups::Inspect(arguments) => arguments.run(|name| InspectGroup { name }, context).await,
+            Groups::Ls(listing) => list(&context.client.call(ListGroups {}).await?).print(&listing.shape()),
+            Groups::Rm(Names { names }) => call_each(&names, |name| RemoveGroup { name }, context).await,
             Groups::Update { name, grants, claim_add, claim_rm } => {
-                super::update(&name, context, |group: &mut Group| {
-                    group.claims =
-                        changed("claim", std::mem::take(&mut group.claims), &claim_add, &claim_rm)?;
-                    grants.apply(&mut group.grants)
-                })
+                super::update(
+                    &name,
+                    |name| InspectGroup { name },
+                    |name, version, body| UpdateGroup { name, version, body },
+                    context,
+                    |group: &mut Group| {
+                        group.claims =
+                            changed("claim", std::mem::take(&mut group.claims), &claim_add, &claim_rm)?;
+                        grants.apply(&mut group.grants)
+                    },
+                )
                 .await
             }
         }

@@ -1,14 +1,13 @@
 //! `gantry login --cluster` and `gantry logout --cluster`: a session at the daemon itself.
 
 use super::token::id_of;
-use crate::client::Call;
 use crate::command::prompt;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::{sessions, table};
+use gantry_endpoints::auth::{PasswordLogin, RemoveToken};
 use gantry_rbac::api::{IssuedToken, Login};
-use gantry_rbac::record::Token;
 
 /// Reads a password: a line of stdin, or what is typed in a terminal.
 pub fn password(question: &str, from_stdin: bool) -> Result<String> {
@@ -49,7 +48,7 @@ pub async fn with_password(user: Option<String>, from_stdin: bool, context: &Con
         }
     };
     let login = Login { user, password: password("Password: ", from_stdin)? };
-    keep(&context.client.json(Call::post("/gantry/login").json(&login)).await?, context)
+    keep(&context.client.call(PasswordLogin { body: login }).await?, context)
 }
 
 /// Keeps a new session for the following commands.
@@ -69,8 +68,8 @@ pub async fn out(context: &Context) -> Result<()> {
         table::line(&format!("Not logged in to {host}"));
         return Ok(());
     };
-    let call = Call::delete(super::path::<Token>(id_of(&token)));
-    let ended = context.client.with_token(Some(token.clone())).execute(call).await;
+    let request = RemoveToken { name: id_of(&token).into() };
+    let ended = context.client.with_token(Some(token.clone())).call(request).await;
     sessions::set(&context.config_dir, host, None)?;
     match ended {
         // It has ended already.

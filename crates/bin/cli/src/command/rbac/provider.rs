@@ -1,13 +1,16 @@
 //! `gantry provider …`
 
 use super::{Inspect, Names, created, joined};
-use crate::client::Query;
+use crate::command::each::call_each;
 use crate::command::prompt;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::List;
 use clap::{Args, Subcommand};
+use gantry_endpoints::auth::{
+    CreateProvider, InspectProvider, ListProviders, RemoveProvider, UpdateProvider,
+};
 use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Provider;
 use std::path::{Path, PathBuf};
@@ -116,13 +119,24 @@ impl Providers {
             Providers::Create { name, issuer, details } => {
                 let mut provider = Provider { name, issuer, ..Provider::default() };
                 details.apply(&mut provider)?;
-                super::create::<Provider>(&provider.name, &provider, context).await
+                super::create(&provider.name.clone(), CreateProvider { body: provider }, context).await
             }
-            Providers::Inspect(arguments) => arguments.run::<Provider>(context).await,
-            Providers::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
-            Providers::Rm(Names { names }) => super::remove::<Provider>(&names, Query::new(), context).await,
+            Providers::Inspect(arguments) => arguments.run(|name| InspectProvider { name }, context).await,
+            Providers::Ls(listing) => {
+                list(&context.client.call(ListProviders {}).await?).print(&listing.shape())
+            }
+            Providers::Rm(Names { names }) => {
+                call_each(&names, |name| RemoveProvider { name }, context).await
+            }
             Providers::Update { name, details } => {
-                super::update(&name, context, |provider| details.apply(provider)).await
+                super::update(
+                    &name,
+                    |name| InspectProvider { name },
+                    |name, version, body| UpdateProvider { name, version, body },
+                    context,
+                    |provider| details.apply(provider),
+                )
+                .await
             }
         }
     }

@@ -1,12 +1,13 @@
 //! `gantry role …`
 
 use super::{GRANTS_HELP, GrantChanges, Inspect, Names, created, joined};
-use crate::client::Query;
+use crate::command::each::call_each;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List};
 use clap::Subcommand;
+use gantry_endpoints::auth::{CreateRole, InspectRole, ListRoles, RemoveRole, UpdateRole};
 use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Role;
 use gantry_rbac::{Grant, role};
@@ -56,20 +57,26 @@ impl Roles {
         match self {
             Roles::Create { name, grant, description } => {
                 let role = Role { name, description, grants: grant };
-                super::create::<Role>(&role.name, &role, context).await
+                super::create(&role.name.clone(), CreateRole { body: role }, context).await
             }
-            Roles::Inspect(arguments) => arguments.run::<Role>(context).await,
-            Roles::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
-            Roles::Rm(Names { names }) => super::remove::<Role>(&names, Query::new(), context).await,
+            Roles::Inspect(arguments) => arguments.run(|name| InspectRole { name }, context).await,
+            Roles::Ls(listing) => list(&context.client.call(ListRoles {}).await?).print(&listing.shape()),
+            Roles::Rm(Names { names }) => call_each(&names, |name| RemoveRole { name }, context).await,
             Roles::Table => {
                 table::out(&role::table());
                 Ok(())
             }
             Roles::Update { name, grants, description } => {
-                super::update(&name, context, |role: &mut Role| {
-                    role.description = description.unwrap_or(std::mem::take(&mut role.description));
-                    grants.apply(&mut role.grants)
-                })
+                super::update(
+                    &name,
+                    |name| InspectRole { name },
+                    |name, version, body| UpdateRole { name, version, body },
+                    context,
+                    |role: &mut Role| {
+                        role.description = description.unwrap_or(std::mem::take(&mut role.description));
+                        grants.apply(&mut role.grants)
+                    },
+                )
                 .await
             }
         }

@@ -1,13 +1,14 @@
 //! `gantry socket …`
 
-use super::{GRANTS_HELP, Inspect, Names, changed, collection, created, joined};
-use crate::client::{Call, Query};
+use super::{GRANTS_HELP, Inspect, Names, changed, created, joined};
 use crate::command::compose::project::ensure_cluster;
+use crate::command::each::call_each;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{self, List};
 use clap::Subcommand;
+use gantry_endpoints::auth::{CreateSocket, InspectSocket, ListSockets, RemoveSocket, UpdateSocket};
 use gantry_rbac::Grant;
 use gantry_rbac::api::RecordView;
 use gantry_rbac::record::{ROOT, Socket};
@@ -55,14 +56,20 @@ impl Sockets {
             Sockets::Create { name, only } => {
                 create(Socket { name: name.unwrap_or_default(), only, ..Socket::default() }, context).await
             }
-            Sockets::Inspect(arguments) => arguments.run::<Socket>(context).await,
-            Sockets::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
-            Sockets::Rm(Names { names }) => super::remove::<Socket>(&names, Query::new(), context).await,
+            Sockets::Inspect(arguments) => arguments.run(|name| InspectSocket { name }, context).await,
+            Sockets::Ls(listing) => list(&context.client.call(ListSockets {}).await?).print(&listing.shape()),
+            Sockets::Rm(Names { names }) => call_each(&names, |name| RemoveSocket { name }, context).await,
             Sockets::Update { name, only_add, only_rm } => {
-                super::update(&name, context, |socket: &mut Socket| {
-                    socket.only = changed("grant", socket.only.drain(..), &only_add, &only_rm)?;
-                    Ok(())
-                })
+                super::update(
+                    &name,
+                    |name| InspectSocket { name },
+                    |name, version, body| UpdateSocket { name, version, body },
+                    context,
+                    |socket: &mut Socket| {
+                        socket.only = changed("grant", socket.only.drain(..), &only_add, &only_rm)?;
+                        Ok(())
+                    },
+                )
                 .await
             }
         }
@@ -71,8 +78,7 @@ impl Sockets {
 
 async fn create(socket: Socket, context: &Context) -> Result<()> {
     ensure_cluster(context).await?;
-    let shown: RecordView<Socket> =
-        context.client.json(Call::post(collection::<Socket>()).json(&socket)).await?;
+    let shown = context.client.call(CreateSocket { body: socket.clone() }).await?;
     let path = shown.path.unwrap_or_default();
     table::line(&path);
     if let Some(dir) = Path::new(&path).parent().filter(|_| std::io::stdout().is_terminal()) {

@@ -1,15 +1,16 @@
 //! `gantry token …`
 
-use super::{GRANTS_HELP, collection, created, joined};
-use crate::client::{Call, Query};
+use super::{GRANTS_HELP, created, joined};
+use crate::command::each::call_each;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List};
 use crate::units;
 use clap::Subcommand;
+use gantry_endpoints::auth::{CreateToken, ListTokens, RemoveToken};
 use gantry_rbac::Grant;
-use gantry_rbac::api::{IssuedToken, NewToken, RecordView, TOKEN_PREFIX};
+use gantry_rbac::api::{NewToken, RecordView, TOKEN_PREFIX};
 use gantry_rbac::record::Token;
 use jiff::Timestamp;
 
@@ -66,7 +67,7 @@ fn lifetime(text: &str) -> Result<u64, InvalidLifetime> {
 }
 
 async fn of_user(user: Option<String>, context: &Context) -> Result<Vec<RecordView<Token>>> {
-    context.client.json(Call::get(collection::<Token>()).query(Query::new().option("user", user))).await
+    context.client.call(ListTokens { user }).await
 }
 
 impl Tokens {
@@ -76,8 +77,7 @@ impl Tokens {
             Tokens::Create { user, expires, only, description } => {
                 let wanted =
                     NewToken { user: user.unwrap_or_default(), lifetime: expires, description, only };
-                let issued: IssuedToken =
-                    context.client.json(Call::post(collection::<Token>()).json(&wanted)).await?;
+                let issued = context.client.call(CreateToken { body: wanted }).await?;
                 table::line(&issued.token);
                 Ok(())
             }
@@ -94,11 +94,11 @@ impl Tokens {
                 // The own one must not end before the others.
                 let (own, others): (Vec<_>, Vec<_>) =
                     ids.into_iter().partition(|id| context.client.token().map(id_of) == Some(id));
-                super::remove::<Token>(&[others, own].concat(), Query::new(), context).await
+                call_each(&[others, own].concat(), |name| RemoveToken { name }, context).await
             }
             Tokens::Rm { ids, .. } => {
                 let ids: Vec<String> = ids.iter().map(|id| id_of(id).to_owned()).collect();
-                super::remove::<Token>(&ids, Query::new(), context).await
+                call_each(&ids, |name| RemoveToken { name }, context).await
             }
         }
     }

@@ -1,17 +1,19 @@
 //! `gantry user …`
 
-use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined, login, path};
-use crate::client::{Call, Query};
+use super::{GRANTS_HELP, GrantChanges, Inspect, Names, changed, created, joined, login};
+use crate::command::each::call_each;
 use crate::command::prompt;
 use crate::command::settings::Listing;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table::{self, List};
 use clap::{Args, Subcommand};
+use gantry_endpoints::auth::{
+    CreateUser, GetIdentity, InspectUser, ListUsers, RemoveUser, ReviewAccess, SetPassword, UpdateUser,
+};
 use gantry_rbac::Grant;
-use gantry_rbac::api::{AccessReview, NewPassword, NewUser, RecordView, Whoami};
+use gantry_rbac::api::{NewPassword, NewUser, RecordView};
 use gantry_rbac::record::User;
-use http::Method;
 
 /// Management of users.
 #[derive(Debug, Subcommand)]
@@ -100,14 +102,21 @@ impl Users {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Users::Create(arguments) => arguments.run(context).await,
-            Users::Inspect(arguments) => arguments.run::<User>(context).await,
-            Users::Ls(listing) => list(&super::all(context).await?).print(&listing.shape()),
+            Users::Inspect(arguments) => arguments.run(|name| InspectUser { name }, context).await,
+            Users::Ls(listing) => list(&context.client.call(ListUsers {}).await?).print(&listing.shape()),
             Users::Passwd(arguments) => arguments.run(context).await,
             Users::Rm { force, names } => {
-                super::remove::<User>(&names.names, Query::new().flag("force", force), context).await
+                call_each(&names.names, |name| RemoveUser { name, force }, context).await
             }
             Users::Update(arguments) => {
-                super::update(&arguments.name, context, |user| arguments.apply(user)).await
+                super::update(
+                    &arguments.name,
+                    |name| InspectUser { name },
+                    |name, version, body| UpdateUser { name, version, body },
+                    context,
+                    |user| arguments.apply(user),
+                )
+                .await
             }
         }
     }
@@ -124,7 +133,7 @@ fn new_password(from_stdin: bool) -> Result<String> {
 
 impl Create {
     async fn run(self, context: &Context) -> Result<()> {
-        let before: Whoami = context.client.get("/gantry/whoami").await?;
+        let before = context.client.call(GetIdentity {}).await?;
         let has_password = self.password_stdin || !self.no_password && crate::terminal::stdin_is_terminal();
         let password = if has_password { new_password(self.password_stdin)? } else { String::new() };
         let user = User {
@@ -133,7 +142,7 @@ impl Create {
             groups: self.group.into_iter().collect(),
             ..User::default()
         };
-        super::create::<User>(&self.name, &NewUser { user, password }, context).await?;
+        super::create(&self.name, CreateUser { body: NewUser { user, password } }, context).await?;
         if !has_password && !self.no_password {
             eprintln!(
                 "{0} has no password, because there is no terminal to ask in: gantry user passwd {0} --password-stdin",
@@ -160,16 +169,19 @@ impl Update {
 
 impl Passwd {
     async fn run(self, context: &Context) -> Result<()> {
-        let own: Whoami = context.client.get("/gantry/whoami").await?;
+        let own = context.client.call(GetIdentity {}).await?;
         let name = self.name.unwrap_or_else(|| own.name.clone());
-        let any: AccessReview = context.client.get("/gantry/can-i?verb=update&kind=rights").await?;
+        let review = ReviewAccess { verb: "update".into(), kind: "rights".into(), ..ReviewAccess::default() };
+        let any = context.client.call(review).await?;
         let current = match name == own.name && !any.allowed {
             true => login::password("Present password: ", self.password_stdin)?,
             false => String::new(),
         };
         let password = if self.remove { String::new() } else { new_password(self.password_stdin)? };
-        let call = Call::new(Method::PUT, path::<User>(&name) + "/password");
-        context.client.execute(call.json(&NewPassword { password, current })).await?;
+        context
+            .client
+            .call(SetPassword { name: name.clone(), body: NewPassword { password, current } })
+            .await?;
         table::line(&name);
         if name == own.name && own.by.starts_with("session") && !self.remove {
             eprintln!("Your sessions have ended. Log in again: gantry login --cluster");

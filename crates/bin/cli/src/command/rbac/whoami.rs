@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
-use gantry_rbac::api::Whoami;
+use gantry_endpoints::auth::GetIdentity;
 use gantry_rbac::record::ROOT;
 
 /// Arguments.
@@ -19,7 +19,7 @@ pub struct Arguments {
 
 /// Prints who the daemon takes this client for.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let own: Whoami = context.client.get("/gantry/whoami").await?;
+    let own = context.client.call(GetIdentity {}).await?;
     if let Some(format) = arguments.format {
         table::out(&inspect::render(&[serde_json::json!(own)], Some(&format))?);
         return Ok(());

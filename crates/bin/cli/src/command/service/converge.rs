@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table;
+use gantry_endpoints::applications::WaitUntilSettled;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -56,10 +57,10 @@ pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
 
 /// Waits until published ports and names lead to the tasks that run now.
 pub async fn settled(context: &Context) -> Result<()> {
-    match context.client.send_unversioned(Call::post("/gantry/settled")).await {
+    match context.client.call(WaitUntilSettled {}).await {
         // Other engines can't tell.
         Err(error) if error.is_not_found() => Ok(()),
-        other => other.map(drop),
+        other => other,
     }
 }
 

@@ -2,12 +2,11 @@
 
 use super::store::STORE_KEY_HINT;
 use crate::backup_location::BackupLocation;
-use crate::client::{Call, frames};
+use crate::client::frames;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use clap::Args;
-use serde_json::Value;
+use gantry_endpoints::cluster::{BackUpStore, InspectStore};
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -22,9 +21,9 @@ pub struct Arguments {
 /// Saves the cluster's state.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (place, client) = (BackupLocation::parse(&arguments.destination)?, &context.client);
-    place.write(frames::reader(client.send(Call::get("/gantry/store/backup")).await?)).await?;
-    let store: Value = client.get("/gantry/store").await?;
-    if !store.at("Managers").as_array().into_iter().flatten().any(|manager| manager.flag("Leader")) {
+    place.write(frames::reader(client.send(BackUpStore {}.into()).await?)).await?;
+    let store = client.call(InspectStore {}).await?;
+    if !store.managers.iter().any(|manager| manager.leader) {
         eprintln!(
             "WARNING: this manager reaches no leader. The backup holds what it knows, which may be old."
         );

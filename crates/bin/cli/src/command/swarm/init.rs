@@ -65,8 +65,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     });
     let store = arguments.access.to_option(arguments.store.as_deref())?;
     let is_etcd = arguments.store.is_some_and(|url| url != "embedded");
-    if !store.is_null() {
-        body["GantryStore"] = store;
+    if let Some(store) = store {
+        body["GantryStore"] = serde_json::json!(store);
     }
     let answer: Value = context.client.json(Call::post("/swarm/init").json(&body)).await?;
     let node = answer.as_str().unwrap_or_default();

@@ -5,10 +5,10 @@ use crate::client::Call;
 use crate::command::prompt;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
-use serde_json::{Value, json};
+use gantry_endpoints::cluster::RepairStore;
+use gantry_model::store::{Recovery, RepairRequest};
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -36,10 +36,9 @@ pub struct Confirmation {
 impl Confirmation {
     /// Shows the plan of a repair or a restore, asks, and carries it out. `call` gets whether it is only for the plan.
     pub async fn carry_out(&self, context: &Context, done: &str, call: impl Fn(bool) -> Call) -> Result<()> {
-        let plan: Value = context.client.json(call(true)).await?;
-        let notes = plan.at("Notes").as_array().into_iter().flatten();
-        notes.filter_map(Value::as_str).for_each(table::line);
-        table::line(&format!("The store will be {}.", plan.text("URL")));
+        let plan: Recovery = context.client.json(call(true)).await?;
+        plan.notes.iter().for_each(|note| table::line(note));
+        table::line(&format!("The store will be {}.", plan.url));
         if self.dry_run {
             return Ok(());
         }
@@ -55,6 +54,6 @@ impl Confirmation {
 /// Lets a cluster that can't write any more go on from what this manager knows.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let store = arguments.access.to_option(arguments.store.as_deref())?;
-    let call = |dry_run| Call::post("/gantry/store/repair").json(&json!({"Store": store, "DryRun": dry_run}));
+    let call = |dry_run| RepairStore { body: RepairRequest { store: store.clone(), dry_run } }.into();
     arguments.consent.carry_out(context, "repaired", call).await
 }

@@ -7,7 +7,9 @@ use crate::client::Call;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
-use serde_json::{Value, json};
+use gantry_endpoints::cluster::RestoreStore;
+use gantry_model::store::{RestoreRequest, StoreSpec};
+use serde_json::json;
 use std::io::Cursor;
 use std::path::PathBuf;
 use tokio::io::AsyncReadExt;
@@ -44,24 +46,28 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_etcd = source.starts_with("etcd://") || source.starts_with("etcds://");
     let (from, store, backup) = match arguments.store.as_deref() {
         // The certificates are those of the source then.
-        Some(url @ "embedded") if is_etcd => (access.to(source)?, json!({"URL": url}), Vec::new()),
-        None if is_etcd => (access.to(source)?, Value::Null, Vec::new()),
-        url if is_etcd => (access.to(source)?, access.to_option(url)?, Vec::new()),
-        url => (Value::Null, access.to_option(url)?, read(source).await?),
+        Some(url @ "embedded") if is_etcd => (
+            Some(access.to(source)?),
+            Some(StoreSpec { url: url.into(), ..StoreSpec::default() }),
+            Vec::new(),
+        ),
+        None if is_etcd => (Some(access.to(source)?), None, Vec::new()),
+        url if is_etcd => (Some(access.to(source)?), access.to_option(url)?, Vec::new()),
+        url => (None, access.to_option(url)?, read(source).await?),
     };
     let key = arguments.key_file.as_deref().map(text_of).transpose()?.unwrap_or_default();
     let call = |dry_run: bool| {
-        let request = json!({
-            "Key": key,
-            "From": from,
-            "Store": store,
-            "ListenAddr": arguments.listen_addr,
-            "AdvertiseAddr": arguments.advertise_addr,
-            "DataPathAddr": arguments.data_path_addr,
-            "DryRun": dry_run,
+        let request = json!(RestoreRequest {
+            key: key.clone(),
+            from: from.clone(),
+            store: store.clone(),
+            listen_addr: arguments.listen_addr.clone(),
+            advertise_addr: arguments.advertise_addr.clone(),
+            data_path_addr: arguments.data_path_addr.clone(),
+            dry_run
         });
         let body = [format!("{request}\n").as_bytes(), &backup].concat();
-        Call::post("/gantry/store/restore").stream(Cursor::new(body), "application/octet-stream")
+        Call::from(RestoreStore {}).stream(Cursor::new(body), "application/octet-stream")
     };
     arguments.consent.carry_out(context, "restored", call).await
 }

@@ -1,12 +1,13 @@
 //! `gantry swarm store …`, and the flags that let managers into an etcd.
 
-use crate::client::{Call, Query, frames};
+use crate::client::frames;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::JsonPath;
 use crate::table;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use gantry_endpoints::cluster::{GetStoreKey, InspectStore, MoveStore};
+use gantry_model::store::{StoreInfo, StoreSpec};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
 
@@ -61,27 +62,27 @@ pub fn text_of(path: &Path) -> Result<String> {
 
 impl Access {
     /// A store as the API takes it.
-    pub fn to(&self, url: &str) -> Result<Value> {
+    pub fn to(&self, url: &str) -> Result<StoreSpec> {
         let read = |path: &Option<PathBuf>| path.as_deref().map_or(Ok(String::new()), text_of);
-        Ok(json!({
-            "URL": url,
-            "CACert": read(&self.store_cacert)?,
-            "Cert": read(&self.store_cert)?,
-            "Key": read(&self.store_key)?,
-            "User": self.store_user.as_deref().unwrap_or_default(),
-            "Password": read(&self.store_password_file)?.trim_end_matches(['\r', '\n']),
-        }))
+        Ok(StoreSpec {
+            url: url.to_owned(),
+            ca_cert: read(&self.store_cacert)?,
+            cert: read(&self.store_cert)?,
+            key: read(&self.store_key)?,
+            user: self.store_user.clone().unwrap_or_default(),
+            password: read(&self.store_password_file)?.trim_end_matches(['\r', '\n']).to_owned(),
+        })
     }
 
-    /// The same for the flag `--store`; `null` without it.
-    pub fn to_option(&self, url: Option<&str>) -> Result<Value> {
+    /// The same for the flag `--store`, if it is given.
+    pub fn to_option(&self, url: Option<&str>) -> Result<Option<StoreSpec>> {
         let is_given = self.store_cacert.is_some() || self.store_cert.is_some() || self.store_user.is_some();
         match url {
-            Some(url) => self.to(url),
+            Some(url) => self.to(url).map(Some),
             None if is_given => {
                 Err(Error::invalid("certificates and users are for an etcd: name it with --store"))
             }
-            None => Ok(Value::Null),
+            None => Ok(None),
         }
     }
 }
@@ -103,28 +104,28 @@ impl Store {
         let client = &context.client;
         match self {
             Store::Inspect { format } => {
-                let store: Value = client.get("/gantry/store").await?;
+                let store = client.call(InspectStore {}).await?;
                 match format {
-                    Some(format) => crate::command::inspect::print(&[store], &[], Some(&format))?,
+                    Some(format) => crate::command::inspect::print(&[json!(store)], &[], Some(&format))?,
                     None => show(&store),
                 }
             }
             Store::Key => {
                 let (mut answer, mut key) =
-                    (frames::reader(client.send(Call::get("/gantry/store/key")).await?), String::new());
+                    (frames::reader(client.send(GetStoreKey {}.into()).await?), String::new());
                 answer.read_to_string(&mut key).await.map_err(Error::io("read the store key"))?;
                 table::line(&key);
             }
             Store::Move { store, dry_run, access } => {
-                let call = Call::post("/gantry/store/move").query(Query::new().flag("dryRun", dry_run));
-                let now: Value = client.json(call.json(&access.to(&store)?)).await.map_err(in_doubt)?;
+                let now =
+                    client.call(MoveStore { dry_run, body: access.to(&store)? }).await.map_err(in_doubt)?;
                 if dry_run {
                     table::line(&format!("Every manager can use {store}. Nothing was moved."));
                     return Ok(());
                 }
                 table::line("The state has moved. Every manager has read it back and found it the same.\n");
                 show(&now);
-                if !now.text("Prefix").is_empty() {
+                if !now.prefix.is_empty() {
                     table::line(&format!("\n{STORE_KEY_HINT} the state in etcd."));
                 }
             }
@@ -133,19 +134,19 @@ impl Store {
     }
 }
 
-fn show(store: &Value) {
-    table::line(&format!("Store:      {}", store.text("URL")));
-    if !store.text("Prefix").is_empty() {
-        table::line(&format!("Keys:       {}", store.text("Prefix")));
+fn show(store: &StoreInfo) {
+    table::line(&format!("Store:      {}", store.url));
+    if !store.prefix.is_empty() {
+        table::line(&format!("Keys:       {}", store.prefix));
     }
-    table::line(&format!("Generation: {}\n", store.int("Generation")));
+    table::line(&format!("Generation: {}\n", store.generation));
     let mut lines = vec![["MANAGER", "ADDRESS", "ROLE", "INDEX", "ERROR"].map(str::to_owned).to_vec()];
-    for manager in store.at("Managers").as_array().into_iter().flatten() {
-        let (role, index) = match manager.int("Index") {
+    for manager in &store.managers {
+        let (role, index) = match manager.index {
             0 => ("", String::new()),
-            index => (if manager.flag("Leader") { "leader" } else { "follower" }, index.to_string()),
+            index => (if manager.leader { "leader" } else { "follower" }, index.to_string()),
         };
-        let cells = [manager.text("Hostname"), manager.text("Addr"), role, &index, manager.text("Error")];
+        let cells = [&manager.hostname, &manager.addr, role, &index, &manager.error];
         lines.push(cells.map(str::to_owned).to_vec());
     }
     table::out(&table::align(&lines));

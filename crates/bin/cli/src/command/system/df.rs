@@ -8,6 +8,7 @@ use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::node::PreviewGc;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -42,7 +43,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// Prints what could go, what stays, and why. Docker's daemon does not tell.
 async fn print_gc_plan(context: &Context) -> Result<()> {
-    let Ok(report) = context.client.get::<Value>(gc::PATH).await else { return Ok(()) };
+    let Ok(report) = context.client.call(PreviewGc { all: false }).await else { return Ok(()) };
     table::line(&format!("\n{}", gc::disk(&report)));
     let summary = gc::summary(&report);
     if !summary.is_empty() {

@@ -1,20 +1,13 @@
 //! `gantry system gc`
 
-use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Args;
+use gantry_endpoints::node::{GcDecision, GcEntry, GcReport, PreviewGc, RunGc};
 use jiff::Timestamp;
-use serde_json::Value;
 use std::collections::BTreeMap;
-
-/// The daemon's endpoint.
-pub const PATH: &str = "/gantry/gc";
-/// The fates, in the order in which they are shown.
-const DISPOSITIONS: [&str; 3] = ["goes", "could go", "stays"];
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -36,10 +29,10 @@ pub struct Arguments {
 /// Collects now, by the daemon's rules.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_forecast = arguments.dry_run || arguments.explain;
-    let call = if is_forecast { Call::get(PATH) } else { Call::post(PATH) };
-    let report: Value = context.client.json(call.query(Query::new().flag("all", arguments.all))).await?;
-    let shown =
-        report.list("Things").iter().filter(|thing| arguments.explain || thing.text("Fate") == "goes");
+    let (client, all) = (&context.client, arguments.all);
+    let report =
+        if is_forecast { client.call(PreviewGc { all }).await? } else { client.call(RunGc { all }).await? };
+    let shown = report.things.iter().filter(|thing| arguments.explain || thing.fate == GcDecision::Remove);
     let list = each(shown, if is_forecast { "goes" } else { "removed" });
     if arguments.format.is_some() {
         return list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false });
@@ -49,24 +42,19 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         table::line("");
     }
     let verb = if is_forecast { "Would reclaim" } else { "Reclaimed" };
-    let (gone, more) = (bytes(&report, "goes"), bytes(&report, "could go"));
+    let (gone, more) = (bytes(&report, GcDecision::Remove), bytes(&report, GcDecision::Removable));
     let hint =
         if more > 0 { format!(" {} more could go: add --all.", units::size(more)) } else { String::new() };
     table::line(&format!("{verb} {}.{hint}\n{}", units::size(gone), disk(&report)));
     Ok(())
 }
 
-fn bytes(report: &Value, fate: &str) -> i64 {
-    report
-        .list("Things")
-        .iter()
-        .filter(|thing| thing.text("Fate") == fate)
-        .map(|thing| thing.int("Size"))
-        .sum()
+fn bytes(report: &GcReport, fate: GcDecision) -> i64 {
+    report.things.iter().filter(|thing| thing.fate == fate).map(|thing| thing.size.cast_signed()).sum()
 }
 
 /// A line for each thing. `going` is the word for those that go.
-fn each<'a>(things: impl Iterator<Item = &'a Value>, going: &str) -> List {
+fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
     let columns = [
         ("TYPE", "Type"),
         ("NAME", "Name"),
@@ -77,36 +65,34 @@ fn each<'a>(things: impl Iterator<Item = &'a Value>, going: &str) -> List {
     ];
     let mut list = List::new(&columns, "ID").with_fields(&[("ID", "ID")]);
     for thing in things {
-        let fate = Some(thing.text("Fate")).filter(|fate| *fate != "goes").unwrap_or(going);
+        let fate = if thing.fate == GcDecision::Remove { going.to_owned() } else { thing.fate.to_string() };
         list.push([
-            ("Type", thing.text("Kind").to_owned()),
-            ("ID", thing.text("ID").to_owned()),
-            ("Name", units::ellipsis(thing.text("Name"), 64)),
-            ("Size", units::size(thing.int("Size"))),
-            ("LastUsed", units::ago(Timestamp::now(), units::moment(thing.text("LastUsed")))),
-            ("Fate", fate.to_owned()),
-            ("Why", thing.text("Why").to_owned()),
+            ("Type", thing.kind.clone()),
+            ("ID", thing.id.clone()),
+            ("Name", units::ellipsis(&thing.name, 64)),
+            ("Size", units::size(thing.size.cast_signed())),
+            ("LastUsed", units::ago(Timestamp::now(), Some(thing.last_used))),
+            ("Fate", fate),
+            ("Why", thing.reason.clone()),
         ]);
     }
     list
 }
 
 /// A line for each fate, kind and reason; the largest first.
-pub fn summary(report: &Value) -> List {
-    let mut groups: BTreeMap<(&str, &str, &str), (usize, i64)> = BTreeMap::new();
-    for thing in report.list("Things") {
-        let (count, size) =
-            groups.entry((thing.text("Fate"), thing.text("Kind"), thing.text("Why"))).or_default();
-        (*count, *size) = (*count + 1, *size + thing.int("Size"));
+pub fn summary(report: &GcReport) -> List {
+    let mut groups: BTreeMap<(GcDecision, &str, &str), (usize, i64)> = BTreeMap::new();
+    for thing in &report.things {
+        let (count, size) = groups.entry((thing.fate, &thing.kind, &thing.reason)).or_default();
+        (*count, *size) = (*count + 1, *size + thing.size.cast_signed());
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups
-        .sort_by_key(|((fate, ..), (_, size))| (DISPOSITIONS.iter().position(|known| known == fate), -size));
+    groups.sort_by_key(|((fate, ..), (_, size))| (*fate, -size));
     let columns = [("FATE", "Fate"), ("TYPE", "Type"), ("COUNT", "Count"), ("SIZE", "Size"), ("WHY", "Why")];
     let mut list = List::new(&columns, "Type");
     for ((fate, kind, reason), (count, size)) in groups {
         list.push([
-            ("Fate", fate.to_owned()),
+            ("Fate", fate.to_string()),
             ("Type", kind.to_owned()),
             ("Count", count.to_string()),
             ("Size", units::size(size)),
@@ -117,11 +103,11 @@ pub fn summary(report: &Value) -> List {
 }
 
 /// How full the disk is, and when the daemon acts.
-pub fn disk(report: &Value) -> String {
-    let (used, size) = (report.int("DiskUsed"), report.int("DiskSize"));
-    let rule = match report.flag("Enabled") {
+pub fn disk(report: &GcReport) -> String {
+    let (used, size) = (report.disk_used.cast_signed(), report.disk_size.cast_signed());
+    let rule = match report.enabled {
         true => {
-            format!("Above {}% the daemon makes room, down to {}%.", report.int("High"), report.int("Low"))
+            format!("Above {}% the daemon makes room, down to {}%.", report.high, report.low)
         }
         false => "The daemon collects nothing by itself.".to_owned(),
     };
@@ -136,19 +122,27 @@ pub fn disk(report: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn the_summary_has_a_line_for_each_reason() {
-        let thing = |fate: &str, reason: &str, size: i64| json!({"Kind": "image", "Fate": fate, "Why": reason, "Size": size});
-        let things = [
-            thing("stays", "a", 1),
-            thing("stays", "b", 2),
-            thing("stays", "b", 3),
-            thing("could go", "c", 1),
+        let thing = |fate, reason: &str, size| GcEntry {
+            kind: "image".into(),
+            id: String::new(),
+            name: String::new(),
+            size,
+            last_used: Timestamp::UNIX_EPOCH,
+            fate,
+            reason: reason.into(),
+        };
+        let things = vec![
+            thing(GcDecision::Keep, "a", 1),
+            thing(GcDecision::Keep, "b", 2),
+            thing(GcDecision::Keep, "b", 3),
+            thing(GcDecision::Removable, "c", 1),
         ];
         let shape = ListOptions { format: Some("{{.Fate}} {{.Count}} {{.Size}} {{.Why}}"), quiet: false };
-        let text = summary(&json!({"Things": things})).render(&shape).unwrap();
+        let report = GcReport { enabled: true, disk_size: 0, disk_used: 0, high: 0, low: 0, things };
+        let text = summary(&report).render(&shape).unwrap();
         assert_eq!(text, "could go 1 1B c\nstays 2 5B b\nstays 1 1B a\n");
     }
 }

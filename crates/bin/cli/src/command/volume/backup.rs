@@ -5,6 +5,7 @@ use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
+use gantry_endpoints::node::BackUpVolume;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -23,10 +24,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let filters = Query::new().filters(&[format!("volume={name}"), "status=running".to_owned()])?;
     let running: Vec<serde_json::Value> =
         context.client.json(Call::get("/containers/json").query(filters)).await?;
-    let backup = context
-        .client
-        .send(Call::get("/gantry/volumes/backup").query(Query::new().set("name", name)))
-        .await?;
+    let backup = context.client.send(BackUpVolume { name: name.clone() }.into()).await?;
     if !running.is_empty() {
         eprintln!(
             "WARNING: running containers use {name}. Stop or pause them, if its files must be of one moment."

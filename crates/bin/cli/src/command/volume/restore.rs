@@ -1,12 +1,13 @@
 //! `gantry volume restore`
 
 use crate::backup_location::BackupLocation;
-use crate::client::{Call, Query};
+use crate::client::Call;
 use crate::context::Context;
 use crate::error::Result;
 use crate::table;
 use clap::Args;
 use gantry_api::volume::VolumeInfo;
+use gantry_endpoints::node::RestoreVolume;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -25,10 +26,8 @@ pub struct Arguments {
 /// Gives a volume the content of a backup, and prints its name.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let backup = BackupLocation::parse(&arguments.source)?.read().await?;
-    let call = |check| {
-        let query = Query::new().set("name", &arguments.volume).flag("force", arguments.force);
-        Call::post("/gantry/volumes/restore").query(query.flag("check", check))
-    };
+    let call =
+        |check| Call::from(RestoreVolume { name: arguments.volume.clone(), force: arguments.force, check });
     // The daemon refuses before the first byte is sent, if it can.
     context.client.execute(call(true)).await?;
     let restored: VolumeInfo = context.client.json(call(false).stream(backup, "application/zstd")).await?;

@@ -4,25 +4,14 @@ use super::{Recovery, absent, summary};
 use crate::backend::key::StoreKey;
 use crate::cluster::Cluster;
 use crate::config::RemoteManager;
-use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
 use crate::etcd::Tree;
 use crate::manager::Manager;
 use crate::manager::store_status::StoreStatus;
 use crate::store::store_dir::Description;
 use futures_util::StreamExt;
+use gantry_model::store::RepairRequest;
 use gantry_planner::State;
-use serde::Deserialize;
-
-/// The request to repair a cluster.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct RepairRequest {
-    /// The store in which the cluster goes on; `None`: the present one.
-    pub store: Option<StoreSpec>,
-    /// Only say what would happen.
-    pub dry_run: bool,
-}
 
 /// Who answers, this manager included, and who does not.
 struct ManagerProbe {

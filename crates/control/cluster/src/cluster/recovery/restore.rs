@@ -5,7 +5,6 @@ use crate::backend::key::StoreKey;
 use crate::backend::{Seed, blocking, moved_to};
 use crate::cluster::lifecycle::{Addresses, first_identity, wait_joined};
 use crate::cluster::{Cluster, Membership};
-use crate::config::store_spec::StoreSpec;
 use crate::error::{Error, Result};
 use crate::etcd::{Access, Tree};
 use crate::identity::ca::Authority;
@@ -15,12 +14,12 @@ use crate::store::store_dir::Description;
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
 use gantry_model::service::Version;
+use gantry_model::store::RestoreRequest;
 use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
 use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
 use gantry_rbac::Policy;
 use jiff::Timestamp;
-use serde::Deserialize;
 
 /// So many names are told in one sentence.
 const MAX_LISTED_NAMES: usize = 10;
@@ -30,26 +29,6 @@ const REVOKED_ACCESS_WARNING: &str =
     "WARNING: passwords, tokens and permissions that were revoked since the backup are valid again.";
 const DATA_LOSS_WARNING: &str =
     "All later changes are lost, their tasks are stopped, and jobs may run again.";
-
-/// The request to restore a cluster.
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct RestoreRequest {
-    /// The store key. A manager of the same cluster knows it.
-    pub key: String,
-    /// The etcd that has the state; `None`: the backup has it.
-    pub from: Option<StoreSpec>,
-    /// The store in which the cluster goes on; `None`: this manager's, else `from`, else the embedded one.
-    pub store: Option<StoreSpec>,
-    /// As in [`crate::InitRequest`], for a node outside a cluster.
-    pub listen_addr: String,
-    /// The same.
-    pub advertise_addr: String,
-    /// The same.
-    pub data_path_addr: String,
-    /// Only say what would happen.
-    pub dry_run: bool,
-}
 
 impl Cluster {
     /// Takes a manager's cluster back to a backup, or makes a node outside a cluster the manager of the one in the backup.

@@ -78,7 +78,7 @@ impl ScaledService {
             .all(|node| node.status.state != NodeState::Ready || !cluster.world.agents[&node.id].cut_off);
 
         let policy = Policy::from_spec(&service.spec).expect("valid labels").expect("a policy");
-        let seen = Observation { loads: &loads, metric: None, is_whole };
+        let seen = Observation::<std::convert::Infallible> { loads: &loads, metric: None, is_whole };
         if let Some(scale) = self.autoscaler.decide(&service, &policy, seen, now) {
             let scaled = Service { scale: Some(scale), ..service };
             cluster.world.apply(&[Change::replace(Object::Service(Box::new(scaled)))]);

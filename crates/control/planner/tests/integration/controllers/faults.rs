@@ -35,8 +35,9 @@ impl Faults {
             let containers = cluster.world.agents[&id].containers.iter();
             let containers =
                 containers.filter(|(_, state)| **state == TaskState::Running).map(|(task, _)| {
-                    let (id, task) = (task.to_string(), Some(task.clone()));
-                    ObservedContainer { name: id.clone(), id, task, is_healthy: true, ..Default::default() }
+                    let (name, task) = (task.to_string(), Some(task.clone()));
+                    let id = gantry_model::id::ReportedContainerId::parse(&name).unwrap();
+                    ObservedContainer { name, id, task, is_healthy: true, ..Default::default() }
                 });
             let injections = self.paused.get(&id).cloned().unwrap_or_default();
             (id, NodeInventory { containers: containers.collect(), injections, ..Default::default() })

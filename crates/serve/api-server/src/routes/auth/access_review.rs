@@ -3,7 +3,8 @@
 use crate::daemon::{Daemon, Shared};
 use gantry_auth::resource::ResourceParam;
 use gantry_auth::{AuditEvent, Principal, admission};
-use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_endpoints::auth::{GetIdentity, ReviewAccess};
+use gantry_http_server::ApiError;
 use gantry_model::reference::Reference;
 use gantry_rbac::api::{AccessReview, Whoami};
 use gantry_rbac::record::{Group, Socket, Token, User};
@@ -11,7 +12,7 @@ use gantry_rbac::terms::UnknownTerm;
 use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
 use http::StatusCode;
 
-pub async fn whoami(daemon: Shared, principal: Principal) -> Reply {
+pub async fn whoami(daemon: Shared, principal: Principal, _: GetIdentity) -> Result<Whoami, ApiError> {
     let policy = &principal.policy;
     let user = principal.permissions.user.as_deref().and_then(|name| policy.get::<User>(name));
     let groups: Vec<String> = user.iter().flat_map(|user| policy.groups_of(user)).cloned().collect();
@@ -24,7 +25,7 @@ pub async fn whoami(daemon: Shared, principal: Principal) -> Reply {
         }
         Identity::Root | Identity::User(_) => (String::new(), None),
     };
-    stream::json(&Whoami {
+    Ok(Whoami {
         name: principal.name(),
         by: principal.by.to_string(),
         token_id,
@@ -36,10 +37,14 @@ pub async fn whoami(daemon: Shared, principal: Principal) -> Reply {
     })
 }
 
-pub async fn can_i(daemon: Shared, asker: Principal, call: RequestContext) -> Reply {
+pub async fn can_i(
+    daemon: Shared,
+    asker: Principal,
+    request: ReviewAccess,
+) -> Result<AccessReview, ApiError> {
     let invalid = |error: UnknownTerm| ApiError::bad_request(error.to_string());
-    let verb: Verb = call.query.required("verb")?.parse().map_err(invalid)?;
-    let kind: Kind = call.query.required("kind")?.parse().map_err(invalid)?;
+    let verb: Verb = request.verb.parse().map_err(invalid)?;
+    let kind: Kind = request.kind.parse().map_err(invalid)?;
     if !kind.verbs().contains(&verb) {
         let verbs: Vec<&str> = kind.verbs().iter().map(|verb| verb.as_str()).collect();
         return Err(ApiError::bad_request(format!(
@@ -47,10 +52,10 @@ pub async fn can_i(daemon: Shared, asker: Principal, call: RequestContext) -> Re
             verbs.join(", ")
         )));
     }
-    let labels = call.query.all("label").map(|label| label.split_once('=').unwrap_or((label, "")));
+    let labels = request.label.iter().map(|label| label.split_once('=').unwrap_or((label, "")));
     let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    let of_user = call.query.text("user").map(|name| Identity::User(name.to_owned()));
-    let other = of_user.or_else(|| call.query.text("socket").map(|name| Identity::Socket(name.to_owned())));
+    let of_user = request.user.map(Identity::User);
+    let other = of_user.or(request.socket.map(Identity::Socket));
     if other.is_some() {
         asker.require(&Operation::on_all(Verb::Read, Kind::Rights))?;
     }
@@ -59,15 +64,15 @@ pub async fn can_i(daemon: Shared, asker: Principal, call: RequestContext) -> Re
     let outcome =
         match Principal::new(&daemon.authorizer, other.unwrap_or(asker.identity), &asker.by, audit_event) {
             Ok(principal) => {
-                attempt(&daemon, &principal, verb, kind, call.query.text("name").unwrap_or_default(), labels)
+                attempt(&daemon, &principal, verb, kind, request.name.as_deref().unwrap_or_default(), labels)
                     .await
             }
             Err(stranger) => Err(ApiError::forbidden(stranger.reason())),
         };
     match outcome {
-        Ok(()) => stream::json(&AccessReview { allowed: true, reason: String::new() }),
+        Ok(()) => Ok(AccessReview { allowed: true, reason: String::new() }),
         Err(refusal) if refusal.status == StatusCode::FORBIDDEN => {
-            stream::json(&AccessReview { allowed: false, reason: refusal.reason().to_owned() })
+            Ok(AccessReview { allowed: false, reason: refusal.reason().to_owned() })
         }
         Err(error) => Err(error),
     }

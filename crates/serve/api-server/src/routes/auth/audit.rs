@@ -2,8 +2,9 @@
 
 use crate::daemon::Shared;
 use gantry_api::time::parse_bound;
+use gantry_endpoints::auth::ReadAuditLog;
 use gantry_executor::faults::nodes::NodeRequest;
-use gantry_http_server::{ApiError, Reply, RequestContext, stream};
+use gantry_http_server::ApiError;
 use gantry_rbac::Kind;
 use gantry_rbac::audit::{AuditEntry, AuditPage};
 use http::{Method, Uri};
@@ -18,17 +19,17 @@ const LINE_LIMITS: (usize, usize) = (100, 100_000);
 /// How long another node may take.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn read(daemon: Shared, call: RequestContext, uri: Uri) -> Reply {
-    let mut filters = call.query.filters()?.only(&FILTERS)?;
+pub async fn read(daemon: Shared, uri: Uri, request: ReadAuditLog) -> Result<AuditPage, ApiError> {
+    let mut filters = request.filters.only(&FILTERS)?;
     if let Some(other) = filters.values("outcome").find(|word| !OUTCOMES.contains(word)) {
         return Err(ApiError::bad_request(format!(
             "invalid outcome {other:?}: expected one of {}",
             OUTCOMES.join(", ")
         )));
     }
-    let bound = |name| parse_bound(call.query.get(name).unwrap_or(""), Timestamp::now());
-    let (since, until) = (bound("since")?, bound("until")?);
-    let most = call.query.number("limit")?.unwrap_or(LINE_LIMITS.0).min(LINE_LIMITS.1);
+    let bound = |text: Option<String>| parse_bound(&text.unwrap_or_default(), Timestamp::now());
+    let (since, until) = (bound(request.since)?, bound(request.until)?);
+    let most = request.limit.unwrap_or(LINE_LIMITS.0).min(LINE_LIMITS.1);
     // Lines name the sort of record, which is more than grants do.
     if filters.values("kind").any(|kind| kind == Kind::Rights.as_str()) {
         ["user", "password", "group", "role", "token", "provider"]
@@ -50,7 +51,7 @@ pub async fn read(daemon: Shared, call: RequestContext, uri: Uri) -> Reply {
     })?;
     let mut excerpt = AuditPage { lines, warnings: Vec::new() };
     if let Some(state) =
-        daemon.cluster.known_state().filter(|state| state.nodes().len() > 1 && !call.query.flag("local"))
+        daemon.cluster.known_state().filter(|state| state.nodes().len() > 1 && !request.local)
     {
         let target = format!("/gantry/audit?local=1&{}", uri.query().unwrap_or_default());
         let question = NodeRequest { method: Method::GET, target: &target, timeout: NODE_TIMEOUT };
@@ -61,5 +62,5 @@ pub async fn read(daemon: Shared, call: RequestContext, uri: Uri) -> Reply {
         excerpt.lines.drain(..excerpt.lines.len().saturating_sub(most));
         excerpt.warnings = silent;
     }
-    stream::json(&excerpt)
+    Ok(excerpt)
 }

@@ -1,14 +1,12 @@
 //! What the endpoints of all sorts of records share.
 
 use crate::daemon::{Daemon, Shared};
-use axum::extract::Path;
 use gantry_auth::AuditEvent;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_http_server::ApiError;
 use gantry_rbac::api::RecordView;
 use gantry_rbac::edit::{EditError, Step};
 use gantry_rbac::record::{Entry, Group, Password, Provider, RecordType, Role, Socket, Token, User};
 use gantry_rbac::{Policy, Verb, role};
-use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -116,18 +114,18 @@ fn built_in<S: ApiRecord>() -> impl Iterator<Item = RecordView<S>> {
     S::built_in().into_iter().map(|record| RecordView { record, ..RecordView::default() })
 }
 
-pub async fn list<S: ApiRecord>(daemon: Shared) -> Reply {
+pub async fn list<S: ApiRecord>(daemon: Shared) -> Result<Vec<RecordView<S>>, ApiError> {
     let policy = current(&daemon).await?;
     let own = policy.all::<S>().map(|found| shown(&daemon, &policy, found));
-    stream::json(&built_in().chain(own).collect::<Vec<_>>())
+    Ok(built_in().chain(own).collect())
 }
 
-pub async fn inspect<S: ApiRecord>(daemon: Shared, Path(name): Path<String>) -> Reply {
+pub async fn inspect<S: ApiRecord>(daemon: Shared, name: String) -> Result<RecordView<S>, ApiError> {
     if let Some(one) = built_in::<S>().find(|one| one.record.name() == name) {
-        return stream::json(&one);
+        return Ok(one);
     }
     let policy = current(&daemon).await?;
-    stream::json(&shown(&daemon, &policy, find::<S>(&policy, &name)?))
+    Ok(shown(&daemon, &policy, find::<S>(&policy, &name)?))
 }
 
 /// Notes a change for the audit log.
@@ -141,25 +139,29 @@ pub fn audit_result<S: RecordType>(audit_event: &AuditEvent, verb: Verb, record:
     audit_event.has_result(&record.clone().into().summary());
 }
 
-/// Lets the leader carry an edit out.
-pub async fn edit(daemon: &Daemon, steps: Vec<Step>, status: StatusCode) -> Reply {
+/// Sends an edit to the leader.
+pub async fn edit(daemon: &Daemon, steps: Vec<Step>) -> Result<(), ApiError> {
     daemon.cluster.edit_rbac(steps).await?;
-    stream::empty(status)
+    Ok(())
 }
 
-pub async fn create<S: ApiRecord>(daemon: Shared, audit_event: AuditEvent, Json(record): Json<S>) -> Reply {
+pub async fn create<S: ApiRecord>(
+    daemon: Shared,
+    audit_event: AuditEvent,
+    record: S,
+) -> Result<(), ApiError> {
     audit_result(&audit_event, Verb::Create, &record);
-    edit(&daemon, vec![Step::Create(record.into())], StatusCode::CREATED).await
+    edit(&daemon, vec![Step::Create(record.into())]).await
 }
 
 /// Replaces a record. With the parameter `version`, only if it still has that.
 pub async fn update<S: ApiRecord>(
     daemon: Shared,
     audit_event: AuditEvent,
-    Path(name): Path<String>,
-    call: RequestContext,
-    Json(mut record): Json<S>,
-) -> Reply {
+    name: String,
+    version: Option<u64>,
+    mut record: S,
+) -> Result<(), ApiError> {
     audit_change::<S>(&audit_event, Verb::Update, &name);
     if record.name() != name {
         return Err(ApiError::bad_request(format!(
@@ -172,16 +174,16 @@ pub async fn update<S: ApiRecord>(
     let (entry, old) = find::<S>(&policy, &name)?;
     record.keep(old);
     audit_result(&audit_event, Verb::Update, &record);
-    let version = call.query.number("version")?.unwrap_or(entry.version);
-    edit(&daemon, vec![Step::Replace(record.into(), version)], StatusCode::NO_CONTENT).await
+    let version = version.unwrap_or(entry.version);
+    edit(&daemon, vec![Step::Replace(record.into(), version)]).await
 }
 
 pub async fn remove<S: ApiRecord>(
     daemon: Shared,
     audit_event: AuditEvent,
-    Path(name): Path<String>,
-) -> Reply {
+    name: String,
+) -> Result<(), ApiError> {
     audit_change::<S>(&audit_event, Verb::Delete, &name);
     find::<S>(&*current(&daemon).await?, &name)?;
-    edit(&daemon, vec![Step::Remove(S::key(&name))], StatusCode::NO_CONTENT).await
+    edit(&daemon, vec![Step::Remove(S::key(&name))]).await
 }

@@ -2,13 +2,13 @@
 
 use super::records::{self, audit_change, audit_result, current, edit, find, shown};
 use crate::daemon::Shared;
-use axum::extract::Path;
 use gantry_auth::Principal;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_endpoints::auth::{CreateSocket, InspectSocket, ListSockets, RemoveSocket, UpdateSocket};
+use gantry_http_server::ApiError;
+use gantry_rbac::api::RecordView;
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::{RecordType, Socket};
 use gantry_rbac::{Identity, Kind, Operation, Verb};
-use http::StatusCode;
 use std::time::Duration;
 
 /// How long the answer waits for the socket of this node.
@@ -24,19 +24,27 @@ fn is_seen(principal: &Principal, socket: &Socket) -> bool {
         || principal.may(&Operation::named(Verb::Read, Kind::Socket, &socket.name))
 }
 
-pub async fn list(daemon: Shared, principal: Principal) -> Reply {
+pub async fn list(
+    daemon: Shared,
+    principal: Principal,
+    _: ListSockets,
+) -> Result<Vec<RecordView<Socket>>, ApiError> {
     let policy = current(&daemon).await?;
     let seen = policy.all::<Socket>().filter(|(_, socket)| is_seen(&principal, socket));
-    stream::json(&seen.map(|found| shown(&daemon, &policy, found)).collect::<Vec<_>>())
+    Ok(seen.map(|found| shown(&daemon, &policy, found)).collect())
 }
 
-pub async fn inspect(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+pub async fn inspect(
+    daemon: Shared,
+    principal: Principal,
+    InspectSocket { name }: InspectSocket,
+) -> Result<RecordView<Socket>, ApiError> {
     let policy = current(&daemon).await?;
     let found = find::<Socket>(&policy, &name)?;
     if !is_seen(&principal, found.1) {
         return Err(principal.refuse(&Operation::named(Verb::Read, Kind::Socket, &name)));
     }
-    stream::json(&shown(&daemon, &policy, found))
+    Ok(shown(&daemon, &policy, found))
 }
 
 /// A socket has the rights of its user and no end, whatever the token or socket has with which it was asked for.
@@ -50,7 +58,11 @@ fn refuse_tokens(principal: &Principal) -> Result<(), ApiError> {
     Ok(())
 }
 
-pub async fn create(daemon: Shared, principal: Principal, Json(mut socket): Json<Socket>) -> Reply {
+pub async fn create(
+    daemon: Shared,
+    principal: Principal,
+    CreateSocket { body: mut socket }: CreateSocket,
+) -> Result<RecordView<Socket>, ApiError> {
     if socket.name.is_empty() {
         socket.name = crate::routes::services::made_up_name(1)?;
     }
@@ -74,16 +86,14 @@ pub async fn create(daemon: Shared, principal: Principal, Json(mut socket): Json
         )));
     }
     let policy = current(&daemon).await?;
-    stream::with_status(StatusCode::CREATED, &shown(&daemon, &policy, find::<Socket>(&policy, &name)?))
+    Ok(shown(&daemon, &policy, find::<Socket>(&policy, &name)?))
 }
 
 pub async fn update(
     daemon: Shared,
     principal: Principal,
-    Path(name): Path<String>,
-    call: RequestContext,
-    socket: Json<Socket>,
-) -> Reply {
+    UpdateSocket { name, version, body }: UpdateSocket,
+) -> Result<(), ApiError> {
     audit_change::<Socket>(&principal.audit_event, Verb::Update, &name);
     refuse_tokens(&principal)?;
     principal.require(&Operation::named(Verb::Update, Kind::Socket, &name))?;
@@ -91,13 +101,17 @@ pub async fn update(
     if !is_own(&principal, find::<Socket>(&*current(&daemon).await?, &name)?.1) {
         principal.require(&Operation::on_all(Verb::Update, Kind::Rights))?;
     }
-    records::update(daemon, principal.audit_event, Path(name), call, socket).await
+    records::update(daemon, principal.audit_event, name, version, body).await
 }
 
-pub async fn remove(daemon: Shared, principal: Principal, Path(name): Path<String>) -> Reply {
+pub async fn remove(
+    daemon: Shared,
+    principal: Principal,
+    RemoveSocket { name }: RemoveSocket,
+) -> Result<(), ApiError> {
     audit_change::<Socket>(&principal.audit_event, Verb::Delete, &name);
     if !is_own(&principal, find::<Socket>(&*current(&daemon).await?, &name)?.1) {
         principal.require(&Operation::named(Verb::Delete, Kind::Socket, &name))?;
     }
-    edit(&daemon, vec![Step::Remove(Socket::key(&name))], StatusCode::NO_CONTENT).await
+    edit(&daemon, vec![Step::Remove(Socket::key(&name))]).await
 }

@@ -3,16 +3,14 @@
 use super::records::{audit_change, current, edit, find, shown};
 use crate::daemon::Shared;
 use axum::Extension;
-use axum::extract::Path;
 use gantry_auth::{AuditEvent, Principal, credentials};
-use gantry_http_server::body::SmallJson;
+use gantry_endpoints::auth::{CreateToken, ListTokens, PasswordLogin, RemoveToken};
+use gantry_http_server::ApiError;
 use gantry_http_server::peer::Client;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
-use gantry_rbac::api::{Login, NewToken};
+use gantry_rbac::api::{IssuedToken, RecordView};
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::{Record, RecordType, Token, User};
 use gantry_rbac::{Identity, Kind, Operation, Verb};
-use http::StatusCode;
 use std::time::Duration;
 
 const SECS_PER_DAY: u64 = 24 * 60 * 60;
@@ -24,18 +22,26 @@ fn is_own(principal: &Principal, token: &Token) -> bool {
         || principal.permissions.user.as_deref() == Some(&token.user) && !principal.permissions.are_narrowed()
 }
 
-pub async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+pub async fn list(
+    daemon: Shared,
+    principal: Principal,
+    ListTokens { user }: ListTokens,
+) -> Result<Vec<RecordView<Token>>, ApiError> {
     let (policy, now) = (current(&daemon).await?, daemon.cluster.now());
     let sees_all = principal.may(&Operation::on_all(Verb::Read, Kind::Rights));
     let wanted = policy.all::<Token>().filter(|(_, token)| {
         token.expires_at > now
             && (sees_all || is_own(&principal, token))
-            && call.query.text("user").is_none_or(|user| user == token.user)
+            && user.as_deref().is_none_or(|user| user == token.user)
     });
-    stream::json(&wanted.map(|found| shown(&daemon, &policy, found)).collect::<Vec<_>>())
+    Ok(wanted.map(|found| shown(&daemon, &policy, found)).collect())
 }
 
-pub async fn create(daemon: Shared, principal: Principal, Json(wanted): Json<NewToken>) -> Reply {
+pub async fn create(
+    daemon: Shared,
+    principal: Principal,
+    CreateToken { body: wanted }: CreateToken,
+) -> Result<IssuedToken, ApiError> {
     let own = principal.permissions.user.as_deref().unwrap_or_default();
     let user = if wanted.user.is_empty() { own } else { &wanted.user };
     audit_change::<Token>(&principal.audit_event, Verb::Create, user);
@@ -73,15 +79,19 @@ pub async fn create(daemon: Shared, principal: Principal, Json(wanted): Json<New
         credentials::issue(&daemon.authorizer, token, Duration::from_secs(lifetime), Vec::new()).await?;
     audit_change::<Token>(&principal.audit_event, Verb::Create, &format!("{} of {user}", issued.record.name));
     principal.audit_event.has_result(&Record::from(issued.record.clone()).summary());
-    stream::with_status(StatusCode::CREATED, &issued)
+    Ok(issued)
 }
 
-pub async fn remove(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
+pub async fn remove(
+    daemon: Shared,
+    principal: Principal,
+    RemoveToken { name: id }: RemoveToken,
+) -> Result<(), ApiError> {
     audit_change::<Token>(&principal.audit_event, Verb::Delete, &id);
     if !is_own(&principal, find::<Token>(&*current(&daemon).await?, &id)?.1) {
         principal.require(&Operation::on_all(Verb::Delete, Kind::Rights))?;
     }
-    edit(&daemon, vec![Step::Remove(Token::key(&id))], StatusCode::NO_CONTENT).await
+    edit(&daemon, vec![Step::Remove(Token::key(&id))]).await
 }
 
 /// Gives a session for a password.
@@ -89,13 +99,11 @@ pub async fn login(
     daemon: Shared,
     audit_event: AuditEvent,
     Extension(client): Extension<Client>,
-    SmallJson(login): SmallJson<Login>,
-) -> Reply {
+    PasswordLogin { body: login }: PasswordLogin,
+) -> Result<IssuedToken, ApiError> {
     audit_event.is_about("login", "", "");
     client.may_log_in()?;
     let unchanged =
         credentials::check_password(&daemon.authorizer, &audit_event, &login.user, &login.password).await?;
-    stream::json(
-        &credentials::open_session(&daemon.authorizer, &audit_event, &login.user, vec![unchanged]).await?,
-    )
+    credentials::open_session(&daemon.authorizer, &audit_event, &login.user, vec![unchanged]).await
 }

@@ -2,45 +2,46 @@
 
 use super::records::{audit_change, audit_result, current, edit, find};
 use crate::daemon::Shared;
-use axum::extract::Path;
 use gantry_auth::{AuditEvent, Principal, credentials};
-use gantry_http_server::{ApiError, Json, Reply, RequestContext};
-use gantry_rbac::api::{NewPassword, NewUser};
+use gantry_endpoints::auth::{CreateUser, RemoveGroup, RemoveUser, SetPassword};
+use gantry_http_server::ApiError;
+use gantry_rbac::api::NewUser;
 use gantry_rbac::edit::Step;
 use gantry_rbac::record::{Group, Password, RecordType, User};
 use gantry_rbac::{Kind, Operation, Verb};
-use http::StatusCode;
 
 pub async fn create(
     daemon: Shared,
     audit_event: AuditEvent,
-    Json(NewUser { user, password }): Json<NewUser>,
-) -> Reply {
+    CreateUser { body: NewUser { user, password } }: CreateUser,
+) -> Result<(), ApiError> {
     audit_result(&audit_event, Verb::Create, &user);
     let password = match password.is_empty() {
         true => None,
         false => Some(Step::Create(credentials::password(&user.name, password).await?.into())),
     };
     let steps = [Step::Create(User { origin: None, ..user }.into())].into_iter().chain(password);
-    edit(&daemon, steps.collect(), StatusCode::CREATED).await
+    edit(&daemon, steps.collect()).await
 }
 
 /// With `force`, also the last one.
 pub async fn remove(
     daemon: Shared,
     principal: Principal,
-    Path(name): Path<String>,
-    call: RequestContext,
-) -> Reply {
+    RemoveUser { name, force }: RemoveUser,
+) -> Result<(), ApiError> {
     audit_change::<User>(&principal.audit_event, Verb::Delete, &name);
     find::<User>(&*current(&daemon).await?, &name)?;
-    let steps =
-        [Step::Remove(User::key(&name))].into_iter().chain(call.query.flag("force").then_some(Step::Reopen));
-    edit(&daemon, steps.collect(), StatusCode::NO_CONTENT).await
+    let steps = [Step::Remove(User::key(&name))].into_iter().chain(force.then_some(Step::Reopen));
+    edit(&daemon, steps.collect()).await
 }
 
 /// Its users leave it.
-pub async fn remove_group(daemon: Shared, audit_event: AuditEvent, Path(name): Path<String>) -> Reply {
+pub async fn remove_group(
+    daemon: Shared,
+    audit_event: AuditEvent,
+    RemoveGroup { name }: RemoveGroup,
+) -> Result<(), ApiError> {
     audit_change::<Group>(&audit_event, Verb::Delete, &name);
     let policy = current(&daemon).await?;
     find::<Group>(&policy, &name)?;
@@ -48,16 +49,15 @@ pub async fn remove_group(daemon: Shared, audit_event: AuditEvent, Path(name): P
         let mut user = user.clone();
         user.groups.remove(&name).then(|| Step::Replace(user.into(), entry.version))
     });
-    edit(&daemon, left.chain([Step::Remove(Group::key(&name))]).collect(), StatusCode::NO_CONTENT).await
+    edit(&daemon, left.chain([Step::Remove(Group::key(&name))]).collect()).await
 }
 
 /// A user may change its own password if it knows the present one. The user's sessions end.
 pub async fn set_password(
     daemon: Shared,
     principal: Principal,
-    Path(name): Path<String>,
-    Json(wanted): Json<NewPassword>,
-) -> Reply {
+    SetPassword { name, body: wanted }: SetPassword,
+) -> Result<(), ApiError> {
     audit_change::<Password>(&principal.audit_event, Verb::Update, &name);
     let any = Operation::on_all(Verb::Update, Kind::Rights);
     let is_own =
@@ -82,5 +82,5 @@ pub async fn set_password(
         true => Step::Remove(Password::key(&name)),
         false => Step::Set(credentials::password(&name, wanted.password).await?.into()),
     });
-    edit(&daemon, steps, StatusCode::NO_CONTENT).await
+    edit(&daemon, steps).await
 }

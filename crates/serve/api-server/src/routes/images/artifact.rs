@@ -6,19 +6,15 @@ use crate::daemon::Shared;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_api::artifact;
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_endpoints::images::{PullArtifact, PushArtifact};
+use gantry_http_server::{ApiError, RequestContext};
 use gantry_images::artifact::{Artifact, Document};
-use gantry_model::reference::Reference;
-
-pub(super) fn name(call: &RequestContext) -> Result<Reference, ApiError> {
-    parse(call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))?)
-}
 
 pub(super) async fn push(
     daemon: Shared,
     call: RequestContext,
-    Json(body): Json<artifact::Artifact>,
-) -> Reply {
+    PushArtifact { name, body }: PushArtifact,
+) -> Result<artifact::Artifact, ApiError> {
     let document = |document: artifact::Document| {
         let content = STANDARD.decode(&document.data);
         let bad = |error| ApiError::bad_request(format!("Data is not base64: {error}"));
@@ -27,18 +23,22 @@ pub(super) async fn push(
     };
     let documents = body.documents.into_iter().map(document).collect::<Result<_, ApiError>>()?;
     let pushed = Artifact { kind: body.kind, config: body.config, documents };
-    let digest = pushed.push(&name(&call)?, auth(&call), daemon.puller.registries()).await?;
-    stream::json(&artifact::Artifact { digest: digest.to_string(), ..artifact::Artifact::default() })
+    let digest = pushed.push(&parse(&name)?, auth(&call), daemon.puller.registries()).await?;
+    Ok(artifact::Artifact { digest: digest.to_string(), ..artifact::Artifact::default() })
 }
 
-pub(super) async fn pull(daemon: Shared, call: RequestContext) -> Reply {
-    let (digest, found) = Artifact::pull(&name(&call)?, auth(&call), daemon.puller.registries()).await?;
+pub(super) async fn pull(
+    daemon: Shared,
+    call: RequestContext,
+    PullArtifact { name }: PullArtifact,
+) -> Result<artifact::Artifact, ApiError> {
+    let (digest, found) = Artifact::pull(&parse(&name)?, auth(&call), daemon.puller.registries()).await?;
     let document = |document: Document| artifact::Document {
         media_type: document.media_type,
         annotations: document.annotations,
         data: STANDARD.encode(document.content),
     };
-    stream::json(&artifact::Artifact {
+    Ok(artifact::Artifact {
         kind: found.kind,
         config: found.config,
         documents: found.documents.into_iter().map(document).collect(),

@@ -5,8 +5,7 @@
 use crate::daemon::Daemon;
 use futures_util::{StreamExt, stream as streams};
 use gantry_http_server::{ApiError, Reply, stream};
-use gantry_planner::offer::{Session, SubscribeRequest};
-use serde_json::{Value, json};
+use gantry_planner::offer::{Event, Session, SubscribeRequest};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as Lock;
@@ -34,10 +33,10 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
         let mut subscription = subscription?;
         Some(match subscription.next().await {
             Ok(events) => (events, Some(subscription)),
-            Err(reason) => (vec![json!({"Type": "error", "Reason": reason.to_string()})], None),
+            Err(reason) => (vec![Event::Error { reason: reason.to_string() }], None),
         })
     });
-    Ok(stream::json_lines(streams::iter([json!(first)]).chain(later.flat_map(streams::iter))))
+    Ok(stream::json_lines(streams::iter([first]).chain(later.flat_map(streams::iter))))
 }
 
 /// Why a subscription ends.
@@ -63,7 +62,7 @@ struct Subscription {
 
 impl Subscription {
     /// The next events, which may be none.
-    async fn next(&mut self) -> Result<Vec<Value>, SubscriptionError> {
+    async fn next(&mut self) -> Result<Vec<Event>, SubscriptionError> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let cluster = &self.daemon.cluster;
         if !self
@@ -79,11 +78,11 @@ impl Subscription {
             // A manager that is cut off would tell nothing for ever. The scheduler has to try another one.
             cluster.reach_leader().await?;
             self.beat = Instant::now();
-            return Ok(vec![json!({"Type": "heartbeat"})]);
+            return Ok(vec![Event::Heartbeat]);
         }
         let mut session = Arc::clone(&self.session).lock_owned().await;
         let (state, now) = (cluster.known_state().ok_or(SubscriptionError::NotManager)?, cluster.now());
         let events = gantry_task::spawn_blocking(move || session.advance(&state, now)).await;
-        Ok(events?.iter().map(|event| json!(event)).collect())
+        Ok(events?)
     }
 }

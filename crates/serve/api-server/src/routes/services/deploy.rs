@@ -9,12 +9,12 @@ use super::{check_host, clean, conflicts, http_ingress_warnings, without_effect}
 use crate::daemon::{Daemon, Shared};
 use crate::routes::jobs::refused;
 use crate::routes::settings::state;
-use axum::extract::Path;
 use gantry_api::error::ObjectKind;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
-use gantry_http_server::{ApiError, Json, Reply, stream};
+use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
+use gantry_http_server::ApiError;
 use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceSpec};
@@ -28,7 +28,6 @@ use gantry_resources::application::{
     without_added_labels,
 };
 use gantry_resources::release::Release;
-use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -40,9 +39,8 @@ const MAX_WRITES: usize = 5000;
 pub async fn check(
     daemon: Shared,
     principal: Principal,
-    Path(name): Path<String>,
-    Json(mut request): Json<DeployRequest>,
-) -> Reply {
+    CheckDeployment { name, body: mut request }: CheckDeployment,
+) -> Result<DeployResponse, ApiError> {
     let state = state(&daemon).await?;
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
@@ -66,16 +64,15 @@ pub async fn check(
             .map_err(about(ObjectKind::Service, &spec.name))?;
         preflight.run(after, spec).await.map_err(about(ObjectKind::Service, &spec.name))?;
     }
-    stream::json(&admission.response)
+    Ok(admission.response)
 }
 
 /// `POST /gantry/applications/{name}/deploy`: starts a deployment, and returns at once.
 pub async fn submit(
     daemon: Shared,
     principal: Principal,
-    Path(name): Path<String>,
-    Json(request): Json<DeployRequest>,
-) -> Reply {
+    SubmitDeployment { name, body: request }: SubmitDeployment,
+) -> Result<DeployResponse, ApiError> {
     let state = daemon.cluster.state().await?;
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, false);
@@ -103,7 +100,7 @@ pub async fn submit(
         stored.iter().flat_map(|it| &it.status.deployments).find(|it| it.generation == generation);
     let response =
         DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response };
-    stream::with_status(StatusCode::ACCEPTED, &response)
+    Ok(response)
 }
 
 /// Checks what does not depend on the cluster.

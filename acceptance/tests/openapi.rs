@@ -1,0 +1,209 @@
+//! Gantry's own API against its OpenAPI document, with Schemathesis as the client (docs/api.md).
+
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::suite::{Case, Suite, full};
+use acceptance::{fixtures, wait};
+use serde_json::{Value, json};
+use std::net::{Shutdown, TcpListener};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io, thread};
+
+const CASES: &[Case<Nodes>] = &[
+    full("responses about existing objects match the document", reads),
+    full("generated requests cause no server error and no undocumented response", writes),
+];
+
+const SCHEMATHESIS: &str = "schemathesis==4.32.5";
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The API is as lenient as Docker's, and checks more than a schema can say. So a request that matches the schema may
+/// be refused, and one that does not may be accepted.
+const CHECKS: &str =
+    "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
+
+/// Operations that are not called. The areas of their features cover them.
+const SKIPPED: &[&str] = &[
+    // They act on the host: on Docker's data, on the cluster's store, or on directories.
+    "PlanMigration",
+    "StartMigration",
+    "RevertMigration",
+    "FinishMigration",
+    "MoveStore",
+    "RestoreStore",
+    "RepairStore",
+    "BuildLocal",
+    "BuildFromArchives",
+    // They need a remote registry, and report its failure with the status 500, as Docker does.
+    "VerifyImage",
+    "PullArtifact",
+    "PushArtifact",
+    // Their responses do not end.
+    "Subscribe",
+    "ConnectToNode",
+    "OpenTerminal",
+];
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    let up = || {
+        // Generated names of images and hosts must not reach any network.
+        fixtures::isolate_network();
+        let nodes = Nodes::up(1);
+        nodes.import_quick_to_stop(1);
+        nodes
+    };
+    suite.add("openapi", up, &[CASES]);
+}
+
+/// Creates an object of each kind, all named `sample`.
+fn create_objects(nodes: &Nodes) {
+    let (gantry, file) = (nodes.cli(1), nodes.path("compose.yaml"));
+    let web = json!({"image": IMAGE, "labels": {"a": "b"}, "volumes": ["data:/data"], "ports": ["8080:80"],
+        "deploy": {"labels": {"gantry.http.host": "sample.test", "gantry.http.port": "80"}}});
+    let project =
+        json!({"name": "sample", "services": {"web": web}, "volumes": {"data": {"name": "sample"}}});
+    fs::write(&file, project.to_string()).expect("write the Compose file");
+    for line in [
+        &format!("compose -f {} up -d", file.display()),
+        &format!("job create --no-resolve-image --name sample --schedule @daily {IMAGE}"),
+        "job run -d sample",
+        "quota create sample --memory 1g",
+        "qos-class create sample --cpu-shares 512",
+        "maintenance create sample --schedule 2099-01-01T00:00 --duration 1h --node node1",
+        "fault create sample -d --target service=sample_web --pause --after 1h --duration 1s",
+        "group create sample --grant viewer",
+        "role create sample --grant read",
+        "user create sample --no-password --group sample",
+        "token create --user sample",
+        "socket create sample --only viewer",
+    ] {
+        gantry.ok(line);
+    }
+    wait::until("the run has an attempt", WAIT_TIMEOUT, || {
+        let run = gantry.get("gantry/jobs/sample/runs/1")?;
+        wait::that(run["Shards"][0]["Attempts"][0].is_object(), run.to_string())
+    });
+}
+
+fn reads(nodes: &Nodes) {
+    create_objects(nodes);
+    let parameters = r#"
+        [parameters]
+        "path.name" = "sample"
+        "path.id" = "sample"
+        "path.owner" = "sample"
+        "path.run" = "1"
+        watch = false
+        follow = false
+        stdout = true
+        verb = "read"
+        kind = "service"
+        schedule = "@daily"
+
+        [[operations]]
+        include-operation-id = "InspectReleaseResource"
+        parameters = { name = "sample.release-1" }
+
+        [[operations]]
+        include-operation-id = "BackUpVolume"
+        parameters = { name = "sample" }
+    "#;
+    let succeeded = schemathesis(nodes, parameters, &["--include-method=GET", "--mode=positive"]);
+
+    // An error matches the document too, so it says nothing about the schema of a successful response.
+    let document = nodes.cli(1).get("gantry/openapi.json").expect("the document");
+    let paths = document["paths"].as_object().expect("paths");
+    let unseen = paths.iter().filter_map(|(path, item)| {
+        let id = item["get"]["operationId"].as_str().filter(|id| !SKIPPED.contains(id))?;
+        let is_seen = succeeded.iter().any(|called| is_instance(called, path));
+        (item["get"]["tags"][0] != "internal" && !is_seen).then_some(id)
+    });
+    // These need an OpenID Connect provider, an ACME server and a scheduler. Their schemas are also those of lists.
+    let expected = ["InspectProvider", "InspectCertificateResource", "InspectSchedulerTask"];
+    assert_eq!(unseen.collect::<Vec<_>>(), expected);
+}
+
+fn writes(nodes: &Nodes) {
+    let parameters = r#"
+        [parameters]
+        watch = false
+        follow = false
+
+        # A fault can affect the host's clock and disks, so faults are only validated.
+        [[operations]]
+        include-operation-id = "CreateFault"
+        parameters = { check = true }
+    "#;
+    let succeeded =
+        schemathesis(nodes, parameters, &["--mode=all", "--exclude-operation-id=PutFaultResource"]);
+    assert!(succeeded.iter().any(|path| path == "/gantry/groups"), "{succeeded:?}");
+    let log = nodes.daemon_log(1);
+    assert!(!log.contains("panicked"), "{log}");
+}
+
+/// Whether a path is an instance of one with parameters.
+fn is_instance(path: &str, template: &str) -> bool {
+    let (parts, wanted) = (path.split('/'), template.split('/'));
+    parts.clone().count() == wanted.clone().count()
+        && parts.zip(wanted).all(|(part, wanted)| part == wanted || wanted.starts_with('{'))
+}
+
+/// Runs Schemathesis with this configuration, and returns the paths of the requests that succeeded.
+fn schemathesis(nodes: &Nodes, configuration: &str, arguments: &[&str]) -> Vec<String> {
+    let packages = fixtures::built_by("schemathesis", |path| {
+        let mut pip = Command::new("python3");
+        pip.args([
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--root-user-action=ignore",
+        ]);
+        pip.arg("--target").arg(path).arg(SCHEMATHESIS);
+        pip
+    });
+    let directory = nodes.path("schemathesis");
+    fs::create_dir_all(&directory).expect("create a directory");
+    fs::write(directory.join("schemathesis.toml"), configuration).expect("write the configuration");
+
+    let mut command = Command::new("python3");
+    command.env("PYTHONPATH", packages).current_dir(&directory).args(["-m", "schemathesis.cli", "run"]);
+    command.arg(format!("http://127.0.0.1:{}/gantry/openapi.json", forward(nodes.docker(1).socket())));
+    command.args(["--checks", CHECKS, "--phases=fuzzing", "--max-examples=20", "--generation-deterministic"]);
+    command.args(["--no-color", "--suppress-health-check=all", "--report-har-path=requests.har"]);
+    command
+        .arg("--exclude-tag=internal")
+        .args(SKIPPED.iter().map(|id| format!("--exclude-operation-id={id}")));
+    let output =
+        gantry_linux::process::output_within(command.args(arguments), TIMEOUT).expect("run Schemathesis");
+    let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
+    assert!(output.status.success(), "{out}{err}");
+
+    let requests = fs::read(directory.join("requests.har")).expect("read the report");
+    let requests: Value = serde_json::from_slice(&requests).expect("parse the report");
+    let entries = requests["log"]["entries"].as_array().into_iter().flatten();
+    let succeeded = entries.filter(|entry| matches!(entry["response"]["status"].as_u64(), Some(200..300)));
+    let path = |url: &str| Some(url[url.find("/gantry/")?..].split('?').next()?.to_owned());
+    succeeded.filter_map(|entry| path(entry["request"]["url"].as_str()?)).collect()
+}
+
+/// Forwards a TCP port on the loopback interface to a Unix socket, which Schemathesis cannot connect to.
+fn forward(socket: &Path) -> u16 {
+    let (listener, socket) = (TcpListener::bind("127.0.0.1:0").expect("listen"), socket.to_owned());
+    let port = listener.local_addr().expect("the address").port();
+    let connect = move |client: std::net::TcpStream| -> io::Result<()> {
+        client.set_nodelay(true)?;
+        let daemon = UnixStream::connect(&socket)?;
+        let (requests, upstream) = (client.try_clone()?, daemon.try_clone()?);
+        thread::spawn(move || (io::copy(&mut &requests, &mut &upstream), upstream.shutdown(Shutdown::Write)));
+        thread::spawn(move || (io::copy(&mut &daemon, &mut &client), client.shutdown(Shutdown::Both)));
+        Ok(())
+    };
+    thread::spawn(move || listener.incoming().try_for_each(|client| connect(client?)));
+    port
+}

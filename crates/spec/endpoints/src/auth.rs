@@ -1,0 +1,246 @@
+//! Users, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log (docs/rights.md).
+
+use crate::content::{Empty, Json};
+use gantry_api::filters::Filters;
+use gantry_rbac::api::{
+    AccessReview, IssuedToken, Login, NewPassword, NewToken, NewUser, RecordView, Whoami,
+};
+use gantry_rbac::audit::AuditPage;
+use gantry_rbac::record::{Group, Provider, Role, Socket, Token, User};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+endpoints! {
+    /// Lists the users.
+    ListUsers: GET "/gantry/users" {} -> 200 Json<Vec<RecordView<User>>>;
+
+    /// Creates a user.
+    CreateUser: POST "/gantry/users" {} body(NewUser) -> 201 Empty;
+
+    /// Returns a user.
+    InspectUser: GET "/gantry/users/{name}" {
+        /// The name of the user.
+        name: String,
+    } -> 200 Json<RecordView<User>>;
+
+    /// Replaces a user.
+    UpdateUser: PUT "/gantry/users/{name}" {
+        /// The name of the user.
+        name: String,
+        /// Fails unless the user still has this version.
+        version: Option<u64>,
+    } body(User) -> 204 Empty;
+
+    /// Removes a user.
+    RemoveUser: DELETE "/gantry/users/{name}" {
+        /// The name of the user.
+        name: String,
+        /// Also removes the last user, which turns RBAC off.
+        force: bool,
+    } -> 204 Empty;
+
+    /// Sets or removes the password of a user, and ends the user's sessions.
+    SetPassword: PUT "/gantry/users/{name}/password" {
+        /// The name of the user.
+        name: String,
+    } body(NewPassword) -> 204 Empty;
+
+    /// Lists the groups.
+    ListGroups: GET "/gantry/groups" {} -> 200 Json<Vec<RecordView<Group>>>;
+
+    /// Creates a group.
+    CreateGroup: POST "/gantry/groups" {} body(Group) -> 201 Empty;
+
+    /// Returns a group.
+    InspectGroup: GET "/gantry/groups/{name}" {
+        /// The name of the group.
+        name: String,
+    } -> 200 Json<RecordView<Group>>;
+
+    /// Replaces a group.
+    UpdateGroup: PUT "/gantry/groups/{name}" {
+        /// The name of the group.
+        name: String,
+        /// Fails unless the group still has this version.
+        version: Option<u64>,
+    } body(Group) -> 204 Empty;
+
+    /// Removes a group.
+    RemoveGroup: DELETE "/gantry/groups/{name}" {
+        /// The name of the group.
+        name: String,
+    } -> 204 Empty;
+
+    /// Lists the roles.
+    ListRoles: GET "/gantry/roles" {} -> 200 Json<Vec<RecordView<Role>>>;
+
+    /// Creates a role.
+    CreateRole: POST "/gantry/roles" {} body(Role) -> 201 Empty;
+
+    /// Returns a role.
+    InspectRole: GET "/gantry/roles/{name}" {
+        /// The name of the role.
+        name: String,
+    } -> 200 Json<RecordView<Role>>;
+
+    /// Replaces a role.
+    UpdateRole: PUT "/gantry/roles/{name}" {
+        /// The name of the role.
+        name: String,
+        /// Fails unless the role still has this version.
+        version: Option<u64>,
+    } body(Role) -> 204 Empty;
+
+    /// Removes a role.
+    RemoveRole: DELETE "/gantry/roles/{name}" {
+        /// The name of the role.
+        name: String,
+    } -> 204 Empty;
+
+    /// Lists the OpenID Connect providers.
+    ListProviders: GET "/gantry/providers" {} -> 200 Json<Vec<RecordView<Provider>>>;
+
+    /// Creates an OpenID Connect provider.
+    CreateProvider: POST "/gantry/providers" {} body(Provider) -> 201 Empty;
+
+    /// Returns an OpenID Connect provider.
+    InspectProvider: GET "/gantry/providers/{name}" {
+        /// The name of the OpenID Connect provider.
+        name: String,
+    } -> 200 Json<RecordView<Provider>>;
+
+    /// Replaces an OpenID Connect provider. Its name and its issuer cannot change.
+    UpdateProvider: PUT "/gantry/providers/{name}" {
+        /// The name of the OpenID Connect provider.
+        name: String,
+        /// Fails unless the OpenID Connect provider still has this version.
+        version: Option<u64>,
+    } body(Provider) -> 204 Empty;
+
+    /// Removes an OpenID Connect provider.
+    RemoveProvider: DELETE "/gantry/providers/{name}" {
+        /// The name of the OpenID Connect provider.
+        name: String,
+    } -> 204 Empty;
+
+    /// Lists the scoped sockets.
+    ListSockets: GET "/gantry/sockets" {} -> 200 Json<Vec<RecordView<Socket>>>;
+
+    /// Creates a scoped socket.
+    CreateSocket: POST "/gantry/sockets" {} body(Socket) -> 201 Json<RecordView<Socket>>;
+
+    /// Returns a scoped socket.
+    InspectSocket: GET "/gantry/sockets/{name}" {
+        /// The name of the scoped socket.
+        name: String,
+    } -> 200 Json<RecordView<Socket>>;
+
+    /// Replaces a scoped socket.
+    UpdateSocket: PUT "/gantry/sockets/{name}" {
+        /// The name of the scoped socket.
+        name: String,
+        /// Fails unless the scoped socket still has this version.
+        version: Option<u64>,
+    } body(Socket) -> 204 Empty;
+
+    /// Removes a scoped socket.
+    RemoveSocket: DELETE "/gantry/sockets/{name}" {
+        /// The name of the scoped socket.
+        name: String,
+    } -> 204 Empty;
+
+    /// Lists the tokens and sessions that the client may see.
+    ListTokens: GET "/gantry/tokens" {
+        /// Only those of this user.
+        user: Option<String>,
+    } -> 200 Json<Vec<RecordView<Token>>>;
+
+    /// Creates a token. Only this response contains its secret.
+    CreateToken: POST "/gantry/tokens" {} body(NewToken) -> 201 Json<IssuedToken>;
+
+    /// Revokes a token or a session.
+    RemoveToken: DELETE "/gantry/tokens/{name}" {
+        /// The id of the token.
+        name: String,
+    } -> 204 Empty;
+
+    /// Logs in with a password, and returns a session.
+    PasswordLogin: POST "/gantry/login" {} body(Login) -> 200 Json<IssuedToken>;
+
+    /// Begins a login at an OpenID Connect provider.
+    BeginLogin: POST "/gantry/login/begin" {} body(ProviderLogin) -> 200 Json<PendingLogin>;
+
+    /// Finishes a login at an OpenID Connect provider, and returns a session.
+    FinishLogin: POST "/gantry/login/finish" {} body(LoginCallback) -> 200 Json<IssuedToken>;
+
+    /// Returns the identity and the grants of the client.
+    GetIdentity: GET "/gantry/whoami" {} -> 200 Json<Whoami>;
+
+    /// Returns whether an operation would be allowed.
+    ReviewAccess: GET "/gantry/can-i" {
+        /// The verb, such as `update`.
+        verb: String,
+        /// The kind of object, such as `service`.
+        kind: String,
+        /// The name of the object.
+        name: Option<String>,
+        /// The labels of the object, each as `KEY=VALUE`. Without any, those of the existing object count.
+        label: Vec<String>,
+        /// Asks for this user instead of the client.
+        user: Option<String>,
+        /// Asks for this scoped socket instead of the client.
+        socket: Option<String>,
+    } -> 200 Json<AccessReview>;
+
+    /// Returns the newest entries of the audit log. A manager includes those of all nodes.
+    ReadAuditLog: GET "/gantry/audit" {
+        /// The earliest time: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        since: Option<String>,
+        /// The latest time, in the same formats.
+        until: Option<String>,
+        /// The maximum number of entries: 100 by default, and at most 100,000.
+        limit: Option<usize>,
+        /// Filters by `user`, `verb`, `kind`, `name`, `node` and `outcome`.
+        filters: Filters,
+        /// Only the entries of this node.
+        local: bool,
+    } -> 200 Json<AuditPage>;
+}
+
+/// A request to log in at an OpenID Connect provider.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProviderLogin {
+    /// The name of the provider.
+    pub provider: String,
+    /// Where the provider redirects the browser: `http://127.0.0.1:PORT/…`.
+    #[serde(rename = "RedirectURI")]
+    pub redirect: String,
+}
+
+/// A login that waits for the browser to return from the provider.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct PendingLogin {
+    /// The URL to open in the browser.
+    #[serde(rename = "URL")]
+    pub url: String,
+    /// The `state` parameter that the redirect must have.
+    pub state: String,
+    /// A secret that the client needs to finish the login.
+    pub ticket: String,
+}
+
+/// The ticket of a login, and the parameters of the provider's redirect.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LoginCallback {
+    /// The ticket from the beginning of the login.
+    pub ticket: String,
+    /// The parameter `state`.
+    pub state: String,
+    /// The parameter `code`.
+    pub code: String,
+    /// The parameter `iss`.
+    pub issuer: String,
+}

@@ -1,0 +1,37 @@
+//! The cluster's store (docs/stores.md), upgrades, and connections to other nodes.
+
+use crate::content::{Bytes, Empty, Json, Text};
+use gantry_model::store::{Recovery, RepairRequest, StoreInfo, StoreSpec};
+
+endpoints! {
+    /// Returns where the cluster's state is stored, and how current each manager is.
+    InspectStore: GET "/gantry/store" {} -> 200 Json<StoreInfo>;
+
+    /// Returns the key that decrypts backups and the state in etcd.
+    GetStoreKey: GET "/gantry/store/key" {} -> 200 Text;
+
+    /// Moves the cluster's state to another store.
+    MoveStore: POST "/gantry/store/move" {
+        /// Only checks that every manager can use the store.
+        dry_run as "dryRun": bool,
+    } body(StoreSpec) -> 200 Json<StoreInfo>;
+
+    /// Returns an encrypted backup of the cluster's state.
+    BackUpStore: GET "/gantry/store/backup" {} -> 200 Bytes;
+
+    /// Restores the cluster's state. The body is a line of JSON with the fields `Key`, `From`, `Store`, `ListenAddr`,
+    /// `AdvertiseAddr`, `DataPathAddr` and `DryRun`, followed by the backup.
+    RestoreStore: POST "/gantry/store/restore" {} upload(Bytes) -> 200 Json<Recovery>;
+
+    /// Recovers a cluster that has lost its quorum or its store, from the state of this manager.
+    RepairStore: POST "/gantry/store/repair" {} body(RepairRequest) -> 200 Json<Recovery>;
+
+    /// Raises the cluster's feature version. Afterwards, nodes cannot return to the previous release.
+    FinalizeUpgrade: POST "/gantry/upgrade/finalize" {} -> 204 Empty;
+
+    /// Turns this connection into one to the API of another node. The request needs `Upgrade: tcp`.
+    ConnectToNode: POST "/gantry/nodes/{id}/connect" {
+        /// The name or id of the node.
+        id: String,
+    } -> 101 Empty;
+}

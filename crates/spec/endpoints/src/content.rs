@@ -1,0 +1,85 @@
+//! The formats of request and response bodies.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use std::marker::PhantomData;
+
+/// Returns the media type and the schema of a body, or `None` if there is no body.
+pub type Describe = fn(&mut SchemaGenerator) -> Option<(&'static str, Schema)>;
+
+/// The format of a body.
+pub trait Content {
+    /// See [`Describe`].
+    fn describe(generator: &mut SchemaGenerator) -> Option<(&'static str, Schema)>;
+}
+
+/// A body that is read and written as a whole, not as a stream.
+pub trait Buffered: Content {
+    /// What it contains.
+    type Value;
+    /// Whether there is no body at all.
+    const IS_EMPTY: bool = false;
+}
+
+/// One JSON value.
+pub struct Json<T>(PhantomData<T>);
+
+impl<T: JsonSchema> Content for Json<T> {
+    fn describe(generator: &mut SchemaGenerator) -> Option<(&'static str, Schema)> {
+        Some(("application/json", generator.subschema_for::<T>()))
+    }
+}
+
+impl<T: JsonSchema> Buffered for Json<T> {
+    type Value = T;
+}
+
+/// No body.
+pub struct Empty;
+
+impl Content for Empty {
+    fn describe(_: &mut SchemaGenerator) -> Option<(&'static str, Schema)> {
+        None
+    }
+}
+
+impl Buffered for Empty {
+    type Value = ();
+    const IS_EMPTY: bool = true;
+}
+
+/// A stream with one JSON value on each line. As in Docker's API, the schema is that of a line.
+pub struct JsonLines<T>(PhantomData<T>);
+
+impl<T: JsonSchema> Content for JsonLines<T> {
+    fn describe(generator: &mut SchemaGenerator) -> Option<(&'static str, Schema)> {
+        let mut schema = generator.subschema_for::<T>();
+        schema.insert("description".to_owned(), "A stream with one of these on each line.".into());
+        Some(("application/json", schema))
+    }
+}
+
+macro_rules! streams {
+    ($($(#[$docs:meta])* $name:ident $media_type:literal;)*) => {$(
+        $(#[$docs])*
+        pub struct $name;
+
+        impl Content for $name {
+            fn describe(_: &mut SchemaGenerator) -> Option<(&'static str, Schema)> {
+                Some(($media_type, json_schema!({"type": "string", "format": "binary"})))
+            }
+        }
+    )*};
+}
+
+streams! {
+    /// Bytes in a format that the endpoint describes.
+    Bytes "application/octet-stream";
+    /// Frames of stdout and stderr, as in `GET /containers/{id}/logs`.
+    LogFrames "application/vnd.docker.multiplexed-stream";
+    /// A tar archive.
+    Tar "application/x-tar";
+    /// Plain text.
+    Text "text/plain";
+    /// A Zstandard stream.
+    Zstd "application/zstd";
+}

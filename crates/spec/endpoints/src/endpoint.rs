@@ -1,0 +1,216 @@
+//! The [`Endpoint`] trait, and the macro that declares endpoints.
+
+use crate::content::{Content, Describe};
+use gantry_api::query::{Query, QueryError};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Everything except the unreserved characters of RFC 3986, section 2.3.
+const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// A request to one endpoint.
+pub trait Endpoint: Sized {
+    /// The JSON body of the request, or `()`.
+    type Body;
+    /// The body of a successful response.
+    type Response: Content;
+    /// The description of the endpoint.
+    const OPERATION: &'static Operation;
+
+    /// Assembles a received request from the decoded parameters of its path and its query.
+    ///
+    /// # Errors
+    ///
+    /// Names the first parameter that is missing or invalid.
+    fn from_request(path: &Query, query: &Query, body: Self::Body) -> Result<Self, QueryError>;
+
+    /// Returns what a client has to send.
+    fn into_request(self) -> Request<Self::Body>;
+}
+
+/// The description of an endpoint. OpenAPI calls a method on a path an operation.
+#[derive(Debug)]
+pub struct Operation {
+    /// The name of the struct.
+    pub id: &'static str,
+    /// The Rust module that declares it.
+    pub module: &'static str,
+    /// Its doc comment.
+    pub docs: &'static str,
+    /// The HTTP method.
+    pub method: &'static str,
+    /// The path, with parameters in braces.
+    pub path: &'static str,
+    /// The parameters of the path and the query.
+    pub parameters: &'static [ParameterInfo],
+    /// The JSON body of the request.
+    pub body: Option<Describe>,
+    /// The body of the request, if it is a stream.
+    pub upload: Option<Describe>,
+    /// The status of a successful response.
+    pub status: u16,
+    /// The body of that response.
+    pub response: Describe,
+    /// Another successful status, which has no body.
+    pub empty_status: Option<u16>,
+}
+
+/// The description of a parameter.
+#[derive(Debug)]
+pub struct ParameterInfo {
+    pub name: &'static str,
+    pub docs: &'static str,
+    pub is_required: bool,
+    pub schema: fn() -> serde_json::Value,
+}
+
+impl Operation {
+    pub(crate) fn has_in_path(&self, parameter: &str) -> bool {
+        let mut names = self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        names.any(|name| name == parameter)
+    }
+}
+
+/// A request that is ready to be sent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Request<B> {
+    /// The HTTP method.
+    pub method: &'static str,
+    /// The path, percent-encoded.
+    pub path: String,
+    /// The names and values of the query, not encoded.
+    pub query: Vec<(&'static str, String)>,
+    /// The JSON body, if the endpoint takes one.
+    pub body: Option<B>,
+}
+
+impl<B> Request<B> {
+    pub(crate) fn new(operation: &Operation, values: Vec<Vec<String>>, body: Option<B>) -> Self {
+        let (path, query) = fill(operation, values);
+        Self { method: operation.method, path, query, body }
+    }
+}
+
+/// Distributes the values of each parameter over the path and the query.
+fn fill(operation: &Operation, values: Vec<Vec<String>>) -> (String, Vec<(&'static str, String)>) {
+    let (mut path, mut query) = (operation.path.to_owned(), Vec::new());
+    for (ParameterInfo { name, .. }, values) in operation.parameters.iter().zip(values) {
+        if operation.has_in_path(name) {
+            let segment = utf8_percent_encode(&values.concat(), SEGMENT).to_string();
+            path = path.replace(&format!("{{{name}}}"), &segment);
+        } else {
+            query.extend(values.into_iter().map(|value| (*name, value)));
+        }
+    }
+    (path, query)
+}
+
+/// Declares endpoints:
+///
+/// ```text
+/// /// The summary. Further sentences are the description.
+/// Name: METHOD "/path/{id}" {
+///     /// A parameter of the path, or else of the query.
+///     id: String,
+///     /// Another name on the wire.
+///     dry_run as "dryRun": bool,
+/// } body(JsonType) upload(Content) -> 201 Content, or 204;
+/// ```
+///
+/// `body`, `upload` and `or` are optional.
+macro_rules! endpoints {
+    ($(
+        $(#[doc = $docs:literal])+
+        $name:ident: $method:ident $path:literal {
+            $($(#[doc = $field_docs:literal])+ $field:ident $(as $wire_name:literal)?: $type:ty,)*
+        } $(body($body:ty))? $(upload($upload:ty))? -> $status:literal $response:ty $(, or $empty_status:literal)?;
+    )*) => {$(
+        #[doc = concat!("`", stringify!($method), " ", $path, "`:")]
+        $(#[doc = $docs])+
+        #[derive(Clone, Default)]
+        pub struct $name {
+            $($(#[doc = $field_docs])+ pub $field: $type,)*
+            $(
+                /// The body of the request.
+                pub body: $body,
+            )?
+        }
+
+        impl $crate::endpoint::Endpoint for $name {
+            type Body = endpoints!(@first $($body,)? (),);
+            type Response = $response;
+            const OPERATION: &'static $crate::endpoint::Operation = &$crate::endpoint::Operation {
+                id: stringify!($name),
+                module: module_path!(),
+                docs: concat!($($docs),+),
+                method: stringify!($method),
+                path: $path,
+                parameters: &[$($crate::endpoint::ParameterInfo {
+                    name: [$($wire_name,)? stringify!($field)][0],
+                    docs: concat!($($field_docs),+),
+                    is_required: <$type as $crate::parameter::Parameter>::IS_REQUIRED,
+                    schema: <$type as $crate::parameter::Parameter>::schema,
+                }),*],
+                body: endpoints!(@some $(<$crate::content::Json<$body> as $crate::content::Content>::describe)?),
+                upload: endpoints!(@some $(<$upload as $crate::content::Content>::describe)?),
+                status: $status,
+                response: <$response as $crate::content::Content>::describe,
+                empty_status: endpoints!(@some $($empty_status)?),
+            };
+
+            #[allow(unused_variables, reason = "not every endpoint has parameters and a body")]
+            fn from_request(
+                path: &::gantry_api::query::Query,
+                query: &::gantry_api::query::Query,
+                body: Self::Body,
+            ) -> Result<Self, ::gantry_api::query::QueryError> {
+                Ok(Self {
+                    $($field: {
+                        let name = [$($wire_name,)? stringify!($field)][0];
+                        let source = if Self::OPERATION.has_in_path(name) { path } else { query };
+                        $crate::parameter::Parameter::read(source, name)?
+                    },)*
+                    $(body: ::std::convert::identity::<$body>(body),)?
+                })
+            }
+
+            fn into_request(self) -> $crate::endpoint::Request<Self::Body> {
+                let values = vec![$($crate::parameter::Parameter::into_values(self.$field)),*];
+                let body = endpoints!(@some $(::std::convert::identity::<$body>(self.body))?);
+                $crate::endpoint::Request::new(Self::OPERATION, values, body)
+            }
+        }
+    )*};
+    (@first $first:ty, $($rest:ty,)*) => { $first };
+    (@some $value:expr) => { Some($value) };
+    (@some) => { None };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::JobRunLogs;
+
+    #[test]
+    fn a_request_is_received_as_it_was_sent() {
+        let shard = vec!["a&b".to_owned(), "c".to_owned()];
+        let (id, run) = ("x/{run}?".to_owned(), "last".to_owned());
+        let sent = JobRunLogs { id, run, shard, follow: true, ..JobRunLogs::default() };
+        let request = sent.clone().into_request();
+        assert_eq!(request.path, "/gantry/jobs/x%2F%7Brun%7D%3F/runs/last/logs");
+
+        let path = [("id", sent.id.as_str()), ("run", "last")].into_iter().collect();
+        // A query parameter must not override one of the path.
+        let query =
+            request.query.iter().map(|(name, value)| (*name, value.as_str())).chain([("id", "other")]);
+        let received = JobRunLogs::from_request(&path, &query.collect(), ()).unwrap();
+        assert_eq!((&received.id, &received.shard, received.follow), (&sent.id, &sent.shard, true));
+        assert_eq!(received.into_request(), request);
+    }
+
+    #[test]
+    fn an_invalid_parameter_is_named() {
+        let path = [("id", "a"), ("run", "1")].into_iter().collect();
+        let error = JobRunLogs::from_request(&path, &Query::parse("follow=maybe"), ()).err().unwrap();
+        assert_eq!(error.to_string(), "invalid value \"maybe\" of parameter follow: expected true or false");
+    }
+}

@@ -1,0 +1,135 @@
+//! Jobs and their runs (docs/jobs.md). A job is created and updated as a service.
+
+use crate::content::{Empty, Json, LogFrames};
+use gantry_api::filters::Filters;
+use gantry_model::job::{Job, Run, UpcomingTime};
+
+endpoints! {
+    /// Lists the jobs.
+    ListJobs: GET "/gantry/jobs" {
+        /// Filters by `id`, `label`, `name`, `state` and `trouble`.
+        filters: Filters,
+    } -> 200 Json<Vec<Job>>;
+
+    /// Returns a job with its service spec.
+    InspectJob: GET "/gantry/jobs/{id}" {
+        /// The name or id of the job.
+        id: String,
+    } -> 200 Json<Job>;
+
+    /// Removes a job with its runs.
+    RemoveJob: DELETE "/gantry/jobs/{id}" {
+        /// The name or id of the job.
+        id: String,
+        /// Also removes it if other jobs depend on it.
+        force: bool,
+    } -> 204 Empty;
+
+    /// Starts a run, and returns the runs that were started.
+    RunJob: POST "/gantry/jobs/{id}/run" {
+        /// The name or id of the job.
+        id: String,
+        /// Repeats only the failed shards of a run.
+        failed: bool,
+        /// With `failed`, the number of that run. The default is the last one.
+        run: Option<u64>,
+        /// Does not start the jobs that depend on this one.
+        alone: bool,
+    } -> 200 Json<Vec<Run>>;
+
+    /// Stops runs that have not ended, and returns them.
+    StopJob: POST "/gantry/jobs/{id}/stop" {
+        /// The name or id of the job.
+        id: String,
+        /// The number of the run. The default is all of them.
+        run: Option<u64>,
+    } -> 200 Json<Vec<Run>>;
+
+    /// Pauses the schedule of a job.
+    PauseJob: POST "/gantry/jobs/{id}/pause" {
+        /// The name or id of the job.
+        id: String,
+    } -> 200 Json<Vec<Run>>;
+
+    /// Resumes the schedule of a job.
+    ResumeJob: POST "/gantry/jobs/{id}/resume" {
+        /// The name or id of the job.
+        id: String,
+    } -> 200 Json<Vec<Run>>;
+
+    /// Lists the next times at which a job is due.
+    NextJobTimes: GET "/gantry/jobs/{id}/next" {
+        /// The name or id of the job.
+        id: String,
+        /// How many times to list: 10 by default, and at most 1,000.
+        count: Option<usize>,
+        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        from: Option<String>,
+    } -> 200 Json<Vec<UpcomingTime>>;
+
+    /// Lists the next times of a schedule that no job has yet.
+    PreviewSchedule: GET "/gantry/schedule" {
+        /// The schedule, such as `0 3 * * *`. Semicolons separate several.
+        schedule: String,
+        /// The IANA time zone. The default is UTC.
+        zone: Option<String>,
+        /// How many times to list: 10 by default, and at most 1,000.
+        count: Option<usize>,
+        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        from: Option<String>,
+    } -> 200 Json<Vec<UpcomingTime>>;
+
+    /// Lists the runs of a job, newest first.
+    ListJobRuns: GET "/gantry/jobs/{id}/runs" {
+        /// The name or id of the job.
+        id: String,
+        /// Filters by `state` and `cause`.
+        filters: Filters,
+        /// The maximum number of runs.
+        limit: Option<usize>,
+    } -> 200 Json<Vec<Run>>;
+
+    /// Returns a run.
+    InspectJobRun: GET "/gantry/jobs/{id}/runs/{run}" {
+        /// The name or id of the job.
+        id: String,
+        /// The number of the run, or `last`.
+        run: String,
+    } -> 200 Json<Run>;
+
+    /// Lists a run and the runs that it is connected with by dependencies.
+    JobRunGraph: GET "/gantry/jobs/{id}/runs/{run}/graph" {
+        /// The name or id of the job.
+        id: String,
+        /// The number of the run, or `last`.
+        run: String,
+    } -> 200 Json<Vec<Run>>;
+
+    /// Streams the logs of a run. At least one of `stdout` and `stderr` is required.
+    JobRunLogs: GET "/gantry/jobs/{id}/runs/{run}/logs" {
+        /// The name or id of the job.
+        id: String,
+        /// The number of the run, or `last`.
+        run: String,
+        /// Only these shards.
+        shard: Vec<String>,
+        /// Prefixes each line with its shard, attempt and node, if there are several.
+        names: bool,
+        /// Includes stdout.
+        stdout: bool,
+        /// Includes stderr.
+        stderr: bool,
+        /// Keeps streaming until the run ends.
+        follow: bool,
+        /// Prefixes each line with its time.
+        timestamps: bool,
+        /// Prefixes each line with the ids of its node, service and task.
+        details: bool,
+        /// The number of lines from the end, or `all`.
+        tail: Option<String>,
+        /// The earliest time: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        since: Option<String>,
+        /// The latest time, in the same formats.
+        until: Option<String>,
+    } -> 200 LogFrames;
+}

@@ -1,0 +1,126 @@
+//! Alerts, resource usage over time, and network connections.
+
+use crate::content::Json;
+use gantry_model::id::ContainerId;
+use gantry_model::time::Time;
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+endpoints! {
+    /// Lists the alerts of this node and, on a manager, those of the cluster.
+    ListAlerts: GET "/gantry/alerts" {} -> 200 Json<Vec<Alert>>;
+
+    /// Returns the resource usage over time. Without a container, a service or a volume, it is that of the node.
+    GetUsageHistory: GET "/gantry/history" {
+        /// The time range: `hour` (the default), `day`, or `now` for the latest sample.
+        span: Option<String>,
+        /// The name or id of a container.
+        container: Option<String>,
+        /// The id of a service. Its containers on this node are added up.
+        service: Option<String>,
+        /// The name of a volume.
+        volume: Option<String>,
+    } -> 200 Json<Charts>;
+
+    /// Lists the TCP connections of the containers on this node, including those that ended within the last minute.
+    ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
+}
+
+/// A problem that needs attention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Alert {
+    /// The name of the rule, such as `DiskFull`.
+    pub rule: String,
+    /// How serious it is.
+    pub severity: Severity,
+    /// The node, service or container.
+    pub about: String,
+    /// What is wrong, and why.
+    pub summary: String,
+    /// What to do. Commands are in backticks.
+    pub advice: String,
+    /// When it began.
+    #[schemars(with = "Time")]
+    pub since: Timestamp,
+    /// Whether every manager reports it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_cluster: bool,
+}
+
+/// How serious an alert is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Something does not work.
+    Critical,
+    /// Something is degraded, or will fail soon.
+    Warning,
+}
+
+/// Time series. Each has one value for each element of `Times`.
+#[derive(Debug, Default, PartialEq, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Charts {
+    /// Seconds since the Unix epoch.
+    pub times: Vec<u32>,
+    /// CPU usage in percent of one CPU.
+    #[serde(rename = "CPU")]
+    pub cpu: Vec<f32>,
+    /// Memory in bytes.
+    pub memory: Vec<f32>,
+    /// Bytes per second that were received from the network.
+    pub received: Vec<f32>,
+    /// Bytes per second that were sent.
+    pub sent: Vec<f32>,
+    /// Bytes per second that were read from disks.
+    pub read: Vec<f32>,
+    /// Bytes per second that were written.
+    pub written: Vec<f32>,
+    /// The number of processes.
+    pub processes: Vec<f32>,
+    /// The size of a volume in bytes. Volumes have only this series.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub size: Vec<f32>,
+}
+
+/// The connections of one container.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct ContainerConnections {
+    /// The id of the container.
+    #[serde(rename = "ContainerID")]
+    pub container_id: ContainerId,
+    /// Its name.
+    pub name: String,
+    /// The id of its service, if it has one.
+    #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
+    pub service_id: Option<String>,
+    /// Its connections.
+    #[serde(flatten)]
+    pub connections: Connections,
+}
+
+/// Connections by direction. One that has ended is known only to the side that closed it first.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Connections {
+    /// Outgoing connections, by remote address and remote port.
+    pub calls: Vec<ConnectionCount>,
+    /// Incoming connections, by remote address and local port.
+    pub called_by: Vec<ConnectionCount>,
+}
+
+/// The connections with one address and port.
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct ConnectionCount {
+    /// The remote address.
+    pub address: IpAddr,
+    /// The port of the listening side.
+    pub port: u16,
+    /// The number of connections.
+    pub count: usize,
+}

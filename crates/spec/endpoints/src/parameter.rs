@@ -1,0 +1,115 @@
+//! The types that parameters of paths and queries can have.
+
+use gantry_api::filters::Filters;
+use gantry_api::query::{Query, QueryError};
+use serde_json::{Value, json};
+
+/// The value of a parameter. Default values are not sent.
+pub trait Parameter: Sized {
+    const IS_REQUIRED: bool = false;
+
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError>;
+
+    fn into_values(self) -> Vec<String>;
+
+    /// Returns its JSON Schema.
+    fn schema() -> Value;
+}
+
+impl Parameter for String {
+    const IS_REQUIRED: bool = true;
+
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+        query.required(name).map(str::to_owned)
+    }
+
+    fn into_values(self) -> Vec<String> {
+        vec![self]
+    }
+
+    fn schema() -> Value {
+        json!({"type": "string", "minLength": 1})
+    }
+}
+
+impl Parameter for Option<String> {
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+        Ok(query.text(name).map(str::to_owned))
+    }
+
+    fn into_values(self) -> Vec<String> {
+        self.into_iter().collect()
+    }
+
+    fn schema() -> Value {
+        json!({"type": "string"})
+    }
+}
+
+/// A parameter that can be repeated.
+impl Parameter for Vec<String> {
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+        Ok(query.all(name).map(str::to_owned).collect())
+    }
+
+    fn into_values(self) -> Vec<String> {
+        self
+    }
+
+    fn schema() -> Value {
+        json!({"type": "array", "items": {"type": "string"}})
+    }
+}
+
+impl Parameter for bool {
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+        query.strict_flag(name)
+    }
+
+    fn into_values(self) -> Vec<String> {
+        self.then(|| "1".to_owned()).into_iter().collect()
+    }
+
+    fn schema() -> Value {
+        json!({"type": "boolean"})
+    }
+}
+
+macro_rules! numbers {
+    ($($type:ty),*) => {$(
+        impl Parameter for Option<$type> {
+            fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+                query.number(name)
+            }
+
+            fn into_values(self) -> Vec<String> {
+                self.iter().map(ToString::to_string).collect()
+            }
+
+            fn schema() -> Value {
+                json!({"type": "integer", "minimum": <$type>::MIN, "maximum": <$type>::MAX})
+            }
+        }
+    )*};
+}
+
+numbers!(i64, u16, u64, usize);
+
+/// Docker's `filters`: JSON within the query.
+impl Parameter for Filters {
+    fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
+        Ok(Filters::parse(query.get(name).unwrap_or_default())?)
+    }
+
+    fn into_values(self) -> Vec<String> {
+        (!self.is_empty()).then(|| self.to_json()).into_iter().collect()
+    }
+
+    fn schema() -> Value {
+        json!({
+            "type": "string",
+            "contentMediaType": "application/json",
+            "contentSchema": {"type": "object", "additionalProperties": {"type": "array", "items": {"type": "string"}}},
+        })
+    }
+}

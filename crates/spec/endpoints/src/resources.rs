@@ -1,0 +1,143 @@
+//! Resources of any kind, and views of quotas, QoS classes and maintenance windows (docs/resources.md).
+
+use crate::content::{Empty, Json};
+use gantry_api::filters::Filters;
+use gantry_model::node::WindowView;
+use gantry_model::nullable;
+use gantry_model::qos_class::QosClassSpec;
+use gantry_model::team::QuotaStatus;
+use gantry_resources::{KindInfo, RawResource, Settings};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+endpoints! {
+    /// Lists the kinds of resources.
+    ListKinds: GET "/gantry/resources" {} -> 200 Json<Vec<KindInfo>>;
+
+    /// Lists the resources of a kind that the client may read.
+    ListResources: GET "/gantry/resources/{kind}" {
+        /// The kind.
+        kind: String,
+        /// Filters by `name` and `label`.
+        filters: Filters,
+        /// Streams the resources and then their changes instead, each on a line as
+        /// `{"Type": "put" or "delete", "Resource": …}`.
+        watch: bool,
+    } -> 200 Json<Vec<RawResource>>;
+
+    /// Returns a resource.
+    InspectResource: GET "/gantry/resources/{kind}/{name}" {
+        /// The kind.
+        kind: String,
+        /// The name.
+        name: String,
+    } -> 200 Json<RawResource>;
+
+    /// Creates (201) or updates (204) a resource. If `Metadata.Version` is set and the resource has changed since, the
+    /// status is 409.
+    PutResource: PUT "/gantry/resources/{kind}/{name}" {
+        /// The kind.
+        kind: String,
+        /// The name.
+        name: String,
+    } body(RawResource) -> 201 Empty, or 204;
+
+    /// Removes a resource that is not in use.
+    RemoveResource: DELETE "/gantry/resources/{kind}/{name}" {
+        /// The kind.
+        kind: String,
+        /// The name.
+        name: String,
+    } -> 204 Empty;
+
+    /// Lists the owners of services, with their usage and their quotas.
+    ListQuotas: GET "/gantry/quotas" {} -> 200 Json<Vec<QuotaStatus>>;
+
+    /// Creates a quota.
+    CreateQuota: POST "/gantry/quotas" {} body(NamedSettings) -> 201 Empty;
+
+    /// Returns the usage and the quota of an owner.
+    InspectQuota: GET "/gantry/quotas/{owner}" {
+        /// The value of the label `gantry.owner`.
+        owner: String,
+    } -> 200 Json<QuotaStatus>;
+
+    /// Replaces the settings of a quota.
+    UpdateQuota: PUT "/gantry/quotas/{owner}" {
+        /// The value of the label `gantry.owner`.
+        owner: String,
+    } body(NamedSettings) -> 204 Empty;
+
+    /// Removes a quota.
+    RemoveQuota: DELETE "/gantry/quotas/{owner}" {
+        /// The value of the label `gantry.owner`.
+        owner: String,
+    } -> 204 Empty;
+
+    /// Lists the QoS classes, including the built-in ones.
+    ListQosClasses: GET "/gantry/classes" {} -> 200 Json<Vec<QosClassSpec>>;
+
+    /// Creates a QoS class.
+    CreateQosClass: POST "/gantry/classes" {} body(NamedSettings) -> 201 Empty;
+
+    /// Returns a QoS class with its services.
+    InspectQosClass: GET "/gantry/classes/{name}" {
+        /// The name of the class.
+        name: String,
+    } -> 200 Json<QosClassSpec>;
+
+    /// Replaces the settings of a QoS class, and updates its services.
+    UpdateQosClass: PUT "/gantry/classes/{name}" {
+        /// The name of the class.
+        name: String,
+    } body(NamedSettings) -> 200 Json<UpdatedServices>;
+
+    /// Removes a QoS class that no service uses.
+    RemoveQosClass: DELETE "/gantry/classes/{name}" {
+        /// The name of the class.
+        name: String,
+    } -> 204 Empty;
+
+    /// Lists the maintenance windows with their nodes and next times.
+    ListWindows: GET "/gantry/maintenance" {} -> 200 Json<Vec<WindowView>>;
+
+    /// Creates a maintenance window.
+    CreateWindow: POST "/gantry/maintenance" {} body(NamedSettings) -> 201 Empty;
+
+    /// Returns a maintenance window.
+    InspectWindow: GET "/gantry/maintenance/{name}" {
+        /// The name of the window.
+        name: String,
+    } -> 200 Json<WindowView>;
+
+    /// Replaces the settings of a maintenance window.
+    UpdateWindow: PUT "/gantry/maintenance/{name}" {
+        /// The name of the window.
+        name: String,
+    } body(NamedSettings) -> 204 Empty;
+
+    /// Removes a maintenance window. Its nodes become available at once.
+    RemoveWindow: DELETE "/gantry/maintenance/{name}" {
+        /// The name of the window.
+        name: String,
+    } -> 204 Empty;
+}
+
+/// The settings of a quota, a QoS class or a maintenance window.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NamedSettings {
+    /// The name. An update ignores it.
+    pub name: String,
+    /// The values by the names of the CLI's flags, such as `{"memory": "4g"}`.
+    #[serde(deserialize_with = "nullable")]
+    pub settings: Settings,
+}
+
+/// The services that were updated along with their QoS class.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct UpdatedServices {
+    /// Their names.
+    pub services: Vec<String>,
+}

@@ -1,0 +1,114 @@
+//! Resource offers for external schedulers (docs/teams.md).
+
+use crate::content::{Empty, Json, JsonLines};
+use gantry_model::offer::{Event, Report};
+use gantry_model::service::ServiceSpec;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+endpoints! {
+    /// Subscribes to offers and to the states of tasks. It replaces an earlier subscription at this manager.
+    Subscribe: POST "/gantry/schedulers/{name}/subscribe" {
+        /// The name of the scheduler.
+        name: String,
+    } body(Subscription) -> 200 JsonLines<Event>;
+
+    /// Launches tasks on the node of an offer.
+    AcceptOffer: POST "/gantry/schedulers/{name}/accept" {
+        /// The name of the scheduler.
+        name: String,
+    } body(Acceptance) -> 201 Json<Launched>;
+
+    /// Declines offers.
+    DeclineOffer: POST "/gantry/schedulers/{name}/decline" {
+        /// The name of the scheduler.
+        name: String,
+    } body(Refusal) -> 204 Empty;
+
+    /// Lists the tasks that the scheduler has not acknowledged.
+    ListSchedulerTasks: GET "/gantry/schedulers/{name}/tasks" {
+        /// The name of the scheduler.
+        name: String,
+    } -> 200 Json<Vec<Report>>;
+
+    /// Launches tasks without an offer. A full cluster makes no offers, so this is how an owner claims its share.
+    QueueTasks: POST "/gantry/schedulers/{name}/tasks" {
+        /// The name of the scheduler.
+        name: String,
+    } body(QueuedTasks) -> 201 Json<Launched>;
+
+    /// Returns the state of a task.
+    InspectSchedulerTask: GET "/gantry/schedulers/{name}/tasks/{task}" {
+        /// The name of the scheduler.
+        name: String,
+        /// The name of the task.
+        task: String,
+    } -> 200 Json<Report>;
+
+    /// Acknowledges that a task has ended, which removes its record and its logs.
+    AcknowledgeTask: DELETE "/gantry/schedulers/{name}/tasks/{task}" {
+        /// The name of the scheduler.
+        name: String,
+        /// The name of the task.
+        task: String,
+    } -> 204 Empty;
+
+    /// Stops a task.
+    KillTask: POST "/gantry/schedulers/{name}/tasks/{task}/kill" {
+        /// The name of the scheduler.
+        name: String,
+        /// The name of the task.
+        task: String,
+    } -> 204 Empty;
+}
+
+/// The offers that a scheduler wants.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Subscription {
+    /// The owner whose quota and share the tasks use.
+    pub owner: String,
+    /// The minimum CPU of an offer, in billionths of a CPU.
+    #[serde(rename = "NanoCPUs")]
+    pub nano_cpus: i64,
+    /// The minimum memory of an offer.
+    pub memory_bytes: i64,
+}
+
+/// The tasks for an offer.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Acceptance {
+    /// The id of the offer.
+    pub offer: String,
+    /// The tasks, each in the form of a service.
+    pub tasks: Vec<ServiceSpec>,
+}
+
+/// Tasks that wait for any node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct QueuedTasks {
+    /// The owner whose quota and share they use.
+    pub owner: String,
+    /// The tasks, each in the form of a service.
+    pub tasks: Vec<ServiceSpec>,
+}
+
+/// The offers that a scheduler declines.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Refusal {
+    /// The id of an offer. If it is empty, all offers are declined, including future ones.
+    pub offer: String,
+    /// For how long the offer is not made again: 5 seconds by default, and at most a day.
+    pub refuse_seconds: Option<f64>,
+}
+
+/// The result of launching tasks.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Launched {
+    /// The fields of the request that were ignored.
+    pub warnings: Vec<String>,
+}
