@@ -1,9 +1,9 @@
 // Requests to the API of any node, and the session.
 
 import { signal } from "@preact/signals";
+import { PATHS, type Operations } from "./schema";
 
-/** A JSON document of the API. */
-// The API is described in Go and Rust; pages read a few fields of each answer.
+/** A JSON document of Docker's API. Gantry's own API has types in `schema.ts`. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 export type Json = any;
 
@@ -78,6 +78,17 @@ export async function get(node: string, path: string, signal?: AbortSignal): Pro
     throw reason;
   });
   return answer.json();
+}
+
+/** Calls a GET operation of Gantry's own API on a node. */
+export function read<Id extends keyof Operations>(node: string, id: Id, parameters: Operations[Id]["parameters"], signal?: AbortSignal): Promise<Operations[Id]["response"]> {
+  let path = PATHS[id];
+  const query = new URLSearchParams();
+  for (const [name, value] of Object.entries(parameters)) {
+    if (path.includes(`{${name}}`)) path = path.replace(`{${name}}`, encodeURIComponent(String(value)));
+    else if (value !== undefined) [value].flat().forEach((one) => query.append(name, String(one)));
+  }
+  return get(node, query.size ? `${path}?${query}` : path, signal);
 }
 
 /** Changes something through a node's API. */

@@ -2,8 +2,9 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { get, noSystem, type Json } from "./api";
+import { noSystem, read } from "./api";
 import { reachable } from "./live";
+import type { Charts } from "./schema";
 import { Card, usePolled } from "./ui";
 import { bytes, percent } from "./words";
 
@@ -25,8 +26,8 @@ const dashOf = (place: number) => (place < COLOURS.length ? [] : [5, 4]);
 
 interface Kind {
   title: string;
-  /** The figures of the history. */
-  names: string[];
+  /** The series of the history. */
+  names: (keyof Charts)[];
   unit: (value: number) => string;
   /** The least that the axis shows, so that nothing looks like much. */
   least: number;
@@ -145,16 +146,16 @@ export function Curves({ of, each = [], none = "No figures yet: they are taken e
   const [isEach, setEach] = useState(false);
   const all = isEach ? each : of;
   const shown = all.slice(0, MOST);
-  const read = (signal: AbortSignal) =>
+  const readAll = (signal: AbortSignal) =>
     Promise.all(shown.map(async ({ label, parts }) => {
       const answers = await Promise.all(parts.map(({ way, of, id }) =>
-        get(way, `/gantry/history?span=${span}${of ? `&${of}=${encodeURIComponent(id ?? "")}` : ""}`, signal).catch(() => null)));
-      return { label, parts: answers.filter((part) => part?.Times?.length) };
+        read(way, "GetUsageHistory", { span, ...(of && { [of]: id }) }, signal).catch(() => null)));
+      return { label, parts: answers.flatMap((part) => (part?.Times.length ? [part] : [])) };
     }));
   const key = JSON.stringify(shown);
-  const [answer] = usePolled(async (signal) => ({ span, all: await read(signal) }), 10_000, span, key);
+  const [answer] = usePolled(async (signal) => ({ span, all: await readAll(signal) }), 10_000, span, key);
   // The points of an hour are no day.
-  const histories: { label: string; parts: Json[] }[] | undefined = answer?.span === span ? answer.all : undefined;
+  const histories: { label: string; parts: Charts[] }[] | undefined = answer?.span === span ? answer.all : undefined;
   if (noSystem.value) return <Card title="Use is not shown"><p class="quiet">{noSystem.value}</p></Card>;
   const known = (histories ?? []).filter((one) => one.parts.length > 0);
   const step = span === "hour" ? 10 : 300;
@@ -175,11 +176,11 @@ export function Curves({ of, each = [], none = "No figures yet: they are taken e
     </div>
   );
   // Volumes have a size and nothing else.
-  const having = ([name = ""]: string[]) => known.filter(({ parts }) => parts[0][name]?.length);
-  const lines = (names: string[]): Line[] =>
+  const having = ([name]: Kind["names"]) => known.filter(({ parts }) => parts[0][name]?.length);
+  const lines = (names: Kind["names"]): Line[] =>
     having(names).flatMap(({ parts, label }, _, all) =>
       names.map((name) => {
-        const values = parts.map((part) => aligned(part.Times, part[name], step));
+        const values = parts.map((part) => aligned(part.Times, part[name] ?? [], step));
         const words = [all.length > 1 ? label : "", names.length > 1 || all.length === 1 ? name.toLowerCase() : ""];
         const sum = (time: number) => values.reduce<number | null>((sum, value) => {
           const own = value(time);

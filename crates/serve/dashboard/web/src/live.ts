@@ -1,7 +1,8 @@
 // What the managers know, always up to date.
 
 import { computed, signal } from "@preact/signals";
-import { ask, connect, get, isIn, noSystem } from "./api";
+import { ask, connect, read, isIn, noSystem } from "./api";
+import type * as schema from "./schema";
 import { route, to } from "./route";
 
 export interface Here {
@@ -62,15 +63,7 @@ export interface Task {
   ContainerID?: string;
 }
 
-export interface Alert {
-  Rule: string;
-  Severity: "critical" | "warning";
-  About: string;
-  Summary: string;
-  Advice: string;
-  Since: string;
-  /** Whether every manager sees it. */
-  IsOfCluster?: boolean;
+export interface Alert extends schema.Alert {
   /** The way to the node that has told it. */
   way?: string;
 }
@@ -220,7 +213,7 @@ async function again(): Promise<void> {
 export async function lookElsewhere(signal: AbortSignal): Promise<void> {
   const others = reachable.value.filter(({ way }) => way !== "here");
   const answers = await Promise.allSettled(others.map(async ({ way }) => {
-    const all: Alert[] = await get(way, "/gantry/alerts", signal);
+    const all = await read(way, "ListAlerts", {}, signal);
     return all.filter((alert) => !alert.IsOfCluster).map((alert) => ({ ...alert, way }));
   }));
   if (!signal.aborted) alertsElsewhere.value = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));

@@ -1,6 +1,6 @@
 // How busy the nodes are now.
 
-import { get, type Json } from "./api";
+import { read } from "./api";
 import { nodes, wayTo, type Node } from "./live";
 import { usePolled } from "./ui";
 import { bytes, many } from "./words";
@@ -17,9 +17,9 @@ interface Values {
 export function useLoads(): Map<string, Values> | undefined {
   const ready = [...nodes.value.values()].filter((node) => node.State === "ready").slice(0, MOST);
   const [answer] = usePolled(async (signal) => {
-    const answers = await Promise.allSettled(ready.map((node) => get(wayTo(node.ID), "/gantry/history?span=now", signal)));
+    const answers = await Promise.allSettled(ready.map((node) => read(wayTo(node.ID), "GetUsageHistory", { span: "now" }, signal)));
     return new Map(answers.flatMap((answer, place): [string, Values][] => {
-      const own: Json = answer.status === "fulfilled" ? answer.value : undefined;
+      const own = answer.status === "fulfilled" ? answer.value : undefined;
       const id = ready[place]?.ID;
       return id && own?.Times?.length ? [[id, { cpu: own.CPU[0], memory: own.Memory[0] }]] : [];
     }));

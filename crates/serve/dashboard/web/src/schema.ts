@@ -1,0 +1,363 @@
+// Generated from /gantry/openapi.json. Do not edit. To update it, run:
+// GANTRY_UPDATE_GENERATED=1 cargo xtask test the_dashboards_types_are_current
+
+export const PATHS = {
+  ListAlerts: "/gantry/alerts",
+  InspectApplication: "/gantry/applications/{name}",
+  GetSecretKey: "/gantry/applications/{name}/secret-key",
+  PullArtifact: "/gantry/artifacts",
+  ReadAuditLog: "/gantry/audit",
+  ReviewAccess: "/gantry/can-i",
+  ListQosClasses: "/gantry/classes",
+  InspectQosClass: "/gantry/classes/{name}",
+  ListConnections: "/gantry/connections",
+  ListFaults: "/gantry/faults",
+  InspectFault: "/gantry/faults/{name}",
+  GetFaultReport: "/gantry/faults/{name}/report",
+  PreviewGc: "/gantry/gc",
+  ListGroups: "/gantry/groups",
+  InspectGroup: "/gantry/groups/{name}",
+  GetUsageHistory: "/gantry/history",
+  ListRoutes: "/gantry/hosts",
+  ListInjections: "/gantry/injections",
+  ListJobs: "/gantry/jobs",
+  InspectJob: "/gantry/jobs/{id}",
+  NextJobTimes: "/gantry/jobs/{id}/next",
+  ListJobRuns: "/gantry/jobs/{id}/runs",
+  InspectJobRun: "/gantry/jobs/{id}/runs/{run}",
+  JobRunGraph: "/gantry/jobs/{id}/runs/{run}/graph",
+  ListWindows: "/gantry/maintenance",
+  InspectWindow: "/gantry/maintenance/{name}",
+  InspectMigration: "/gantry/migration",
+  GetOpenApi: "/gantry/openapi.json",
+  ListProviders: "/gantry/providers",
+  InspectProvider: "/gantry/providers/{name}",
+  ListQuotas: "/gantry/quotas",
+  InspectQuota: "/gantry/quotas/{owner}",
+  InspectRegistry: "/gantry/registry",
+  ListKinds: "/gantry/resources",
+  ListApplicationResources: "/gantry/resources/application",
+  InspectApplicationResource: "/gantry/resources/application/{name}",
+  ListCertificateResources: "/gantry/resources/certificate",
+  InspectCertificateResource: "/gantry/resources/certificate/{name}",
+  ListFaultResources: "/gantry/resources/fault",
+  InspectFaultResource: "/gantry/resources/fault/{name}",
+  ListMaintenanceWindowResources: "/gantry/resources/maintenance-window",
+  InspectMaintenanceWindowResource: "/gantry/resources/maintenance-window/{name}",
+  ListQosClassResources: "/gantry/resources/qos-class",
+  InspectQosClassResource: "/gantry/resources/qos-class/{name}",
+  ListQuotaResources: "/gantry/resources/quota",
+  InspectQuotaResource: "/gantry/resources/quota/{name}",
+  ListReleaseResources: "/gantry/resources/release",
+  InspectReleaseResource: "/gantry/resources/release/{name}",
+  ListRoles: "/gantry/roles",
+  InspectRole: "/gantry/roles/{name}",
+  PreviewSchedule: "/gantry/schedule",
+  ListSchedulerTasks: "/gantry/schedulers/{name}/tasks",
+  InspectSchedulerTask: "/gantry/schedulers/{name}/tasks/{task}",
+  VerifyImage: "/gantry/signatures",
+  ListSockets: "/gantry/sockets",
+  InspectSocket: "/gantry/sockets/{name}",
+  InspectStore: "/gantry/store",
+  ListTokens: "/gantry/tokens",
+  ListUsers: "/gantry/users",
+  InspectUser: "/gantry/users/{name}",
+  GetIdentity: "/gantry/whoami",
+};
+
+export interface Operations {
+  ListAlerts: { parameters: {  }; response: Array<Alert> };
+  InspectApplication: { parameters: { name: string; }; response: ApplicationStatus };
+  GetSecretKey: { parameters: { name: string; }; response: SecretKey };
+  PullArtifact: { parameters: { name: string; }; response: Artifact };
+  ReadAuditLog: { parameters: { since?: string; until?: string; limit?: number; filters?: string; local?: boolean; }; response: AuditPage };
+  ReviewAccess: { parameters: { verb: string; kind: string; name?: string; label?: Array<string>; user?: string; socket?: string; }; response: AccessReview };
+  ListQosClasses: { parameters: {  }; response: Array<QosClassSpec> };
+  InspectQosClass: { parameters: { name: string; }; response: QosClassSpec };
+  ListConnections: { parameters: {  }; response: Array<ContainerConnections> };
+  ListFaults: { parameters: { filters?: string; }; response: Array<Fault> };
+  InspectFault: { parameters: { name: string; }; response: Fault };
+  GetFaultReport: { parameters: { name: string; }; response: FaultReport };
+  PreviewGc: { parameters: { all?: boolean; }; response: GcReport };
+  ListGroups: { parameters: {  }; response: Array<GroupView> };
+  InspectGroup: { parameters: { name: string; }; response: GroupView };
+  GetUsageHistory: { parameters: { span?: string; container?: string; service?: string; volume?: string; }; response: Charts };
+  ListRoutes: { parameters: {  }; response: Array<IngressRoute> };
+  ListInjections: { parameters: {  }; response: ActiveInjections };
+  ListJobs: { parameters: { filters?: string; }; response: Array<Job> };
+  InspectJob: { parameters: { id: string; }; response: Job };
+  NextJobTimes: { parameters: { id: string; count?: number; from?: string; }; response: Array<UpcomingTime> };
+  ListJobRuns: { parameters: { id: string; filters?: string; limit?: number; }; response: Array<Run> };
+  InspectJobRun: { parameters: { id: string; run: string; }; response: Run };
+  JobRunGraph: { parameters: { id: string; run: string; }; response: Array<Run> };
+  ListWindows: { parameters: {  }; response: Array<WindowView> };
+  InspectWindow: { parameters: { name: string; }; response: WindowView };
+  InspectMigration: { parameters: {  }; response: MigrationStatus | null };
+  GetOpenApi: { parameters: {  }; response: unknown };
+  ListProviders: { parameters: {  }; response: Array<ProviderView> };
+  InspectProvider: { parameters: { name: string; }; response: ProviderView };
+  ListQuotas: { parameters: {  }; response: Array<QuotaStatus> };
+  InspectQuota: { parameters: { owner: string; }; response: QuotaStatus };
+  InspectRegistry: { parameters: {  }; response: RegistryInfo };
+  ListKinds: { parameters: {  }; response: Array<KindInfo> };
+  ListApplicationResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ApplicationResource> };
+  InspectApplicationResource: { parameters: { name: string; }; response: ApplicationResource };
+  ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
+  InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
+  ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
+  InspectFaultResource: { parameters: { name: string; }; response: FaultResource };
+  ListMaintenanceWindowResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<MaintenanceWindowResource> };
+  InspectMaintenanceWindowResource: { parameters: { name: string; }; response: MaintenanceWindowResource };
+  ListQosClassResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<QosClassResource> };
+  InspectQosClassResource: { parameters: { name: string; }; response: QosClassResource };
+  ListQuotaResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<QuotaResource> };
+  InspectQuotaResource: { parameters: { name: string; }; response: QuotaResource };
+  ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
+  InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
+  ListRoles: { parameters: {  }; response: Array<RoleView> };
+  InspectRole: { parameters: { name: string; }; response: RoleView };
+  PreviewSchedule: { parameters: { schedule: string; zone?: string; count?: number; from?: string; }; response: Array<UpcomingTime> };
+  ListSchedulerTasks: { parameters: { name: string; }; response: Array<SchedulerTask> };
+  InspectSchedulerTask: { parameters: { name: string; task: string; }; response: SchedulerTask };
+  VerifyImage: { parameters: { name: string; platform?: string; }; response: VerifiedImage };
+  ListSockets: { parameters: {  }; response: Array<SocketView> };
+  InspectSocket: { parameters: { name: string; }; response: SocketView };
+  InspectStore: { parameters: {  }; response: StoreInfo };
+  ListTokens: { parameters: { user?: string; }; response: Array<TokenView> };
+  ListUsers: { parameters: {  }; response: Array<UserView> };
+  InspectUser: { parameters: { name: string; }; response: UserView };
+  GetIdentity: { parameters: {  }; response: Whoami };
+}
+
+export type AccessReview = { Allowed: boolean; Reason: string; };
+export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<string>; };
+export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Rule: string; Severity: Severity; Since: string; Summary: string; };
+export type AppArmor = { Mode?: string; };
+export type AppArmorInput = { Mode?: string; };
+export type ApplicationInput = { Deadline?: string | null; PortMoves?: PortMovesInput; RemovableConfigs?: Array<string>; RemovableSecrets?: Array<string>; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
+export type ApplicationResource = { Kind: "application"; Metadata: Metadata; Spec: ApplicationInput; Status: ApplicationStatus | null; };
+export type ApplicationStatus = { Deployments: Array<DeploymentStatus>; };
+export type Artifact = { Config?: string | null; Digest?: string; Documents: Array<Document>; Kind: string; };
+export type Attempt = { EndedAt: string | null; ExitCode: number | null; Node: string; NodeID: string; Reason?: string; StartedAt: string | null; State: AttemptState; TaskID: string; };
+export type AttemptState = "pending" | "running" | "succeeded" | "failed" | "interrupted";
+export type AuditEntry = { By: string; Detail?: string; From: string; Kind: string; Name: string; Node: string; Outcome: AuditOutcome; Request: string; Status?: number | null; Time: string; User: string; Verb: string; };
+export type AuditOutcome = "begun" | "done" | "failed" | "refused";
+export type AuditPage = { Lines: Array<AuditEntry>; Warnings: Array<string>; };
+export type Availability = "active" | "pause" | "drain";
+export type Bandwidth = { Limit: number; Promised: number; };
+export type BandwidthInput = { Limit?: number; Promised?: number; };
+export type BindOptions = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
+export type BindOptionsInput = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
+export type BlobUsage = { Blobs: number; Size: number; };
+export type Cause = "schedule" | "dependency" | "request";
+export type CertificateInput = { Server: string; };
+export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
+export type CertificateStatus = { Error: string; Failures: number; NotAfter: string | null; RetryAt: string | null; Secret: string; };
+export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
+export type ComponentInput = { DependsOn?: Record<string, DependencyInput>; Recreate?: RecreateInput; Spec?: ServiceSpecInput; Write?: WriteInput; };
+export type Condition = "success" | "failure" | "always";
+export type ConditionInput = "started" | "healthy" | "completed";
+export type ConfigReference = { ConfigID: string; ConfigName: string; File?: FileTarget | null; Runtime?: Empty | null; };
+export type ConfigReferenceInput = { ConfigID?: string; ConfigName?: string; File?: FileTargetInput | null; Runtime?: EmptyInput | null; };
+export type ConnectionCount = { Address: string; Count: number; Port: number; };
+export type ContainerConnections = { CalledBy: Array<ConnectionCount>; Calls: Array<ConnectionCount>; ContainerID: string; Name: string; ServiceID?: string | null; };
+export type ContainerSpec = { Args?: Array<string>; CapabilityAdd?: Array<string>; CapabilityDrop?: Array<string>; Command?: Array<string>; Configs?: Array<ConfigReference>; DNSConfig?: DnsConfig | null; Dir?: string; Env?: Array<string>; GantryContainerName?: string; GantryHooks?: Hooks | null; GantryHostConfig?: HostOptions | null; GantryImageID?: string; GantryPullAuth?: PullAuth | null; GantryPullPolicy?: PullPolicy | ""; GantryReadyPorts?: Array<number>; Groups?: Array<string>; Healthcheck?: HealthConfig | null; Hostname?: string; Hosts?: Array<string>; Image: string; Init?: boolean | null; Isolation?: string; Labels?: Record<string, string>; Mounts?: Array<Mount>; OomScoreAdj: number; OpenStdin?: boolean; Privileges?: Privileges | null; ReadOnly?: boolean; Secrets?: Array<SecretReference>; StopGracePeriod?: number | null; StopSignal?: string; Sysctls?: Record<string, string>; TTY?: boolean; Ulimits?: Array<Ulimit>; User?: string; };
+export type ContainerSpecInput = { Args?: Array<string>; CapabilityAdd?: Array<string>; CapabilityDrop?: Array<string>; Command?: Array<string>; Configs?: Array<ConfigReferenceInput>; DNSConfig?: DnsConfigInput | null; Dir?: string; Env?: Array<string>; GantryContainerName?: string; GantryHooks?: HooksInput | null; GantryHostConfig?: HostOptionsInput | null; GantryImageID?: string; GantryPullAuth?: PullAuthInput | null; GantryPullPolicy?: PullPolicyInput | ""; GantryReadyPorts?: Array<number>; Groups?: Array<string>; Healthcheck?: HealthConfigInput | null; Hostname?: string; Hosts?: Array<string>; Image?: string; Init?: boolean | null; Isolation?: string; Labels?: Record<string, string>; Mounts?: Array<MountInput>; OomScoreAdj?: number; OpenStdin?: boolean; Privileges?: PrivilegesInput | null; ReadOnly?: boolean; Secrets?: Array<SecretReferenceInput>; StopGracePeriod?: number | null; StopSignal?: string; Sysctls?: Record<string, string>; TTY?: boolean; Ulimits?: Array<UlimitInput>; User?: string; };
+export type CredentialSpec = { Config: string; File: string; Registry: string; };
+export type CredentialSpecInput = { Config?: string; File?: string; Registry?: string; };
+export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
+export type DeploymentState = "running" | "succeeded" | "failed" | "cancelled";
+export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; State: DeploymentState; User: string; };
+export type DeviceMapping = { CgroupPermissions: string; PathInContainer: string; PathOnHost: string; };
+export type DeviceMappingInput = { CgroupPermissions?: string; PathInContainer?: string; PathOnHost?: string; };
+export type DeviceRequest = { Capabilities: Array<Array<string>> | null; Count: number; DeviceIDs: Array<string> | null; Driver: string; Options: Record<string, string> | null; };
+export type DeviceRequestInput = { Capabilities?: Array<Array<string>> | null; Count?: number; DeviceIDs?: Array<string> | null; Driver?: string; Options?: Record<string, string> | null; };
+export type DiscreteResource = { Kind?: string; Value?: number; };
+export type DiscreteResourceInput = { Kind?: string; Value?: number; };
+export type DnsConfig = { Nameservers?: Array<string>; Options?: Array<string>; Search?: Array<string>; };
+export type DnsConfigInput = { Nameservers?: Array<string>; Options?: Array<string>; Search?: Array<string>; };
+export type Document = { Annotations: Record<string, string>; Data: string; MediaType: string; };
+export type DriverConfig = { Name: string; Options: Record<string, string>; };
+export type DriverConfigInput = { Name?: string; Options?: Record<string, string>; };
+export type Empty = Record<string, unknown>;
+export type EmptyInput = Record<string, unknown>;
+export type EndpointMode = "vip" | "dnsrr";
+export type EndpointModeInput = "vip" | "dnsrr";
+export type EndpointSpec = { Mode?: EndpointMode | ""; Ports?: Array<PortConfig>; };
+export type EndpointSpecInput = { Mode?: EndpointModeInput | ""; Ports?: Array<PortConfigInput>; };
+export type Failure = { Reason: string; RolledBack: boolean; Service: string; Task: string; };
+export type FailureAction = "pause" | "continue" | "rollback";
+export type FailureActionInput = "pause" | "continue" | "rollback";
+export type Fault = { CreatedAt: string; EndsAt: string; ID: string; Spec: FaultSpec; State: FaultState; };
+export type FaultRecordEntry = ({ Node: string; Time: string; }) & ({ Detail: string; Round: number; Victim: string; What: "began"; } | { Detail: string; Victim: string; What: "ended"; } | { Detail: string; Victim: string; What: "failed"; } | { Detail: string; Round: number; What: "held-back"; } | { What: "watching"; } | { Detail: string; Subject: string; What: "probe-failed"; } | { What: "stopped"; } | { What: "closed"; } | { Desired: number; Healthy: number; Subject: string; What: "health"; } | { InRound: boolean; Subject: string; Tally: RequestCounts; What: "requests"; });
+export type FaultReport = { Entries: Array<FaultRecordEntry>; Fault: Fault; Health: Array<HealthRow>; Requests: Array<RequestRow>; Unmet: Array<string>; Warnings: Array<string>; };
+export type FaultResource = { Kind: "fault"; Metadata: Metadata; Spec: FaultSettingsInput; Status: FaultStatus | null; };
+export type FaultSettings = Record<string, Array<string>>;
+export type FaultSettingsInput = Record<string, Array<string>>;
+export type FaultSpec = { Labels: Record<string, string>; Name: string; Settings: FaultSettings; };
+export type FaultState = "waiting" | "running" | "recovering" | "done" | "stopped";
+export type FaultStatus = { LastRound: number; StoppedAt: string | null; };
+export type FileTarget = { GID: string; Mode: number; Name: string; UID: string; };
+export type FileTargetInput = { GID?: string; Mode?: number; Name?: string; UID?: string; };
+export type GcDecision = "goes" | "could go" | "stays";
+export type GcEntry = { Fate: GcDecision; ID: string; Kind: string; LastUsed: string; Name: string; Size: number; Why: string; };
+export type GcReport = { DiskSize: number; DiskUsed: number; Enabled: boolean; High: number; Low: number; Things: Array<GcEntry>; };
+export type GenericResource = { DiscreteResourceSpec?: DiscreteResource | null; NamedResourceSpec?: NamedResource | null; };
+export type GenericResourceInput = { DiscreteResourceSpec?: DiscreteResourceInput | null; NamedResourceSpec?: NamedResourceInput | null; };
+export type Grant = string;
+export type GroupView = { Claims: Array<string>; CreatedAt?: string | null; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
+export type Handover = { Sockets?: Array<ListeningSocket>; State?: Transfer2 | null; };
+export type HandoverInput = { Sockets?: Array<ListeningSocketInput>; State?: TransferInput | null; };
+export type HandoverTrigger = string;
+export type HandoverTriggerInput = string;
+export type HealthConfig = { Interval?: number; Retries?: number; StartInterval?: number; StartPeriod?: number; Test?: Array<string>; Timeout?: number; };
+export type HealthConfigInput = { Interval?: number; Retries?: number; StartInterval?: number; StartPeriod?: number; Test?: Array<string>; Timeout?: number; };
+export type HealthRow = { Desired: number; Last: number; Lowest: number; SecondsShort: number; Subject: string; };
+export type Hook = { Command: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
+export type HookInput = { Command?: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
+export type Hooks = { PostStart?: Array<Hook>; PreStop?: Array<Hook>; };
+export type HooksInput = { PostStart?: Array<HookInput>; PreStop?: Array<HookInput>; };
+export type HostOptions = { APISockets?: Array<string>; Annotations?: Record<string, string>; BlkioDeviceReadBps: Array<ThrottleDevice>; BlkioDeviceReadIOps: Array<ThrottleDevice>; BlkioDeviceWriteBps: Array<ThrottleDevice>; BlkioDeviceWriteIOps: Array<ThrottleDevice>; BlkioWeight: number; BlkioWeightDevice: Array<WeightDevice>; CgroupParent: string; CgroupnsMode?: string; CpuPeriod: number; CpuQuota: number; CpuRealtimePeriod: number; CpuRealtimeRuntime: number; CpuShares: number; CpusetCpus: string; CpusetMems: string; DeviceCgroupRules: Array<string> | null; DeviceRequests: Array<DeviceRequest> | null; Devices: Array<DeviceMapping>; Domainname?: string; IpcMode?: string; Links?: Array<string>; Memory: number; MemoryReservation: number; MemorySwap: number; MemorySwappiness: number | null; NanoCpus: number; NetworkMode?: string; OomKillDisable: boolean | null; PidMode?: string; PidsLimit: number | null; Privileged?: boolean; Runtime?: string; SecurityOpt?: Array<string>; ShmSize?: number; StorageOpt?: Record<string, string>; Tmpfs?: Record<string, string>; UTSMode?: string; Ulimits: Array<Ulimit>; UsernsMode?: string; VolumesFrom?: Array<string>; };
+export type HostOptionsInput = { APISockets?: Array<string>; Annotations?: Record<string, string>; BlkioDeviceReadBps?: Array<ThrottleDeviceInput>; BlkioDeviceReadIOps?: Array<ThrottleDeviceInput>; BlkioDeviceWriteBps?: Array<ThrottleDeviceInput>; BlkioDeviceWriteIOps?: Array<ThrottleDeviceInput>; BlkioWeight?: number; BlkioWeightDevice?: Array<WeightDeviceInput>; CgroupParent?: string; CgroupnsMode?: string; CpuPeriod?: number; CpuQuota?: number; CpuRealtimePeriod?: number; CpuRealtimeRuntime?: number; CpuShares?: number; CpusetCpus?: string; CpusetMems?: string; DeviceCgroupRules?: Array<string> | null; DeviceRequests?: Array<DeviceRequestInput> | null; Devices?: Array<DeviceMappingInput>; Domainname?: string; IpcMode?: string; Links?: Array<string>; Memory?: number; MemoryReservation?: number; MemorySwap?: number; MemorySwappiness?: number | null; NanoCpus?: number; NetworkMode?: string; OomKillDisable?: boolean | null; PidMode?: string; PidsLimit?: number | null; Privileged?: boolean; Runtime?: string; SecurityOpt?: Array<string>; ShmSize?: number; StorageOpt?: Record<string, string>; Tmpfs?: Record<string, string>; UTSMode?: string; Ulimits?: Array<UlimitInput>; UsernsMode?: string; VolumesFrom?: Array<string>; };
+export type ImageOptions = { Subpath?: string; };
+export type ImageOptionsInput = { Subpath?: string; };
+export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; Tasks: number; Trouble: string; };
+export type Injection = { EndsAt: string; Fault: string; Name: string; Node: string; Peers: Array<Subnet> | null; Round: number; Settings: FaultSettings; Victim: Victim; };
+export type Job = { ID: string; Last: Run | null; Name: string; Next: string | null; Settings: JobSpec; Spec?: ServiceSpec | null; State: JobState; Trouble: JobProblem | null; };
+export type JobDependency = { Job: string; On: Condition; };
+export type JobProblem = { Detail: string; Kind: JobProblemKind; };
+export type JobProblemKind = "failing" | "stuck" | "late";
+export type JobSpec = { After: Array<JobDependency>; Backoff: string; Deadline: string; EachNode: boolean; Failover: boolean; Keep: number; KeepFor: string; Missed: Missed; Overlap: Overlap; Parallel: number; Priority: number; Resident: ResidentTrigger | null; Retries: number; Schedule: string; Shards: Array<Shard>; Singleton: boolean; Timeout: string; Webhook: string; Zone: string; };
+export type JobState = "idle" | "waiting" | "running" | "paused" | "stopped";
+export type KindInfo = { Description: string; Kind: string; };
+export type ListeningSocket = { Name: string; Port: Port; };
+export type ListeningSocketInput = { Name: string; Port: PortInput; };
+export type LogDriver = { Name: string; Options?: Record<string, string>; };
+export type LogDriverInput = { Name?: string; Options?: Record<string, string>; };
+export type Maintenance = { Availability: Availability; End: string; Start: string; Window: string; };
+export type MaintenanceWindowResource = { Kind: "maintenance-window"; Metadata: Metadata; Spec: Record<string, string>; Status: null; };
+export type ManagerInfo = { Addr: string; Error: string; Hostname: string; Index: number; Leader: boolean; NodeID: string; };
+export type Metadata = { CreatedAt?: string | null; DeletedAt?: string | null; Finalizers?: Array<string>; ID: string; Labels?: Record<string, string>; Name: string; Owner?: ResourceKey | null; UpdatedAt?: string | null; Version: Version; };
+export type MigrationPhase = "switching" | "switched" | "returning" | "finishing" | "finished";
+export type MigrationStatus = { Containers: number; DataRoot: string; Phase: MigrationPhase; Services: number; Since: string; Volumes: number; };
+export type Missed = "all" | "last" | "drop";
+export type Mount = { BindOptions?: BindOptions | null; Consistency?: string; ImageOptions?: ImageOptions | null; ReadOnly?: boolean; Source?: string; Target: string; TmpfsOptions?: TmpfsOptions | null; Type: string; VolumeOptions?: VolumeOptions | null; };
+export type MountInput = { BindOptions?: BindOptionsInput | null; Consistency?: string; ImageOptions?: ImageOptionsInput | null; ReadOnly?: boolean; Source?: string; Target?: string; TmpfsOptions?: TmpfsOptionsInput | null; Type?: string; VolumeOptions?: VolumeOptionsInput | null; };
+export type NamedResource = { Kind?: string; Value?: string; };
+export type NamedResourceInput = { Kind?: string; Value?: string; };
+export type NetworkAttachmentConfig = { Addresses?: Array<string>; Aliases?: Array<string>; DriverOpts?: Record<string, string>; Target: string; };
+export type NetworkAttachmentConfigInput = { Addresses?: Array<string>; Aliases?: Array<string>; DriverOpts?: Record<string, string>; Target?: string; };
+export type NetworkAttachmentSpec = { ContainerID: string; Names?: Array<string>; };
+export type NetworkAttachmentSpecInput = { ContainerID?: string; Names?: Array<string>; };
+export type NetworkQos = { Inward: Bandwidth; Outward: Bandwidth; Priority: Priority; };
+export type NetworkQosInput = { Inward?: BandwidthInput; Outward?: BandwidthInput; Priority?: PriorityInput; };
+export type NodePlatform = { Architecture: string; OS: string; };
+export type NodePlatformInput = { Architecture?: string; OS?: string; };
+export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
+export type Overlap = "allow" | "skip" | "queue" | "replace";
+export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatform>; Preferences?: Array<PlacementPreference>; };
+export type PlacementInput = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatformInput>; Preferences?: Array<PlacementPreferenceInput>; };
+export type PlacementPreference = { Spread?: SpreadOver | null; };
+export type PlacementPreferenceInput = { Spread?: SpreadOverInput | null; };
+export type Port = string;
+export type PortConfig = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol: Transport; PublishMode: PublishMode; PublishedPort: number; TargetPort: number; };
+export type PortConfigInput = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol?: TransportInput; PublishMode?: PublishModeInput; PublishedPort?: number; TargetPort?: number; };
+export type PortInput = string;
+export type PortMovesInput = { Acquire?: Record<string, Array<PortConfigInput>>; Ports?: Array<PortConfigInput>; Release?: Record<string, Array<PortConfigInput>>; };
+export type Priority = "high" | "normal" | "low";
+export type PriorityInput = "high" | "normal" | "low";
+export type Privileges = { AppArmor?: AppArmor | null; CredentialSpec?: CredentialSpec | null; NoNewPrivileges: boolean; SELinuxContext?: SelinuxContext | null; Seccomp?: SeccompFilter | null; };
+export type PrivilegesInput = { AppArmor?: AppArmorInput | null; CredentialSpec?: CredentialSpecInput | null; NoNewPrivileges?: boolean; SELinuxContext?: SelinuxContextInput | null; Seccomp?: SeccompFilterInput | null; };
+export type Progress = { Done: boolean; Message: string; };
+export type ProviderView = { CACertificate: string; ClientID: string; ClientSecret?: string; CreatedAt?: string | null; GroupsClaim: string; HasPassword?: boolean | null; Issuer: string; Members?: Array<string> | null; Name: string; NameClaim: string; Path?: string | null; Scopes: Array<string>; Version: number; };
+export type PublishMode = "ingress" | "host";
+export type PublishModeInput = "ingress" | "host";
+export type PullAuth = string;
+export type PullAuthInput = string;
+export type PullPolicy = "always" | "missing" | "never";
+export type PullPolicyInput = "always" | "missing" | "never";
+export type QosClass = { CPUShares?: number; DiskIOps?: number; DiskLatency?: number; DiskRate?: number; MemoryProtection?: number; Name: string; Network?: NetworkQos; };
+export type QosClassInput = { CPUShares?: number; DiskIOps?: number; DiskLatency?: number; DiskRate?: number; MemoryProtection?: number; Name?: string; Network?: NetworkQosInput; };
+export type QosClassResource = { Kind: "qos-class"; Metadata: Metadata; Spec: Record<string, string>; Status: null; };
+export type QosClassSpec = { IsBuiltIn: boolean; Name: string; Services: Array<string>; Settings: Record<string, string>; };
+export type QuotaResource = { Kind: "quota"; Metadata: Metadata; Spec: Record<string, string>; Status: null; };
+export type QuotaStatus = { Asked: { MemoryBytes: number; NanoCPUs: number; Services: number; StorageBytes: number; }; HasQuota: boolean; Limits: { MemoryBytes: number | null; NanoCPUs: number | null; Services: number | null; StorageBytes: number | null; }; Name: string; Settings: Record<string, string>; Share: number; Unbounded: Array<string>; Used: { MemoryBytes: number; NanoCPUs: number; Services: number; StorageBytes: number; }; Waiting: number; Weight: number; };
+export type RecreateInput = "if_needed" | "always" | "never";
+export type RegistryInfo = { Address: string | null; Blobs: number; Folder: string; Repositories: Array<Repository>; Size: number; Waste: BlobUsage; };
+export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Number?: number; Services?: Record<string, ServiceSpecInput>; Source?: string; User?: string; };
+export type ReleaseResource = { Kind: "release"; Metadata: Metadata; Spec: ReleaseInput; Status: ReleaseStatus | null; };
+export type ReleaseStatus = { Reason: string; State: DeploymentState; };
+export type Replicated = { Replicas: number | null; };
+export type ReplicatedInput = { Replicas?: number | null; };
+export type ReplicatedJob = { MaxConcurrent: number | null; TotalCompletions: number | null; };
+export type ReplicatedJobInput = { MaxConcurrent?: number | null; TotalCompletions?: number | null; };
+export type Repository = { Name: string; Tags: Array<string>; };
+export type RequestCounts = { Count: number; Failed: number; Seconds: number; Slowest: number; };
+export type RequestRow = { InRounds: RequestCounts; Otherwise: RequestCounts; Subject: string; };
+export type ResidentTrigger = "stdin" | { http: { Path: string; Port: number; }; };
+export type ResourceKey = { Kind: string; Name: string; };
+export type ResourceRequirements = { Limits?: TaskResources | null; Reservations?: TaskResources | null; };
+export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; Reservations?: TaskResourcesInput | null; };
+export type RestartCondition = "none" | "on-failure" | "any";
+export type RestartConditionInput = "none" | "on-failure" | "any";
+export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
+export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Untold?: boolean; Version: Version; };
+export type RunId = string;
+export type RunState = "blocked" | "waiting" | "running" | "stopping" | "succeeded" | "failed" | "stopped" | "skipped" | "missed";
+export type SchedulerTask = { ExitCode: number | null; Job: string; Name: string; NodeID: string; Reason: string; State: SchedulerTaskState; };
+export type SchedulerTaskState = "pending" | "starting" | "running" | "finished" | "failed" | "killed" | "lost";
+export type SeccompFilter = { Mode?: string; Profile?: string; };
+export type SeccompFilterInput = { Mode?: string; Profile?: string; };
+export type SecretKey = string;
+export type SecretKeyInput = string;
+export type SecretReference = { File?: FileTarget | null; SecretID: string; SecretName: string; };
+export type SecretReferenceInput = { File?: FileTargetInput | null; SecretID?: string; SecretName?: string; };
+export type SelinuxContext = { Disable: boolean; Level: string; Role: string; Type: string; User: string; };
+export type SelinuxContextInput = { Disable?: boolean; Level?: string; Role?: string; Type?: string; User?: string; };
+export type ServiceSpec = { EndpointSpec?: EndpointSpec | null; Labels: Record<string, string>; Mode: { Global?: Empty | null; GlobalJob?: Empty | null; Replicated?: Replicated | null; ReplicatedJob?: ReplicatedJob | null; }; Name: string; Networks?: Array<NetworkAttachmentConfig> | null; RollbackConfig?: UpdateConfig | null; TaskTemplate: TaskSpec; UpdateConfig?: UpdateConfig | null; };
+export type ServiceSpecInput = { EndpointSpec?: EndpointSpecInput | null; Labels?: Record<string, string>; Mode?: { Global?: EmptyInput | null; GlobalJob?: EmptyInput | null; Replicated?: ReplicatedInput | null; ReplicatedJob?: ReplicatedJobInput | null; }; Name?: string; Networks?: Array<NetworkAttachmentConfigInput> | null; RollbackConfig?: UpdateConfigInput | null; TaskTemplate?: TaskSpecInput; UpdateConfig?: UpdateConfigInput | null; };
+export type Severity = "critical" | "warning";
+export type Shard = { Attempts?: Array<Attempt>; DoneIn?: number | null; Name: string; NodeID?: string; Parameter?: string; Verdict?: string | null; };
+export type Signature = { Format: string; Signer: string; Signs: string; };
+export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Only: Array<Grant>; Path?: string | null; User: string; Version: number; };
+export type SpreadOver = { SpreadDescriptor: string; };
+export type SpreadOverInput = { SpreadDescriptor?: string; };
+export type Stage = "release_ports" | "acquire_ports" | "services";
+export type StoreInfo = { Generation: number; Managers: Array<ManagerInfo>; Prefix: string; URL: string; };
+export type Subnet = string;
+export type TaskResources = { GenericResources?: Array<GenericResource>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
+export type TaskResourcesInput = { GenericResources?: Array<GenericResourceInput>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
+export type TaskRestartPolicy = { Condition: RestartCondition | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };
+export type TaskRestartPolicyInput = { Condition?: RestartConditionInput | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };
+export type TaskRuntime = "container" | "attachment";
+export type TaskRuntimeInput = "container" | "attachment";
+export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
+export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
+export type ThrottleDevice = { Path: string; Rate: number; };
+export type ThrottleDeviceInput = { Path?: string; Rate?: number; };
+export type TmpfsOptions = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
+export type TmpfsOptionsInput = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
+export type TokenView = { CreatedAt?: string | null; Description: string; ExpiresAt: string; HasPassword?: boolean | null; Hash?: string; ID: string; Members?: Array<string> | null; Only: Array<Grant>; Path?: string | null; Session: boolean; User: string; Version: number; };
+export type Transfer2 = { Ask: HandoverTrigger; Start: number; Timeout: number; };
+export type TransferInput = { Ask: HandoverTriggerInput; Start: number; Timeout: number; };
+export type Transport = "tcp" | "udp" | "sctp";
+export type TransportInput = "tcp" | "udp" | "sctp";
+export type Ulimit = { Hard: number; Name: string; Soft: number; };
+export type UlimitInput = { Hard?: number; Name?: string; Soft?: number; };
+export type UpcomingTime = { At: string; Local: string; Note: string; };
+export type UpdateConfig = { Delay: number; FailureAction: FailureAction | ""; MaxFailureRatio: number; Monitor: number; Order: UpdateOrder | ""; Parallelism: number; };
+export type UpdateConfigInput = { Delay?: number; FailureAction?: FailureActionInput | ""; MaxFailureRatio?: number; Monitor?: number; Order?: UpdateOrderInput | ""; Parallelism?: number; };
+export type UpdateOrder = "stop-first" | "start-first";
+export type UpdateOrderInput = "stop-first" | "start-first";
+export type UpstreamRun = { Job: string; Origin: RunId; Run: number; State: RunState; };
+export type UserView = { CreatedAt?: string | null; Disabled: boolean; Grants: Array<Grant>; Groups: Array<string>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Origin?: Origin | null; Path?: string | null; Version: number; };
+export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Signature>; };
+export type Version = { Index: number; };
+export type Victim = { Container: string | null; Name: string; };
+export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
+export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
+export type WeightDevice = { Path: string; Weight: number; };
+export type WeightDeviceInput = { Path?: string; Weight?: number; };
+export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };
+export type WindowView = { Name: string; Next: Maintenance | null; Nodes: Array<string>; Settings: Record<string, string>; };
+export type WriteInput = "create" | { update: string; } | { scale: string; } | { replace: string; };

@@ -1,7 +1,8 @@
 // Specifications: shown without what looks like a secret, and compared.
 
 import { useState } from "preact/hooks";
-import { filters, get, type Json } from "./api";
+import { filters, get, read, type Json } from "./api";
+import type { ReleaseInput, ReleaseStatus } from "./schema";
 import { Card, Trouble, usePolled } from "./ui";
 import { ago } from "./words";
 
@@ -75,20 +76,15 @@ interface Version {
   isPartial?: boolean;
 }
 
-export interface Release {
-  Number: number;
-  Created: string;
-  Source: string;
-  User: string;
-  State: "running" | "succeeded" | "failed" | "cancelled";
-  Reason: string;
-  Services: Record<string, Json>;
-}
+export type Release = Required<ReleaseInput> & ReleaseStatus & { Created: string };
 
 /** The releases of an application, the newest first. */
 export async function releases(application: string, signal?: AbortSignal): Promise<Release[]> {
-  const found: Json[] = await get("here", `/gantry/resources/release?${filters({ label: [`com.docker.stack.namespace=${application}`] })}`, signal);
-  const all = found.map((one): Release => ({ Services: {}, ...one.Spec, ...one.Status, Created: one.Metadata.CreatedAt }));
+  const label = [`com.docker.stack.namespace=${application}`];
+  const found = await read("here", "ListReleaseResources", { filters: JSON.stringify({ label }) }, signal);
+  const all = found.map(({ Spec: spec, Status: status, Metadata: { CreatedAt: created } }): Release => (
+    { Number: 0, User: "", Source: "", Services: {}, Dependencies: {}, State: "running", Reason: "", ...spec, ...status, Created: created ?? "" }
+  ));
   return all.sort((a, b) => b.Number - a.Number);
 }
 

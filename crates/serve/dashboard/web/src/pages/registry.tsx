@@ -1,14 +1,15 @@
 // The registries that nodes have themselves: what they hold, and what cleaning frees.
 
-import { act, get, type Json } from "../api";
-import { NodeLink, useEverywhere } from "../everywhere";
+import { act, read } from "../api";
+import { NodeLink, useEverywhere, type Place } from "../everywhere";
 import { here, nodeName } from "../live";
 import { to } from "../route";
+import { PATHS, type RegistryInfo } from "../schema";
 import { ask, Card, Facts, List, Page, Trouble, usePolled } from "../ui";
 import { bytes, many, quoted } from "../words";
 import { Happened } from "./events";
 
-const PATH = "/gantry/registry";
+const PATH = PATHS.InspectRegistry;
 
 /** The registries of all nodes, if there are any. */
 export function Registries() {
@@ -17,7 +18,7 @@ export function Registries() {
   return (
     <Card title={many(answer.found.length, "registry", "registries")}>
       <List label="registries" none="" head={["Address", "Holds", "Size", "Cleaning frees", "Node"]}
-        rows={answer.found.map(([place, one]) => ({
+        rows={answer.found.map(([place, one]: [Place, RegistryInfo]) => ({
           key: place.way,
           cells: [<a href={to("registry", place.way)}>{one.Address}</a>, many(one.Repositories.length, "repository", "repositories"), bytes(one.Size), bytes(one.Waste.Size), <NodeLink id={place.way} />],
         }))} />
@@ -26,7 +27,7 @@ export function Registries() {
 }
 
 export function RegistryPage({ way }: { way: string }) {
-  const [one, error, again] = usePolled<Json>((signal) => get(way, PATH, signal), 10_000, way);
+  const [one, error, again] = usePolled((signal) => read(way, "InspectRegistry", {}, signal), 10_000, way);
   if (!one) return <Page title="Registry">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const clean = (
     <button type="button" onClick={() => ask({
@@ -40,7 +41,7 @@ export function RegistryPage({ way }: { way: string }) {
     })}>Clean up</button>
   );
   return (
-    <Page kind="Registry" title={one.Address} actions={clean}>
+    <Page kind="Registry" title={one.Address ?? ""} actions={clean}>
       <Trouble text={error} />
       <Facts facts={[
         ["Node", <NodeLink id={way} />],
@@ -51,7 +52,7 @@ export function RegistryPage({ way }: { way: string }) {
       ]} />
       <Card title={many(one.Repositories.length, "repository", "repositories")}>
         <List label="repositories" none="Nobody has pushed an image yet." head={["Name", "Tags"]}
-          rows={one.Repositories.map(({ Name: name, Tags: tags }: Json) => ({ key: name, text: `${name} ${tags.join(" ")}`, cells: [name, tags.join(", ")] }))} />
+          rows={one.Repositories.map(({ Name: name, Tags: tags }) => ({ key: name, text: `${name} ${tags.join(" ")}`, cells: [name, tags.join(", ")] }))} />
       </Card>
       <Happened on={way} is={(event) => event.Type === "repository"} />
     </Page>

@@ -1,7 +1,8 @@
 // Gantry's own resources, such as quotas and certificates: one list for each registered kind.
 
-import { get, type Json } from "../api";
+import { get, read } from "../api";
 import { Remove } from "../everywhere";
+import { PATHS, type KindInfo, type Metadata } from "../schema";
 import { Card, List, Page, Trouble, usePolled } from "../ui";
 import { ago } from "../words";
 
@@ -9,19 +10,26 @@ import { ago } from "../words";
 const SHOWN_ELSEWHERE = ["application", "release"];
 
 /** The fields of a spec or a status that are set, in one line. */
-function fields(value: Json): string {
+function fields(value: object | null): string {
   const set = Object.entries(value ?? {}).filter(([, field]) => field !== null && field !== "" && field !== 0);
   return set.map(([key, field]) => `${key}=${typeof field === "string" ? field : JSON.stringify(field)}`).join(", ");
 }
 
-async function read(signal: AbortSignal): Promise<[Json, Json[]][]> {
-  const kinds: Json[] = await get("here", "/gantry/resources", signal);
-  const withResources = async (kind: Json): Promise<[Json, Json[]]> => [kind, await get("here", `/gantry/resources/${kind.Kind}`, signal)];
+/** A resource of any kind, also of one that was added after this page was built. */
+interface Resource {
+  Metadata: Metadata;
+  Spec: object;
+  Status: object | null;
+}
+
+async function readAll(signal: AbortSignal): Promise<[KindInfo, Resource[]][]> {
+  const kinds = await read("here", "ListKinds", {}, signal);
+  const withResources = async (kind: KindInfo): Promise<[KindInfo, Resource[]]> => [kind, await get("here", `${PATHS.ListKinds}/${kind.Kind}`, signal)];
   return Promise.all(kinds.filter((kind) => !SHOWN_ELSEWHERE.includes(kind.Kind)).map(withResources));
 }
 
 export function Resources() {
-  const [kinds, error, again] = usePolled(read, 10_000);
+  const [kinds, error, again] = usePolled(readAll, 10_000);
   return (
     <Page title="Resources">
       <Trouble text={error} />
@@ -31,7 +39,7 @@ export function Resources() {
             rows={all.map(({ Metadata: { Name: name, UpdatedAt: updated }, Spec: spec, Status: status }) => ({
               key: name,
               text: name,
-              cells: [name, fields(spec), fields(status), ago(updated),
+              cells: [name, fields(spec), fields(status), ago(updated ?? undefined),
                 <Remove isSmall way="here" path={`/gantry/resources/${kind}/${encodeURIComponent(name)}`} name={name} command={`resource rm ${kind} ${name}`} then={again} />],
             }))} />
         </Card>

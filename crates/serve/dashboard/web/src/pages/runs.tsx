@@ -1,28 +1,29 @@
 // Jobs with runs: their list, and the history of one with its logs.
 
 import { useState } from "preact/hooks";
-import { act, get, type Json } from "../api";
+import { act, read } from "../api";
 import type { Service } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
+import type { Attempt, Job, Run } from "../schema";
 import { ask, Card, Facts, List, State, Trouble, usePolled } from "../ui";
 import { ago, many } from "../words";
 
-const time = (stamp?: string) => (stamp ? new Date(stamp).toLocaleString("sv") : "");
-const took = ({ StartedAt: from, EndedAt: until }: Json) => (from && until ? `${((Date.parse(until) - Date.parse(from)) / 1000).toFixed(1)} s` : "");
-const how = (job: Json) => <State state={job.Trouble?.Kind ?? job.State} />;
+const time = (stamp?: string | null) => (stamp ? new Date(stamp).toLocaleString("sv") : "");
+const took = ({ StartedAt: from, EndedAt: until }: Run | Attempt) => (from && until ? `${((Date.parse(until) - Date.parse(from)) / 1000).toFixed(1)} s` : "");
+const how = (job: Job) => <State state={job.Trouble?.Kind ?? job.State} />;
 
-function when({ Settings: { Schedule: schedule, Zone: zone, After: after } }: Json): string {
-  const leaders = after.map((leader: Json) => `after ${leader.Job}${leader.On === "success" ? "" : `:${leader.On}`}`);
+function when({ Settings: { Schedule: schedule, Zone: zone, After: after } }: Job): string {
+  const leaders = after.map((leader) => `after ${leader.Job}${leader.On === "success" ? "" : `:${leader.On}`}`);
   return [...(schedule ? [`${schedule} (${zone})`] : []), ...leaders].join("; ") || "on request";
 }
 
 export function JobList() {
-  const [jobs = [], trouble] = usePolled<Json[]>((signal) => get("here", "/gantry/jobs", signal), 5_000);
+  const [jobs = [], trouble] = usePolled((signal) => read("here", "ListJobs", {}, signal), 5_000);
   const rows = [...jobs].sort((a, b) => a.Name.localeCompare(b.Name)).map((job) => ({
     key: job.ID,
     text: `${job.Name} ${job.State} ${job.Trouble?.Kind ?? ""}`,
-    cells: [<a href={to("services", job.ID)}>{job.Name}</a>, how(job), when(job), job.Last ? <><State state={job.Last.State} /> {ago(job.Last.EndedAt)}</> : "", time(job.Next)],
+    cells: [<a href={to("services", job.ID)}>{job.Name}</a>, how(job), when(job), job.Last ? <><State state={job.Last.State} /> {ago(job.Last.EndedAt ?? undefined)}</> : "", time(job.Next)],
   }));
   return (
     <Card title={many(jobs.length, "job with runs", "jobs with runs")}>
@@ -34,10 +35,10 @@ export function JobList() {
 
 export function Runs({ service: { ID: id, Name: name } }: { service: Service }) {
   const path = `/gantry/jobs/${id}`;
-  const [read, trouble, again] = usePolled<[Json, Json[]]>((signal) => Promise.all([get("here", path, signal), get("here", `${path}/runs?limit=100`, signal)]), 2_000, id);
+  const [answer, trouble, again] = usePolled((signal) => Promise.all([read("here", "InspectJob", { id }, signal), read("here", "ListJobRuns", { id, limit: 100 }, signal)]), 2_000, id);
   const [chosen, choose] = useState(0);
-  if (!read) return <Trouble text={trouble} />;
-  const [job, runs] = read;
+  if (!answer) return <Trouble text={trouble} />;
+  const [job, runs] = answer;
   const shown = runs.find((run) => run.Number === chosen);
   const button = (verb: string, action: string, text: string) => (
     <button type="button" onClick={() => ask({
@@ -71,8 +72,8 @@ export function Runs({ service: { ID: id, Name: name } }: { service: Service }) 
   );
 }
 
-function Attempts({ run }: { run: Json }) {
-  const rows = run.Shards.flatMap((shard: Json) => (shard.Attempts ?? []).map((attempt: Json, place: number) => ({
+function Attempts({ run }: { run: Run }) {
+  const rows = run.Shards.flatMap((shard) => (shard.Attempts ?? []).map((attempt, place) => ({
     key: `${shard.Name}.${place}`,
     text: `${shard.Name} ${attempt.State} ${attempt.Node}`,
     cells: [shard.Name, <State state={attempt.State} />, attempt.Node, took(attempt), String(attempt.ExitCode ?? ""), attempt.Reason ?? ""],

@@ -1,9 +1,10 @@
 // Which service talks to which, as the nodes' sockets tell.
 
-import { filters, get, type Json } from "../api";
+import { filters, get, read, type Json } from "../api";
 import { fromNodes } from "../everywhere";
 import { reachable, services } from "../live";
 import { to } from "../route";
+import type { ConnectionCount } from "../schema";
 import { Card, Page, Trouble, usePolled } from "../ui";
 
 /** A service, a container outside services, or everything else. */
@@ -47,10 +48,10 @@ function place(id: string, name: string): Place {
   return { key: id, name, link: to("services", id) };
 }
 
-async function read(signal: AbortSignal): Promise<{ talks: Talk[]; silent: string }> {
+async function readTraffic(signal: AbortSignal): Promise<{ talks: Talk[]; silent: string }> {
   const known = await owners(signal);
   const { found, silent } = await fromNodes(reachable.value, async (node) => {
-    const [callers, containers] = await Promise.all([get(node.way, "/gantry/connections", signal), get(node.way, "/containers/json", signal)]);
+    const [callers, containers] = await Promise.all([read(node.way, "ListConnections", {}, signal), get(node.way, "/containers/json", signal)]);
     const local = new Map<string, Place>();
     for (const container of containers) {
       if (container.Labels["com.docker.swarm.service.id"]) continue;
@@ -62,10 +63,10 @@ async function read(signal: AbortSignal): Promise<{ talks: Talk[]; silent: strin
   const talks = new Map<string, Talk>();
   for (const [, { callers, local, way }] of found) {
     for (const caller of callers) {
-      const service = services.value.get(caller.ServiceID);
+      const service = services.value.get(caller.ServiceID ?? "");
       const from = service ? place(service.ID, service.Name) : { key: caller.ContainerID, name: caller.Name, link: to("containers", way, caller.ContainerID) };
-      const owner = (call: Json) => known.get(call.Address) ?? local.get(call.Address) ?? OUTSIDE;
-      const add = (from: Place, to: Place, call: Json) => {
+      const owner = (call: ConnectionCount) => known.get(call.Address) ?? local.get(call.Address) ?? OUTSIDE;
+      const add = (from: Place, to: Place, call: ConnectionCount) => {
         const key = `${from.key} ${to.key}`;
         const talk = talks.get(key) ?? { from, to, ports: new Set(), count: 0 };
         talk.ports.add(call.Port);
@@ -110,7 +111,7 @@ const WIDTH = 230;
 const HEIGHT = 52;
 
 export function Traffic() {
-  const [answer, error] = usePolled(read, 5_000);
+  const [answer, error] = usePolled(readTraffic, 5_000);
   const talks = answer?.talks ?? [];
   const at = columns(talks);
   const all = [...at.values()];
