@@ -37,6 +37,8 @@ const SKIPPED: &[&str] = &[
     "RepairStore",
     "BuildLocal",
     "BuildFromArchives",
+    // Schemathesis cannot generate its body, a Zstandard stream.
+    "RestoreVolume",
     // They need a remote registry, and report its failure with the status 500, as Docker does.
     "VerifyImage",
     "PullArtifact",
@@ -54,6 +56,7 @@ pub fn register(suite: &mut Suite) {
         fixtures::isolate_network();
         let nodes = Nodes::up(1);
         nodes.import_quick_to_stop(1);
+        create_objects(&nodes);
         nodes
     };
     suite.add("openapi", up, &[CASES]);
@@ -75,6 +78,7 @@ fn create_objects(nodes: &Nodes) {
         "qos-class create sample --cpu-shares 512",
         "maintenance create sample --schedule 2099-01-01T00:00 --duration 1h --node node1",
         "fault create sample -d --target service=sample_web --pause --after 1h --duration 1s",
+        "user create admin --no-password --grant administrator",
         "group create sample --grant viewer",
         "role create sample --grant read",
         "user create sample --no-password --group sample",
@@ -90,7 +94,6 @@ fn create_objects(nodes: &Nodes) {
 }
 
 fn reads(nodes: &Nodes) {
-    create_objects(nodes);
     let parameters = r#"
         [parameters]
         "path.name" = "sample"
