@@ -41,7 +41,8 @@ pub fn has_same_networks(state: &State, one: &ServiceSpec, other: &ServiceSpec) 
 /// Checks that the specs of a release refer only to what its author could use, whoever rolls back to it.
 ///
 /// Names are unique and never change. So an object with the exact name that is older than the release is the one that
-/// was admitted. A newer one must have the owner of the service. `grant_keys` are as for [`ownership::of`].
+/// was admitted. A newer one must have every label of the service that a grant selects. The submitter's own permissions
+/// do not replace this check, because they may cover several teams.
 ///
 /// # Errors
 ///
@@ -51,7 +52,6 @@ pub fn check_rollback<'s>(
     application: &str,
     number: u64,
     specs: impl IntoIterator<Item = &'s ServiceSpec>,
-    grant_keys: &BTreeSet<String>,
 ) -> Result<(), ValidationError> {
     let release = releases(state, application).into_iter().find(|release| release.spec.number == number);
     let release = release.ok_or_else(|| ValidationError::NoSuchResource {
@@ -62,14 +62,14 @@ pub fn check_rollback<'s>(
     for spec in specs {
         let mut labels = spec.labels.clone();
         labels.extend(release.metadata.labels.clone());
-        let owner = ownership::of(&labels, grant_keys);
+        let owner = ownership::selected(state, &labels);
         for (kind, name, found) in resolve(state, spec) {
             let problem = match found {
                 None => "was removed, for example by `docker stack rm`",
                 Some(found) if found.created_at.is_some_and(|time| Some(time.timestamp()) <= released_at) => {
                     continue;
                 }
-                Some(found) if ownership::of(&found.labels, grant_keys) == owner => continue,
+                Some(found) if ownership::owns(&owner, &found.labels) => continue,
                 Some(_) => "was removed, and one of another owner has its name now",
             };
             return Err(ValidationError::Precondition(format!(

@@ -13,6 +13,7 @@ use gantry_model::service::{
 use gantry_planner::application::{self, Deployer, Submission, ports, references};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, Object, ObjectRef, Planner, upgrade};
+use gantry_rbac::Grant;
 use gantry_rbac::record::{Entry, RecordType, User};
 use gantry_resources::application::{
     Application, Component, Condition, Dependency, DeploymentState, DeploymentStatus, LABEL_HASH,
@@ -106,12 +107,10 @@ impl Cluster {
         id
     }
 
-    /// Returns why a rollback to release 1 with these services is refused. Grants select the label `team`.
+    /// Returns why a rollback to release 1 with these services is refused.
     fn rollback_refusal(&self, services: &Services) -> Option<String> {
-        let (specs, grant_keys) = (services.values().map(|it| &it.spec), ["team".to_owned()].into());
-        references::check_rollback(&self.world.state, "shop", 1, specs, &grant_keys)
-            .err()
-            .map(|it| it.to_string())
+        let specs = services.values().map(|it| &it.spec);
+        references::check_rollback(&self.world.state, "shop", 1, specs).err().map(|it| it.to_string())
     }
 
     fn cancel(&mut self) {
@@ -251,14 +250,22 @@ fn a_rollback_waits_for_a_migration_that_has_completed_in_an_earlier_release() {
 fn a_rollback_does_not_get_the_secret_of_another_owner() {
     let mut cluster = Cluster::new(1);
     let mut services = with_secret(single("web:1"), "word");
-    services.get_mut("web").unwrap().spec.labels.insert("team".into(), "a".into());
-    let mut id = cluster.create_secret("word", &[("team", "shared")]);
+    let grants = ["gantry.team=a", "gantry.team=b", "env=prod", "com.docker.stack.namespace=blog"];
+    let grants = grants.map(|label| format!("deployer,label={label}").parse::<Grant>().unwrap()).into();
+    let record = User { name: "alice".into(), grants, ..User::default() }.into();
+    let entry =
+        Entry { key: User::key("alice"), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
+    cluster.world.apply(&[Change::force(Object::Right(Box::new(entry)))]);
+    let own = [("gantry.team", "a"), ("env", "prod")];
+    services.get_mut("web").unwrap().spec.labels.extend(labels(&own));
+    let mut id = cluster.create_secret("word", &[("gantry.team", "shared")]);
     cluster.deploy(services.clone());
     assert_eq!(cluster.rollback_refusal(&services), None);
 
     let by_prefix = with_secret(single("web:1"), &id.as_str()[..8]);
     assert!(cluster.rollback_refusal(&by_prefix).unwrap().contains("was removed"));
-    for (owner, is_refused) in [(&[("team", "b")][..], true), (&[][..], true), (&[("team", "a")][..], false)]
+    for (owner, is_refused) in
+        [(&[("gantry.team", "b"), ("env", "prod")][..], true), (&[][..], true), (&own[..], false)]
     {
         cluster.world.apply(&[Change::delete(ObjectRef::Secret(id))]);
         id = cluster.create_secret("word", owner);
@@ -269,6 +276,8 @@ fn a_rollback_does_not_get_the_secret_of_another_owner() {
             "{refusal}"
         );
         assert_eq!(refusal.is_empty(), !is_refused);
+        let unselected = with_secret(single("web:1"), "word");
+        assert_eq!(cluster.rollback_refusal(&unselected), None, "no grant selects this service");
     }
 }
 

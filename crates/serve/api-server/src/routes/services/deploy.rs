@@ -210,14 +210,7 @@ impl<'a> Admission<'a> {
         admission::application::require(self.principal, self.before, self.name, verb)?;
         if let Some(number) = request.rollback_to {
             let specs = request.services.values().map(|service| &service.spec);
-            references::check_rollback(
-                self.before,
-                self.name,
-                number,
-                specs,
-                self.principal.policy.deciding_keys(),
-            )
-            .map_err(refused)?;
+            references::check_rollback(self.before, self.name, number, specs).map_err(refused)?;
         }
         let order = order::sorted(&request.services).map_err(|keys| {
             let keys = keys.join(", ");
