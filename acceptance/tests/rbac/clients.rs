@@ -26,7 +26,7 @@ pub const CASES: &[Case<Fixture>] = &[
         "one grant covers an existing application, and a viewer cannot check guesses of its secrets",
         one_application,
     ),
-    full("a team keeps its application when root changes it", root_changes),
+    full("root cannot remove a team's label by accident, and nothing inherits it", root_changes),
     full("root's rollback does not give a team the config of another", foreign_config),
 ];
 
@@ -275,24 +275,37 @@ configs: {{pages: {{file: pages}}}}"
 fn root_changes(site: &Fixture) {
     let (root, file) = (site.cli(1), site.path("compose.yaml"));
     let team = root.at(site.socket("a", "deployer,label=team=a").socket());
-    let up = |client: &Docker, config: &str, services: &[&str], version: u32| {
-        let service = format!("{{image: '{IMAGE}', configs: [page], environment: [V={version}]}}");
-        let services: Vec<String> = services.iter().map(|key| format!("{key}: {service}")).collect();
-        let text = format!(
-            "name: blog\nservices: {{{}}}\nconfigs: {{page: {{content: {config}}}}}",
-            services.join(", ")
-        );
+    let write = |page: &str, labels: &str| {
+        let web = format!("{{image: '{IMAGE}', configs: [page], deploy: {{labels: [{labels}]}}}}");
+        let text = format!("name: blog\nservices: {{web: {web}}}\nconfigs: {{page: {{content: {page}}}}}");
         std::fs::write(&file, text).expect("a file");
-        let answer = client.try_run(["up", "-f", &file.display().to_string()]);
-        succeeds(&answer);
-        answer.err
     };
-    up(&team, "one", &["web"], 1);
-    has(&up(&root, "two", &["web", "worker"], 1), &["services keep the label team=a"]);
-    assert_eq!(team.ok("compose -p blog exec -T worker cat /page"), "two");
-    up(&team, "two", &["web", "worker"], 2);
-    assert_eq!(team.ok("releases -q -p blog"), "3\n2\n1");
-    team.ok("down -p blog");
+    let up = format!("up -f {}", file.display());
+    let owner = || site.docker(1).ok("service inspect --format {{.Spec.Labels.team}} blog_web");
+    for page in ["one", "two"] {
+        write(page, "");
+        team.ok(&up);
+    }
+    for line in [up.as_str(), "compose -p blog restart", "compose -p blog stop", "compose -p blog start"] {
+        root.ok(line);
+        assert_eq!(owner(), "a", "{line}");
+    }
+    let refusal = ["remove the label team=a from blog_web", "lose access", "--label-rm team blog_web"];
+    has(&root.fails(&format!("{up} --force-recreate")).err, &refusal);
+    root.ok("rollback -p blog 1");
+    assert_eq!(owner(), "a");
+
+    write("three", "");
+    let configs = root.ok("config ls -q");
+    has(&root.fails(&format!("{up} --dry-run")).err, &refusal);
+    has(&root.fails(&up).err, &refusal);
+    assert_eq!(root.ok("config ls -q"), configs, "nothing was created");
+
+    let visible = team.ok("config ls -q");
+    write("three", "team=b");
+    root.ok(&up);
+    assert_eq!((owner().as_str(), team.ok("config ls -q")), ("b", visible));
+    root.ok("down -p blog");
 }
 
 fn foreign_config(site: &Fixture) {

@@ -51,9 +51,6 @@ pub struct DeployResponse {
     pub services: BTreeMap<String, ServiceChange>,
     /// Whether published ports move between services.
     pub moves_ports: bool,
-    /// The ownership labels that all services keep, although the request lacks them. The client adds them to the
-    /// networks, secrets and configs that it creates, so that the owner can use those.
-    pub owner_labels: BTreeMap<String, String>,
     /// Settings that have no effect.
     pub warnings: Vec<String>,
 }

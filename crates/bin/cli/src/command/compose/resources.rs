@@ -18,7 +18,7 @@ use gantry_model::secret::DataSpec;
 use gantry_resources::Resource as _;
 use gantry_resources::application::{self, SecretKey};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// How long the last containers of an application may keep its networks busy.
@@ -128,16 +128,6 @@ fn check_same(network: &NetworkSpec, old: &Value) -> Result<()> {
         )));
     }
     Ok(())
-}
-
-/// Adds labels to the networks, secrets and configs, unless the files set them.
-pub fn add_labels(application: &mut Application, labels: &BTreeMap<String, String>) {
-    let data = application.secrets.iter_mut().chain(&mut application.configs).map(|data| &mut data.labels);
-    for own in data.chain(application.networks.iter_mut().map(|network| &mut network.labels)) {
-        for (key, value) in labels {
-            own.entry(key.clone()).or_insert_with(|| value.clone());
-        }
-    }
 }
 
 /// Makes the networks, secrets and configs that are not there yet.

@@ -253,7 +253,6 @@ impl Up<'_> {
             provider::provide(&mut self.project, arguments.quiet).await?;
             (application, request) = arguments.request(&self.project, &self.facts, &existing, &removed)?;
         }
-        resources::add_labels(&mut application, &plan.owner_labels);
         resources::make(&application, context).await?;
         let is_replaced = |service: &&Value| {
             plan.services.get(key(service)).is_some_and(|change| *change != ServiceChange::Keep)

@@ -18,9 +18,10 @@ use gantry_http_server::ApiError;
 use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceSpec};
+use gantry_model::team::OWNER_LABEL;
 use gantry_planner::application::{self, Submission, order, ownership, ports, references};
 use gantry_planner::{State, find, validate};
-use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
@@ -164,10 +165,6 @@ struct Admission<'a> {
     spec: Application,
     /// The keys of the services that have their stored spec there, and not the requested one.
     kept: BTreeSet<String>,
-    /// The labels that all services had before the deployment.
-    common_labels: Labels,
-    /// The ownership labels that were added to any service.
-    inherited: Labels,
     response: DeployResponse,
     /// The stored specs of the services that get other containers.
     new_tasks: Vec<ServiceSpec>,
@@ -192,8 +189,6 @@ impl<'a> Admission<'a> {
             copy,
             spec,
             kept: BTreeSet::new(),
-            common_labels: common_labels(before, name),
-            inherited: Labels::new(),
             response,
             new_tasks: Vec::new(),
         }
@@ -239,29 +234,26 @@ impl<'a> Admission<'a> {
             self.copy.admit_removal(service).map_err(about(ObjectKind::Service, &service.spec.name))?;
             self.spec.remove_last.push(service.id.clone());
         }
-        self.report_owner();
         Ok(())
     }
 
-    /// Keeps the ownership labels of a service, or gives a new one those of the application. Admission adds them only
-    /// for a principal whose grants need them, so an administrator would take the application from its team.
-    fn keep_owner(&mut self, spec: &mut ServiceSpec, existing: Option<&Service>) {
-        if self.principal.may(&Operation::on_all(Verb::Update, Kind::Service)) {
-            let old = existing.map(|existing| &existing.spec);
-            let labels = old.map_or(&self.common_labels, |old| &old.labels);
-            let owner = ownership::of(labels, self.principal.policy.deciding_keys());
-            self.inherited.extend(ownership::inherit(spec, old, &owner));
-        }
+    /// Returns a label of a service that a grant selects, and that `spec` lacks.
+    fn lost_label(&self, service: &Service, spec: &ServiceSpec) -> Option<(String, String)> {
+        let mut lost = service.spec.labels.clone();
+        lost.retain(|key, _| !spec.labels.contains_key(key));
+        ownership::selected(self.before, &lost).pop_first()
     }
 
-    fn report_owner(&mut self) {
-        if self.response.services.values().any(|change| *change != ServiceChange::Keep) {
-            self.response.warnings.extend(self.inherited.iter().map(|(key, value)| {
-                format!("services keep the label {key}={value}, which gives access to them. Set another value in deploy.labels to change that")
-            }));
-        }
-        self.response.owner_labels = common_labels(&self.copy.state, self.name);
-        self.response.owner_labels.retain(|key, value| self.inherited.get(key) == Some(&*value));
+    /// Refuses to lock users out of a service. The label is not copied instead: anybody can create a service with the
+    /// name that an administrator will deploy, and would then own the result.
+    fn check_access_is_kept(&self, service: &Service, spec: &ServiceSpec) -> Result<(), ApiError> {
+        let Some((key, value)) = self.lost_label(service, spec) else { return Ok(()) };
+        let name = &spec.name;
+        Err(ApiError::conflict(format!(
+            "the deployment would remove the label {key}={value} from {name}, so users whose grants select it would lose access. \
+             Deploy as one of those users, put the label into the Compose file on the service (deploy.labels) and on its secrets, \
+             configs, volumes and new networks, or remove it with `gantry service update --label-rm {key} {name}`"
+        )))
     }
 
     fn move_ports(&mut self, request: &DeployRequest, removed: &[&'a Service]) -> Result<(), ApiError> {
@@ -295,7 +287,6 @@ impl<'a> Admission<'a> {
     fn service(&mut self, key: &str, mut wanted: Component) -> Result<(), ApiError> {
         let spec = &mut wanted.spec;
         let existing = self.existing(&spec.name);
-        self.keep_owner(spec, existing);
         let old = existing.filter(|old| !is_other_mode(&old.spec, spec));
         wanted.write = match (existing, old) {
             (_, Some(old)) => Write::Update(old.id.clone()),
@@ -305,22 +296,27 @@ impl<'a> Admission<'a> {
         let credentials = spec.task_template.container_spec.as_mut().and_then(|it| it.pull_auth.take());
         // Its ports may have moved.
         let current = old.and_then(|old| self.copy.state.service(&old.id)).cloned();
-        let limited = old.filter(|_| !self.principal.is_unlimited());
+        // If these are unchanged, they keep their stored spec, even if the leader restarts them.
+        let protected =
+            old.filter(|old| !self.principal.is_unlimited() || self.lost_label(old, spec).is_some());
         let is_kept = |old: &&Service| {
             wanted.recreate != Recreate::Always
                 && current.as_deref() == Some(*old)
                 && is_unchanged(&old.spec, spec)
         };
-        if let Some(old) = limited.filter(is_kept) {
+        if let Some(old) = protected.filter(is_kept) {
             // Admission could add labels, and so replace its containers.
             spec.clone_from(&old.spec);
             clean(spec);
             self.kept.insert(key.to_owned());
         }
         if self.copy.admit(spec, old)? == Verb::Operate
-            && let Some(old) = limited
+            && let Some(old) = protected
         {
             wanted.write = Write::Scale(old.id.clone());
+        }
+        if let Some(existing) = existing {
+            self.check_access_is_kept(existing, spec)?;
         }
         self.copy.choose_ports(spec, current.as_deref())?;
         let has_changed =
@@ -429,11 +425,11 @@ impl<'a> Admission<'a> {
         spec.submitter = principal.permissions.user.as_deref().map(str::to_owned);
         spec.trace = gantry_telemetry::span::current();
 
-        let mut labels = common_labels(&self.copy.state, name);
+        let services: Vec<&Labels> =
+            application::services(&self.copy.state, name).map(|service| &service.spec.labels).collect();
+        let mut labels = common_labels(&services);
         labels.insert(LABEL_STACK.to_owned(), name.to_owned());
-        if application::services(&self.copy.state, name).next().is_none()
-            && self.before.resources().get::<Application>(name).is_none()
-        {
+        if services.is_empty() && self.before.resources().get::<Application>(name).is_none() {
             principal.claim(Verb::Create, Kind::Service, name, &mut labels)?;
         }
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
@@ -460,6 +456,14 @@ fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Re
     release
 }
 
-fn common_labels(state: &State, name: &str) -> Labels {
-    ownership::common_labels(application::services(state, name).map(|service| &service.spec.labels))
+/// Returns the labels that all services have, except those that only configure a service.
+fn common_labels(services: &[&Labels]) -> Labels {
+    let is_setting = |key: &str| {
+        key != OWNER_LABEL
+            && ["com.docker.compose.", "gantry.", "traefik."].iter().any(|prefix| key.starts_with(prefix))
+    };
+    let mut labels = services.first().copied().cloned().unwrap_or_default();
+    labels
+        .retain(|key, value| !is_setting(key) && services.iter().all(|other| other.get(key) == Some(value)));
+    labels
 }
