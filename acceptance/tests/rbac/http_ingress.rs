@@ -10,6 +10,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a function and its calls belong to a team", owned),
     full("each call of a function counts in a quota", counted),
     full("no team decides who comes in at another's door", doors),
+    full("root's rollback does not give a team the host name of another", rollback),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -92,4 +93,21 @@ fn doors(site: &Fixture) {
         "service update -d --label-add traefik.http.routers.x.rule=PathPrefix(`/`) wild",
         "update,kind=service",
     );
+}
+
+fn rollback(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    for host in ["old.test", "new.test"] {
+        let web = format!("{{image: '{IMAGE}', scale: 0, expose: ['80'], x-gantry: {{host: {host}}}}}");
+        std::fs::write(&file, format!("name: blog\nservices: {{web: {web}}}")).expect("a file");
+        root.at(a.socket()).ok(&format!("up -f {}", file.display()));
+    }
+    b.ok(&format!(
+        "{SERVICE} --replicas 0 --name shop -l gantry.http.host=old.test -l gantry.http.port=80 {IMAGE}"
+    ));
+    has(&root.fails("rollback -p blog 1").err, &["shop of another owner has the host name old.test"]);
+    b.ok("service rm shop");
+    root.ok("rollback -p blog 1");
+    root.ok("down -p blog");
 }

@@ -8,7 +8,7 @@ pub mod application;
 pub mod build;
 pub mod container;
 pub mod host;
-mod http_ingress;
+pub mod http_ingress;
 pub mod image;
 pub mod network;
 pub mod service;

@@ -8,6 +8,7 @@ use gantry_http_server::ApiError;
 use gantry_model::http_ingress::{self, HttpIngressService};
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_planner::State;
+use gantry_planner::application::ownership;
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
 use std::collections::BTreeSet;
@@ -58,8 +59,31 @@ pub fn admit(
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
 ) -> Result<(), ApiError> {
-    admit_hosts(host.principal, state, spec, old)?;
-    admit_links(host, state, spec, old)
+    let on_overlap = |other: &Service, reason: &str| require_service(host.principal, other, reason);
+    admit_hosts(host.principal, state, spec, old, on_overlap)?;
+    admit_links(host, state, spec, old, on_overlap)
+}
+
+/// Refuses a rollback that would take a name from a service of another owner. The submitter did not write the spec, so
+/// it is not enough that they may update both services.
+pub fn admit_rollback(
+    host: HostAdmission<'_>,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let owner = ownership::selected(state, &spec.labels);
+    let on_overlap = |other: &Service, reason: &str| {
+        if ownership::owns(&owner, &other.spec.labels) {
+            return Ok(());
+        }
+        Err(ApiError::conflict(format!(
+            "cannot roll back: the service {} of another owner {reason}. Run `gantry up` instead",
+            other.spec.name
+        )))
+    };
+    admit_hosts(host.principal, state, spec, old, on_overlap)?;
+    admit_links(host, state, spec, old, on_overlap)
 }
 
 fn admit_links(
@@ -67,6 +91,7 @@ fn admit_links(
     state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
+    on_overlap: impl Fn(&Service, &str) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     let (now, before) = (
         Links::from_service(&ingress_service(spec)),
@@ -90,7 +115,7 @@ fn admit_links(
                 }
                 None => continue,
             };
-        require_service(host.principal, other, &reason)?;
+        on_overlap(other, &reason)?;
     }
     Ok(())
 }
@@ -120,6 +145,7 @@ fn admit_hosts(
     state: &State,
     spec: &ServiceSpec,
     old: Option<&ServiceSpec>,
+    on_overlap: impl Fn(&Service, &str) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     let new = &hosts_of(spec) - &old.map(hosts_of).unwrap_or_default();
     if new.iter().any(|host| host.contains('*')) {
@@ -132,12 +158,12 @@ fn admit_hosts(
                 principal.permissions.scope_refuses(&operation),
             )
         };
-        return principal.require(&operation).map_err(refusal);
+        principal.require(&operation).map_err(refusal)?;
     }
     for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
         let theirs = ingress_options(labelled);
         if let Some(host) = new.iter().find(|host| has(&theirs, host)) {
-            require_service(principal, other, &format!("has the host name {host}"))?;
+            on_overlap(other, &format!("has the host name {host}"))?;
         }
     }
     Ok(())

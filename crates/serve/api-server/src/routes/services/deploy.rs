@@ -10,6 +10,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::routes::jobs::refused;
 use crate::routes::settings::state;
 use gantry_api::error::ObjectKind;
+use gantry_auth::admission::host::HostAdmission;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
@@ -227,6 +228,10 @@ impl<'a> Admission<'a> {
         for key in order {
             let wanted = &request.services[key];
             self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name))?;
+            if request.rollback_to.is_some() {
+                self.check_ingress(&self.spec.services[key].spec)
+                    .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
+            }
             // An application may have hundreds of services, and other requests wait for this thread.
             tokio::task::yield_now().await;
         }
@@ -235,6 +240,17 @@ impl<'a> Admission<'a> {
             self.spec.remove_last.push(service.id.clone());
         }
         Ok(())
+    }
+
+    /// Another team may have taken a host name or a middleware name since the release.
+    fn check_ingress(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
+        let host = HostAdmission {
+            authorizer: &self.daemon.authorizer,
+            principal: self.principal,
+            labels: &spec.labels,
+        };
+        let old = self.existing(&spec.name).map(|old| &old.spec);
+        admission::http_ingress::admit_rollback(host, &self.copy.state, spec, old)
     }
 
     /// Returns a label of a service that a grant selects, and that `spec` lacks.
