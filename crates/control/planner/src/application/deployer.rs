@@ -1,7 +1,7 @@
 //! The decisions of the deployment controller.
 
 use super::rollout::Rollout;
-use super::{ports, releases};
+use super::{ports, references, releases};
 use crate::change::Change;
 use crate::draft::Plan;
 use crate::edit;
@@ -237,6 +237,7 @@ impl Step<'_> {
     }
 
     fn written(&self, target: Target<'_>, spec: ServiceSpec) -> Result<Object, ValidationError> {
+        references::check_pinned(&self.state, &spec)?;
         let service = write::service(&self.state, target, spec, self.now)?;
         Ok(Object::Service(Box::new(Service { trace: self.application.spec.trace.clone(), ..service })))
     }

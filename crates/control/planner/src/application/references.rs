@@ -31,6 +31,25 @@ pub fn pin(state: &State, spec: &mut ServiceSpec) {
     }
 }
 
+/// Checks that everything that [`pin`] has resolved still exists. Validation would also accept an object that has the
+/// id as its name.
+pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
+    let require = |kind: &str, id: &str, exists: bool| {
+        if exists { Ok(()) } else { Err(ValidationError::Spec(format!("{kind} not found: {id}"))) }
+    };
+    for id in targets(spec).filter(|target| !is_of_node(target)) {
+        require("network", id, state.networks().contains(id))?;
+    }
+    let Some(container) = &spec.task_template.container_spec else { return Ok(()) };
+    for SecretReference { secret_id: id, .. } in &container.secrets {
+        require("secret", id.as_str(), state.secret(id).is_some())?;
+    }
+    for ConfigReference { config_id: id, .. } in &container.configs {
+        require("config", id.as_str(), state.config(id).is_some())?;
+    }
+    Ok(())
+}
+
 /// Whether two specs join the same networks, by name or by id.
 pub fn has_same_networks(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let ids =

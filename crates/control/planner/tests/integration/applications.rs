@@ -63,6 +63,7 @@ impl Cluster {
             service.write = existing.map_or(Write::Create, |existing| Write::Update(existing.id.clone()));
         }
         let specs = services.iter().map(|(key, service)| (key.clone(), service.spec.clone())).collect();
+        services.values_mut().for_each(|service| references::pin(&world.state, &mut service.spec));
         let submission = Submission {
             name: "shop".into(),
             labels: [(LABEL_STACK.to_owned(), "shop".to_owned())].into(),
@@ -297,14 +298,13 @@ fn a_rollback_says_which_network_is_gone_and_what_to_do() {
 }
 
 #[test]
-fn a_waiting_deployment_does_not_get_a_secret_that_took_the_name_of_its_own() {
+fn a_waiting_deployment_does_not_get_a_secret_that_took_the_name_or_id_of_its_own() {
     let mut cluster = Cluster::new(1);
     let own = cluster.create_secret("word", &[]);
-    let mut services = with_secret(single("web:1"), "word");
-    references::pin(&cluster.world.state, &mut services.get_mut("web").unwrap().spec);
-    cluster.submit(services).unwrap();
+    cluster.submit(with_secret(single("web:1"), "word")).unwrap();
     cluster.world.apply(&[Change::delete(ObjectRef::Secret(own.clone()))]);
     cluster.create_secret("word", &[]);
+    cluster.create_secret(own.as_str(), &[]);
     assert_eq!(cluster.finish_with(|_| ()).reason(), format!("service web: secret not found: {own}"));
 }
 
