@@ -12,6 +12,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("Docker's client does not undo a rollback", scale_after_rollback),
     full("a release and its image tag expire when a later one succeeds", expiry),
     full("docker stack deploy and gantry up take turns", stack_deploy),
+    full("a waiting deployment does not get a config that replaced its own", replaced_config),
 ];
 
 /// Cases for three managers.
@@ -48,6 +49,32 @@ fn killed(bench: &Fixture) {
     });
     assert_eq!(nodes.docker(2).ok("exec app-web-1 echo runs"), "runs");
     nodes.start_daemon(1);
+}
+
+fn replaced_config(bench: &Fixture) {
+    let text = "services:
+  db:
+    image: sample:1
+    command: sleep 1000
+    healthcheck: {test: test -f /ready, interval: 100ms, start_period: 10m, start_interval: 200ms}
+  web:
+    image: sample:1
+    depends_on: {db: {condition: service_healthy}}
+    configs: [page]
+configs: {page: {external: true}}
+";
+    bench.ensure_swarm();
+    let (docker, file) = (bench.nodes.docker(1), bench.write("compose.yaml", text));
+    let id = docker.ok("config create page /etc/passwd");
+    let mut client = ChildGuard(vec![bench.gantry().spawn(&format!("up -f {}", file.display()))]);
+    wait::until("the first container runs", WAIT_TIMEOUT, || {
+        wait::that(docker.ok("ps --format {{.Names}}") == "app-db-1", "it does not")
+    });
+    docker.ok("config rm page");
+    docker.ok("config create page /etc/passwd");
+    docker.ok("exec app-db-1 touch /ready");
+    let answer = acceptance::docker::answer(wait::finish(&mut client.0[0]).expect("the client ends"));
+    assert!(answer.code == 1 && answer.err.contains(&format!("config not found: {id}")), "{answer:?}");
 }
 
 fn dry_run(bench: &Fixture) {
