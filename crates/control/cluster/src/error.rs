@@ -100,6 +100,11 @@ impl Error {
         Self { is_no_leader: true, ..Self::unavailable(NO_LEADER) }
     }
 
+    /// Sets the field that the previous release does not send. It marks a missing leader only by the message.
+    pub(crate) fn upgraded(self) -> Self {
+        Self { is_no_leader: self.is_no_leader || self.message == NO_LEADER, ..self }
+    }
+
     /// A worker got a request that only managers can answer.
     pub fn not_manager() -> Self {
         Self::new(ErrorKind::NotManager, NOT_MANAGER)

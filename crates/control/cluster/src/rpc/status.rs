@@ -48,7 +48,7 @@ pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
 /// The error in a status, and the leader that it names. A failure of the transport becomes `Unavailable`.
 pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
     if let Ok(wire) = crate::json::from_slice::<WireError>(status.details()) {
-        return (wire.error, wire.leader);
+        return (wire.error.upgraded(), wire.leader);
     }
     let error = match status.code() {
         Code::PermissionDenied | Code::Unauthenticated => Error::denied(status.message()),
@@ -147,6 +147,8 @@ mod tests {
     #[test]
     fn a_missing_leader_is_recognized_on_the_other_node() {
         assert!(error_of(&status(Error::no_leader())).0.is_no_leader);
+        let of_previous_release = Error { is_no_leader: false, ..Error::no_leader() };
+        assert!(error_of(&status(of_previous_release)).0.is_no_leader);
         assert!(!error_of(&status(Error::locked())).0.is_no_leader);
     }
 }
