@@ -433,7 +433,7 @@ pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Times
     record.state.exit_code = status.exit_code;
     record.state.error = status.error.clone().unwrap_or_default();
     record.state.oom_killed = status.oom_killed;
-    record.state.lease_expired = status.has_lost_lease();
+    record.state.lease_expired = record.spec.leased && status.has_lost_lease();
     // Only a monitor knows when the run began.
     record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);

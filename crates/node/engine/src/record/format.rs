@@ -13,6 +13,7 @@ use gantry_model::container::ReadOnlyDepth;
 use gantry_model::endpoint::Membership;
 use gantry_model::format::{FormatHeader, NewerFormatError};
 use gantry_model::id::NetworkId;
+use gantry_runtime::monitor::report::mentions_lost_lease;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -34,6 +35,12 @@ type Document = Map<String, Value>;
 
 /// Reads a container's record in any format that ever existed.
 pub(super) fn container(bytes: &[u8]) -> Result<Record, FormatError> {
+    let mut record = parse(bytes)?;
+    record.state.lease_expired |= record.spec.leased && mentions_lost_lease(&record.state.error);
+    Ok(record)
+}
+
+fn parse(bytes: &[u8]) -> Result<Record, FormatError> {
     let head @ FormatHeader { format } = serde_json::from_slice(bytes)?;
     head.check(FORMAT)?;
     if format == FORMAT {
@@ -102,6 +109,18 @@ mod tests {
             assert!(!front.network_id.is_empty() && front.wanted.mac.is_none());
             let written = serde_json::to_vec(&record).unwrap();
             assert_eq!(container(&written).unwrap().networks, record.networks);
+        }
+    }
+
+    #[test]
+    fn a_lost_lease_is_recognized_by_its_text_in_an_older_record() {
+        let mut record = container(RECORD_V2.as_bytes()).unwrap();
+        record.state.error =
+            "start the program: the node's lease has run out, because it has lost touch with the managers"
+                .into();
+        for leased in [true, false] {
+            record.spec.leased = leased;
+            assert_eq!(container(&serde_json::to_vec(&record).unwrap()).unwrap().state.lease_expired, leased);
         }
     }
 

@@ -86,11 +86,16 @@ pub enum ExitStatusError {
     },
 }
 
+/// Whether an error says that the lease has run out. The previous release wrote only this text, and no field.
+pub fn mentions_lost_lease(error: &str) -> bool {
+    error.ends_with(LEASE_EXPIRED)
+}
+
 impl ExitStatus {
     /// Whether it was killed, or could not start, because its lease had run out.
     pub fn has_lost_lease(&self) -> bool {
-        // Monitors of the previous release outlive an upgrade, and write only the text.
-        self.lease_expired || self.error.as_deref() == Some(LEASE_EXPIRED)
+        // Monitors of the previous release outlive an upgrade.
+        self.lease_expired || self.error.as_deref().is_some_and(mentions_lost_lease)
     }
 
     /// Reads the exit status from a monitor's folder; none while it runs (or if its monitor was killed).
@@ -137,5 +142,8 @@ mod tests {
         let status =
             ExitStatus::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release")).unwrap().unwrap();
         assert_eq!((status.exit_code, status.signal), (137, Some(9)));
+        assert!(!status.has_lost_lease());
+        let error = Some(format!("start the program: {LEASE_EXPIRED}"));
+        assert!(ExitStatus { error, ..status }.has_lost_lease());
     }
 }
