@@ -1,4 +1,4 @@
-//! Gantry's own API against its OpenAPI document, with Schemathesis as the client (docs/api.md).
+//! Gantry's own API against its OpenAPI document, with Schemathesis and a generated client (docs/api.md).
 
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes};
@@ -7,7 +7,7 @@ use acceptance::{fixtures, wait};
 use serde_json::{Value, json};
 use std::net::{Shutdown, TcpListener};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use std::{fs, io, thread};
@@ -15,9 +15,9 @@ use std::{fs, io, thread};
 const CASES: &[Case<Nodes>] = &[
     full("responses about existing objects match the document", reads),
     full("generated requests cause no server error and no undocumented response", writes),
+    full("a client from openapi-python-client reads and writes objects", generated_client),
 ];
 
-const SCHEMATHESIS: &str = "schemathesis==4.32.5";
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The API is as lenient as Docker's, and checks more than a schema can say. So a request that matches the schema may
@@ -148,16 +148,25 @@ fn writes(nodes: &Nodes) {
     assert!(!log.contains("panicked"), "{log}");
 }
 
-/// Whether a path is an instance of one with parameters.
-fn is_instance(path: &str, template: &str) -> bool {
-    let (parts, wanted) = (path.split('/'), template.split('/'));
-    parts.clone().count() == wanted.clone().count()
-        && parts.zip(wanted).all(|(part, wanted)| part == wanted || wanted.starts_with('{'))
+fn generated_client(nodes: &Nodes) {
+    let (packages, directory) = (python_package("openapi-python-client", "0.29.1"), nodes.path("client"));
+    fs::create_dir_all(&directory).expect("create a directory");
+    let document = nodes.cli(1).get("gantry/openapi.json").expect("the document");
+    fs::write(directory.join("openapi.json"), document.to_string()).expect("write the document");
+    fs::write(directory.join("config.json"), r#"{"post_hooks": []}"#).expect("write the configuration");
+    let python = || {
+        let mut command = Command::new("python3");
+        command.env("PYTHONPATH", &packages).current_dir(&directory);
+        command
+    };
+    let generate = "-m openapi_python_client generate --path openapi.json --config config.json --meta none --output-path gantry";
+    wait::stdout_within(python().args(generate.split(' ')), TIMEOUT);
+    wait::stdout(python().args(["-c", include_str!("openapi/client.py")]).arg(nodes.docker(1).socket()));
 }
 
-/// Runs Schemathesis with this configuration, and returns the paths of the requests that succeeded.
-fn schemathesis(nodes: &Nodes, configuration: &str, arguments: &[&str]) -> Vec<String> {
-    let packages = fixtures::built_by("schemathesis", |path| {
+/// Installs a package from PyPI, and returns the directory for `PYTHONPATH`.
+fn python_package(name: &str, version: &str) -> PathBuf {
+    fixtures::built_by(name, |path| {
         let mut pip = Command::new("python3");
         pip.args([
             "-m",
@@ -167,9 +176,21 @@ fn schemathesis(nodes: &Nodes, configuration: &str, arguments: &[&str]) -> Vec<S
             "--disable-pip-version-check",
             "--root-user-action=ignore",
         ]);
-        pip.arg("--target").arg(path).arg(SCHEMATHESIS);
+        pip.arg("--target").arg(path).arg(format!("{name}=={version}"));
         pip
-    });
+    })
+}
+
+/// Whether a path is an instance of one with parameters.
+fn is_instance(path: &str, template: &str) -> bool {
+    let (parts, wanted) = (path.split('/'), template.split('/'));
+    parts.clone().count() == wanted.clone().count()
+        && parts.zip(wanted).all(|(part, wanted)| part == wanted || wanted.starts_with('{'))
+}
+
+/// Runs Schemathesis with this configuration, and returns the paths of the requests that succeeded.
+fn schemathesis(nodes: &Nodes, configuration: &str, arguments: &[&str]) -> Vec<String> {
+    let packages = python_package("schemathesis", "4.32.5");
     let directory = nodes.path("schemathesis");
     fs::create_dir_all(&directory).expect("create a directory");
     fs::write(directory.join("schemathesis.toml"), configuration).expect("write the configuration");

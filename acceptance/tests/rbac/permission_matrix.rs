@@ -65,7 +65,7 @@ update node POST /nodes/node3/update?version=1 {"Role":"manager","Labels":{"a":"
 delete node DELETE /nodes/none
 read setting GET /gantry/quotas
 create setting POST /gantry/quotas {}
-update setting PUT /gantry/quotas/none {}
+update setting PUT /gantry/quotas/none {"Settings":{}}
 delete setting DELETE /gantry/quotas/none
 read system GET /gantry/alerts
 delete system POST /gantry/gc

@@ -36,6 +36,7 @@ pub struct Step {
 
 /// A part of a step that takes time, such as a download or an extraction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BuildTransfer")]
 pub struct Transfer {
     /// The step.
     pub step: Digest,

@@ -234,7 +234,7 @@ pub struct UpcomingTime {
     /// The moment.
     #[schemars(with = "crate::time::Time")]
     pub at: Timestamp,
-    /// The same in the zone of its entry: `Sun 2027-03-28 03:00:00 CEST`.
+    /// The time in the zone of the schedule: `Sun 2027-03-28 03:00:00 CEST`.
     pub local: String,
     /// What a change of the clocks means for it. Mostly empty.
     pub note: String,

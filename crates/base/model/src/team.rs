@@ -42,7 +42,7 @@ pub struct QuotaStatus {
     pub has_quota: bool,
     /// The quota as it was written.
     pub settings: BTreeMap<String, String>,
-    /// The same as numbers; `None` means no limit.
+    /// The quota as numbers; `None` means no limit.
     pub limits: QuotaValues<Option<i64>>,
     /// What its tasks hold now.
     pub used: QuotaValues<i64>,

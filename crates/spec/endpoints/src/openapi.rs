@@ -8,7 +8,8 @@ use crate::endpoint::Operation;
 use gantry_api::error::ErrorBody;
 use gantry_resources::{KindSchema, Metadata};
 use schemars::generate::SchemaSettings;
-use schemars::{Schema, SchemaGenerator};
+use schemars::transform::RecursiveTransform;
+use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
 endpoints! {
@@ -72,7 +73,9 @@ struct Schemas {
 impl Schemas {
     fn new() -> Self {
         let settings = |prefix: &'static str| {
-            SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = prefix.into())
+            SchemaSettings::draft2020_12()
+                .with(|settings| settings.definitions_path = prefix.into())
+                .with_transform(RecursiveTransform(simplify))
         };
         Self {
             input: settings(INPUTS).for_deserialize().into_generator(),
@@ -131,17 +134,57 @@ impl Schemas {
             output["required"] = json!(["Kind", "Metadata", "Spec", "Status"]);
             all.insert(schema_name(kind), output);
             if kind.is_writable {
-                all.insert(schema_name(kind) + "Input", resource(self.input.subschema_for::<Metadata>()));
+                let mut input = resource(self.input.subschema_for::<Metadata>());
+                input["required"] = json!(["Spec"]);
+                all.insert(schema_name(kind) + "Input", input);
             }
         }
         all.extend(self.output.take_definitions(true));
         all.extend(self.input.take_definitions(true).into_iter().map(|(name, it)| (name + "Input", it)));
+        name_nested_objects(&mut all);
         all
     }
 }
 
 fn content(describe: Describe, generator: &mut SchemaGenerator) -> Option<Value> {
-    describe(generator).map(|(media_type, schema)| json!({media_type: {"schema": schema}}))
+    let (media_type, mut schema) = describe(generator)?;
+    // Some generators do not accept the schema `true` here.
+    Some(json!({media_type: {"schema": schema.ensure_object()}}))
+}
+
+/// Rewrites a derived schema into forms that client generators support.
+fn simplify(schema: &mut Schema) {
+    // These are mostly empty values, and openapi-typescript makes a field with a default required.
+    schema.remove("default");
+    let variants = schema.get("oneOf").and_then(Value::as_array).into_iter().flatten();
+    let constants: Option<Vec<(&str, &str)>> = variants
+        .map(|it| Some((it["const"].as_str()?, it["description"].as_str().unwrap_or_default())))
+        .collect();
+    let mut description = schema.get("description").and_then(Value::as_str).unwrap_or_default().to_owned();
+    // See findings/openapi-python-client-one-of-const.sh.
+    if let Some(constants) = constants.filter(|constants| !constants.is_empty()) {
+        description.push('\n');
+        description.extend(constants.iter().map(|(value, meaning)| format!("\n- `{value}`: {meaning}")));
+        *schema = json_schema!({"type": "string", "enum": constants.iter().map(|(value, _)| value).collect::<Vec<_>>()});
+    }
+    if !description.is_empty() {
+        schema.insert("description".to_owned(), description.replace("`None`", "`null`").into());
+    }
+}
+
+/// Gives a name to each object that is nested in a variant of an enum. Generators would have to make one up.
+fn name_nested_objects(all: &mut Map<String, Value>) {
+    let mut named = Map::new();
+    for (name, schema) in all.iter_mut() {
+        let variants = schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten();
+        let fields = variants.filter_map(|variant| variant.get_mut("properties")?.as_object_mut()).flatten();
+        for (key, field) in fields.filter(|(_, field)| field.get("properties").is_some()) {
+            let name = format!("{name}{}", pascal_case(key));
+            let object = std::mem::replace(field, json!({"$ref": format!("{SCHEMAS}{name}")}));
+            named.insert(name, object);
+        }
+    }
+    all.extend(named);
 }
 
 /// `maintenance-window` becomes `MaintenanceWindow`.

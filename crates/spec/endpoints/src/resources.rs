@@ -3,7 +3,6 @@
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
 use gantry_model::node::WindowView;
-use gantry_model::nullable;
 use gantry_model::qos_class::QosClassSpec;
 use gantry_model::team::QuotaStatus;
 use gantry_resources::{KindInfo, RawResource, Settings};
@@ -129,9 +128,8 @@ endpoints! {
 pub struct NamedSettings {
     /// The name. An update ignores it.
     pub name: String,
-    /// The values by the names of the CLI's flags, such as `{"memory": "4g"}`.
-    #[serde(deserialize_with = "nullable")]
-    pub settings: Settings,
+    /// The values by the names of the CLI's flags, such as `{"memory": "4g"}`. An update requires it, and replaces all of them.
+    pub settings: Option<Settings>,
 }
 
 /// The services that were updated along with their QoS class.

@@ -75,7 +75,7 @@ pub struct NewToken {
     pub lifetime: u64,
     /// What it is for.
     pub description: String,
-    /// [`Token::only`].
+    /// If not empty, the token has only those of the user's permissions that these grants also give.
     pub only: Vec<Grant>,
 }
 

@@ -43,7 +43,7 @@ pub struct Application {
     pub remove_last: Vec<ServiceId>,
     /// Secrets that the submitter may remove. The unused ones are removed once the deployment has succeeded.
     pub removable_secrets: Vec<SecretId>,
-    /// The same for configs.
+    /// Configs that the submitter may remove. The unused ones are removed once the deployment has succeeded.
     pub removable_configs: Vec<ConfigId>,
     /// When the deployment fails if it has not finished.
     #[schemars(with = "Option<gantry_model::time::Time>")]

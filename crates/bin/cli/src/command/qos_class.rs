@@ -85,10 +85,10 @@ pub struct Arguments {
 impl Arguments {
     /// Applies the flags to these settings, and validates the result.
     fn on(&self, settings: Settings) -> Result<NamedSettings> {
-        let NamedSettings { name, settings } = merged(&self.name, settings, self);
-        let spec = QosClassSpec { name, settings, ..QosClassSpec::default() };
-        spec.to_qos_class().map_err(|error| Error::invalid(error.to_string()))?;
-        Ok(NamedSettings { name: spec.name, settings: spec.settings })
+        let body = merged(&self.name, settings, self);
+        let settings = body.settings.clone().unwrap_or_default();
+        let spec = QosClassSpec { name: self.name.clone(), settings, ..QosClassSpec::default() };
+        spec.to_qos_class().map(|_| body).map_err(|error| Error::invalid(error.to_string()))
     }
 }
 

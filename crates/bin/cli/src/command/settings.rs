@@ -42,5 +42,5 @@ pub fn merged(name: &str, mut settings: Settings, flags: &impl Serialize) -> Nam
         settings.insert(key.to_owned(), text);
     }
     settings.retain(|_, value| !value.is_empty());
-    NamedSettings { name: name.to_owned(), settings }
+    NamedSettings { name: name.to_owned(), settings: Some(settings) }
 }

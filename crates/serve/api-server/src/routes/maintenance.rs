@@ -6,6 +6,7 @@ use crate::routing::Routes;
 use gantry_endpoints::resources::{CreateWindow, InspectWindow, ListWindows, RemoveWindow, UpdateWindow};
 use gantry_http_server::ApiError;
 use gantry_model::node::WindowView;
+use gantry_planner::kinds::PutMode;
 use gantry_planner::maintenance::{self, Window};
 
 /// The endpoints.
@@ -23,11 +24,17 @@ async fn inspect(daemon: Shared, InspectWindow { name }: InspectWindow) -> Resul
 }
 
 async fn create(daemon: Shared, CreateWindow { body: wanted }: CreateWindow) -> Result<(), ApiError> {
-    settings::create::<Window>(&daemon, &wanted).await
+    settings::create::<Window>(&daemon, wanted).await
 }
 
 async fn update(daemon: Shared, UpdateWindow { name, body: wanted }: UpdateWindow) -> Result<(), ApiError> {
-    settings::replace::<Window>(&daemon, &name, &wanted.settings).await
+    settings::replace::<Window>(
+        &daemon,
+        &name,
+        &settings::required::<Window>(&name, wanted)?,
+        PutMode::Update,
+    )
+    .await
 }
 
 async fn remove(daemon: Shared, RemoveWindow { name }: RemoveWindow) -> Result<(), ApiError> {

@@ -10,7 +10,6 @@ use gantry_http_server::ApiError;
 use gantry_model::qos_class::QosClassSpec;
 use gantry_planner::kinds::PutMode;
 use gantry_planner::qos_class::{self, Class};
-use gantry_resources::{RawResource, Resource};
 
 /// The endpoints.
 pub(super) fn routes() -> Routes {
@@ -44,7 +43,7 @@ async fn create(daemon: Shared, CreateQosClass { body: wanted }: CreateQosClass)
     if QosClassSpec::built_in().any(|class| class.name == wanted.name) {
         return Err(ApiError::conflict(format!("class {} already exists", wanted.name)));
     }
-    settings::create::<Class>(&daemon, &wanted).await
+    settings::create::<Class>(&daemon, wanted).await
 }
 
 /// Replaces the settings. Responds with the services that were updated with them.
@@ -52,14 +51,12 @@ async fn update(
     daemon: Shared,
     UpdateQosClass { name, body: wanted }: UpdateQosClass,
 ) -> Result<UpdatedServices, ApiError> {
-    let class = QosClassSpec { settings: wanted.settings, ..find(&daemon, &name).await? };
+    let class =
+        QosClassSpec { settings: settings::required::<Class>(&name, wanted)?, ..find(&daemon, &name).await? };
     let values = class.to_qos_class().map_err(|error| ApiError::bad_request(error.to_string()))?;
     let before = daemon.cluster.state().await?;
     // A built-in class has no resource until its first update.
-    daemon
-        .cluster
-        .put_resource(RawResource::new(Class::KIND, &name, &class.settings), PutMode::Apply)
-        .await?;
+    settings::replace::<Class>(&daemon, &name, &class.settings, PutMode::Apply).await?;
     let services = qos_class::behind(&before, &values).map(|service| service.spec.name.clone()).collect();
     Ok(UpdatedServices { services })
 }

@@ -6,6 +6,7 @@ use crate::routing::Routes;
 use gantry_endpoints::resources::{CreateQuota, InspectQuota, ListQuotas, RemoveQuota, UpdateQuota};
 use gantry_http_server::ApiError;
 use gantry_model::team::QuotaStatus;
+use gantry_planner::kinds::PutMode;
 use gantry_planner::team::{self, Quota};
 
 /// The endpoints.
@@ -22,11 +23,17 @@ async fn inspect(daemon: Shared, InspectQuota { owner }: InspectQuota) -> Result
 }
 
 async fn create(daemon: Shared, CreateQuota { body: wanted }: CreateQuota) -> Result<(), ApiError> {
-    settings::create::<Quota>(&daemon, &wanted).await
+    settings::create::<Quota>(&daemon, wanted).await
 }
 
 async fn update(daemon: Shared, UpdateQuota { owner, body: wanted }: UpdateQuota) -> Result<(), ApiError> {
-    settings::replace::<Quota>(&daemon, &owner, &wanted.settings).await
+    settings::replace::<Quota>(
+        &daemon,
+        &owner,
+        &settings::required::<Quota>(&owner, wanted)?,
+        PutMode::Update,
+    )
+    .await
 }
 
 async fn remove(daemon: Shared, RemoveQuota { owner }: RemoveQuota) -> Result<(), ApiError> {

@@ -17,20 +17,31 @@ pub(super) fn missing<R: Resource>(name: &str) -> ApiError {
     ApiError::not_found(format!("no such {}: {name}", R::NOUN))
 }
 
-pub(super) async fn create<R: Resource>(daemon: &Daemon, wanted: &NamedSettings) -> Result<(), ApiError> {
-    daemon
-        .cluster
-        .put_resource(RawResource::new(R::KIND, &wanted.name, &wanted.settings), PutMode::Create)
-        .await?;
+pub(super) async fn create<R: Resource>(daemon: &Daemon, wanted: NamedSettings) -> Result<(), ApiError> {
+    let resource = RawResource::new(R::KIND, &wanted.name, &wanted.settings.unwrap_or_default());
+    daemon.cluster.put_resource(resource, PutMode::Create).await?;
     Ok(())
 }
 
+/// Returns the settings of an update. A body without them must not remove all limits.
+pub(super) fn required<R: Resource>(name: &str, body: NamedSettings) -> Result<Settings, ApiError> {
+    body.settings.ok_or_else(|| {
+        ApiError::bad_request(format!("update {} {name}: Settings: the field is missing", R::NOUN))
+    })
+}
+
+/// Replaces the spec of a resource, and keeps its labels.
 pub(super) async fn replace<R: Resource>(
     daemon: &Daemon,
     name: &str,
     wanted: &Settings,
+    mode: PutMode,
 ) -> Result<(), ApiError> {
-    daemon.cluster.put_resource(RawResource::new(R::KIND, name, wanted), PutMode::Update).await?;
+    let mut resource = RawResource::new(R::KIND, name, wanted);
+    if let Some(old) = daemon.cluster.state().await?.resources().raw(&resource.key()) {
+        resource.metadata.labels.clone_from(&old.metadata.labels);
+    }
+    daemon.cluster.put_resource(resource, mode).await?;
     Ok(())
 }
 

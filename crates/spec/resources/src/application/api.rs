@@ -33,13 +33,13 @@ pub struct DeployRequest {
     pub secret_key: SecretKey,
     /// Only in a dry run: networks that the client will create first, unless they exist.
     pub networks: Vec<NetworkSpec>,
-    /// The same for secrets.
+    /// Only in a dry run: secrets that the client will create first.
     pub secrets: Vec<DataSpec>,
-    /// The same for configs.
+    /// Only in a dry run: configs that the client will create first.
     pub configs: Vec<DataSpec>,
 }
 
-/// Its response.
+/// What a deployment, or its dry run, changes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployResponse {

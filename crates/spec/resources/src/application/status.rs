@@ -83,7 +83,7 @@ pub struct DeploymentStatus {
     pub generation: u64,
     /// Who submitted it.
     pub user: String,
-    /// When.
+    /// When it was submitted.
     #[schemars(with = "gantry_model::time::Time")]
     pub started_at: Timestamp,
     /// The release that it deploys. A deployment of only some services has none.
