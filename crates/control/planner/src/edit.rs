@@ -6,8 +6,8 @@ use crate::error::ValidationError;
 use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::service::{
-    JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode, Service, ServiceSpec,
-    TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
+    FailureAction, JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode,
+    Service, ServiceSpec, TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
 };
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
@@ -43,8 +43,15 @@ pub fn service_updated(
         // The scaler begins with the user's new number.
         updated.scale = None;
     }
-    updated.previous_spec = Some(Box::new(std::mem::replace(&mut updated.spec, spec)));
-    updated.update_status = None;
+    // A stop ends the update, so that no rollback starts the service again. Nothing would end that of a transient job.
+    updated
+        .update_status
+        .take_if(|status| status.state != UpdateState::Updating || spec.is_stopped() || is_transient(&spec));
+    // An automatic rollback must not return to a spec whose own update has not completed.
+    let keeps_previous = updated.update_status.is_some()
+        && spec.update_config.as_ref().is_some_and(|it| it.failure_action() == FailureAction::Rollback);
+    let replaced = Box::new(std::mem::replace(&mut updated.spec, spec));
+    updated.previous_spec = updated.previous_spec.take().filter(|_| keeps_previous).or(Some(replaced));
     if new_tasks {
         updated.spec_version += 1;
         if updated.spec.mode.is_job() {

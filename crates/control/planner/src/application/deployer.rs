@@ -228,25 +228,31 @@ impl Step<'_> {
 
     fn create(&mut self, spec: ServiceSpec) -> Result<(), ValidationError> {
         let target = Target::New(self.ids.service());
-        self.push(Change::create(self.written(target, spec)?))
+        self.push(Change::create(Object::Service(self.written(target, spec)?)))
     }
 
     fn update(&mut self, old: &Service, mut spec: ServiceSpec) -> Result<(), ValidationError> {
         edit::inherit_pull_auth(&mut spec, Some(&old.spec));
-        self.push(Change::replace(self.written(Target::Existing(old, old.version), spec)?))
+        self.push(Change::replace(Object::Service(self.written(Target::Existing(old, old.version), spec)?)))
     }
 
-    fn written(&self, target: Target<'_>, spec: ServiceSpec) -> Result<Object, ValidationError> {
+    fn written(&self, target: Target<'_>, spec: ServiceSpec) -> Result<Box<Service>, ValidationError> {
         references::check_pinned(&self.state, &spec)?;
         let service = write::service(&self.state, target, spec, self.now)?;
-        Ok(Object::Service(Box::new(Service { trace: self.application.spec.trace.clone(), ..service })))
+        Ok(Box::new(Service { trace: self.application.spec.trace.clone(), ..service }))
     }
 
     fn set_ports(&mut self, services: &BTreeMap<ServiceId, Vec<PortConfig>>) -> Result<(), Failure> {
         for (id, wanted) in services {
             let Some(old) = self.state.service(id).cloned() else { continue };
-            self.update(&old, ports::with_ports(&old.spec, wanted))
-                .map_err(|error| refusal(service_key(&old.spec), &error))?;
+            let refused = |error: ValidationError| refusal(service_key(&old.spec), &error);
+            let target = Target::Existing(&old, old.version);
+            let mut moved = self.written(target, ports::with_ports(&old.spec, wanted)).map_err(refused)?;
+            // A rollback may return to this spec, and by then another service has the old ports.
+            if let Some(previous) = &mut moved.previous_spec {
+                **previous = ports::with_ports(previous, wanted);
+            }
+            self.push(Change::replace(Object::Service(moved))).map_err(refused)?;
         }
         Ok(())
     }

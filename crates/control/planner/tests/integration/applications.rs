@@ -553,6 +553,21 @@ fn ports_move_also_if_the_first_step_comes_late() {
 }
 
 #[test]
+fn a_service_that_is_rolled_back_keeps_the_port_that_moved_to_it() {
+    let service = |name: &str, image: &str, published_port: u16| {
+        let mut spec = replicated(name, 1);
+        let port = PortConfig { published_port, target_port: 80, ..PortConfig::default() };
+        spec.endpoint_spec.get_or_insert_default().ports.push(port);
+        component(spec, image, &[])
+    };
+    let mut cluster = Cluster::new(1);
+    cluster.deploy([service("a", "app:1", 8080), service("b", "app:1", 8081)].into());
+    let ended = cluster.deploy([service("a", "broken", 8081), service("b", "app:2", 8080)].into());
+    assert_eq!((ended.state, cluster.image("a")), (DeploymentState::Failed, "app:1"));
+    assert_eq!(cluster.service("a").unwrap().spec.ports()[0].published_port, 8081);
+}
+
+#[test]
 fn a_user_who_may_only_scale_does_not_undo_a_later_change() {
     let mut cluster = Cluster::new(1);
     cluster.deploy(single("web:1"));

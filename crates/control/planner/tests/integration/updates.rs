@@ -3,7 +3,8 @@
 use crate::world::{World, global, node, replicated, set_image};
 use gantry_model::id::ServiceId;
 use gantry_model::service::{
-    EndpointSpec, FailureAction, PortConfig, TaskRestartPolicy, UpdateConfig, UpdateOrder, UpdateState,
+    EndpointSpec, FailureAction, PortConfig, ServiceSpec, TaskRestartPolicy, UpdateConfig, UpdateOrder,
+    UpdateState,
 };
 use gantry_model::task::TaskState;
 use gantry_planner::{Change, Object, edit};
@@ -193,6 +194,32 @@ fn an_update_during_an_update_starts_over() {
 }
 
 #[test]
+fn a_write_during_an_update_does_not_change_where_it_rolls_back_to() {
+    let writes: [fn(&mut ServiceSpec); 3] = [
+        |spec| spec.mode = replicated("web", 2).mode,
+        |spec| drop(spec.labels.insert("note".into(), "x".into())),
+        |spec| set_image(spec, "bad:2"),
+    ];
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+        for write in writes {
+            let mut world = World::new(2);
+            world.broken.extend(["bad:1".to_owned(), "bad:2".to_owned()]);
+            let update = UpdateConfig { failure_action: Some(FailureAction::Rollback), ..config(1, order) };
+            let web = service(&mut world, 1, update);
+            let good = world.service(&web).spec;
+            world.update(&web, |spec| set_image(spec, "bad:1"));
+            world.step();
+            world.update(&web, write);
+            world.until("it rolls back", |world| {
+                world.update_state(&web) == Some(UpdateState::RollbackCompleted)
+            });
+            assert_eq!(world.service(&web).spec, good);
+            world.until("the good version runs", |world| images(world, &web) == ["app:1"]);
+        }
+    }
+}
+
+#[test]
 fn a_new_label_of_the_service_replaces_no_task_but_force_does() {
     let mut world = World::new(2);
     let web = service(&mut world, 2, config(1, UpdateOrder::StopFirst));
@@ -367,7 +394,7 @@ fn a_start_first_update_that_is_rolled_back_leaves_the_very_same_tasks() {
             failure_action: Some(FailureAction::Rollback),
             ..config(parallelism, UpdateOrder::StartFirst)
         };
-        let web = world.create(gantry_model::service::ServiceSpec { update_config: Some(update), ..spec });
+        let web = world.create(ServiceSpec { update_config: Some(update), ..spec });
         world.steps(10);
         let before = ids(&world, &web);
         assert!(before.len() >= 2, "{}", world.table());
