@@ -4,9 +4,10 @@ use super::service_state::ServiceState;
 use crate::resource::Typed;
 use crate::state::State;
 use gantry_model::node::NodeState;
-use gantry_model::service::ServiceMode;
+use gantry_model::service::{ServiceMode, ServiceSpec};
 use gantry_resources::application::{
-    Application, ApplicationStatus, Condition, Dependency, DeploymentStatus, Failure, Progress,
+    Application, ApplicationStatus, Component, Condition, Dependency, DeploymentStatus, Failure, LABEL_HASH,
+    Progress, Write,
 };
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,11 +36,27 @@ pub fn with_progress(
     status
 }
 
+/// Returns why a service that looks settled does not prove the deployed version, after a write by another client.
+fn interference(stored: &ServiceSpec, wanted: &Component, is_changed: bool) -> Option<&'static str> {
+    if stored.is_stopped() && !wanted.spec.is_stopped() {
+        return Some("somebody else stopped it or scaled it to zero during the deployment");
+    }
+    // A write during or after a rollback clears the update status, so only the hash shows the rollback.
+    let was_written = is_changed && !matches!(wanted.write, Write::Scale(_));
+    (was_written && stored.labels.get(LABEL_HASH) != wanted.spec.labels.get(LABEL_HASH))
+        .then_some("the new version was rolled back or replaced during the deployment")
+}
+
 impl<'s> Rollout<'s> {
     pub fn new(state: &State, spec: &'s Application, status: &'s DeploymentStatus) -> Self {
         let services = spec.services.iter().filter_map(|(key, wanted)| {
             let service = state.service_named(&wanted.spec.name)?;
-            Some((key.as_str(), ServiceState::new(state, service, status.changed.contains(key))))
+            let is_changed = status.changed.contains(key);
+            let mut current = ServiceState::new(state, service, is_changed);
+            if status.applied.contains(key) && !current.is_updating() {
+                current.verdict = current.verdict.or_else(|| interference(&service.spec, wanted, is_changed));
+            }
+            Some((key.as_str(), current))
         });
         Self { spec, status, services: services.collect() }
     }

@@ -128,7 +128,8 @@ impl ServiceState {
         this
     }
 
-    fn is_updating(&self) -> bool {
+    /// Whether an update or a rollback is in progress.
+    pub fn is_updating(&self) -> bool {
         self.update.is_some_and(UpdateState::is_going_on)
     }
 

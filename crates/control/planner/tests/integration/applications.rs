@@ -401,6 +401,39 @@ fn a_service_that_is_scaled_to_zero_proves_its_new_version() {
 }
 
 #[test]
+fn a_deployment_fails_if_somebody_else_scales_its_service_to_zero() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let id = cluster.service("web").unwrap().id.clone();
+    cluster.submit(single("broken")).unwrap();
+    cluster.plan();
+    cluster.world.step();
+    cluster.world.update(&id, |spec| spec.mode = replicated("web", 0).mode);
+    assert_eq!(
+        cluster.finish_with(|_| ()).reason(),
+        "service web: somebody else stopped it or scaled it to zero during the deployment"
+    );
+    assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "failed")]);
+    let stopped = cluster.deploy([component(replicated("web", 0), "web:2", &[])].into());
+    assert_eq!(stopped.state, DeploymentState::Succeeded);
+}
+
+#[test]
+fn a_write_after_the_rollback_does_not_hide_it_from_the_deployment() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let id = cluster.service("web").unwrap().id.clone();
+    cluster.submit(single("broken")).unwrap();
+    cluster.plan();
+    cluster.world.until("it rolls back", |world| world.update_state(&id).is_some_and(|it| it.is_rollback()));
+    cluster.world.update(&id, |spec| spec.mode = replicated("web", 2).mode);
+    assert_eq!(
+        cluster.finish_with(|_| ()).reason(),
+        "service web: the new version was rolled back or replaced during the deployment"
+    );
+}
+
+#[test]
 fn a_name_that_somebody_else_takes_meanwhile_is_left_alone() {
     let mut cluster = Cluster::new(1);
     cluster.submit(shop(1)).unwrap();
