@@ -145,6 +145,18 @@ fn scaled_to_zero(bench: &Fixture) {
     bench.up(&text("hostname: second"));
     asleep();
     bench.done(&["rollback"]);
+
+    let stored = || {
+        let spec = docker.inspect("app_web")["Spec"].clone();
+        let is_stopped = spec["TaskTemplate"]["Placement"].to_string().contains("node.id==(stopped)");
+        (spec["Mode"]["Replicated"]["Replicas"].as_u64(), is_stopped)
+    };
+    for start in ["start", "up"] {
+        bench.done(&["stop"]);
+        assert_eq!(stored(), (Some(1), true));
+        bench.done(&[start]);
+        assert_eq!(stored(), (Some(1), false), "{start}");
+    }
 }
 
 fn scale_after_rollback(bench: &Fixture) {

@@ -11,9 +11,9 @@ pub use spec::{
     Condition, Dependency, InvalidJob, InvalidSetting, JobSpec, MAX_SHARDS, Missed, Overlap, ResidentTrigger,
 };
 
-use crate::http_ingress::all_labels;
+use crate::http_ingress::{all_labels, is_scaled};
 use crate::id::{ServiceId, TaskId};
-use crate::service::{Service, ServiceMode, ServiceSpec, Version};
+use crate::service::{STOPPED_CONSTRAINT, Service, ServiceMode, ServiceSpec, Version};
 use crate::string_enum::string_enum;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -34,12 +34,21 @@ pub fn is_transient(spec: &ServiceSpec) -> bool {
     is_job(spec) && !all_labels(spec).any(|(key, _)| key.strip_prefix(PREFIX) == Some("resident"))
 }
 
+impl ServiceSpec {
+    /// Whether it is to have no containers: it has the constraint [`STOPPED_CONSTRAINT`], or 0 replicas without
+    /// autoscaling. The replicas of an autoscaled service are only its initial number.
+    pub fn is_stopped(&self) -> bool {
+        self.task_template.placement.constraints.iter().any(|constraint| constraint == STOPPED_CONSTRAINT)
+            || (self.mode == (ServiceMode::Replicated { replicas: 0 }) && !is_scaled(self))
+    }
+}
+
 impl Service {
     /// How many tasks a replicated service has now: as many as the scaler wants, or else the user. A transient job
-    /// keeps none.
+    /// and a stopped service keep none.
     pub fn replicas(&self) -> Option<u64> {
         match self.spec.mode {
-            ServiceMode::Replicated { .. } if is_transient(&self.spec) => Some(0),
+            ServiceMode::Replicated { .. } if is_transient(&self.spec) || self.spec.is_stopped() => Some(0),
             ServiceMode::Replicated { replicas } => {
                 // A new version must prove itself with a task, also if the service is scaled to zero.
                 let least = u64::from(self.is_updating() && replicas > 0);

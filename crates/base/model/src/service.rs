@@ -172,20 +172,9 @@ impl ServiceSpec {
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint_spec.as_ref().map(|spec| spec.ports.as_slice()).unwrap_or_default()
     }
-
-    /// Whether it is to have no containers: it has 0 replicas, or the constraint [`STOPPED_CONSTRAINT`].
-    pub fn is_stopped(&self) -> bool {
-        self.mode == (ServiceMode::Replicated { replicas: 0 })
-            || self
-                .task_template
-                .placement
-                .constraints
-                .iter()
-                .any(|constraint| constraint == STOPPED_CONSTRAINT)
-    }
 }
 
-/// A constraint that no node meets. It stops a global service, which has no number of replicas.
+/// A constraint that no node meets. It stops a global or autoscaled service, which 0 replicas cannot do.
 pub const STOPPED_CONSTRAINT: &str = "node.id==(stopped)";
 
 /// The specification of a task.

@@ -108,6 +108,11 @@ impl Autoscaler {
         seen: Observation<'_, impl Display>,
         now: Timestamp,
     ) -> Option<Scale> {
+        if service.spec.is_stopped() {
+            // The time until the next start must not count as idle time.
+            *self = Self::default();
+            return None;
+        }
         let present = service.replicas()?;
         let demand = self.demand(seen.loads);
         let figure = seen.metric.and_then(|metric| metric.as_ref().ok().copied());
@@ -246,7 +251,7 @@ mod tests {
     use super::*;
     use gantry_model::http_ingress::SCALE_PREFIX as PREFIX;
     use gantry_model::load::Traffic;
-    use gantry_model::service::ServiceSpec;
+    use gantry_model::service::{STOPPED_CONSTRAINT, ServiceSpec};
 
     pub fn service(labels: &[(&str, &str)], replicas: u64, present: Option<u64>) -> Service {
         let labels = labels.iter().map(|(key, value)| (format!("{PREFIX}{key}"), (*value).to_owned()));
@@ -310,6 +315,21 @@ mod tests {
         assert_eq!(decide(&mut mind, 0, 14, 0, 0, true), None);
         let woken = decide(&mut mind, 0, 15, 0, 1, false).expect("it is woken");
         assert!(woken.0 == 2 && woken.1.contains("a request came"), "{woken:?}");
+    }
+
+    #[test]
+    fn neither_a_request_nor_the_minimum_starts_a_stopped_service() {
+        let loads = load(0, 0, 1);
+        let decide = |service: &Service| {
+            let scale = Autoscaler::default().decide(service, &policy(service), whole(&loads), at(0));
+            scale.map(|scale| scale.replicas)
+        };
+        for min in ["0", "1"] {
+            let mut service = service(&[("min", min), ("max", "2"), ("at-once", "10")], 0, None);
+            assert_eq!(decide(&service), Some(1), "0 replicas are only the initial number");
+            service.spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned());
+            assert_eq!(decide(&service), None);
+        }
     }
 
     #[test]

@@ -39,8 +39,8 @@ pub fn service_updated(
     }
     let new_tasks = asks_for_new_tasks(&service.spec, &spec);
     let mut updated = service.clone();
-    if spec.mode != service.spec.mode {
-        // The scaler begins with the user's new number.
+    if spec.mode != service.spec.mode || spec.is_stopped() {
+        // The scaler begins again with the user's number.
         updated.scale = None;
     }
     // A stop ends the update, so that no rollback starts the service again. Nothing would end that of a transient job.

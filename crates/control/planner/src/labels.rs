@@ -49,9 +49,10 @@ impl ParsedLabels {
         self.autoscaling.as_ref()?.as_ref().ok()
     }
 
-    /// Whether the autoscaler may remove the last task. Connections then wait until there is a new one.
-    pub(crate) fn scales_to_zero(&self) -> bool {
-        self.valid_autoscaling().is_some_and(|policy| policy.min == 0)
+    /// Whether the autoscaler may remove the last task. Connections then wait until there is a new one, which a
+    /// stopped service does not get.
+    pub(crate) fn scales_to_zero(&self, spec: &ServiceSpec) -> bool {
+        !spec.is_stopped() && self.valid_autoscaling().is_some_and(|policy| policy.min == 0)
     }
 
     /// Returns the jobs that this one follows.

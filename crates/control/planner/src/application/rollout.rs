@@ -38,7 +38,9 @@ pub fn with_progress(
 
 /// Returns why a service that looks settled does not prove the deployed version, after a write by another client.
 fn interference(stored: &ServiceSpec, wanted: &Component, is_changed: bool) -> Option<&'static str> {
-    if stored.is_stopped() && !wanted.spec.is_stopped() {
+    // An autoscaled service with 0 replicas is not stopped, but its update can complete without a task.
+    let is_zero = |spec: &ServiceSpec| spec.mode == ServiceMode::Replicated { replicas: 0 };
+    if (stored.is_stopped() && !wanted.spec.is_stopped()) || (is_zero(stored) && !is_zero(&wanted.spec)) {
         return Some("somebody else stopped it or scaled it to zero during the deployment");
     }
     // A write during or after a rollback clears the update status, so only the hash shows the rollback.

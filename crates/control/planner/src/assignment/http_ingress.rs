@@ -61,7 +61,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
     if !is_fronted && !is_scaled {
         return None;
     }
-    let wakes = parsed.scales_to_zero();
+    let wakes = parsed.scales_to_zero(&service.spec);
     let those = |which: fn(&State, &Task) -> bool| -> Vec<HttpIngressTask> {
         let found = state.tasks_of_service(&service.id).filter(|task| which(state, task));
         let mut tasks: Vec<HttpIngressTask> = found

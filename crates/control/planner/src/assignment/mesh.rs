@@ -74,7 +74,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
     if tasks.is_empty() {
         tasks = those(lingers);
     }
-    let wakes = state.labels(&service.id).scales_to_zero();
+    let wakes = state.labels(&service.id).scales_to_zero(&service.spec);
     published
         .into_iter()
         .map(|port| IngressPort {

@@ -352,6 +352,6 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         vips: vips.filter_map(|vip| address_of(&vip.addr)).collect(),
         backends,
         leaving,
-        wakes: state.labels(&service.id).scales_to_zero(),
+        wakes: state.labels(&service.id).scales_to_zero(&service.spec),
     })
 }

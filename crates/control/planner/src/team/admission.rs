@@ -92,7 +92,7 @@ pub(super) fn asked(state: &State, spec: &ServiceSpec) -> Amounts {
 fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     let template = &spec.task_template;
     match (spec.mode, Constraints::parse(&template.placement.constraints)) {
-        _ if is_transient(spec) => 0,
+        _ if is_transient(spec) || spec.is_stopped() => 0,
         (ServiceMode::Replicated { replicas }, _) => replicas,
         (ServiceMode::Global, Ok(constraints)) => {
             let suits = |node: &Node| {

@@ -4,8 +4,9 @@ use crate::runs::spec as job_spec;
 use crate::world::{World, replicated};
 use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, RunState};
-use gantry_model::service::{Service, ServiceMode};
-use gantry_planner::{Change, Object, State, application, find, job};
+use gantry_model::service::{STOPPED_CONSTRAINT, Scale, Service, ServiceMode};
+use gantry_model::task::TaskState;
+use gantry_planner::{Change, Object, State, application, assignment, find, job};
 use gantry_resources::application::LABEL_STACK;
 use jiff::SignedDuration;
 use std::sync::Arc;
@@ -109,6 +110,35 @@ fn invalid_autoscaling_and_function_labels_are_reported_until_the_service_is_rem
         world.remove(&id);
         assert_eq!(errors(&world.state), Vec::<String>::new());
     }
+}
+
+#[test]
+fn connections_do_not_wake_a_stopped_service() {
+    let mut world = World::new(1);
+    let mut spec = replicated("web", 0);
+    spec.labels.insert("gantry.scale.min".into(), "0".into());
+    spec.labels.insert("gantry.scale.max".into(), "2".into());
+    let id = world.create(spec);
+    let wakes = |world: &World| assignment::http_ingress_services(&world.state)[0].wakes;
+    let scale_up = |world: &mut World| {
+        store(world, &id, |service| service.scale = Some(Scale { replicas: 1, ..Scale::default() }));
+        world.settle();
+    };
+    let wanted_tasks = |world: &World| {
+        world.state.tasks_of_service(&id).filter(|task| task.desired_state <= TaskState::Running).count()
+    };
+    assert!(wakes(&world));
+    scale_up(&mut world);
+    assert_eq!(wanted_tasks(&world), 1, "0 replicas are only the initial number");
+
+    world.update(&id, |spec| spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()));
+    assert!(world.service(&id).scale.is_none());
+    // The autoscaler may write a decision that it made before the stop.
+    scale_up(&mut world);
+    assert_eq!((wakes(&world), wanted_tasks(&world)), (false, 0));
+
+    world.update(&id, |spec| spec.task_template.placement.constraints.clear());
+    assert!(wakes(&world));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::error::Result;
 use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::LABEL_SCALE;
+use gantry_model::http_ingress::is_scaled;
 use gantry_model::service::{STOPPED_CONSTRAINT, ServiceMode, ServiceSpec};
 use gantry_resources::application::Component;
 use gantry_resources::application::api::DeployRequest;
@@ -64,9 +65,9 @@ pub async fn start(arguments: ServiceSelection, files: Files, context: &Context)
 
 /// Stops a replicated or a global service.
 pub fn take_containers(spec: &mut ServiceSpec) {
-    let is_stopped = spec.is_stopped();
+    let (is_stopped, is_autoscaled) = (spec.is_stopped(), is_scaled(spec));
     match &mut spec.mode {
-        ServiceMode::Replicated { replicas } => *replicas = 0,
+        ServiceMode::Replicated { replicas } if !is_autoscaled => *replicas = 0,
         _ if is_stopped => {}
         _ => spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()),
     }
@@ -75,10 +76,12 @@ pub fn take_containers(spec: &mut ServiceSpec) {
 /// Gives a service as many containers as it had before it was stopped.
 pub fn give_containers(service: &Value, spec: &mut ServiceSpec) {
     spec.task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    // An autoscaled service works with 0 replicas, and its default minimum depends on that number.
+    let fallback = u64::from(spec.is_stopped());
     if let ServiceMode::Replicated { replicas: replicas @ 0 } = &mut spec.mode {
         let earlier = service.at("PreviousSpec.Mode.Replicated.Replicas").as_u64().filter(|count| *count > 0);
         let planned = || spec.labels.get(LABEL_SCALE)?.parse().ok();
-        *replicas = earlier.or_else(planned).unwrap_or(1);
+        *replicas = earlier.or_else(planned).unwrap_or(fallback);
     }
 }
 

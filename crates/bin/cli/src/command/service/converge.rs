@@ -202,11 +202,13 @@ fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
     let replicas = mode.at("Replicated.Replicas").as_u64();
     // The scaler may want another number than the user.
     let replicas = replicas.map(|own| service.at("GantryScale.Replicas").as_u64().unwrap_or(own));
+    let is_stopped = super::update::read_spec(service).is_ok_and(|spec| spec.is_stopped());
     let wanted = match (mode.at("ReplicatedJob.TotalCompletions").as_u64(), replicas) {
         // A global service waits for the nodes that accept its tasks. Constraints may exclude some.
         _ if global && !newest.is_empty() => newest.len(),
         _ if global => usize::from(!up.is_empty()),
         (Some(total), _) => total as usize,
+        (None, Some(_)) if is_stopped => 0,
         (None, Some(replicas)) => replicas as usize,
         (None, None) => 1,
     };
