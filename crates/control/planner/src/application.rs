@@ -20,8 +20,8 @@ use crate::change::Change;
 use crate::error::ValidationError;
 use crate::state::{State, upgrade};
 use gantry_model::id::ResourceId;
-use gantry_model::service::Service;
-use gantry_resources::application::{Application, DeploymentStatus, SecretKey};
+use gantry_model::service::{Service, ServiceSpec};
+use gantry_resources::application::{Application, DeploymentStatus, SecretKey, is_unchanged};
 use gantry_resources::release::Release;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
@@ -54,6 +54,16 @@ pub struct Submission {
 /// Returns the services and jobs of an application.
 pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s Arc<Service>> {
     state.services_of_stack(name)
+}
+
+/// Whether a deployment leaves a service as it is. Beyond [`is_unchanged`], it compares the networks, and accepts that
+/// `wanted` lacks ownership labels.
+pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    let mut wanted = wanted.clone();
+    for (key, value) in ownership::selected(state, &stored.labels) {
+        wanted.labels.entry(key).or_insert(value);
+    }
+    is_unchanged(stored, &wanted) && references::has_same_networks(state, stored, &wanted)
 }
 
 /// Returns the secret key of an application, or an empty one.

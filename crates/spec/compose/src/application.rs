@@ -17,7 +17,7 @@ mod tests;
 
 pub use data::LABEL_PATH;
 pub use diff::diff;
-pub use gantry_resources::application::{LABEL_HASH, LABEL_SERVICE, LABEL_STACK};
+pub use gantry_resources::application::{LABEL_HASH, LABEL_NEEDS, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK};
 pub use mounts::is_nameless_volume;
 pub use network::link_local;
 
@@ -35,10 +35,6 @@ use std::net::IpAddr;
 
 /// The label with the name of the project on containers and volumes. `docker compose` looks for it.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
-/// The label with the number of containers of a service that has not run yet.
-pub const LABEL_SCALE: &str = "gantry.scale";
-/// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
-pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 
 /// The option of a service's network with the MAC address of its container, as Docker's drivers call it.
 pub const OPTION_MAC: &str = "com.docker.network.endpoint.macaddress";

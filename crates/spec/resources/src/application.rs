@@ -26,6 +26,10 @@ pub const LABEL_STACK: &str = "com.docker.stack.namespace";
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 /// The label with a service's key in its Compose file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
+/// The label with the number of containers of a service that has not run yet.
+pub const LABEL_SCALE: &str = "gantry.scale";
+/// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
+pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 
 /// The latest deployment of an application, after admission.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -1,7 +1,7 @@
 //! The decisions of the deployment controller.
 
 use super::rollout::Rollout;
-use super::{ports, references, releases};
+use super::{is_up_to_date, ports, references, releases};
 use crate::change::Change;
 use crate::draft::Plan;
 use crate::edit;
@@ -15,8 +15,7 @@ use gantry_model::id::{ResourceId, ServiceId};
 use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
-    Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, is_unchanged,
-    service_key,
+    Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, service_key,
 };
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
@@ -194,7 +193,7 @@ impl Step<'_> {
                 if matches!(wanted.write, Write::Scale(_)) {
                     spec = ServiceSpec { mode: spec.mode, ..old.spec.clone() };
                 }
-                if !force && is_unchanged(&old.spec, &spec) {
+                if !force && is_up_to_date(&self.state, &old.spec, &spec) {
                     self.status.applied.insert(key.to_owned());
                     // An earlier deployment has begun the update to this spec, and it can still fail.
                     if old.update_status.as_ref().is_some_and(|update| update.state == UpdateState::Updating)

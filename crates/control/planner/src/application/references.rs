@@ -51,7 +51,7 @@ pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), Vali
 }
 
 /// Whether two specs join the same networks, by name or by id.
-pub fn has_same_networks(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
+pub(super) fn has_same_networks(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let ids =
         |spec: &ServiceSpec| targets(spec).map(|target| network_id(state, target)).collect::<BTreeSet<_>>();
     ids(one) == ids(other)

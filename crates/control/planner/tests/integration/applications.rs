@@ -611,3 +611,48 @@ fn a_user_who_may_only_scale_does_not_undo_a_later_change() {
     cluster.finish_with(|_| ());
     assert_eq!((cluster.image("web"), cluster.world.running(&id).len()), ("web:patched", 2));
 }
+
+#[test]
+fn a_deployment_reverts_changes_that_kept_the_hash_label() {
+    let edits: [fn(&mut ServiceSpec); 7] = [
+        |spec| spec.task_template.resources.limits.get_or_insert_default().memory_bytes = 200 << 20,
+        |spec| spec.task_template.placement.constraints.push("node.hostname==host1".into()),
+        |spec| spec.task_template.networks.clear(),
+        |spec| spec.update_config.get_or_insert_default().parallelism = 2,
+        |spec| spec.labels.extend(labels(&[("added", "1")])),
+        |spec| spec.labels.retain(|key, _| key != "tier"),
+        |spec| {
+            let port = PortConfig { published_port: 8080, target_port: 80, ..PortConfig::default() };
+            spec.endpoint_spec.get_or_insert_default().ports.push(port);
+        },
+    ];
+    let mut services = single("web:1");
+    let spec = &mut services.get_mut("web").unwrap().spec;
+    spec.labels.extend(labels(&[("tier", "front")]));
+    let network = NetworkAttachmentConfig { target: "back".into(), ..NetworkAttachmentConfig::default() };
+    spec.task_template.networks.push(network);
+    for (index, edit) in edits.into_iter().enumerate() {
+        let mut cluster = Cluster::new(1);
+        cluster.world.create_network("back", NetworkSpec::default());
+        cluster.deploy(services.clone());
+        assert!(cluster.deploy(services.clone()).changed.is_empty());
+        let deployed = cluster.service("web").unwrap().clone();
+        cluster.world.update(&deployed.id, edit);
+        cluster.deploy(services.clone());
+        assert_eq!(cluster.service("web").unwrap().spec, deployed.spec, "edit {index}");
+    }
+}
+
+#[test]
+fn an_ownership_label_that_the_deployment_lacks_is_no_change() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let grants = ["deployer,label=team=a".parse::<Grant>().unwrap()].into();
+    let record = User { name: "alice".into(), grants, ..User::default() }.into();
+    let entry =
+        Entry { key: User::key("alice"), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
+    cluster.world.apply(&[Change::force(Object::Right(Box::new(entry)))]);
+    let id = cluster.service("web").unwrap().id.clone();
+    cluster.world.update(&id, |spec| spec.labels.extend(labels(&[("team", "a")])));
+    assert!(cluster.deploy(single("web:1")).changed.is_empty());
+}

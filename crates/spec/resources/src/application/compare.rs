@@ -1,7 +1,8 @@
 //! Compares a stored service spec with the one that a deployment wants.
 
-use super::LABEL_HASH;
-use gantry_model::service::{ContainerSpec, ServiceSpec};
+use super::{LABEL_NEEDS, LABEL_SCALE};
+use gantry_model::job::{JobSpec, ResidentTrigger};
+use gantry_model::service::{ServiceSpec, TaskResources, TaskSpec};
 use std::collections::BTreeMap;
 
 /// Whether the service must be created anew, because its mode differs.
@@ -9,12 +10,18 @@ pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     std::mem::discriminant(&stored.mode) != std::mem::discriminant(&wanted.mode)
 }
 
-/// Whether a service needs no write. The hash covers the Compose files. The mode and the container are also compared,
-/// because `docker service update` changes them without changing the hash.
+/// Whether a service needs no write. The whole spec is compared, because `docker service update` does not change the
+/// hash label. Only the networks are left to the hash: a stored spec has their ids, and `wanted` may have names.
 pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
-    stored.labels.get(LABEL_HASH) == wanted.labels.get(LABEL_HASH)
-        && (stored.mode, stored.is_stopped()) == (wanted.mode, wanted.is_stopped())
-        && container(&without_added_labels(stored, wanted)) == container(wanted)
+    let (stored, mut wanted) = (normalized(without_added_labels(stored, wanted)), normalized(wanted.clone()));
+    let ports = wanted.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+    for (port, chosen) in ports.zip(stored.ports()) {
+        // A service keeps the port that it got from a range.
+        if port.last_port.is_some_and(|last| (port.published_port..=last).contains(&chosen.published_port)) {
+            (port.published_port, port.last_port) = (chosen.published_port, None);
+        }
+    }
+    stored == wanted
 }
 
 /// Returns a stored spec without the labels that admission has added for RBAC.
@@ -48,11 +55,66 @@ pub fn without_added_labels(stored: &ServiceSpec, wanted: &ServiceSpec) -> Servi
     spec
 }
 
-/// Returns the container spec without the fields that the managers fill in.
-fn container(spec: &ServiceSpec) -> ContainerSpec {
-    let mut container = spec.task_template.container_spec.clone().unwrap_or_default();
+/// Removes what the managers fill in, and gives equivalent values the same form.
+fn normalized(mut spec: ServiceSpec) -> ServiceSpec {
+    // These are no settings of the service. For example, the same files may be deployed from another directory.
+    spec.labels.retain(|key, _| {
+        !key.starts_with("com.docker.compose.project.") && key != LABEL_NEEDS && key != LABEL_SCALE
+    });
+    spec.networks = None;
+    spec.endpoint_spec.get_or_insert_default().mode.get_or_insert_default();
+    for config in spec.update_config.iter_mut().chain(&mut spec.rollback_config) {
+        // Docker's client writes it back as a 32-bit float.
+        config.max_failure_ratio = f64::from(config.max_failure_ratio as f32);
+    }
+    let job = JobSpec::from_service(&spec).ok().flatten();
+    let template = &mut spec.task_template;
+    template.copy_derived_fields(&TaskSpec::default());
+    template.networks.clear();
+    (template.force_update, template.runtime) = (0, None);
+    for amounts in [&mut template.resources.limits, &mut template.resources.reservations] {
+        amounts.take_if(|amounts| *amounts == TaskResources::default());
+    }
+    let container = template.container_spec.get_or_insert_default();
     container.pull_auth = None;
+    container.open_stdin |= job.is_some_and(|job| job.resident == Some(ResidentTrigger::Stdin));
     container.secrets.iter_mut().for_each(|secret| secret.secret_id = Default::default());
     container.configs.iter_mut().for_each(|config| config.config_id = Default::default());
-    container
+    spec
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn spec(value: Value) -> ServiceSpec {
+        serde_json::from_value(value).unwrap()
+    }
+
+    #[test]
+    fn what_managers_and_clients_fill_in_is_no_change() {
+        let wanted = spec(json!({
+            "Labels": {"com.docker.compose.project.working_dir": "/new"},
+            "UpdateConfig": {"MaxFailureRatio": f64::from(0.1_f32)},
+            "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8100, "GantryLastPort": 8103}]},
+            "TaskTemplate": {"ContainerSpec": {"Image": "web"}, "Networks": [{"Target": "name"}]},
+        }));
+        let stored = |port: u16| {
+            spec(json!({
+                "Labels": {"com.docker.compose.project.working_dir": "/old", "gantry.scale": "1", "team": "a"},
+                "UpdateConfig": {"MaxFailureRatio": 0.1},
+                "EndpointSpec": {"Mode": "vip", "Ports": [{"TargetPort": 80, "PublishedPort": port}]},
+                "TaskTemplate": {
+                    "ContainerSpec": {"Image": "web", "Labels": {"team": "a", "gantry.same": "team"}},
+                    "Networks": [{"Target": "id"}],
+                    "Resources": {"Limits": {}},
+                    "ForceUpdate": 3,
+                    "GantrySingleton": true,
+                },
+            }))
+        };
+        assert!(is_unchanged(&stored(8103), &wanted));
+        assert!(!is_unchanged(&stored(8104), &wanted));
+    }
 }

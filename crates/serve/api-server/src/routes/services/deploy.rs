@@ -20,14 +20,13 @@ use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
-use gantry_planner::application::{self, Submission, order, ownership, ports, references};
+use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
 use gantry_planner::{State, find, validate};
 use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
-    Application, Component, LABEL_STACK, Recreate, Write, is_other_mode, is_part_of, is_unchanged,
-    without_added_labels,
+    Application, Component, LABEL_STACK, Recreate, Write, is_other_mode, is_part_of, without_added_labels,
 };
 use gantry_resources::release::Release;
 use std::collections::{BTreeMap, BTreeSet};
@@ -318,7 +317,7 @@ impl<'a> Admission<'a> {
         let is_kept = |old: &&Service| {
             wanted.recreate != Recreate::Always
                 && current.as_deref() == Some(*old)
-                && is_unchanged(&old.spec, spec)
+                && is_up_to_date(&self.copy.state, &old.spec, spec)
         };
         if let Some(old) = protected.filter(is_kept) {
             // Admission could add labels, and so replace its containers.
@@ -337,7 +336,7 @@ impl<'a> Admission<'a> {
         self.copy.choose_ports(spec, current.as_deref())?;
         let has_changed =
             |other: &String| self.response.services.get(other).is_some_and(|it| *it != ServiceChange::Keep);
-        let change = match current.filter(|current| is_unchanged(&current.spec, spec)) {
+        let change = match current.filter(|current| is_up_to_date(&self.copy.state, &current.spec, spec)) {
             None => self.write(spec, existing, old)?,
             Some(_)
                 if wanted.recreate.applies(
@@ -401,10 +400,11 @@ impl<'a> Admission<'a> {
         let earlier = application::releases(self.before, name);
         for (key, requested) in request.services.iter_mut().filter(|(key, _)| self.kept.contains(*key)) {
             let stored = &spec.services[key].spec;
-            let released =
-                earlier.iter().rev().filter_map(|release| release.spec.services.get(key)).find(|it| {
-                    is_unchanged(stored, it) && references::has_same_networks(self.before, stored, it)
-                });
+            let released = earlier
+                .iter()
+                .rev()
+                .filter_map(|release| release.spec.services.get(key))
+                .find(|it| is_up_to_date(self.before, stored, it));
             requested.spec.clone_from(released.unwrap_or(stored));
         }
         let release = request.release_source.map(|source| Release {

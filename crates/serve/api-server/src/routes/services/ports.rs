@@ -56,7 +56,9 @@ fn choose<'a>(
         let Some(last) = port.last_port.take() else { continue };
         let (protocol, host_ip) = (port.protocol, port.host_ip);
         let mut range = port.published_port..=last;
-        let had = old.into_iter().flat_map(|old| &old.endpoint.ports).find(|had| {
+        // A scheduled job has no endpoint.
+        let mut old_ports = old.into_iter().flat_map(|old| old.endpoint.ports.iter().chain(old.spec.ports()));
+        let had = old_ports.find(|had| {
             (had.target_port, had.protocol) == (port.target_port, protocol)
                 && range.contains(&had.published_port)
                 && !taken.contains(&key(had))
