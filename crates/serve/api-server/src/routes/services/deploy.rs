@@ -16,9 +16,10 @@ use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
 use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
 use gantry_http_server::ApiError;
+use gantry_model::digest::Digest;
 use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
-use gantry_model::service::{PortConfig, Service, ServiceSpec};
+use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
 use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
 use gantry_planner::{State, find, validate};
@@ -26,7 +27,8 @@ use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{
-    Application, Component, LABEL_STACK, Recreate, Write, is_other_mode, is_part_of, without_added_labels,
+    Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Recreate, Write, is_other_mode,
+    is_part_of, without_added_labels,
 };
 use gantry_resources::release::Release;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +45,7 @@ pub async fn check(
     CheckDeployment { name, body: mut request }: CheckDeployment,
 ) -> Result<DeployResponse, ApiError> {
     let state = state(&daemon).await?;
+    set_defaults(&state, &name, &mut request);
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
     for spec in std::mem::take(&mut request.networks) {
@@ -72,9 +75,10 @@ pub async fn check(
 pub async fn submit(
     daemon: Shared,
     principal: Principal,
-    SubmitDeployment { name, body: request }: SubmitDeployment,
+    SubmitDeployment { name, body: mut request }: SubmitDeployment,
 ) -> Result<DeployResponse, ApiError> {
     let state = daemon.cluster.state().await?;
+    set_defaults(&state, &name, &mut request);
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, false);
     admission.run(&request).await?;
@@ -102,6 +106,34 @@ pub async fn submit(
     let response =
         DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response };
     Ok(response)
+}
+
+/// Gives each service the name and the labels that `gantry up` would, unless it has them.
+fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
+    let is_release = request.release_source.is_some();
+    for (key, Component { spec, .. }) in &mut request.services {
+        if spec.name.is_empty() {
+            spec.name = gantry_compose::application::service_name(name, key);
+        }
+        spec.labels.entry(LABEL_STACK.to_owned()).or_insert_with(|| name.to_owned());
+        // `compose stop` and `restart` send the stored spec, which may be from `docker stack deploy`. With new labels,
+        // they would need the permission to update it.
+        if !is_release && state.service_named(&spec.name).is_some_and(|old| old.spec.labels == spec.labels) {
+            continue;
+        }
+        spec.labels.entry(LABEL_SERVICE.to_owned()).or_insert_with(|| key.clone());
+        if !spec.labels.contains_key(LABEL_HASH) {
+            let hash = spec_hash(spec);
+            spec.labels.insert(LABEL_HASH.to_owned(), hash);
+        }
+    }
+}
+
+/// Leaves out the registry credentials and the number of replicas, so that changing those changes no label.
+fn spec_hash(spec: &ServiceSpec) -> String {
+    let mut spec = ServiceSpec { mode: ServiceMode::default(), ..spec.clone() };
+    clean(&mut spec);
+    Digest::from_content(&serde_json::to_vec(&spec).unwrap_or_default()).hex()
 }
 
 /// Checks what does not depend on the cluster.
