@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// The maximum length of [`Release::source`], in bytes.
+pub const MAX_SOURCE_LEN: usize = 4096;
+
 /// A release. Its name is `APPLICATION.release-NUMBER`, and its label `com.docker.stack.namespace` names the
 /// application.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -18,7 +18,7 @@ use gantry_model::reference::Reference;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{Component, DeploymentState, LABEL_STACK, is_unchanged};
-use gantry_resources::release::{Release, ReleaseStatus};
+use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseStatus};
 use gantry_resources::{Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -271,10 +271,12 @@ fn request(release: &Release, services: &[Value]) -> DeployRequest {
     let ports = release.services.values().flat_map(ServiceSpec::ports);
     let ports: BTreeSet<i64> =
         ports.map(|port| i64::from(port.published_port)).filter(|port| *port > 0).collect();
+    let mut source = format!("release {}: {}", release.number, release.source);
+    source.truncate(source.floor_char_boundary(MAX_SOURCE_LEN));
     let mut request = DeployRequest {
         prune: true,
         rollback_to: Some(release.number),
-        release_source: Some(format!("release {}: {}", release.number, release.source)),
+        release_source: Some(source),
         ..DeployRequest::default()
     };
     for service in services.iter().filter(|service| !release.services.contains_key(project::key(service))) {

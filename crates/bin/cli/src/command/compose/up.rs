@@ -415,7 +415,9 @@ impl Arguments {
             ..it.clone()
         };
         // Only the whole application is something to roll back to.
-        let is_release = self.services.is_empty() && !self.no_recreate && !self.no_start;
+        let is_whole = self.services.is_empty() && !self.no_recreate && !self.no_start;
+        // A project with only providers has no services, and the managers refuse an empty release.
+        let is_release = is_whole && (!specs.is_empty() || !removed.is_empty());
         let request = DeployRequest {
             services: specs.into_iter().map(component).collect(),
             remove_first: removed.to_vec(),

@@ -30,7 +30,7 @@ use gantry_resources::application::{
     Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Recreate, Write, is_other_mode,
     is_part_of, without_added_labels,
 };
-use gantry_resources::release::Release;
+use gantry_resources::release::{MAX_SOURCE_LEN, Release};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -162,6 +162,14 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
             "Services".to_owned(),
             &format!("a deployment may have at most {MAX_WRITES} objects"),
         );
+    }
+    if let Some(source) = &request.release_source {
+        if source.len() > MAX_SOURCE_LEN {
+            return invalid("ReleaseSource".to_owned(), &format!("expected at most {MAX_SOURCE_LEN} bytes"));
+        }
+        if services.is_empty() && remove_first.is_empty() && remove_last.is_empty() {
+            return invalid("Services".to_owned(), "a release must have or remove at least one service");
+        }
     }
     let mut names: BTreeSet<&String> = remove_first.iter().chain(remove_last).collect();
     for (key, Component { spec, .. }) in services {
