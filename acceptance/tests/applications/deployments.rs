@@ -5,6 +5,7 @@ use acceptance::children::ChildGuard;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
+use serde_json::{Value, json};
 
 pub const CASES: &[Case<Fixture>] = &[
     case("a dry run shows old and new values, but no secret", dry_run),
@@ -13,6 +14,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a release and its image tag expire when a later one succeeds", expiry),
     full("docker stack deploy and gantry up take turns", stack_deploy),
     full("a waiting deployment does not get a config that replaced its own", replaced_config),
+    full("a deployment through the API needs no labels, and can be rolled back", through_api),
 ];
 
 /// Cases for three managers.
@@ -205,4 +207,40 @@ fn stack_deploy(bench: &Fixture) {
     await_privileged("false");
     bench.up(privileged);
     await_privileged("true");
+}
+
+fn through_api(bench: &Fixture) {
+    bench.ensure_swarm();
+    let docker = bench.nodes.docker(1);
+    let submit = |request: Value| docker.call("POST", "gantry/applications/app/deploy", &request);
+    let request = |generation: u64, megabytes: u64| {
+        let limits = json!({"MemoryBytes": megabytes << 20});
+        let template = json!({"ContainerSpec": {"Image": "sample:1"}, "Resources": {"Limits": limits}});
+        json!({"Generation": generation, "ReleaseSource": "test", "Services": {"web": {"Spec": {"TaskTemplate": template}}}})
+    };
+    let assert_limit = |megabytes: u64| {
+        let service = docker.get("services/app_web").expect("the service");
+        assert_eq!(service["Spec"]["TaskTemplate"]["Resources"]["Limits"]["MemoryBytes"], megabytes << 20);
+    };
+    for (generation, megabytes) in [(0, 100), (1, 200)] {
+        submit(request(generation, megabytes)).expect("it is accepted");
+        wait::until("the deployment succeeds", WAIT_TIMEOUT, || {
+            let states = bench.gantry().ok("releases -p app --format {{.State}}");
+            wait::that(states.starts_with("current"), states)
+        });
+        assert_limit(megabytes);
+    }
+    for (refused, reason) in [
+        (request(1, 300), "is at generation 2"),
+        (json!({"Generation": 2, "ReleaseSource": "typo", "Service": {}}), "at least one service"),
+        (json!({"Generation": 2, "ReleaseSource": "x".repeat(4097)}), "at most 4096 bytes"),
+    ] {
+        let error = submit(refused).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+    bench.gantry().ok("rollback -p app");
+    assert_limit(100);
+    docker.ok("service update -d --limit-memory 300m app_web");
+    bench.gantry().ok("rollback -p app");
+    assert_limit(100);
 }

@@ -92,13 +92,15 @@ pub async fn submit(
         changed.join(", "),
         removed.join(", ")
     ));
-    let generation = submission.generation.saturating_add(1);
-    daemon.cluster.deploy(submission).await.map_err(|error| match error.kind {
-        ErrorKind::OutOfSequence => {
-            ApiError::conflict(format!("somebody else is changing the application {name}"))
+    let requested = submission.generation;
+    if let Err(error) = daemon.cluster.deploy(submission).await {
+        if !matches!(error.kind, ErrorKind::OutOfSequence) {
+            return Err(error.into());
         }
-        _ => error.into(),
-    })?;
+        let state = daemon.cluster.state().await?;
+        return Err(out_of_sequence(&state, &name, requested));
+    }
+    let generation = requested.saturating_add(1);
     let state = daemon.cluster.known_state().unwrap_or_default();
     let stored = state.resources().get::<Application>(&name);
     let deployment =
@@ -106,6 +108,21 @@ pub async fn submit(
     let response =
         DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response };
     Ok(response)
+}
+
+/// Says why the leader has refused a deployment with the generation `requested`.
+fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
+    let stored = state.resources().get::<Application>(name);
+    let (current, is_running) =
+        stored.map_or((0, false), |it| (it.status.generation(), it.status.running().is_some()));
+    // If the generation is right, the other deployment has ended since the refusal.
+    ApiError::conflict(if is_running || current == requested {
+        format!("somebody else is changing the application {name}: generation {current} is being deployed")
+    } else {
+        format!(
+            "the application {name} is at generation {current}, but the request has Generation {requested}"
+        )
+    })
 }
 
 /// Gives each service the name and the labels that `gantry up` would, unless it has them.
