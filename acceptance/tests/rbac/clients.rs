@@ -8,6 +8,7 @@ use acceptance::image::{Image, Rootfs};
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
 use acceptance::{fixtures, forky, wait};
+use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -28,6 +29,7 @@ pub const CASES: &[Case<Fixture>] = &[
     ),
     full("root cannot remove a team's label by accident, and nothing inherits it", root_changes),
     full("root's rollback does not give a team the config of another", foreign_config),
+    full("a team cannot repeat the failed follower job of another", foreign_follower),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -324,4 +326,18 @@ fn foreign_config(site: &Fixture) {
     b.ok("config create page /etc/passwd");
     has(&site.cli(1).fails("rollback -p blog").err, &["one of another owner has its name"]);
     a.ok("down -p blog");
+}
+
+fn foreign_follower(site: &Fixture) {
+    let root = site.cli(1);
+    root.ok(&format!("job create --name first -l team=a --schedule @yearly {IMAGE} busybox true"));
+    root.ok(&format!("job create --name second -l team=b --after first {IMAGE} busybox false"));
+    let operator = site.socket("operator", "operator,label=team=a");
+    operator.call("POST", "gantry/jobs/first/run", &Value::Null).expect("a run");
+    wait::until("the follower has failed", WAIT_TIMEOUT, || {
+        let run = site.docker(1).get("gantry/jobs/second/runs/last")?;
+        wait::that(run["State"] == "failed", run.to_string())
+    });
+    let refusal = operator.call("POST", "gantry/jobs/first/run?failed=1", &Value::Null).unwrap_err();
+    has(&refusal, &["operate,kind=job,name=second"]);
 }

@@ -57,6 +57,9 @@ pub enum Request {
     Job {
         name: String,
         action: JobAction,
+        /// The jobs whose runs [`JobAction::RunFailed`] may repeat; `None` for all.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        allowed: Option<Vec<ServiceId>>,
     },
     Launch(Box<Launch>),
     UpdateNode {

@@ -17,8 +17,8 @@ mod graph;
 mod shards;
 mod view;
 
-pub use action::apply;
 pub(crate) use action::run_once;
+pub use action::{apply, runs_to_repeat};
 pub(crate) use due::CLOCK_JUMP_THRESHOLD;
 pub use due::{TimetableError, invalid_schedules, timetable};
 pub use graph::followers;

@@ -93,9 +93,15 @@ impl Cluster {
         self.write(Request::RemoveService { id }).await.map(drop)
     }
 
-    /// Asks something of a job. Returns the runs that this makes or stops.
-    pub async fn ask_job(&self, reference: &str, action: JobAction) -> Result<Vec<RunId>> {
-        match self.write(Request::Job { name: reference.to_owned(), action }).await? {
+    /// Asks something of a job. Returns the runs that this makes or stops. [`JobAction::RunFailed`] is refused if it
+    /// would repeat a run of a job outside `allowed`.
+    pub async fn ask_job(
+        &self,
+        reference: &str,
+        action: JobAction,
+        allowed: Option<Vec<ServiceId>>,
+    ) -> Result<Vec<RunId>> {
+        match self.write(Request::Job { name: reference.to_owned(), action, allowed }).await? {
             Reply::Runs(runs) => Ok(runs),
             _ => Err(unexpected()),
         }

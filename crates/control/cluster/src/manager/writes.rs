@@ -45,7 +45,7 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
             services::update(manager, &id, version, *spec, auth, rollback, trace).await
         }
         Request::RemoveService { id } => services::remove(manager, &id).await,
-        Request::Job { name, action } => services::job_action(manager, &name, action).await,
+        Request::Job { name, action, allowed } => services::job_action(manager, &name, action, allowed).await,
         Request::Launch(wanted) => services::launch(manager, &wanted).await,
         Request::UpdateNode { id, version, spec } => nodes::update(manager, &id, version, spec).await,
         Request::RemoveNode { id, force } => nodes::remove(manager, &id, force).await,

@@ -29,7 +29,7 @@ pub fn apply(
     let runs = match action {
         JobAction::Run => vec![request(&mut draft, &job, |run| run)?],
         JobAction::RunAlone => vec![request(&mut draft, &job, |run| Run { origin: None, ..run })?],
-        JobAction::RunFailed(number) => repeat(&mut draft, &service, number)?,
+        JobAction::RunFailed(number) => repeat(&mut draft, state, &runs_to_repeat(state, name, number)?)?,
         JobAction::Stop(number) => {
             let mut runs = match number {
                 Some(number) => vec![find::run(state, &service, Some(number))?],
@@ -114,21 +114,22 @@ fn request(
     Ok(id)
 }
 
-/// Repeats the topmost runs of a graph that have left their work undone. Those below them follow as usual.
-fn repeat(
-    draft: &mut Draft<'_>,
-    service: &Arc<Service>,
+/// Returns the runs that [`JobAction::RunFailed`] repeats: the topmost ones of a graph that have left their work undone.
+/// They may belong to other jobs than the named one.
+pub fn runs_to_repeat(
+    state: &State,
+    name: &str,
     number: Option<u64>,
-) -> Result<Vec<RunId>, ValidationError> {
-    let state = draft.state.clone();
-    let top = find::run(&state, service, number)?;
+) -> Result<Vec<Arc<Run>>, ValidationError> {
+    let (service, _) = find::job(state, name)?;
+    let top = find::run(state, &service, number)?;
     let is_part =
         |run: &Arc<Run>| top.origin.as_ref().map_or(run.id == top.id, |origin| graph::belongs(run, origin));
-    let services = graph::with_all_followers(&state, service);
+    let services = graph::with_all_followers(state, &service);
     let undone: Vec<(Job<'_>, Arc<Run>)> = services
         .iter()
         .filter_map(|service| {
-            Job::from_service(&state, service).zip(state.runs_of(&service.id).into_iter().rfind(is_part))
+            Job::from_service(state, service).zip(state.runs_of(&service.id).into_iter().rfind(is_part))
         })
         .filter(|(_, run)| run.state.is_failure() || run.state == RunState::Stopped)
         .collect();
@@ -137,13 +138,17 @@ fn repeat(
         return Err(ValidationError::Precondition(reason));
     }
     let is_topmost = |(job, run): &&(Job<'_>, Arc<Run>)| {
-        let leaders = graph::leaders(&state, &run.job, &job.spec);
+        let leaders = graph::leaders(state, &run.job, &job.spec);
         !undone.iter().any(|(_, other)| leaders.contains_key(&other.job))
     };
-    undone
-        .iter()
-        .filter(is_topmost)
-        .map(|(job, old)| request(draft, job, |new| again(job, old, new)))
+    Ok(undone.iter().filter(is_topmost).map(|(_, run)| Arc::clone(run)).collect())
+}
+
+/// Repeats these runs. Those below them follow as usual.
+fn repeat(draft: &mut Draft<'_>, state: &State, runs: &[Arc<Run>]) -> Result<Vec<RunId>, ValidationError> {
+    runs.iter()
+        .filter_map(|old| Some((Job::from_service(state, state.service(&old.job_id)?)?, old)))
+        .map(|(job, old)| request(draft, &job, |new| again(&job, old, new)))
         .collect()
 }
 

@@ -253,6 +253,8 @@ fn a_graph_runs_once_and_goes_on_from_where_it_failed() {
         jobs.each_ref().map(|job| world.states(job).replace("succeeded", "ok")).join(", ")
     };
     assert_eq!(after(&mut world, JobAction::Run), "ok, ok, failed, skipped, ok, ok");
+    let repeated = job::runs_to_repeat(&world.state, "import", None).unwrap();
+    assert_eq!(repeated.iter().map(|run| run.job.as_str()).collect::<Vec<_>>(), ["right"]);
     world.update(&jobs[2], |spec| set_image(spec, "short"));
     assert_eq!(
         after(&mut world, JobAction::RunFailed(None)),

@@ -5,7 +5,7 @@ use crate::daemon::Shared;
 use crate::routing::{Params, Routes};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use gantry_auth::resource::sees_service;
+use gantry_auth::resource::{Resource, sees_service};
 use gantry_auth::{PinnedId, Principal};
 use gantry_cluster::{Cluster, LogMessage, LogMessages};
 use gantry_endpoints::jobs::{
@@ -13,12 +13,13 @@ use gantry_endpoints::jobs::{
     PreviewSchedule, RemoveJob, ResumeJob, RunJob, StopJob,
 };
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
-use gantry_model::id::TaskId;
+use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::job::{Job, JobAction, Run, RunId, RunState, UpcomingTime};
 use gantry_model::service::Service;
 use gantry_planner::schedule::{self, Timetable};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find, job};
+use gantry_rbac::Verb;
 use jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,9 +36,13 @@ pub(super) fn routes() -> Routes {
         .endpoint(inspect)
         .endpoint(remove)
         .endpoint(run)
-        .endpoint(|daemon, id, it: StopJob| apply_action(daemon, id, JobAction::Stop(it.run)))
-        .endpoint(|daemon, id, _: PauseJob| apply_action(daemon, id, JobAction::Pause))
-        .endpoint(|daemon, id, _: ResumeJob| apply_action(daemon, id, JobAction::Resume))
+        .endpoint(|daemon, principal, id, it: StopJob| {
+            apply_action(daemon, principal, id, JobAction::Stop(it.run))
+        })
+        .endpoint(|daemon, principal, id, _: PauseJob| apply_action(daemon, principal, id, JobAction::Pause))
+        .endpoint(|daemon, principal, id, _: ResumeJob| {
+            apply_action(daemon, principal, id, JobAction::Resume)
+        })
         .endpoint(next)
         .endpoint(history)
         .endpoint(inspect_run)
@@ -99,23 +104,59 @@ async fn remove(
     Ok(())
 }
 
-async fn run(daemon: Shared, id: PinnedId, request: RunJob) -> Result<Vec<Run>, ApiError> {
+async fn run(
+    daemon: Shared,
+    principal: Principal,
+    id: PinnedId,
+    request: RunJob,
+) -> Result<Vec<Run>, ApiError> {
     let action = match request {
         RunJob { failed: true, run, .. } => JobAction::RunFailed(run),
         RunJob { alone: true, .. } => JobAction::RunAlone,
         _ => JobAction::Run,
     };
-    apply_action(daemon, id, action).await
+    apply_action(daemon, principal, id, action).await
 }
 
 async fn apply_action(
     daemon: Shared,
+    principal: Principal,
     PinnedId(id): PinnedId,
     action: JobAction,
 ) -> Result<Vec<Run>, ApiError> {
-    let runs = daemon.cluster.ask_job(&id, action).await?;
+    let allowed = match action {
+        JobAction::RunFailed(number) if !principal.is_unlimited() => {
+            let state = daemon.cluster.state().await?;
+            Some(admit_repeat(&principal, &state, &id, number)?)
+        }
+        _ => None,
+    };
+    let runs = daemon.cluster.ask_job(&id, action, allowed).await?;
     let state = daemon.cluster.known_state().unwrap_or_default();
-    Ok(shown(&state, runs.iter().filter_map(|id| state.run(id))))
+    // Whoever may operate a job needs the number of its new run.
+    let is_shown = |run: &&Arc<Run>| run.job_id.as_str() == id || sees_run(&principal, &state, run);
+    Ok(shown(&state, runs.iter().filter_map(|id| state.run(id)).filter(is_shown)))
+}
+
+/// Requires `operate` for each job whose failed run would be repeated, and returns their ids. Followers may belong to
+/// other teams.
+fn admit_repeat(
+    principal: &Principal,
+    state: &State,
+    id: &str,
+    number: Option<u64>,
+) -> Result<Vec<ServiceId>, ApiError> {
+    let runs = job::runs_to_repeat(state, id, number).map_err(refused)?;
+    let mut allowed = Vec::new();
+    for service in runs.iter().filter_map(|run| state.service(&run.job_id)) {
+        principal.require(&Resource::service(service).operation(Verb::Operate))?;
+        allowed.push(service.id.clone());
+    }
+    Ok(allowed)
+}
+
+fn sees_run(principal: &Principal, state: &State, run: &Run) -> bool {
+    state.service(&run.job_id).is_none_or(|job| sees_service(principal, &job.spec))
 }
 
 fn shown<'r>(state: &State, runs: impl Iterator<Item = &'r Arc<Run>>) -> Vec<Run> {
@@ -209,8 +250,7 @@ async fn graph(
 ) -> Result<Vec<Run>, ApiError> {
     let state = daemon.cluster.state().await?;
     let (service, run) = find_run(&state, &id, &run)?;
-    let is_seen =
-        |run: &&Arc<Run>| state.service(&run.job_id).is_none_or(|job| sees_service(&principal, &job.spec));
+    let is_seen = |run: &&Arc<Run>| sees_run(&principal, &state, run);
     Ok(shown(&state, job::related(&state, &service, &run).iter().filter(is_seen)))
 }
 

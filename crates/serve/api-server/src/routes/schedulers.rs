@@ -112,7 +112,7 @@ async fn inspect(
 
 async fn kill(daemon: Shared, KillTask { name: scheduler, task }: KillTask) -> Result<(), ApiError> {
     let (job, _) = offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?;
-    daemon.cluster.ask_job(job.id.as_str(), JobAction::Stop(None)).await?;
+    daemon.cluster.ask_job(job.id.as_str(), JobAction::Stop(None), None).await?;
     Ok(())
 }
 

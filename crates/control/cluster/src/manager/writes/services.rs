@@ -84,6 +84,21 @@ pub async fn launch(manager: &Manager, wanted: &Launch) -> Result<Reply> {
 }
 
 /// Starts, stops, pauses or resumes a job.
-pub async fn job_action(manager: &Manager, name: &str, action: JobAction) -> Result<Reply> {
-    commit(manager, |state| Ok(job::apply(state, name, action, manager.store.now())?)).await.map(Reply::Runs)
+pub async fn job_action(
+    manager: &Manager,
+    name: &str,
+    action: JobAction,
+    allowed: Option<Vec<ServiceId>>,
+) -> Result<Reply> {
+    commit(manager, |state| {
+        // Another job may have failed since the request was authorized.
+        if let (JobAction::RunFailed(number), Some(allowed)) = (action, &allowed)
+            && job::runs_to_repeat(state, name, number)?.iter().any(|run| !allowed.contains(&run.job_id))
+        {
+            return Err(Error::out_of_sequence());
+        }
+        Ok(job::apply(state, name, action, manager.store.now())?)
+    })
+    .await
+    .map(Reply::Runs)
 }
