@@ -30,6 +30,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("root cannot remove a team's label by accident, and nothing inherits it", root_changes),
     full("root's rollback does not give a team the config of another", foreign_config),
     full("a team cannot repeat the failed follower job of another", foreign_follower),
+    full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -340,4 +341,23 @@ fn foreign_follower(site: &Fixture) {
     });
     let refusal = operator.call("POST", "gantry/jobs/first/run?failed=1", &Value::Null).unwrap_err();
     has(&refusal, &["operate,kind=job,name=second"]);
+}
+
+fn hidden_job(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    let job =
+        format!("cron: {{image: '{IMAGE}', environment: [KEY=hunter2], x-gantry: {{schedule: '@yearly'}}}}");
+    for more in [job.as_str(), ""] {
+        let text = format!("name: blog\nservices: {{web: {{image: '{IMAGE}'}}, {more}}}");
+        std::fs::write(&file, text).expect("a file");
+        root.ok(&format!("up --remove-orphans -f {}", file.display()));
+    }
+    let socket = site.socket("services", "all,kind=service");
+    for path in ["gantry/resources/release", "gantry/resources/release/blog.release-1"] {
+        has(&site.docker(1).get(path).expect(path).to_string(), &["hunter2"]);
+        let served = socket.get(path).expect(path).to_string();
+        assert!(served.contains("blog_web") && !served.contains("hunter2"), "{served}");
+    }
+    refused(&root.at(socket.socket()), "rollback -p blog 1", "read,kind=job,name=blog_cron");
+    root.ok("down -p blog");
 }

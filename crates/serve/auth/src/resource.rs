@@ -13,7 +13,7 @@ use gantry_model::task::Task;
 use gantry_model::{job, team};
 use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
-use gantry_resources::Metadata;
+use gantry_resources::{Metadata, RawResource, from_value};
 use http::request::Parts;
 
 /// What the first parameter of a path names.
@@ -128,6 +128,27 @@ fn resource_operation<'r>(verb: Verb, kind: &kinds::Kind, metadata: &'r Metadata
         Kind::Service => Operation::new(verb, Kind::Service, &metadata.name, &metadata.labels),
         other => Operation::on_all(verb, other),
     }
+}
+
+/// A service in a release. In a release of cluster feature version 0, the labels that admission has added may be only
+/// in the metadata.
+pub(crate) fn release_service(release: &Metadata, spec: &ServiceSpec) -> Resource {
+    let mut labels = release.labels.clone();
+    labels.extend(spec.labels.clone());
+    Resource::new(kind_of_service(spec), "", &spec.name, &labels)
+}
+
+/// Removes the services from a release that a principal may not read, and those that do not parse.
+pub fn filter_release(principal: &Principal, release: &mut RawResource) {
+    if principal.is_unlimited() {
+        return;
+    }
+    let metadata = &release.metadata;
+    let Some(services) = release.spec.get_mut("Services").and_then(|it| it.as_object_mut()) else { return };
+    services.retain(|_, spec| {
+        from_value::<ServiceSpec>(spec)
+            .is_ok_and(|spec| principal.may(&release_service(metadata, &spec).operation(Verb::Read)))
+    });
 }
 
 /// Whether a task is in an actor's lists.

@@ -6,7 +6,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::routing::{Input, Params, Routes};
 use futures_util::{StreamExt, stream as streams};
 use gantry_auth::Principal;
-use gantry_auth::resource::{require_for_resource, sees_resource};
+use gantry_auth::resource::{filter_release, require_for_resource, sees_resource};
 use gantry_cluster::ErrorKind;
 use gantry_endpoints::cluster::FinalizeUpgrade;
 use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, PutResource, RemoveResource};
@@ -14,7 +14,8 @@ use gantry_http_server::{ApiError, Reply, stream};
 use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
 use gantry_rbac::Verb;
-use gantry_resources::{KindInfo, RawResource, ResourceKey, WatchEvent};
+use gantry_resources::release::Release;
+use gantry_resources::{KindInfo, RawResource, Resource as _, ResourceKey, WatchEvent};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -45,13 +46,17 @@ impl Selection {
     fn view(&self, principal: &Principal, resource: &RawResource) -> Option<RawResource> {
         let metadata = &resource.metadata;
         let matches = self.filters.exact("name", &metadata.name) && self.filters.labels(&metadata.labels);
-        (matches && sees_resource(principal, self.kind, metadata)).then(|| redacted(self.kind, resource))
+        (matches && sees_resource(principal, self.kind, metadata))
+            .then(|| redacted(principal, self.kind, resource))
     }
 }
 
-fn redacted(kind: &Kind, resource: &RawResource) -> RawResource {
+fn redacted(principal: &Principal, kind: &Kind, resource: &RawResource) -> RawResource {
     let mut resource = resource.clone();
     (kind.redact)(&mut resource.spec);
+    if kind.name == Release::KIND {
+        filter_release(principal, &mut resource);
+    }
     resource
 }
 
@@ -101,7 +106,7 @@ async fn inspect(
     InspectResource { kind, name }: InspectResource,
 ) -> Result<RawResource, ApiError> {
     let (kind, state) = (kinds::find(&kind).map_err(refused)?, state(&daemon).await?);
-    Ok(redacted(kind, find(&principal, Verb::Read, kind, &name, &state)?))
+    Ok(redacted(&principal, kind, find(&principal, Verb::Read, kind, &name, &state)?))
 }
 
 fn find<'s>(

@@ -1,7 +1,7 @@
 //! Permissions for an application as a whole. They are those of its services.
 
 use crate::Principal;
-use crate::resource::Resource;
+use crate::resource::{Resource, release_service};
 use gantry_http_server::ApiError;
 use gantry_model::service::Service;
 use gantry_planner::{State, application};
@@ -36,4 +36,20 @@ pub fn require_to_join(principal: &Principal, state: &State, name: &str) -> Resu
         return Ok(());
     }
     require(principal, state, name, Verb::Update)
+}
+
+/// Requires the permission to read every service of a release. A client is served only the services that it may read,
+/// and its rollback would lack the others.
+pub fn require_release(
+    principal: &Principal,
+    state: &State,
+    name: &str,
+    number: u64,
+) -> Result<(), ApiError> {
+    for release in application::releases(state, name).iter().filter(|release| release.spec.number == number) {
+        for spec in release.spec.services.values() {
+            principal.require(&release_service(release.metadata, spec).operation(Verb::Read))?;
+        }
+    }
+    Ok(())
 }

@@ -261,6 +261,7 @@ impl<'a> Admission<'a> {
         let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
         admission::application::require(self.principal, self.before, self.name, verb)?;
         if let Some(number) = request.rollback_to {
+            admission::application::require_release(self.principal, self.before, self.name, number)?;
             let specs = request.services.values().map(|service| &service.spec);
             references::check_rollback(self.before, self.name, number, specs).map_err(refused)?;
         }
