@@ -2,6 +2,7 @@
 
 use crate::clients::packages as python;
 use crate::rbac::{Fixture, has, refused, succeeds};
+use acceptance::children::ChildGuard;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::docker::{self, Docker};
 use acceptance::image::{Image, Rootfs};
@@ -31,6 +32,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("root's rollback does not give a team the config of another", foreign_config),
     full("a team cannot repeat the failed follower job of another", foreign_follower),
     full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
+    full("a refused command does not cancel the running deployment", refused_cancel),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -360,4 +362,21 @@ fn hidden_job(site: &Fixture) {
     }
     refused(&root.at(socket.socket()), "rollback -p blog 1", "read,kind=job,name=blog_cron");
     root.ok("down -p blog");
+}
+
+fn refused_cancel(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    let write = |more: &str| {
+        let text = format!("name: blog\nservices: {{web: {{image: '{IMAGE}', {more}}}}}");
+        std::fs::write(&file, text).expect("a file");
+    };
+    let [deployer, operator] = ["deployer", "operator"].map(|role| root.at(site.socket(role, role).socket()));
+    write("healthcheck: {test: 'false', start_period: 10m}");
+    let _client = ChildGuard(vec![root.spawn(&format!("up -f {}", file.display()))]);
+    wait::until("the service exists", WAIT_TIMEOUT, || site.docker(1).get("services/blog_web"));
+    write("privileged: true");
+    refused(&deployer, &format!("up --replace -f {}", file.display()), "use,kind=privileged");
+    refused(&operator, "down -p blog", "delete,kind=service");
+    assert_eq!(root.ok("releases -p blog --format {{.State}}"), "deploying");
+    deployer.ok("down -p blog");
 }

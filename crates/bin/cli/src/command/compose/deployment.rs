@@ -95,6 +95,11 @@ impl<'a> Deployments<'a> {
         Ok(self.status().await?.generation())
     }
 
+    /// Whether a deployment is running.
+    pub async fn is_running(&self) -> Result<bool> {
+        Ok(self.status().await?.running().is_some())
+    }
+
     /// Fails if a deployment was submitted after this generation.
     pub async fn require_generation(&self, generation: u64) -> Result<()> {
         match self.status().await?.deployments.pop().filter(|last| last.generation > generation) {

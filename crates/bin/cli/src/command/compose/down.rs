@@ -13,6 +13,7 @@ use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::Project;
 use gantry_compose::application::LABEL_PROJECT;
+use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,6 +67,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         false => IfRunning::Wait,
     };
     let deployments = Deployments::new(&name, is_quiet, context);
+    if if_running == IfRunning::Cancel && deployments.is_running().await? {
+        // A user who may not remove the services must not cancel anything.
+        let services = project::services(&name, context).await?;
+        let remove_last = services.iter().map(|service| service.text("Spec.Name").to_owned()).collect();
+        deployments.check(&DeployRequest { remove_last, ..DeployRequest::default() }).await?;
+    }
     let generation = deployments.idle(if_running).await?;
     let services = match project::services(&name, context).await {
         // This node never ran an application, or has left its swarm since.

@@ -237,7 +237,11 @@ impl Up<'_> {
     /// Checks and submits the deployment. Returns `None` if another one came first.
     async fn submit(&mut self) -> Result<Option<Submitted>> {
         let Self { arguments, deployments, context, .. } = *self;
-        let generation = deployments.idle(arguments.if_running()).await?;
+        let generation = match arguments.if_running() {
+            // A deployment that is refused must not cancel anything.
+            IfRunning::Cancel => deployments.generation().await?,
+            if_running => deployments.idle(if_running).await?,
+        };
         let secret_key = load_secret_key(&self.project, &mut self.facts, deployments).await?;
         let existing = project::services(&self.project.name, context).await?;
         let removed = resources::lost(&self.project, &existing, arguments.remove_orphans);
@@ -249,6 +253,9 @@ impl Up<'_> {
         let plan = deployments.check(&request).await?;
 
         // From here on, things change.
+        if arguments.if_running() == IfRunning::Cancel {
+            deployments.idle(IfRunning::Cancel).await?;
+        }
         if self.project.services.values().any(|service| service.provider.is_some()) {
             provider::provide(&mut self.project, arguments.quiet).await?;
             (application, request) = arguments.request(&self.project, &self.facts, &existing, &removed)?;
