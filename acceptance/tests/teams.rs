@@ -101,7 +101,10 @@ fn applications(nodes: &Nodes) {
     std::fs::write(&file, format!("name: wiki\nservices:\n  web: {service}\n")).expect("a Compose file");
     nodes.cli(1).ok("quota create wiki --memory 100m");
     let refusal = nodes.cli(1).fails(&format!("compose -f {} up -d", file.display())).err;
-    has(&refusal, &["the quota of wiki for memory is 100MiB", "wiki_web asks for 128MiB"]);
+    has(
+        &refusal,
+        &["the quota of wiki for memory is 100MiB", "wiki_web asks for 128MiB", "gantry compose stop"],
+    );
 }
 
 fn shares(nodes: &Nodes) {

@@ -73,6 +73,9 @@ pub enum ValidationError {
     /// The request is valid, but not possible in the cluster's present state.
     #[error("{0}")]
     Precondition(String),
+    /// The services of an owner would ask for more than its quota.
+    #[error("{0}")]
+    QuotaExceeded(String),
     /// The object changed since the client read it.
     #[error("update out of sequence")]
     OutOfSequence,
@@ -90,7 +93,7 @@ impl ValidationError {
             Self::Spec(_) | Self::Ambiguous { .. } | Self::PortInUse { .. } => Kind::InvalidArgument,
             Self::NotFound { .. } | Self::NoSuchResource { .. } => Kind::NotFound,
             Self::NameConflict { .. } => Kind::AlreadyExists,
-            Self::Precondition(_) => Kind::FailedPrecondition,
+            Self::Precondition(_) | Self::QuotaExceeded(_) => Kind::FailedPrecondition,
             Self::OutOfSequence => Kind::OutOfSequence,
         }
     }

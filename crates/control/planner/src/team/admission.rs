@@ -27,12 +27,13 @@ pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) ->
         };
     };
     let old = old.filter(|old| old.task_template.owner == *owner);
-    let reason = too_many(state, quota, wanted, old)
-        .or_else(|| unbounded(state, quota, wanted, old))
-        .or_else(|| too_much(state, quota, wanted, old));
-    reason.map_or(Ok(()), |reason| {
-        Err(ValidationError::Precondition(format!("the quota of {owner} for {reason}")))
-    })
+    let message = |reason: String| format!("the quota of {owner} for {reason}");
+    let error = too_many(state, quota, wanted, old)
+        .map(message)
+        .map(ValidationError::QuotaExceeded)
+        .or_else(|| unbounded(state, quota, wanted, old).map(message).map(ValidationError::Precondition))
+        .or_else(|| too_much(state, quota, wanted, old).map(message).map(ValidationError::QuotaExceeded));
+    error.map_or(Ok(()), Err)
 }
 
 fn too_many(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<String> {

@@ -12,6 +12,7 @@ use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId};
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
+use gantry_planner::validate::ValidationError;
 use gantry_planner::write::{self, Target};
 use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, State, validate};
 use gantry_rbac::{Kind, Verb};
@@ -20,6 +21,18 @@ fn random() -> Result<[u8; 17], ApiError> {
     let mut random = [0; 17];
     getrandom::fill(&mut random).map_err(|error| ApiError::internal(format!("draw an id: {error}")))?;
     Ok(random)
+}
+
+/// Adds a remedy if a quota is exceeded, because the application may fit once all writes are done.
+fn refused_write(error: ValidationError) -> ApiError {
+    let is_quota = matches!(error, ValidationError::QuotaExceeded(_));
+    let mut refusal = refused(error);
+    if is_quota {
+        refusal.message += ". Services are written one at a time, and each write must fit. If the end result fits, first run \
+             `gantry compose stop SERVICE` for those that shrink and `gantry compose rm --stop SERVICE` for those that go away. \
+             A rollback then needs the release number";
+    }
+    refusal
 }
 
 /// The copy of the state, and who writes to it.
@@ -83,7 +96,7 @@ impl<'a> DryRun<'a> {
             None => Target::New(ServiceId::from_random(random()?)),
         };
         let mut service =
-            write::service(&self.state, target, spec, self.daemon.cluster.now()).map_err(refused)?;
+            write::service(&self.state, target, spec, self.daemon.cluster.now()).map_err(refused_write)?;
         let spec = service.spec.clone();
         // The planner does this after a real write: the old ports are free, and the new ones are taken.
         service.endpoint.ports = service.spec.ports().to_vec();
