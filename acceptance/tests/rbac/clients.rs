@@ -33,6 +33,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team cannot repeat the failed follower job of another", foreign_follower),
     full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
     full("a refused command does not cancel the running deployment", refused_cancel),
+    full("a grant for the names of an application's services covers the application", name_scope),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -379,4 +380,20 @@ fn refused_cancel(site: &Fixture) {
     refused(&operator, "down -p blog", "delete,kind=service");
     assert_eq!(root.ok("releases -p blog --format {{.State}}"), "deploying");
     deployer.ok("down -p blog");
+}
+
+fn name_scope(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    std::fs::write(&file, format!("name: blog\nservices: {{web: {{image: '{IMAGE}'}}}}")).expect("a file");
+    let up = format!("up -f {}", file.display());
+    let client = |name: &str, names: &str| {
+        root.at(site.socket(name, &format!("deployer,{names} read,use,create,kind=image")).socket())
+    };
+    refused(&client("narrow", "name=blog_web,name=blog_default"), &up, "read,kind=service,name=blog_*");
+    assert_eq!(root.ok("resource ls -q application"), "");
+    let deployer = client("wide", "name=blog_*,name=blog-*");
+    deployer.ok(&up);
+    assert_eq!(deployer.ok("releases -q -p blog"), "1");
+    deployer.ok("down -p blog");
+    assert_eq!(root.ok("resource ls -q application") + &root.ok("resource ls -q release"), "");
 }

@@ -13,6 +13,7 @@ use gantry_model::task::Task;
 use gantry_model::{job, team};
 use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
+use gantry_resources::application::LABEL_STACK;
 use gantry_resources::{Metadata, RawResource, from_value};
 use http::request::Parts;
 
@@ -104,7 +105,10 @@ pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
 pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
     match kind.rbac {
         Kind::Setting => principal.permissions.reach(Verb::Read, Kind::Setting),
-        _ => principal.may(&resource_operation(Verb::Read, kind, metadata)),
+        Kind::Service => {
+            principal.may(&application_resource(principal, Verb::Read, metadata).operation(Verb::Read))
+        }
+        other => principal.may(&Operation::on_all(Verb::Read, other)),
     }
 }
 
@@ -119,14 +123,25 @@ pub fn require_for_resource(
     if verb == Verb::Read && sees_resource(principal, kind, metadata) {
         return Ok(());
     }
-    principal.require(&resource_operation(verb, kind, metadata))
+    // Resources that stand for services belong to a team. All others affect the whole cluster.
+    match kind.rbac {
+        Kind::Service => principal.require(&application_resource(principal, verb, metadata).operation(verb)),
+        other => principal.require(&Operation::on_all(verb, other)),
+    }
 }
 
-/// Resources that stand for services belong to a team. All others affect the whole cluster.
-fn resource_operation<'r>(verb: Verb, kind: &kinds::Kind, metadata: &'r Metadata) -> Operation<'r> {
-    match kind.rbac {
-        Kind::Service => Operation::new(verb, Kind::Service, &metadata.name, &metadata.labels),
-        other => Operation::on_all(verb, other),
+/// The name that stands for all services of an application. Only a grant that covers every name with this prefix
+/// matches it.
+pub(crate) fn service_pattern(application: &str) -> String {
+    format!("{application}_*")
+}
+
+/// An application or a release. A grant may match either its own name, or the names of the application's services.
+pub(crate) fn application_resource(principal: &Principal, verb: Verb, metadata: &Metadata) -> Resource {
+    let own = Resource::new(Kind::Service, "", &metadata.name, &metadata.labels);
+    match metadata.labels.get(LABEL_STACK) {
+        Some(name) if !principal.may(&own.operation(verb)) => Resource { name: service_pattern(name), ..own },
+        _ => own,
     }
 }
 

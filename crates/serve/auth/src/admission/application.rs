@@ -1,11 +1,12 @@
 //! Permissions for an application as a whole. They are those of its services.
 
 use crate::Principal;
-use crate::resource::{Resource, release_service};
+use crate::resource::{Resource, application_resource, release_service, service_pattern};
 use gantry_http_server::ApiError;
 use gantry_model::service::Service;
 use gantry_planner::{State, application};
-use gantry_rbac::{Kind, Operation, Verb};
+use gantry_rbac::{Kind, Labels, Verb};
+use gantry_resources::Metadata;
 use gantry_resources::application::Application;
 use std::sync::Arc;
 
@@ -22,8 +23,23 @@ pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> 
     }
     let stored = state.resources().get::<Application>(name);
     stored.map_or(Ok(()), |stored| {
-        principal.require(&Operation::new(verb, Kind::Service, name, &stored.metadata.labels))
+        principal.require(&application_resource(principal, verb, stored.metadata).operation(verb))
     })
+}
+
+/// Requires that the creator of an application can read it while it has no services, as at the start of its first
+/// deployment. `service` is one of the admitted services.
+pub fn require_new(principal: &Principal, name: &str, service: &Service) -> Result<(), ApiError> {
+    let metadata =
+        Metadata { name: name.to_owned(), labels: service.spec.labels.clone(), ..Metadata::default() };
+    principal.require(&application_resource(principal, Verb::Read, &metadata).operation(Verb::Read))
+}
+
+/// Requires the permission to create an application without services, and adds the labels that the grant selects.
+pub fn claim(principal: &Principal, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
+    principal
+        .claim(Verb::Create, Kind::Service, name, labels)
+        .or_else(|_| principal.claim(Verb::Create, Kind::Service, &service_pattern(name), labels))
 }
 
 /// Requires the permission to add a service to an application: to update the services that it has. The creator of a

@@ -296,6 +296,11 @@ impl<'a> Admission<'a> {
             self.copy.admit_removal(service).map_err(about(ObjectKind::Service, &service.spec.name))?;
             self.spec.remove_last.push(service.id.clone());
         }
+        if application::services(self.before, self.name).next().is_none()
+            && let Some(service) = application::services(&self.copy.state, self.name).next()
+        {
+            admission::application::require_new(self.principal, self.name, service)?;
+        }
         Ok(())
     }
 
@@ -504,7 +509,7 @@ impl<'a> Admission<'a> {
         let mut labels = common_labels(&services);
         labels.insert(LABEL_STACK.to_owned(), name.to_owned());
         if services.is_empty() && self.before.resources().get::<Application>(name).is_none() {
-            principal.claim(Verb::Create, Kind::Service, name, &mut labels)?;
+            admission::application::claim(principal, name, &mut labels)?;
         }
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
         Ok(Submission { name, labels, generation, user, spec, release, ..Submission::default() })
