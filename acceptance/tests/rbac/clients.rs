@@ -34,6 +34,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
     full("a refused command does not cancel the running deployment", refused_cancel),
     full("a grant for the names of an application's services covers the application", name_scope),
+    full("an operator stops and starts a global service, with a timeout", operator_stops),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -396,4 +397,21 @@ fn name_scope(site: &Fixture) {
     assert_eq!(deployer.ok("releases -q -p blog"), "1");
     deployer.ok("down -p blog");
     assert_eq!(root.ok("resource ls -q application") + &root.ok("resource ls -q release"), "");
+}
+
+fn operator_stops(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    let text = format!("name: blog\nservices: {{web: {{image: '{IMAGE}', deploy: {{mode: global}}}}}}");
+    std::fs::write(&file, text).expect("a file");
+    root.ok(&format!("up -f {}", file.display()));
+    let operator = site.user("olga", "operator");
+    site.settle();
+    refused(&operator, &format!("update --restart always {}", root.ok("ps -q")), "update,kind=container");
+    operator.ok("compose -p blog stop -t 1");
+    wait::until("the container has stopped", WAIT_TIMEOUT, || {
+        wait::that(root.ok("ps -q").is_empty(), "it runs")
+    });
+    operator.ok("compose -p blog start");
+    assert_eq!(root.ok("ps -q").lines().count(), 1);
+    root.ok("down -p blog");
 }

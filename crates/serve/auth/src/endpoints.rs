@@ -59,10 +59,8 @@ const TABLE: &[(&str, Requirement)] = &[
         "* /exec/{id}/start /exec/{id}/resize /gantry/exec/{id}/terminal /exec/{id}/json",
         On(Exec, ResourceParam::Exec),
     ),
-    (
-        "* /containers/{id}/update /containers/{id}/rename /containers/{id}/{alias}",
-        On(Update, ResourceParam::Container),
-    ),
+    ("POST /containers/{id}/update", Handler),
+    ("* /containers/{id}/rename /containers/{id}/{alias}", On(Update, ResourceParam::Container)),
     ("DELETE /containers/{id}", On(Delete, ResourceParam::Container)),
     (
         "GET /images/json /images/search /distribution/{*rest} /gantry/signatures /gantry/artifacts",

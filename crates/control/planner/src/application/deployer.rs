@@ -12,7 +12,7 @@ use crate::resource::Typed;
 use crate::state::State;
 use crate::write::{self, Target};
 use gantry_model::id::{ResourceId, ServiceId};
-use gantry_model::service::{PortConfig, Service, ServiceSpec, UpdateState};
+use gantry_model::service::{PortConfig, STOPPED_CONSTRAINT, Service, ServiceSpec, UpdateState};
 use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
     Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, service_key,
@@ -191,7 +191,7 @@ impl Step<'_> {
         match (&wanted.write, old) {
             (Write::Update(id) | Write::Scale(id), Some(old)) if old.id == *id => {
                 if matches!(wanted.write, Write::Scale(_)) {
-                    spec = ServiceSpec { mode: spec.mode, ..old.spec.clone() };
+                    spec = scaled(&old.spec, &spec);
                 }
                 if !force && is_up_to_date(&self.state, &old.spec, &spec) {
                     self.status.applied.insert(key.to_owned());
@@ -309,6 +309,17 @@ impl Step<'_> {
             self.extend(releases::remove_unused_data(&self.state, &metadata.name, spec));
         }
     }
+}
+
+/// Returns the stored spec with the wanted number of replicas, and with [`STOPPED_CONSTRAINT`] if `wanted` has it.
+fn scaled(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
+    let mut spec = ServiceSpec { mode: wanted.mode, ..stored.clone() };
+    let constraints = &mut spec.task_template.placement.constraints;
+    constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    if wanted.task_template.placement.constraints.iter().any(|constraint| constraint == STOPPED_CONSTRAINT) {
+        constraints.push(STOPPED_CONSTRAINT.to_owned());
+    }
+    spec
 }
 
 fn is_active(state: &State, user: &str) -> bool {

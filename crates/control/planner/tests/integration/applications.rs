@@ -7,8 +7,8 @@ use gantry_model::id::SecretId;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
-    FailureAction, NetworkAttachmentConfig, PortConfig, RestartCondition, Scale, SecretReference, Service,
-    ServiceSpec, UpdateConfig, UpdateOrder,
+    FailureAction, NetworkAttachmentConfig, PortConfig, RestartCondition, STOPPED_CONSTRAINT, Scale,
+    SecretReference, Service, ServiceSpec, UpdateConfig, UpdateOrder,
 };
 use gantry_planner::application::{self, Deployer, Submission, ports, references};
 use gantry_planner::validate::ValidationError;
@@ -655,4 +655,22 @@ fn an_ownership_label_that_the_deployment_lacks_is_no_change() {
     let id = cluster.service("web").unwrap().id.clone();
     cluster.world.update(&id, |spec| spec.labels.extend(labels(&[("team", "a")])));
     assert!(cluster.deploy(single("web:1")).changed.is_empty());
+}
+
+#[test]
+fn a_user_who_may_only_scale_stops_and_starts_a_global_service() {
+    let mut cluster = Cluster::new(2);
+    cluster.deploy([component(global("web"), "web:1", &[])].into());
+    let id = cluster.service("web").unwrap().id.clone();
+    for is_stopped in [true, false] {
+        let (key, mut wanted) = component(global("web"), "web:1", &[]);
+        wanted
+            .spec
+            .task_template
+            .placement
+            .constraints
+            .extend(is_stopped.then(|| STOPPED_CONSTRAINT.to_owned()));
+        cluster.deploy([(key, Component { write: Write::Scale(id.clone()), ..wanted })].into());
+        assert_eq!(cluster.service("web").unwrap().spec.is_stopped(), is_stopped);
+    }
 }

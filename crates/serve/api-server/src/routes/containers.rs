@@ -13,6 +13,7 @@ use crate::routing::{Routes, delete, get, post, put};
 use axum::extract::Path;
 use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
 use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
+use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_engine::{CreateRequest, UpdateRequest};
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
@@ -226,7 +227,7 @@ gantry_model::flatten_fields!(UpdateBody: resources);
 async fn update(
     daemon: Shared,
     principal: Principal,
-    PinnedId(id): PinnedId,
+    Path(reference): Path<String>,
     call: RequestContext,
     JsonWithWarnings(mut body, ignored): JsonWithWarnings<UpdateBody>,
 ) -> Reply {
@@ -234,11 +235,23 @@ async fn update(
         // At that version, an update could not change this limit.
         body.resources.pids_limit = None;
     }
+    let container = daemon.engine.containers.get(&reference)?;
+    let resource = Resource::container(&container);
+    // `gantry compose stop --timeout` sets the timeout first, because the managers stop the container.
+    let is_only_timeout = body.stop_timeout.is_some()
+        && body.restart_policy.is_none()
+        && body.resources == Resources::default();
+    let verb = if is_only_timeout && !principal.may(&resource.operation(Verb::Update)) {
+        Verb::Operate
+    } else {
+        Verb::Update
+    };
+    principal.audit_event.is_about(verb.as_str(), resource.kind.as_str(), &resource.name);
+    principal.require(&resource.operation(verb))?;
     if admission::host::has_priority(&body.resources) {
         principal.require(&Operation::named(Verb::Use, Kind::Privileged, "priority"))?;
     }
     if !principal.is_unlimited() && body.resources != Default::default() {
-        let container = daemon.engine.containers.get(&id)?;
         // Quotas count what the service's spec says.
         if let Some(service) = container.spec.program.labels.get(gantry_executor::LABEL_SERVICE_NAME) {
             return Err(ApiError::denied(format!(
@@ -251,7 +264,7 @@ async fn update(
     let restart = policy.as_ref().map(gantry_api::config::restart_policy).transpose()?;
     let stop_timeout = body.stop_timeout.map(StopTimeout::from_seconds);
     let update = UpdateRequest { resources: body.resources, restart, stop_timeout };
-    let mut warnings = daemon.engine.containers.update(&id, update).await?;
+    let mut warnings = daemon.engine.containers.update(&resource.id, update).await?;
     warnings.extend(ignored);
     stream::json(&WarningsResponse { warnings })
 }

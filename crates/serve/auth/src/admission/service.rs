@@ -11,7 +11,8 @@ use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 use gantry_model::http_ingress::all_labels;
 use gantry_model::job::JobSpec;
 use gantry_model::service::{
-    ContainerSpec, GenericResource, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec,
+    ContainerSpec, GenericResource, NetworkAttachmentConfig, STOPPED_CONSTRAINT, Service, ServiceMode,
+    ServiceSpec,
 };
 use gantry_model::team::{SCHEDULER_LABEL, named_owner};
 use gantry_planner::autoscaler;
@@ -190,15 +191,18 @@ pub async fn roll_back(
     )))
 }
 
-/// Whether an update only scales a service, or replaces its tasks by equal ones.
+/// Whether an update only scales, stops or starts a service, or replaces its tasks by equal ones.
 pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let mut new = new.clone();
+    let (mut old, mut new) = (old.clone(), new.clone());
+    for spec in [&mut old, &mut new] {
+        spec.task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    }
     new.task_template.force_update = old.task_template.force_update;
     new.task_template.copy_derived_fields(&old.task_template);
     if let (ServiceMode::Replicated { .. }, ServiceMode::Replicated { .. }) = (old.mode, new.mode) {
         new.mode = old.mode;
     }
-    new == *old
+    new == old
 }
 
 /// The rights for a task's container go by the container's labels. So it gets those of its service that decide anything.
@@ -388,5 +392,19 @@ mod tests {
         assert!(is_only_operated(&stored, &sent));
         stored.labels.insert("gantry.singleton".to_owned(), "true".to_owned());
         assert!(!is_only_operated(&stored, &sent));
+    }
+
+    #[test]
+    fn stopping_a_global_service_is_the_only_change_of_constraints_that_operates_it() {
+        let global = |constraints: &[&str]| {
+            let mut spec = ServiceSpec { mode: ServiceMode::Global, ..ServiceSpec::default() };
+            spec.task_template.placement.constraints =
+                constraints.iter().map(|it| (*it).to_owned()).collect();
+            spec
+        };
+        let running = global(&["node.role==worker"]);
+        let stopped = global(&["node.role==worker", STOPPED_CONSTRAINT]);
+        assert!(is_only_operated(&running, &stopped) && is_only_operated(&stopped, &running));
+        assert!(!is_only_operated(&running, &global(&[STOPPED_CONSTRAINT])));
     }
 }
