@@ -29,6 +29,7 @@ pub const CASES: &[Case<Fixture>] = &[
         one_application,
     ),
     full("root cannot remove a team's label by accident, and nothing inherits it", root_changes),
+    full("containers keep the team's label when root deploys a file that has it", root_keeps_label),
     full("root's rollback does not give a team the config of another", foreign_config),
     full("a team cannot repeat the failed follower job of another", foreign_follower),
     full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
@@ -312,6 +313,29 @@ fn root_changes(site: &Fixture) {
     write("three", "team=b");
     root.ok(&up);
     assert_eq!((owner().as_str(), team.ok("config ls -q")), ("b", visible));
+    root.ok("down -p blog");
+}
+
+fn root_keeps_label(site: &Fixture) {
+    let (root, file) = (site.cli(1), site.path("compose.yaml"));
+    let team = root.at(site.socket("a", "deployer,label=team=a").socket());
+    let write = |more: &str| {
+        let text = format!("name: blog\nservices: {{web: {{image: '{IMAGE}', {more}}}}}");
+        std::fs::write(&file, text).expect("a file");
+    };
+    let up = format!("up -f {}", file.display());
+    write("");
+    team.ok(&up);
+    write("hostname: second, deploy: {labels: [team=a]}");
+    root.ok(&up);
+    assert_eq!(team.ok("compose -p blog exec -T web cat /etc/hostname"), "second");
+    let container = site.docker(1).ok("ps -q --latest");
+
+    root.ok(&up);
+    assert_eq!(root.ok("releases -q -p blog"), "2\n1");
+    root.ok(&format!("{up} --scale web=2"));
+    let visible = team.ok("ps -q");
+    assert!(visible.lines().count() == 2 && visible.contains(&container), "{container}: {visible}");
     root.ok("down -p blog");
 }
 

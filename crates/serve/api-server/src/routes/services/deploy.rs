@@ -334,6 +334,21 @@ impl<'a> Admission<'a> {
         )))
     }
 
+    /// Keeps the labels that admission has copied from a service to its containers, while the service has them. They are
+    /// not in the Compose files, and for an administrator, admission copies a label only when its value changes.
+    fn keep_container_labels(&self, old: &ServiceSpec, spec: &mut ServiceSpec) {
+        let (Some(old), Some(new)) =
+            (&old.task_template.container_spec, &mut spec.task_template.container_spec)
+        else {
+            return;
+        };
+        for (key, value) in &old.labels {
+            if self.principal.policy.deciding_keys().contains(key) && spec.labels.get(key) == Some(value) {
+                new.labels.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+    }
+
     fn move_ports(&mut self, request: &DeployRequest, removed: &[&'a Service]) -> Result<(), ApiError> {
         let (nothing, specs) =
             (ServiceSpec::default(), request.services.values().map(|service| &service.spec));
@@ -387,6 +402,9 @@ impl<'a> Admission<'a> {
             spec.clone_from(&old.spec);
             clean(spec);
             self.kept.insert(key.to_owned());
+        }
+        if let Some(old) = old {
+            self.keep_container_labels(&old.spec, spec);
         }
         if self.copy.admit(spec, old)? == Verb::Operate
             && let Some(old) = protected
