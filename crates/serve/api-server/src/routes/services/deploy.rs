@@ -125,10 +125,18 @@ fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     })
 }
 
-/// Gives each service the name and the labels that `gantry up` would, unless it has them.
+/// Gives each service the name and the labels that `gantry up` would, unless it has them. In a rollback, those include
+/// the ownership labels of the release: feature version 0 records them only in its metadata.
 fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
     let is_release = request.release_source.is_some();
+    let owner = request.rollback_to.and_then(|number| {
+        let release = application::releases(state, name).into_iter().find(|it| it.spec.number == number)?;
+        Some(ownership::selected(state, &release.metadata.labels))
+    });
     for (key, Component { spec, .. }) in &mut request.services {
+        for (label, value) in owner.iter().flatten() {
+            spec.labels.entry(label.clone()).or_insert_with(|| value.clone());
+        }
         if spec.name.is_empty() {
             spec.name = gantry_compose::application::service_name(name, key);
         }
