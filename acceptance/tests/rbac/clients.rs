@@ -314,6 +314,10 @@ fn root_changes(site: &Fixture) {
     write("three", "team=b");
     root.ok(&up);
     assert_eq!((owner().as_str(), team.ok("config ls -q")), ("b", visible));
+
+    site.socket("b", "deployer,label=team=b");
+    has(&root.fails("rollback -p blog 1").err, &["remove the label team=b from blog_web", "gantry up"]);
+    assert_eq!(owner(), "b");
     root.ok("down -p blog");
 }
 

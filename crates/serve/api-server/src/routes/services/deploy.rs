@@ -292,7 +292,8 @@ impl<'a> Admission<'a> {
         }
         for key in order {
             let wanted = &request.services[key];
-            self.service(key, wanted.clone()).map_err(about(ObjectKind::Service, &wanted.spec.name))?;
+            self.service(key, wanted.clone(), request.rollback_to)
+                .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
             if request.rollback_to.is_some() {
                 self.check_ingress(&self.spec.services[key].spec)
                     .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
@@ -342,6 +343,23 @@ impl<'a> Admission<'a> {
         )))
     }
 
+    /// Refuses a rollback that would return a service, and so its data, to an earlier owner.
+    fn check_owner_is_kept(
+        &self,
+        service: &Service,
+        spec: &ServiceSpec,
+        number: u64,
+    ) -> Result<(), ApiError> {
+        let mut lost = ownership::selected(self.before, &service.spec.labels);
+        lost.retain(|key, value| spec.labels.get(key) != Some(&*value));
+        let Some((key, value)) = lost.pop_first() else { return Ok(()) };
+        Err(ApiError::conflict(format!(
+            "roll back {} to release {number}: it would remove the label {key}={value} from {}, so users whose grants select it would \
+             lose access. Run `gantry up` with the Compose files of that release instead, and put the label into deploy.labels",
+            self.name, spec.name
+        )))
+    }
+
     /// Keeps the labels that admission has copied from a service to its containers, while the service has them. They are
     /// not in the Compose files, and for an administrator, admission copies a label only when its value changes.
     fn keep_container_labels(&self, old: &ServiceSpec, spec: &mut ServiceSpec) {
@@ -385,7 +403,12 @@ impl<'a> Admission<'a> {
         self.copy.write(spec, Some(id)).map(drop)
     }
 
-    fn service(&mut self, key: &str, mut wanted: Component) -> Result<(), ApiError> {
+    fn service(
+        &mut self,
+        key: &str,
+        mut wanted: Component,
+        rollback_to: Option<u64>,
+    ) -> Result<(), ApiError> {
         let spec = &mut wanted.spec;
         let existing = self.existing(&spec.name);
         let old = existing.filter(|old| !is_other_mode(&old.spec, spec));
@@ -420,6 +443,9 @@ impl<'a> Admission<'a> {
             wanted.write = Write::Scale(old.id.clone());
         }
         if let Some(existing) = existing {
+            if let Some(number) = rollback_to {
+                self.check_owner_is_kept(existing, spec, number)?;
+            }
             self.check_access_is_kept(existing, spec)?;
         }
         self.copy.choose_ports(spec, current.as_deref())?;
