@@ -11,8 +11,12 @@ pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
 }
 
 /// Whether a service needs no write. The whole spec is compared, because `docker service update` does not change the
-/// hash label. Only the networks are left to the hash: a stored spec has their ids, and `wanted` may have names.
+/// hash label. Of the networks, it only compares whether there are any: a stored spec has ids where `wanted` may have
+/// names, validation merges duplicates, and Docker's client sorts them by id.
 pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    if has_networks(stored) != has_networks(wanted) {
+        return false;
+    }
     let (stored, mut wanted) = (normalized(without_added_labels(stored, wanted)), normalized(wanted.clone()));
     let ports = wanted.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for (port, chosen) in ports.zip(stored.ports()) {
@@ -22,6 +26,10 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
         }
     }
     stored == wanted
+}
+
+fn has_networks(spec: &ServiceSpec) -> bool {
+    !spec.task_template.networks.is_empty() || spec.networks.as_ref().is_some_and(|it| !it.is_empty())
 }
 
 /// Returns a stored spec without the labels that admission has added for RBAC.
@@ -116,5 +124,13 @@ mod tests {
         };
         assert!(is_unchanged(&stored(8103), &wanted));
         assert!(!is_unchanged(&stored(8104), &wanted));
+    }
+
+    #[test]
+    fn removing_the_last_network_is_a_change_and_merging_duplicates_is_not() {
+        let with = |networks: Value| spec(json!({"TaskTemplate": {"Networks": networks}}));
+        let wanted = with(json!([{"Target": "name"}, {"Target": "id"}]));
+        assert!(is_unchanged(&with(json!([{"Target": "id"}])), &wanted));
+        assert!(!is_unchanged(&with(json!([])), &wanted));
     }
 }
