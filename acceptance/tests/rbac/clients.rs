@@ -461,6 +461,9 @@ fn operator_stops(site: &Fixture) {
     let operator = site.user("olga", "operator");
     site.settle();
     refused(&operator, &format!("update --restart always {}", root.ok("ps -q")), "update,kind=container");
+    for seconds in [-1, 601] {
+        refused(&operator, &format!("compose -p blog stop -t {seconds}"), "update,kind=container");
+    }
     operator.ok("compose -p blog stop -t 1");
     wait::until("the container has stopped", WAIT_TIMEOUT, || {
         wait::that(root.ok("ps -q").is_empty(), "it runs")

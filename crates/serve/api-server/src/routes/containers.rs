@@ -25,6 +25,9 @@ use serde::{Deserialize, Serialize};
 pub(super) use lifecycle::size as lifecycle_size;
 pub(super) use view::{STORAGE_DRIVER, summary};
 
+/// The longest stop timeout, in seconds, that `operate` may set. A longer one could keep others from stopping a container.
+const MAX_OPERATOR_STOP_TIMEOUT: i64 = 600;
+
 /// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -238,9 +241,10 @@ async fn update(
     let container = daemon.engine.containers.get(&reference)?;
     let resource = Resource::container(&container);
     // `gantry compose stop --timeout` sets the timeout first, because the managers stop the container.
-    let is_only_timeout = body.stop_timeout.is_some()
-        && body.restart_policy.is_none()
-        && body.resources == Resources::default();
+    let is_only_timeout =
+        body.stop_timeout.is_some_and(|seconds| (0..=MAX_OPERATOR_STOP_TIMEOUT).contains(&seconds))
+            && body.restart_policy.is_none()
+            && body.resources == Resources::default();
     let verb = if is_only_timeout && !principal.may(&resource.operation(Verb::Update)) {
         Verb::Operate
     } else {
