@@ -338,8 +338,8 @@ impl<'a> Admission<'a> {
         let name = &spec.name;
         Err(ApiError::conflict(format!(
             "the deployment would remove the label {key}={value} from {name}, so users whose grants select it would lose access. \
-             Deploy as one of those users, put the label into the Compose file on the service (deploy.labels) and on its secrets, \
-             configs, volumes and new networks, or remove it with `gantry service update --label-rm {key} {name}`"
+             Deploy as one of those users, put the label into the Compose file on the service (deploy.labels) and on the \
+             objects that it uses (see docs/rights.md), or remove it with `gantry service update --label-rm {key} {name}`"
         )))
     }
 
