@@ -230,7 +230,8 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
     has(&deploy(&paula, &service("")), &["exit status 0"]);
     let spec = || site.docker(1).ok("service inspect shop_web");
     has(&spec(), &[r#""team": "a""#]);
-    has(&deploy(&admin, &service(&format!("env_file: {variables}"))), &["exit status 0"]);
+    let of_admin = service(&format!("env_file: {variables}, deploy: {{labels: {{team: a}}}}"));
+    has(&deploy(&admin, &of_admin), &["exit status 0"]);
     has(&spec(), &["sesame"]);
     web.has_left(&[
         "paula up application shop done",

@@ -187,7 +187,9 @@ fn cells(site: &Fixture) {
             assert!(![0, 401].contains(&reply.status), "{request:?}: {reply:?}");
             reply
         };
-        let is_refused = |reply: &Response| reply.body.contains("permission denied");
+        let is_refused = |reply: &Response| {
+            ["permission denied", r#""Allowed":false"#].iter().any(|it| reply.body.contains(it))
+        };
         let allowed = tokens.each_ref().map(|token| !is_refused(&ask(token)));
         let from = ROLES.iter().position(|role| role == first).expect("a role");
         assert_eq!(allowed, [0, 1, 2, 3].map(|role| role >= from), "{verb} {kind} for {ROLES:?}");
