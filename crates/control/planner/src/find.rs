@@ -28,7 +28,7 @@ pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, Arc<JobSpec>), Va
     let spec = state.labels(&service.id).job.clone().ok_or_else(|| {
         ValidationError::Precondition(format!("{} is a service, but no job", service.spec.name))
     })?;
-    Ok((service, spec.map_err(ValidationError::Spec)?))
+    Ok((service, spec.map_err(|error| ValidationError::Spec(error.to_string()))?))
 }
 
 /// Finds a run of a job. Without a number it is the newest that has had its turn, or else the newest.

@@ -9,13 +9,17 @@ use crate::autoscaler::Policy;
 use gantry_model::function::Function;
 use gantry_model::job::{Dependency, JobSpec};
 use gantry_model::service::ServiceSpec;
+use std::error::Error;
 use std::sync::Arc;
 
-/// One group of labels: `None` if the service has none of them, and otherwise their value or the parser's message.
-pub type Setting<T> = Option<Result<Arc<T>, String>>;
+/// One group of labels: `None` if the service has none of them, and otherwise their value or the parser's error.
+pub type Setting<T> = Option<Result<Arc<T>, Arc<ParseError>>>;
+
+/// The error of one of the parsers. It is only reported, so its type does not matter.
+pub type ParseError = dyn Error + Send + Sync;
 
 /// The settings in the labels of a service and of its containers.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub struct ParsedLabels {
     /// `gantry.job.*`.
     pub job: Setting<JobSpec>,
@@ -36,7 +40,8 @@ impl ParsedLabels {
             autoscaling: setting(Policy::from_spec(spec)),
             function: setting(Function::from_spec(spec)),
         };
-        (labels != NO_LABELS).then(|| Arc::new(labels))
+        (labels.job.is_some() || labels.autoscaling.is_some() || labels.function.is_some())
+            .then(|| Arc::new(labels))
     }
 
     /// Returns the job settings, unless the service is not a job or they do not parse.
@@ -61,15 +66,15 @@ impl ParsedLabels {
     }
 
     /// Returns the first error, if any labels do not parse.
-    pub(crate) fn error(&self) -> Option<&str> {
+    pub(crate) fn error(&self) -> Option<&ParseError> {
         error(&self.job).or(error(&self.autoscaling)).or(error(&self.function))
     }
 }
 
-fn setting<T>(parsed: Result<Option<T>, impl ToString>) -> Setting<T> {
-    Some(parsed.transpose()?.map(Arc::new).map_err(|error| error.to_string()))
+fn setting<T>(parsed: Result<Option<T>, impl Error + Send + Sync + 'static>) -> Setting<T> {
+    Some(parsed.transpose()?.map(Arc::new).map_err(|error| Arc::new(error) as _))
 }
 
-fn error<T>(setting: &Setting<T>) -> Option<&str> {
-    setting.as_ref()?.as_ref().err().map(String::as_str)
+fn error<T>(setting: &Setting<T>) -> Option<&ParseError> {
+    setting.as_ref()?.as_ref().err().map(Arc::as_ref)
 }

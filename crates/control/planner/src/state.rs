@@ -151,7 +151,7 @@ impl State {
     }
 
     /// Returns the services whose labels do not parse, each with its first error.
-    pub fn invalid_labels(&self) -> impl Iterator<Item = (&Arc<Service>, &str)> {
+    pub fn invalid_labels(&self) -> impl Iterator<Item = (&Arc<Service>, &crate::labels::ParseError)> {
         let services = self.services.listed(Some(&self.indexes.invalid_labels));
         services.filter_map(|service| Some((service, self.labels(&service.id).error()?)))
     }

@@ -93,7 +93,7 @@ fn braced<'t>(text: &'t str, inside: &'t str, budget: &Budget) -> Result<(Segmen
     };
     let end = match closing(text) {
         Ok(end) => Some(end),
-        Err(line) => {
+        Err(Unclosed(line)) => {
             budget.write(line)?;
             line.rfind('}')
         }
@@ -108,7 +108,7 @@ fn braced<'t>(text: &'t str, inside: &'t str, budget: &Budget) -> Result<(Segmen
 
 /// The brace that closes the first one, or the line without it: a variable ends in the line in which it
 /// begins. The character behind an opening brace does not count.
-fn closing(text: &str) -> Result<usize, &str> {
+fn closing(text: &str) -> Result<usize, Unclosed<'_>> {
     let mut open = 0;
     let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
@@ -123,12 +123,15 @@ fn closing(text: &str) -> Result<usize, &str> {
                     return Ok(at);
                 }
             }
-            b'\n' => return Err(&text[..at]),
+            b'\n' => return Err(Unclosed(&text[..at])),
             _ => {}
         }
     }
-    Err(text)
+    Err(Unclosed(text))
 }
+
+/// A line in which a brace is not closed.
+struct Unclosed<'t>(&'t str);
 
 /// Replaces all variables of a template.
 pub fn substitute(text: &str, scope: &Scope) -> Result<String, TemplateError> {

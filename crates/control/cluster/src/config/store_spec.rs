@@ -20,7 +20,7 @@ pub(crate) struct Address {
 
 impl Address {
     /// The address of the etcd; `None` for the embedded store.
-    pub(crate) fn of(spec: &StoreSpec) -> Result<Option<Address>> {
+    pub(crate) fn parse(spec: &StoreSpec) -> Result<Option<Address>> {
         if spec.is_embedded() {
             return match *spec == (StoreSpec { url: spec.url.clone(), ..StoreSpec::default() }) {
                 true => Ok(None),
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn address(url: &str) -> Result<Option<Address>> {
-        Address::of(&StoreSpec { url: url.into(), ..StoreSpec::default() })
+        Address::parse(&StoreSpec { url: url.into(), ..StoreSpec::default() })
     }
 
     #[test]

@@ -85,7 +85,7 @@ impl Connection {
 impl Client {
     /// A client that connects on its first use.
     pub fn new(spec: &StoreSpec) -> Result<Self> {
-        let address = Address::of(spec)?.ok_or_else(|| Error::invalid("the embedded store is no etcd"))?;
+        let address = Address::parse(spec)?.ok_or_else(|| Error::invalid("the embedded store is no etcd"))?;
         let tls = address.tls.then(|| tls::config(spec)).transpose()?;
         Ok(Self { shared: Arc::new(Shared { spec: spec.clone(), address, tls, last: Mutex::default() }) })
     }

@@ -320,15 +320,14 @@ async fn compact(raft: &Raft) {
     let Some(applied) = raft.metrics().borrow_watched().last_applied else { return };
     let waits = raft.wait(Some(Duration::from_secs(60)));
     let done = async {
-        raft.trigger().snapshot().await.map_err(|e| chain(&e))?;
-        let there = waits.metrics(|metrics| metrics.snapshot >= Some(applied), "snapshot");
-        there.await.map_err(|e| chain(&e))?;
-        raft.trigger().purge_log(applied.index()).await.map_err(|e| chain(&e))?;
-        let gone = waits.metrics(|metrics| metrics.purged >= Some(applied), "purge");
-        gone.await.map(drop).map_err(|e| chain(&e))
+        raft.trigger().snapshot().await?;
+        waits.metrics(|metrics| metrics.snapshot >= Some(applied), "snapshot").await?;
+        raft.trigger().purge_log(applied.index()).await?;
+        waits.metrics(|metrics| metrics.purged >= Some(applied), "purge").await?;
+        Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
     };
-    if let Err::<_, String>(error) = done.await {
-        tracing::warn!(%error, "the Raft log is not made smaller");
+    if let Err(error) = done.await {
+        tracing::warn!(error = chain(&*error), "the Raft log is not made smaller");
     }
 }
 

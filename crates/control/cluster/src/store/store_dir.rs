@@ -42,7 +42,7 @@ pub struct Description {
 impl Description {
     /// The store that a user names. Its generation is not known yet.
     pub fn asked(spec: &StoreSpec, key: StoreKey) -> Result<Self> {
-        Ok(Self { generation: 0, etcd: Address::of(spec)?.map(|_| Access { spec: spec.clone(), key }) })
+        Ok(Self { generation: 0, etcd: Address::parse(spec)?.map(|_| Access { spec: spec.clone(), key }) })
     }
 
     /// The same place, for the generation that begins with this seed.

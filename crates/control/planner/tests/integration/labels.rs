@@ -46,14 +46,14 @@ fn parsed_labels_follow_create_update_snapshot_and_remove() {
     assert_eq!(job::followers(&world.state, "import").len(), 1);
 
     world.update(&id, |spec| spec.labels = [("gantry.function".into(), "cgi".into())].into());
-    assert_eq!(world.state.labels(&id).job, None);
+    assert!(world.state.labels(&id).job.is_none());
     assert!(matches!(world.state.labels(&id).function, Some(Ok(_))));
 
     world.remove(&id);
-    assert_eq!(world.state.labels(&id).function, None);
+    assert!(world.state.labels(&id).function.is_none());
     // This service gets the handle of the removed one.
     let plain = world.create(replicated("web", 1));
-    assert_eq!(world.state.labels(&plain).function, None);
+    assert!(world.state.labels(&plain).function.is_none());
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {
 }
 
 fn invalid_services(state: &State) -> impl Iterator<Item = Alert> {
-    let labels = state.invalid_labels().map(|(service, error)| (service, error.to_owned()));
+    let labels = state.invalid_labels().map(|(service, error)| (service, error.to_string()));
     labels.chain(invalid_schedules(state)).take(MAX_JOB_ALERTS).map(|(service, error)| {
         let name = &service.spec.name;
         let summary = format!("The stored labels of service {name} are invalid: {error}.");
