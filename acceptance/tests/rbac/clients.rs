@@ -331,10 +331,12 @@ fn root_keeps_label(site: &Fixture) {
     let up = format!("up -f {}", file.display());
     write("");
     team.ok(&up);
-    write("hostname: second, deploy: {labels: [team=a]}");
+    // `ps` lists the containers of one node.
+    write("hostname: second, deploy: {labels: [team=a], placement: {constraints: [node.hostname == node1]}}");
     root.ok(&up);
     assert_eq!(team.ok("compose -p blog exec -T web cat /etc/hostname"), "second");
     let container = site.docker(1).ok("ps -q --latest");
+    assert!(!container.is_empty());
 
     root.ok(&up);
     assert_eq!(root.ok("releases -q -p blog"), "2\n1");
