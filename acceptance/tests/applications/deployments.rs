@@ -15,6 +15,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("docker stack deploy and gantry up take turns", stack_deploy),
     full("a waiting deployment does not get a config that replaced its own", replaced_config),
     full("a deployment through the API needs no labels, and can be rolled back", through_api),
+    full("an external object is not found by a prefix of its id", external_names_are_exact),
 ];
 
 /// Cases for three managers.
@@ -244,4 +245,37 @@ fn through_api(bench: &Fixture) {
     docker.ok("service update -d --limit-memory 300m app_web");
     bench.gantry().ok("rollback -p app");
     assert_limit(100);
+}
+
+fn external_names_are_exact(bench: &Fixture) {
+    bench.ensure_swarm();
+    let docker = bench.nodes.docker(1);
+    let word = bench.write("word", "secret").display().to_string();
+    for (kind, create) in [
+        ("network", "network create -d overlay shared".to_owned()),
+        ("secret", format!("secret create shared {word}")),
+        ("config", format!("config create shared {word}")),
+    ] {
+        let prefix = &docker.ok(&create)[..6];
+        let file = format!(
+            "services: {{web: {{image: 'sample:1', {kind}s: [x]}}}}\n{kind}s: {{x: {{name: '{prefix}', external: true}}}}"
+        );
+        let file = bench.write("external.yaml", &file).display().to_string();
+        let answer = bench.gantry().try_run(["up", "-p", "app", "-f", &file]);
+        assert!(
+            answer.code == 1 && answer.err.contains(&format!("there is no {kind} {prefix}")),
+            "{answer:?}"
+        );
+
+        let mut template = json!({"ContainerSpec": {"Image": "sample:1"}});
+        match kind {
+            "network" => template["Networks"] = json!([{"Target": prefix}]),
+            "secret" => template["ContainerSpec"]["Secrets"] = json!([{"SecretName": prefix}]),
+            _ => template["ContainerSpec"]["Configs"] = json!([{"ConfigName": prefix}]),
+        }
+        let request = json!({"Services": {"web": {"Spec": {"TaskTemplate": template}}}});
+        let error = docker.call("POST", "gantry/applications/app/deploy", &request).unwrap_err();
+        assert!(error.contains("not found") && error.contains(prefix), "{error}");
+        docker.ok(&format!("{kind} rm shared"));
+    }
 }

@@ -43,8 +43,8 @@ fn wrong_files(bench: &Fixture) {
             "services.b.gpus: could not select",
         ),
         (
-            "services: {a: {image: sample:1, networks: [no_net]}}\nnetworks: {no_net: {external: true}}",
-            "there is no network no_net",
+            "services: {a: {image: sample:1, networks: [n]}}\nnetworks: {n: {external: true}}",
+            "there is no network n",
         ),
         (
             "services: {a: {image: sample:1, secrets: [s]}}\nsecrets: {s: {file: ./none}}",

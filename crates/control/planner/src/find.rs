@@ -1,4 +1,7 @@
-//! Finding objects in the way that clients name them: by id, by name, or by a unique prefix of an id.
+//! Finds objects in the way that clients name them: by id, by name, or by a unique prefix of an id.
+//!
+//! A reference in a spec is resolved exactly instead, so that a missing object is never replaced by one whose id
+//! happens to begin with its name.
 
 use crate::error::ValidationError;
 use crate::object::ClusterNetwork;
@@ -7,7 +10,7 @@ use crate::table::{Keyed, Table};
 use gantry_model::job::{JobSpec, Run, RunId, RunState};
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
-use gantry_model::service::Service;
+use gantry_model::service::{ConfigReference, SecretReference, Service};
 use gantry_model::task::Task;
 use std::sync::Arc;
 
@@ -67,6 +70,45 @@ pub fn secret(state: &State, name: &str) -> Result<Arc<Secret>, ValidationError>
 /// Finds a config.
 pub fn config(state: &State, name: &str) -> Result<Arc<Config>, ValidationError> {
     find("config", state.configs(), name, |config| config.spec.name == name)
+}
+
+/// Finds the network that has exactly this id or name.
+pub fn exact_network<'s>(state: &'s State, name: &str) -> Result<&'s Arc<ClusterNetwork>, ValidationError> {
+    let found = state.networks().get(name).or_else(|| state.network_named(name));
+    found.ok_or_else(|| ValidationError::NotFound { kind: "network", name: name.to_owned() })
+}
+
+/// Finds the secret of a reference: by its id if it has one, and otherwise by its name.
+pub fn referenced_secret<'s>(
+    state: &'s State,
+    reference: &SecretReference,
+) -> Result<&'s Arc<Secret>, ValidationError> {
+    let SecretReference { secret_id: id, secret_name: name, .. } = reference;
+    referenced("secret", state.secrets(), id.as_str(), name, |secret| &secret.spec.name)
+}
+
+/// Finds the config of a reference: by its id if it has one, and otherwise by its name.
+pub fn referenced_config<'s>(
+    state: &'s State,
+    reference: &ConfigReference,
+) -> Result<&'s Arc<Config>, ValidationError> {
+    let ConfigReference { config_id: id, config_name: name, .. } = reference;
+    referenced("config", state.configs(), id.as_str(), name, |config| &config.spec.name)
+}
+
+fn referenced<'s, T: Keyed>(
+    kind: &str,
+    table: &'s Table<T>,
+    id: &str,
+    name: &str,
+    name_of: fn(&T) -> &String,
+) -> Result<&'s Arc<T>, ValidationError> {
+    let (found, asked) = if id.is_empty() {
+        (table.iter().find(|object| name_of(object) == name), name)
+    } else {
+        (table.get(id), id)
+    };
+    found.ok_or_else(|| ValidationError::Spec(format!("{kind} not found: {asked}")))
 }
 
 /// Finds a task, also by the name of its container.

@@ -1,14 +1,14 @@
 //! The networks, secrets and configs that a service spec refers to.
 //!
 //! Admission decides about the object that has a name at that moment. Later, the name may belong to another team's
-//! object, or be a prefix of its id. So a deployment stores ids, and the names in a release are checked again.
+//! object. So a deployment stores ids, and the names in a release are checked again.
 
 use super::{ownership, releases};
 use crate::allocator::is_of_node;
 use crate::error::ValidationError;
 use crate::find;
 use crate::state::State;
-use gantry_model::service::{ConfigReference, SecretReference, ServiceSpec};
+use gantry_model::service::{NetworkAttachmentConfig, ServiceSpec};
 use gantry_model::time::Time;
 use gantry_rbac::Labels;
 use std::collections::BTreeSet;
@@ -20,40 +20,40 @@ pub fn pin(state: &State, spec: &mut ServiceSpec) {
     }
     let Some(container) = &mut spec.task_template.container_spec else { return };
     for secret in &mut container.secrets {
-        if let Ok(found) = find::secret(state, id_or_name(secret.secret_id.as_str(), &secret.secret_name)) {
+        if let Ok(found) = find::referenced_secret(state, secret) {
             secret.secret_id = found.id.clone();
         }
     }
     for config in &mut container.configs {
-        if let Ok(found) = find::config(state, id_or_name(config.config_id.as_str(), &config.config_name)) {
+        if let Ok(found) = find::referenced_config(state, config) {
             config.config_id = found.id.clone();
         }
     }
 }
 
-/// Checks that everything that [`pin`] has resolved still exists. Validation would also accept an object that has the
+/// Checks that each network exists under exactly its name or id. Like Docker, validation also accepts a prefix of an id.
+///
+/// # Errors
+///
+/// Names the first network that does not exist.
+pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
+    cluster_networks(spec).try_for_each(|target| find::exact_network(state, target).map(drop))
+}
+
+/// Checks that the networks that [`pin`] has resolved still exist. Validation would also accept a network that has the
 /// id as its name.
 pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
-    let require = |kind: &str, id: &str, exists: bool| {
-        if exists { Ok(()) } else { Err(ValidationError::Spec(format!("{kind} not found: {id}"))) }
-    };
-    for id in targets(spec).filter(|target| !is_of_node(target)) {
-        require("network", id, state.networks().contains(id))?;
+    match cluster_networks(spec).find(|id| !state.networks().contains(id)) {
+        Some(id) => Err(ValidationError::Spec(format!("network not found: {id}"))),
+        None => Ok(()),
     }
-    let Some(container) = &spec.task_template.container_spec else { return Ok(()) };
-    for SecretReference { secret_id: id, .. } in &container.secrets {
-        require("secret", id.as_str(), state.secret(id).is_some())?;
-    }
-    for ConfigReference { config_id: id, .. } in &container.configs {
-        require("config", id.as_str(), state.config(id).is_some())?;
-    }
-    Ok(())
 }
 
 /// Whether two specs join the same networks, by name or by id.
 pub(super) fn has_same_networks(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let ids =
-        |spec: &ServiceSpec| targets(spec).map(|target| network_id(state, target)).collect::<BTreeSet<_>>();
+    let ids = |spec: &ServiceSpec| {
+        attachments(spec).map(|it| network_id(state, &it.target)).collect::<BTreeSet<_>>()
+    };
     ids(one) == ids(other)
 }
 
@@ -88,7 +88,7 @@ pub fn check_rollback<'s>(
                 Some(found) if found.created_at.is_some_and(|time| Some(time.timestamp()) <= released_at) => {
                     continue;
                 }
-                Some(found) if ownership::owns(&owner, &found.labels) => continue,
+                Some(found) if ownership::owns(&owner, found.labels) => continue,
                 Some(_) => "was removed, and one of another owner has its name now",
             };
             return Err(ValidationError::Precondition(format!(
@@ -100,50 +100,44 @@ pub fn check_rollback<'s>(
 }
 
 /// An object that a spec refers to.
-struct Found {
-    labels: Labels,
+struct Found<'s> {
+    labels: &'s Labels,
     created_at: Option<Time>,
 }
 
-/// Returns the kind and name of each reference, and the object that has exactly this id or name.
-fn resolve<'s>(state: &State, spec: &'s ServiceSpec) -> Vec<(&'static str, &'s str, Option<Found>)> {
+/// Returns the kind and name of each reference, and its object.
+fn resolve<'s>(state: &'s State, spec: &'s ServiceSpec) -> Vec<(&'static str, &'s str, Option<Found<'s>>)> {
     let mut all = Vec::new();
-    for target in targets(spec).filter(|target| !is_of_node(target)) {
-        let found = find::network(state, target).ok();
-        let found = found.filter(|it| it.network.id.as_str() == target || it.network.spec.name == target);
-        let found = found.map(|it| Found {
-            labels: it.network.spec.labels.clone(),
-            created_at: it.network.created.parse().ok(),
-        });
+    for target in cluster_networks(spec) {
+        let found = find::exact_network(state, target)
+            .ok()
+            .map(|it| Found { labels: &it.network.spec.labels, created_at: it.network.created.parse().ok() });
         all.push(("network", target, found));
     }
     let Some(container) = &spec.task_template.container_spec else { return all };
-    for SecretReference { secret_id: id, secret_name: name, .. } in &container.secrets {
-        let found = find::secret(state, id_or_name(id.as_str(), name)).ok();
-        let found = found.filter(|it| if id.is_empty() { it.spec.name == *name } else { it.id == *id });
-        let found = found.map(|it| Found { labels: it.spec.labels.clone(), created_at: it.created_at });
-        all.push(("secret", name.as_str(), found));
+    for secret in &container.secrets {
+        let found = find::referenced_secret(state, secret).ok();
+        let found = found.map(|it| Found { labels: &it.spec.labels, created_at: it.created_at });
+        all.push(("secret", secret.secret_name.as_str(), found));
     }
-    for ConfigReference { config_id: id, config_name: name, .. } in &container.configs {
-        let found = find::config(state, id_or_name(id.as_str(), name)).ok();
-        let found = found.filter(|it| if id.is_empty() { it.spec.name == *name } else { it.id == *id });
-        let found = found.map(|it| Found { labels: it.spec.labels.clone(), created_at: it.created_at });
-        all.push(("config", name.as_str(), found));
+    for config in &container.configs {
+        let found = find::referenced_config(state, config).ok();
+        let found = found.map(|it| Found { labels: &it.spec.labels, created_at: it.created_at });
+        all.push(("config", config.config_name.as_str(), found));
     }
     all
 }
 
-fn targets(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let networks = spec.task_template.networks.iter().chain(spec.networks.iter().flatten());
-    networks.map(|network| network.target.as_str())
+fn cluster_networks(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    attachments(spec).map(|network| network.target.as_str()).filter(|target| !is_of_node(target))
+}
+
+fn attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachmentConfig> {
+    spec.task_template.networks.iter().chain(spec.networks.iter().flatten())
 }
 
 /// A network of the node, or one that does not exist, keeps its name.
 fn network_id(state: &State, target: &str) -> String {
-    let found = find::network(state, target).ok().filter(|_| !is_of_node(target));
+    let found = find::exact_network(state, target).ok().filter(|_| !is_of_node(target));
     found.map_or_else(|| target.to_owned(), |found| found.network.id.to_string())
-}
-
-fn id_or_name<'s>(id: &'s str, name: &'s str) -> &'s str {
-    if id.is_empty() { name } else { id }
 }

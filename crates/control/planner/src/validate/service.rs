@@ -304,13 +304,7 @@ fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) ->
 fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), ValidationError> {
     let mut targets: HashMap<String, String> = HashMap::new();
     for reference in &mut container.secrets {
-        let asked = if reference.secret_id.is_empty() {
-            &reference.secret_name
-        } else {
-            reference.secret_id.as_str()
-        };
-        let found = find::secret(state, asked)
-            .map_err(|_| ValidationError::Spec(format!("secret not found: {asked}")))?;
+        let found = find::referenced_secret(state, reference)?;
         reference.secret_id = found.id.clone();
         reference.secret_name.clone_from(&found.spec.name);
         let target = match &reference.file {
@@ -333,13 +327,7 @@ fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), Val
 fn check_configs(state: &State, container: &mut ContainerSpec) -> Result<(), ValidationError> {
     let mut targets: HashMap<String, String> = HashMap::new();
     for reference in &mut container.configs {
-        let asked = if reference.config_id.is_empty() {
-            &reference.config_name
-        } else {
-            reference.config_id.as_str()
-        };
-        let found = find::config(state, asked)
-            .map_err(|_| ValidationError::Spec(format!("config not found: {asked}")))?;
+        let found = find::referenced_config(state, reference)?;
         reference.config_id = found.id.clone();
         reference.config_name.clone_from(&found.spec.name);
         let target = match (&reference.file, &reference.runtime) {

@@ -364,16 +364,13 @@ fn join(
 
 /// Demands the secrets and configs, and writes their ids in.
 fn data(principal: &Principal, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
-    let either = |id: &str, name: &str| if id.is_empty() { name.to_owned() } else { id.to_owned() };
     for reference in &mut container.secrets {
-        let secret = find::secret(state, &either(reference.secret_id.as_str(), &reference.secret_name))
-            .map_err(refused)?;
+        let secret = find::referenced_secret(state, reference).map_err(refused)?;
         principal.require(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Use))?;
         reference.secret_id = secret.id.clone();
     }
     for reference in &mut container.configs {
-        let config = find::config(state, &either(reference.config_id.as_str(), &reference.config_name))
-            .map_err(refused)?;
+        let config = find::referenced_config(state, reference).map_err(refused)?;
         principal.require(&Resource::data(Kind::Config, "", &config.spec).operation(Verb::Use))?;
         reference.config_id = config.id.clone();
     }

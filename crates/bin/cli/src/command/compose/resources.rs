@@ -41,15 +41,18 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
         if kind == "volumes" && is_elsewhere(&path, context).await {
             continue;
         }
-        match context.client.get::<Value>(path).await {
-            Err(error) if error.is_not_found() => {
-                let noun = kind.trim_end_matches('s');
-                let hint = format!("it is external, so make it first with `gantry {noun} create`");
-                let key = format!("{kind}.{key}");
-                let place = project.locations.prefix(&key);
-                return Err(Error::invalid(format!("{place}{key}: there is no {noun} {name}: {hint}")));
-            }
-            other => drop(other?),
+        let exists = match context.client.get::<Value>(path).await {
+            // Inspection also finds an object whose id only begins with the name.
+            Ok(found) => ["Name", "Spec.Name", "Id", "ID"].iter().any(|key| found.text(key) == name),
+            Err(error) if error.is_not_found() => false,
+            Err(error) => return Err(error),
+        };
+        if !exists {
+            let noun = kind.trim_end_matches('s');
+            let hint = format!("it is external, so make it first with `gantry {noun} create`");
+            let key = format!("{kind}.{key}");
+            let place = project.locations.prefix(&key);
+            return Err(Error::invalid(format!("{place}{key}: there is no {noun} {name}: {hint}")));
         }
     }
     Ok(())

@@ -437,6 +437,7 @@ impl<'a> Admission<'a> {
         if let Some(old) = old {
             self.keep_container_labels(&old.spec, spec);
         }
+        references::check_networks(&self.copy.state, spec).map_err(refused)?;
         if self.copy.admit(spec, old)? == Verb::Operate
             && let Some(old) = protected
         {
