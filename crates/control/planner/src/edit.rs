@@ -50,6 +50,10 @@ pub fn service_updated(
     // An automatic rollback must not return to a spec whose own update has not completed.
     let keeps_previous = updated.update_status.is_some()
         && spec.update_config.as_ref().is_some_and(|it| it.failure_action() == FailureAction::Rollback);
+    // Scaling is not part of the update in progress, so a rollback of that update must not undo it.
+    if keeps_previous && !new_tasks && spec.mode != service.spec.mode {
+        updated.previous_spec.iter_mut().for_each(|previous| previous.mode = spec.mode);
+    }
     let replaced = Box::new(std::mem::replace(&mut updated.spec, spec));
     updated.previous_spec = updated.previous_spec.take().filter(|_| keeps_previous).or(Some(replaced));
     if new_tasks {

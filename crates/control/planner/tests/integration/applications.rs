@@ -419,6 +419,18 @@ fn a_deployment_fails_if_somebody_else_scales_its_service_to_zero() {
 }
 
 #[test]
+fn an_automatic_rollback_keeps_a_scale_that_came_during_the_update() {
+    let mut cluster = Cluster::new(1);
+    cluster.deploy(single("web:1"));
+    let id = cluster.service("web").unwrap().id.clone();
+    cluster.submit(single("broken")).unwrap();
+    cluster.plan();
+    cluster.world.update(&id, |spec| spec.mode = replicated("web", 3).mode);
+    assert_eq!(cluster.finish_with(|_| ()).state, DeploymentState::Failed);
+    assert_eq!((cluster.image("web"), cluster.world.running(&id).len()), ("web:1", 3));
+}
+
+#[test]
 fn a_write_after_the_rollback_does_not_hide_it_from_the_deployment() {
     let mut cluster = Cluster::new(1);
     cluster.deploy(single("web:1"));

@@ -210,11 +210,14 @@ fn a_write_during_an_update_does_not_change_where_it_rolls_back_to() {
             world.update(&web, |spec| set_image(spec, "bad:1"));
             world.step();
             world.update(&web, write);
+            // Scaling is the only one of these writes that outlasts the rollback.
+            let good = ServiceSpec { mode: world.service(&web).spec.mode, ..good };
             world.until("it rolls back", |world| {
                 world.update_state(&web) == Some(UpdateState::RollbackCompleted)
             });
             assert_eq!(world.service(&web).spec, good);
-            world.until("the good version runs", |world| images(world, &web) == ["app:1"]);
+            let replicas = world.service(&web).replicas().unwrap() as usize;
+            world.until("the good version runs", |world| images(world, &web) == vec!["app:1"; replicas]);
         }
     }
 }
