@@ -626,10 +626,11 @@ fn a_user_who_may_only_scale_does_not_undo_a_later_change() {
 
 #[test]
 fn a_deployment_reverts_changes_that_kept_the_hash_label() {
-    let edits: [fn(&mut ServiceSpec); 7] = [
+    let edits: [fn(&mut ServiceSpec); 8] = [
         |spec| spec.task_template.resources.limits.get_or_insert_default().memory_bytes = 200 << 20,
         |spec| spec.task_template.placement.constraints.push("node.hostname==host1".into()),
         |spec| spec.task_template.networks.clear(),
+        |spec| spec.task_template.networks[0].aliases.push("added".into()),
         |spec| spec.update_config.get_or_insert_default().parallelism = 2,
         |spec| spec.labels.extend(labels(&[("added", "1")])),
         |spec| spec.labels.retain(|key, _| key != "tier"),

@@ -3,7 +3,7 @@
 use super::{LABEL_NEEDS, LABEL_SCALE};
 use gantry_model::job::{JobSpec, ResidentTrigger};
 use gantry_model::service::{ServiceSpec, TaskResources, TaskSpec};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether the service must be created anew, because its mode differs.
 pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
@@ -11,10 +11,10 @@ pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
 }
 
 /// Whether a service needs no write. The whole spec is compared, because `docker service update` does not change the
-/// hash label. Of the networks, it only compares whether there are any: a stored spec has ids where `wanted` may have
-/// names, validation merges duplicates, and Docker's client sorts them by id.
+/// hash label. Of the networks, it compares only their number and aliases, because a stored spec has ids where
+/// `wanted` may have names.
 pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
-    if has_networks(stored) != has_networks(wanted) {
+    if network_aliases(stored) != network_aliases(wanted) {
         return false;
     }
     let (stored, mut wanted) = (normalized(without_added_labels(stored, wanted)), normalized(wanted.clone()));
@@ -28,8 +28,16 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     stored == wanted
 }
 
-fn has_networks(spec: &ServiceSpec) -> bool {
-    !spec.task_template.networks.is_empty() || spec.networks.as_ref().is_some_and(|it| !it.is_empty())
+/// Returns the aliases in each network. Validation merges duplicates, and Docker's client sorts networks and aliases.
+fn network_aliases(spec: &ServiceSpec) -> Vec<BTreeSet<&String>> {
+    let mut by_target = BTreeMap::<_, BTreeSet<_>>::new();
+    let own = Some(&spec.task_template.networks).filter(|networks| !networks.is_empty());
+    for network in own.or(spec.networks.as_ref()).into_iter().flatten() {
+        by_target.entry(&network.target).or_default().extend(&network.aliases);
+    }
+    let mut aliases: Vec<_> = by_target.into_values().collect();
+    aliases.sort();
+    aliases
 }
 
 /// Returns a stored spec without the labels that admission has added for RBAC.
@@ -127,10 +135,16 @@ mod tests {
     }
 
     #[test]
-    fn removing_the_last_network_is_a_change_and_merging_duplicates_is_not() {
-        let with = |networks: Value| spec(json!({"TaskTemplate": {"Networks": networks}}));
-        let wanted = with(json!([{"Target": "name"}, {"Target": "id"}]));
-        assert!(is_unchanged(&with(json!([{"Target": "id"}])), &wanted));
-        assert!(!is_unchanged(&with(json!([])), &wanted));
+    fn removing_a_network_or_an_alias_is_a_change_and_merging_or_sorting_is_not() {
+        let with = |networks: &[(&str, &[&str])]| {
+            let networks =
+                networks.iter().map(|(target, aliases)| json!({"Target": target, "Aliases": aliases}));
+            spec(json!({"TaskTemplate": {"Networks": networks.collect::<Vec<_>>()}}))
+        };
+        let wanted = with(&[("back", &["web"]), ("front", &["web"]), ("back", &["api"])]);
+        assert!(is_unchanged(&with(&[("id1", &["web"]), ("id2", &["api", "web"])]), &wanted));
+        assert!(!is_unchanged(&with(&[("id1", &["web"]), ("id2", &["web"])]), &wanted));
+        assert!(!is_unchanged(&with(&[("id2", &["api", "web"])]), &wanted));
+        assert!(!is_unchanged(&with(&[]), &wanted));
     }
 }
