@@ -4,7 +4,7 @@ use crate::applications::Fixture;
 use acceptance::children::ChildGuard;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
-use acceptance::wait;
+use acceptance::{http, wait};
 use serde_json::{Value, json};
 
 pub const CASES: &[Case<Fixture>] = &[
@@ -232,6 +232,12 @@ fn through_api(bench: &Fixture) {
         });
         assert_limit(megabytes);
     }
+    let mut misspelt = request(2, 300);
+    misspelt["Services"]["web"]["DependOn"] = json!({"db": {"Condition": "healthy"}});
+    let checked =
+        http::request(docker.socket(), "POST", "/gantry/applications/app/check", &misspelt.to_string())
+            .json();
+    assert_eq!(checked["Warnings"], json!(["Services.web.DependOn is not supported here and was ignored"]));
     for (refused, reason) in [
         (request(1, 300), "is at generation 2"),
         (json!({"Generation": 2, "ReleaseSource": "typo", "Service": {}}), "at least one service"),

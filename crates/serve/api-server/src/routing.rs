@@ -5,7 +5,7 @@
 
 mod endpoint;
 
-pub use endpoint::{Input, Params};
+pub use endpoint::{Input, InputWithWarnings, Params, respond};
 
 use crate::daemon::Daemon;
 use axum::extract::Request;

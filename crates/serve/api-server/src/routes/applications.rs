@@ -7,7 +7,8 @@ use crate::routing::Routes;
 use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::applications::{
-    CancelDeployment, CreateOneOffContainer, GetSecretKey, InspectApplication,
+    CancelDeployment, CheckDeployment, CreateOneOffContainer, GetSecretKey, InspectApplication,
+    SubmitDeployment,
 };
 use gantry_endpoints::internal::LockApplication;
 use gantry_engine::CreateRequest;
@@ -24,8 +25,8 @@ pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(inspect)
         .endpoint(secret_key)
-        .endpoint(deploy::check)
-        .endpoint(deploy::submit)
+        .raw_endpoint::<CheckDeployment, _>(deploy::check)
+        .raw_endpoint::<SubmitDeployment, _>(deploy::submit)
         .endpoint(cancel)
         .endpoint(refuse_old_client)
         .endpoint(create)

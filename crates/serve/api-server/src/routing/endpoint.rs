@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_api::query::Query;
 use gantry_endpoints::Endpoint;
 use gantry_endpoints::content::Buffered;
-use gantry_http_server::body::SmallJson;
+use gantry_http_server::body::{JsonWithWarnings, SmallJson};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use http::StatusCode;
 use http::request::Parts;
@@ -40,6 +40,23 @@ impl<E: Endpoint<Body: DeserializeOwned + Default + Send>> FromRequest<State> fo
             None => E::Body::default(),
         };
         Ok(Self(E::from_request(&path, &query, body)?))
+    }
+}
+
+/// Like [`Input`], with a warning for each field of the body that the endpoint does not have.
+pub struct InputWithWarnings<E>(pub E, pub Vec<String>);
+
+impl<E: Endpoint<Body: DeserializeOwned + Serialize + Default + Send>> FromRequest<State>
+    for InputWithWarnings<E>
+{
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &State) -> Result<Self, ApiError> {
+        let (mut parts, body) = request.into_parts();
+        let (path, query) = parameters(&mut parts).await?;
+        let JsonWithWarnings(body, warnings) =
+            JsonWithWarnings::from_request(Request::from_parts(parts, body), &()).await?;
+        Ok(Self(E::from_request(&path, &query, body)?, warnings))
     }
 }
 
@@ -98,7 +115,8 @@ handler!(a: A);
 handler!(a: A, b: B);
 handler!(a: A, b: B, c: C);
 
-fn respond<E: Endpoint<Response: Buffered<Value: Serialize>>>(value: &Output<E>) -> Reply {
+/// Returns the response of `E` with this value.
+pub fn respond<E: Endpoint<Response: Buffered<Value: Serialize>>>(value: &Output<E>) -> Reply {
     let status = StatusCode::from_u16(E::OPERATION.status).expect("endpoints have standard statuses");
     if E::Response::IS_EMPTY { stream::empty(status) } else { stream::with_status(status, value) }
 }
