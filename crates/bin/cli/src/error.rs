@@ -253,6 +253,7 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
         }
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound
+        | ErrorKind::DeploymentConflict
         | ErrorKind::ProgramNotFound
         | ErrorKind::ProgramNotExecutable
         | ErrorKind::Unknown => return None,

@@ -25,6 +25,8 @@ pub enum ErrorKind {
     NoLeader,
     /// The token or session is wrong, has expired or was ended.
     InvalidToken,
+    /// Another deployment of the application is running, or was submitted since the client read the generation.
+    DeploymentConflict,
     /// A kind of a newer daemon.
     #[serde(other)]
     Unknown,

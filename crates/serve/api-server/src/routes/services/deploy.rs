@@ -123,13 +123,14 @@ fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     let (current, is_running) =
         stored.map_or((0, false), |it| (it.status.generation(), it.status.running().is_some()));
     // If the generation is right, the other deployment has ended since the refusal.
-    ApiError::conflict(if is_running || current == requested {
+    let message = if is_running || current == requested {
         format!("somebody else is changing the application {name}: generation {current} is being deployed")
     } else {
         format!(
             "the application {name} is at generation {current}, but the request has Generation {requested}"
         )
-    })
+    };
+    ApiError::conflict(message).of_kind(Some(gantry_api::error::ErrorKind::DeploymentConflict))
 }
 
 /// Gives each service the name and the labels that `gantry up` would, unless it has them. In a rollback, those include
