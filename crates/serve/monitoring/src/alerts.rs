@@ -6,6 +6,7 @@
 mod cluster;
 mod custom;
 mod node;
+mod routes;
 pub mod rules;
 mod webhook;
 
@@ -91,6 +92,7 @@ impl Alert {
 pub struct Alerts {
     all: Mutex<BTreeMap<(Cow<'static, str>, String), Alert>>,
     has_looked: AtomicBool,
+    invalid_routes: Mutex<routes::InvalidRoutes>,
 }
 
 /// What has changed between two looks.

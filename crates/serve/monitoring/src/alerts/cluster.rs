@@ -38,6 +38,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(refused_certificates(&state));
         alerts.extend(invalid_resources(&state));
         alerts.extend(invalid_services(&state));
+        alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         alerts.extend(
             state.persistent_services().filter_map(|service| service_alert(&state, service, rules, now)),
@@ -277,4 +278,21 @@ fn reason(tasks: &[&Arc<Task>]) -> String {
     let told = tasks.iter().filter(|task| !task.status.err.is_empty());
     let newest = told.max_by_key(|task| task.status.timestamp);
     newest.map(|task| format!(" The reason: {}", task.status.err.trim_end_matches('.'))).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::routes::tests::with_services;
+
+    #[test]
+    fn stored_labels_that_do_not_parse_raise_an_alert() {
+        let state = with_services(&[
+            ("good", &[("gantry.job.schedule", "@daily")]),
+            ("report", &[("gantry.job.schedule", "@daily"), ("gantry.job.retries", "many")]),
+        ]);
+        let alerts: Vec<Alert> = invalid_services(&state).collect();
+        assert_eq!(Vec::from_iter(alerts.iter().map(|alert| alert.about.as_str())), ["service report"]);
+        assert!(alerts[0].summary.contains("gantry.job.retries"), "{}", alerts[0].summary);
+    }
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 24] = [
+const BUILT_IN: [&str; 25] = [
     "NoLeader",
     "ManagerLost",
     "NodeDown",
@@ -38,6 +38,7 @@ const BUILT_IN: [&str; 24] = [
     "CertificateRefused",
     "ControllerFails",
     "InvalidResource",
+    "InvalidRoute",
     INVALID_RULES_ALERT,
 ];
 /// The rule about the file itself.
