@@ -21,7 +21,7 @@ pub fn bundle() -> Outcome {
         command
     };
     if npm(&["--version"]).output().is_err() {
-        eprintln!("xtask: npm is not installed, so this gantry gets no panel");
+        eprintln!("xtask: npm is not installed, so this gantry gets no dashboard");
         return Ok(());
     }
     if !web.join("node_modules").exists() || newest_of(&[web.join("package-lock.json")]) > made {

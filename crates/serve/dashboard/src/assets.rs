@@ -6,7 +6,7 @@ const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// The first page of a build without the others.
 const PLACEHOLDER_PAGE: &str = "<!doctype html><meta charset=utf-8><title>Gantry</title>\
-<p>This gantry was built without its panel. <code>cargo xtask build</code> adds it if npm is installed.";
+<p>This gantry was built without the dashboard. <code>cargo xtask build</code> adds it if npm is installed.";
 
 /// A file as it goes to the browser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

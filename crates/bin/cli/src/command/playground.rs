@@ -39,7 +39,7 @@ pub struct Name {
 pub struct Up {
     #[command(flatten)]
     name: Name,
-    /// How many nodes; the first three are managers
+    /// Number of nodes. The first three are managers; a single node does not start a cluster
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     /// Additional flag for every daemon, such as --daemon-flag=--log-level=debug
@@ -74,7 +74,7 @@ fn up(arguments: Up) -> Result<()> {
     let play = playground::up(&options, &|text| table::line(text))?;
     if let Some(first) = play.nodes.first() {
         table::line(&format!(
-            "\nThe nodes answer Docker's client as well, and there is a panel:\n\n    docker -H unix://{0} node ls\n    gantry -H unix://{0} panel\n",
+            "\nThe nodes also work with the Docker CLI, and there is a dashboard:\n\n    docker -H unix://{0} node ls\n    gantry -H unix://{0} dashboard\n",
             first.socket.display()
         ));
         table::line(&format!("Take it all away again with: gantry playground down --name {}", play.name));
