@@ -50,7 +50,6 @@ pub struct RegistryInfo {
     /// The address that it listens on.
     pub address: Option<String>,
     /// Its data directory.
-    #[serde(rename = "Folder")]
     pub directory: String,
     /// Its repositories.
     pub repositories: Vec<Repository>,

@@ -32,7 +32,7 @@ export function RegistryPage({ way }: { way: string }) {
   const clean = (
     <button type="button" onClick={() => ask({
       title: `Clean the registry ${one.Address}`, verb: `Free ${bytes(one.Waste.Size)}`, text: "What no image refers to is removed. This happens each hour by itself, too.",
-      command: () => `gantry registry gc --data ${quoted(one.Folder)}  # on ${way === "here" ? here.value?.Name : nodeName(way)}`,
+      command: () => `gantry registry gc --data ${quoted(one.Directory)}  # on ${way === "here" ? here.value?.Name : nodeName(way)}`,
       run: async () => {
         const done = await act(way, `${PATH}/prune`);
         again();
@@ -46,7 +46,7 @@ export function RegistryPage({ way }: { way: string }) {
       <Facts facts={[
         ["Node", <NodeLink id={way} />],
         ["Size", bytes(one.Size)],
-        ["Folder", one.Folder],
+        ["Directory", one.Directory],
         ["Blobs", String(one.Blobs)],
         ["Cleaning frees", `${bytes(one.Waste.Size)} in ${many(one.Waste.Blobs, "blob")}`],
       ]} />
