@@ -17,6 +17,7 @@ use gantry_api::filters::Filters;
 use gantry_endpoints::Endpoint;
 use gantry_endpoints::cluster::ConnectToNode;
 use gantry_endpoints::content::Buffered;
+use gantry_endpoints::{Output, SEGMENT};
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
@@ -24,7 +25,7 @@ use http_body_util::{BodyExt, Empty, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -40,13 +41,9 @@ pub trait TypedEndpoint: Endpoint<Body: Serialize, Response: Buffered<Value: Des
 
 impl<E: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>>> TypedEndpoint for E {}
 
-/// The response of such an endpoint.
-pub type Output<E> = <<E as Endpoint>::Response as Buffered>::Value;
-
 /// The body of a request.
 pub type Body = BoxBody<Bytes, io::Error>;
 
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IMAGE: &AsciiSet = &SEGMENT.remove(b'/').remove(b':').remove(b'@');
 
 /// Encodes an id or a name for one segment of a path.

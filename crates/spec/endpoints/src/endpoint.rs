@@ -1,11 +1,11 @@
 //! The [`Endpoint`] trait, and the macro that declares endpoints.
 
-use crate::content::{Content, Describe};
+use crate::content::{Buffered, Content, Describe};
 use gantry_api::query::{Query, QueryError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Everything except the unreserved characters of RFC 3986, section 2.3.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// What is percent-encoded in a path segment: everything except the unreserved characters of RFC 3986, section 2.3.
+pub const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A request to one endpoint.
 pub trait Endpoint: Sized {
@@ -26,6 +26,9 @@ pub trait Endpoint: Sized {
     /// Returns what a client has to send.
     fn into_request(self) -> Request<Self::Body>;
 }
+
+/// The value in a successful response of an endpoint that does not stream.
+pub type Output<E> = <<E as Endpoint>::Response as Buffered>::Value;
 
 /// The description of an endpoint. OpenAPI calls a method on a path an operation.
 #[derive(Debug)]

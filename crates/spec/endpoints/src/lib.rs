@@ -32,4 +32,4 @@ mod parameter;
 pub mod resources;
 pub mod schedulers;
 
-pub use endpoint::{Endpoint, Operation, Request};
+pub use endpoint::{Endpoint, Operation, Output, Request, SEGMENT};

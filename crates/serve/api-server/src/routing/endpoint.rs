@@ -5,8 +5,8 @@ use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use gantry_api::query::Query;
-use gantry_endpoints::Endpoint;
 use gantry_endpoints::content::Buffered;
+use gantry_endpoints::{Endpoint, Output};
 use gantry_http_server::body::{JsonWithWarnings, SmallJson};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use http::StatusCode;
@@ -74,8 +74,6 @@ async fn read_body<B: DeserializeOwned + Default>(path: &str, request: Request) 
     }
     Ok(Json::from_request(request, &()).await?.0)
 }
-
-type Output<E> = <<E as Endpoint>::Response as Buffered>::Value;
 
 /// An async function that takes the extractors `A` and then the request `E`, and returns the response of `E`.
 pub trait EndpointHandler<E, A>: Clone + Send + Sync + 'static {

@@ -12,7 +12,6 @@ use crate::session::{self, Streams};
 use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
-use gantry_api::container::CreateBody;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
 use gantry_model::service::{PublishMode, ServiceSpec};
 
@@ -130,17 +129,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         !arguments.detach && !arguments.no_tty && stdin_is_terminal() && stdout_is_terminal();
     let words = arguments.words(&spec, command, is_interactive);
     let settings: Settings = parse::<run::Arguments>(words)?.into_settings();
-    let request = settings.request(!arguments.detach)?;
+    let container = settings.request(!arguments.detach)?;
     let mut random = [0; 3];
     getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("draw a name: {error}")))?;
     let [a, b, c] = random;
     let usual = || format!("{}-{service}-run-{a:02x}{b:02x}{c:02x}", project.name);
     let name = Some(arguments.name.clone().unwrap_or_else(usual));
-    let container = CreateBody {
-        config: request.config,
-        host_config: request.host,
-        networking_config: request.networking,
-    };
     let body = OneOffContainer { service: spec, container, use_aliases: arguments.use_aliases };
     let created = context.client.call(CreateOneOffContainer { name, body }).await?;
     created.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));

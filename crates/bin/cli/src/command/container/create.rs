@@ -1,13 +1,14 @@
 //! `gantry create`
 
 use crate::client::{Call, Query, frames::Documents};
-use crate::command::container::settings::{CreateRequest, Settings};
+use crate::command::container::settings::Settings;
 use crate::command::image::pull;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::ProgressOutput;
 use crate::table;
 use clap::Args;
+use gantry_api::container::CreateBody;
 use gantry_api::container::CreateResponse;
 
 /// Arguments.
@@ -27,7 +28,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 /// Creates a container, and pulls its image if `--pull` says so. Returns the id.
-pub async fn create(settings: &Settings, request: &CreateRequest, context: &Context) -> Result<String> {
+pub async fn create(settings: &Settings, request: &CreateBody, context: &Context) -> Result<String> {
     let reserved = settings.cidfile.as_deref().map(reserve_id_file).transpose()?;
     match settings.pull.as_str() {
         "always" => pull_for_run(settings, context).await?,

@@ -58,7 +58,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         stderr: config.attach_stderr,
         detach_keys: keys,
     };
-    let result = run_attached(&id, streams, request.host.auto_remove, context).await;
+    let result = run_attached(&id, streams, request.host_config.auto_remove, context).await;
     if let Some(task) = proxy {
         task.abort();
     }

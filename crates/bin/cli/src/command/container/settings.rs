@@ -5,8 +5,8 @@ use crate::syntax::{self, device, environment, mount, network, port};
 use crate::units::{parse_bytes, parse_bytes_or_unlimited, parse_cpus, parse_duration};
 use clap::Args;
 use gantry_api::config::{ContainerConfig, HostConfig, NetworkingConfig, RestartPolicy};
+use gantry_api::container::CreateBody;
 use gantry_model::container::{DeviceRequest, Empty, HealthConfig, Resources};
-use serde::Serialize;
 use std::path::PathBuf;
 
 /// Flags of `run` and `create`.
@@ -300,20 +300,6 @@ pub struct Settings {
     image_and_command: Vec<String>,
 }
 
-/// The body of a create request.
-#[derive(Debug, Clone, Serialize, PartialEq)]
-pub struct CreateRequest {
-    /// `Config`.
-    #[serde(flatten)]
-    pub config: ContainerConfig,
-    /// `HostConfig`.
-    #[serde(rename = "HostConfig")]
-    pub host: HostConfig,
-    /// `NetworkingConfig`.
-    #[serde(rename = "NetworkingConfig")]
-    pub networking: NetworkingConfig,
-}
-
 impl Settings {
     /// The image's name.
     pub fn image(&self) -> &str {
@@ -322,7 +308,7 @@ impl Settings {
 
     /// The request for these flags. `attached`: stdout and stderr are attached unless `--attach` says
     /// otherwise.
-    pub fn request(&self, attached: bool) -> Result<CreateRequest> {
+    pub fn request(&self, attached: bool) -> Result<CreateBody> {
         if self.rm && !matches!(self.restart.as_str(), "no" | "") {
             return Err(Error::invalid("conflicting options: cannot specify both --restart and --rm"));
         }
@@ -340,7 +326,7 @@ impl Settings {
             }
         }
         let networking = self.networking(&mut host)?;
-        Ok(CreateRequest { config, host, networking })
+        Ok(CreateBody { config, host_config: host, networking_config: networking })
     }
 
     fn config(&self, attached: bool) -> Result<ContainerConfig> {
@@ -606,7 +592,7 @@ mod tests {
 
     type Line = crate::command::Line<Settings>;
 
-    fn request(line: &str) -> Result<CreateRequest> {
+    fn request(line: &str) -> Result<CreateBody> {
         let words = syntax::words(line).expect("words");
         let words = std::iter::once("run".to_owned()).chain(words);
         Line::try_parse_from(words).expect("arguments").arguments.request(true)
@@ -618,7 +604,7 @@ mod tests {
         assert_eq!(request.config.image, "busybox");
         assert_eq!(request.config.cmd.unwrap(), ["--version", "-it", "-p", "80"]);
         assert_eq!(request.config.env, ["A=1"]);
-        assert!(request.host.auto_remove && !request.config.tty);
+        assert!(request.host_config.auto_remove && !request.config.tty);
     }
 
     #[test]
@@ -631,14 +617,14 @@ mod tests {
              --health-cmd 'true x' --health-interval 2s --runtime runc img a b",
         )
         .unwrap();
-        let (config, host) = (made.config, made.host);
+        let (config, host) = (made.config, made.host_config);
         assert_eq!((host.resources.memory, host.resources.nano_cpus), (64 << 20, 1_500_000_000));
         assert_eq!(host.resources.pids_limit, Some(10));
         assert_eq!(host.binds, ["/a:/b:ro"]);
         assert!(config.volumes.contains_key("/anon") && host.tmpfs["/t"] == "size=1m");
         assert_eq!(host.restart_policy.maximum_retry_count, 3);
         assert_eq!(host.network_mode, "net");
-        let endpoint = made.networking.endpoints_config["net"].clone().unwrap();
+        let endpoint = made.networking_config.endpoints_config["net"].clone().unwrap();
         assert_eq!(endpoint.aliases.unwrap(), ["al"]);
         assert_eq!(config.healthcheck.unwrap().interval, 2_000_000_000);
         assert_eq!(config.entrypoint.unwrap(), ["sh"]);
