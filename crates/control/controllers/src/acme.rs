@@ -52,7 +52,7 @@ pub enum AcmeError {
         source: instant_acme::Error,
     },
     /// The server offers none of the proofs that routers can give.
-    #[error("the server takes neither http-01 nor tls-alpn-01 as a proof")]
+    #[error("the server offers neither the http-01 nor the tls-alpn-01 challenge")]
     NoProof,
     /// The server has looked, and was not convinced.
     #[error("the server does not find this cluster at the host: {0}")]
