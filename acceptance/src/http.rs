@@ -10,6 +10,8 @@ use std::time::Duration;
 pub struct Response {
     /// Status code.
     pub status: u16,
+    /// The status line and the headers.
+    pub head: String,
     /// Body, with its chunks joined.
     pub body: String,
 }
@@ -41,7 +43,9 @@ pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body
     let _early = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body.as_bytes()));
     let mut bytes = Vec::new();
     match stream.read_to_end(&mut bytes) {
-        Err(error) if bytes.is_empty() => Response { status: 0, body: format!("no answer: {error}") },
+        Err(error) if bytes.is_empty() => {
+            Response { status: 0, head: String::new(), body: format!("no answer: {error}") }
+        }
         _ => parse(&bytes),
     }
 }
@@ -79,7 +83,11 @@ fn parse(bytes: &[u8]) -> Response {
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
     let status = head.split(' ').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    Response { status, body: if chunked { join_chunks(body) } else { body.to_owned() } }
+    Response {
+        status,
+        head: head.to_owned(),
+        body: if chunked { join_chunks(body) } else { body.to_owned() },
+    }
 }
 
 fn join_chunks(mut rest: &str) -> String {

@@ -44,7 +44,7 @@ impl<'s> WebClient<'s> {
         let output = wait::finish(&mut self.site.spawn_on(self.node, curl)).expect("run curl");
         let text = String::from_utf8_lossy(&output.stdout);
         let (body, status) = text.rsplit_once('\n').expect("a status");
-        Response { status: status.parse().expect("a number"), body: body.to_owned() }
+        Response { status: status.parse().expect("a number"), head: String::new(), body: body.to_owned() }
     }
 
     /// Sends a request to the panel.

@@ -5,7 +5,7 @@
 
 mod endpoint;
 
-pub use endpoint::{Input, InputWithWarnings, Params, respond};
+pub use endpoint::{Input, Params};
 
 use crate::daemon::Daemon;
 use axum::extract::Request;

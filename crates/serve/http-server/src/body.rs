@@ -1,6 +1,7 @@
 //! Request bodies: JSON with a size limit and Docker's error messages, and everything else as a stream.
 
 use crate::ApiError;
+use crate::service::IgnoredFields;
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use bytes::Bytes;
@@ -59,18 +60,38 @@ impl<S: Sync, T: DeserializeOwned + Default + Serialize> FromRequest<S> for Json
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let (parts, body) = request.into_parts();
-        let bytes = read(body).await?;
-        if bytes.iter().all(u8::is_ascii_whitespace) {
-            return Ok(Self(T::default(), Vec::new()));
-        }
-        check_type(&parts.headers)?;
-        let (value, rest) = gantry_model::json::from_slice_with_rest(&bytes).map_err(invalid)?;
-        Ok(Self(
-            value,
-            rest.iter().map(|field| format!("{field} is not supported here and was ignored")).collect(),
-        ))
+        let (value, unknown) = read_with_unknown_fields(request).await?;
+        let warning = |field| format!("{field} is not supported here and was ignored");
+        Ok(Self(value, unknown.iter().map(warning).collect()))
     }
+}
+
+/// Reads a JSON body like [`Json`]. The response names its unknown fields in a `Warning` header.
+///
+/// # Errors
+///
+/// Fails if the body is too long, has another content type, or does not parse.
+pub async fn json_with_warning_header<T>(request: Request) -> Result<T, ApiError>
+where
+    T: DeserializeOwned + Default + Serialize,
+{
+    let ignored = request.extensions().get::<IgnoredFields>().cloned().unwrap_or_default();
+    let (value, unknown) = read_with_unknown_fields(request).await?;
+    ignored.0.get_or_init(|| unknown);
+    Ok(value)
+}
+
+async fn read_with_unknown_fields<T>(request: Request) -> Result<(T, Vec<String>), ApiError>
+where
+    T: DeserializeOwned + Default + Serialize,
+{
+    let (parts, body) = request.into_parts();
+    let bytes = read(body).await?;
+    if bytes.iter().all(u8::is_ascii_whitespace) {
+        return Ok(Default::default());
+    }
+    check_type(&parts.headers)?;
+    gantry_model::json::from_slice_with_rest(&bytes).map_err(invalid)
 }
 
 fn invalid(error: gantry_model::json::Error) -> ApiError {

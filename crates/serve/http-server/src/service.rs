@@ -1,5 +1,5 @@
 //! Passes one request through the router. Removes the version prefix, and adds server and API version to
-//! every answer, and a warning about parameters that had no effect.
+//! every answer, and warnings about parameters and fields that had no effect.
 
 use crate::ApiError;
 use axum::Router;
@@ -8,10 +8,18 @@ use axum::response::{IntoResponse, Response};
 use gantry_api::query::Query;
 use gantry_api::version::{self, MAX};
 use http::{HeaderValue, Request, Uri, header};
+use std::sync::{Arc, OnceLock};
 use tower::ServiceExt;
 
-/// So many unread parameters are named, with so many characters each.
-const MAX_REPORTED_PARAMS: usize = 32;
+/// The maximum number of names in a warning.
+const MAX_REPORTED_NAMES: usize = 32;
+
+/// The maximum length of each name, in characters.
+const MAX_NAME_LEN: usize = 128;
+
+/// A request extension for the paths of the body's unknown fields. The response names them in a `Warning` header.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct IgnoredFields(pub Arc<OnceLock<Vec<String>>>);
 
 /// The prefix with the API's version that a request had, such as `/v1.51`. Plug-ins match paths with it.
 #[derive(Debug, Clone)]
@@ -26,6 +34,8 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
     tracing::debug!(method = %request.method(), path = %request.uri().path(), "request");
     let query = Query::parse(request.uri().query().unwrap_or(""));
     request.extensions_mut().insert(query.clone());
+    let ignored = IgnoredFields::default();
+    request.extensions_mut().insert(ignored.clone());
     let mut response = match checked {
         Ok(_) if percent_encoding::percent_decode_str(&path).decode_utf8().is_err() => {
             ApiError::bad_request("invalid request path: it is not UTF-8").into_response()
@@ -43,7 +53,8 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         }
         Err(error) => ApiError::bad_request(error.to_string()).into_response(),
     };
-    warn_of_unread(&query, &mut response);
+    warn_of_unused("parameters", query.unread(), &mut response);
+    warn_of_unused("fields", ignored.0.get().into_iter().flatten().map(String::as_str), &mut response);
     let headers = response.headers_mut();
     let api = HeaderValue::from_str(&MAX.to_string()).unwrap_or(HeaderValue::from_static("1.51"));
     headers.insert("api-version", api);
@@ -57,18 +68,17 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
 }
 
 /// Most answers have no place for warnings, so this one is a header, as in Kubernetes (RFC 7234, 5.5).
-fn warn_of_unread(query: &Query, response: &mut Response) {
+fn warn_of_unused<'n>(what: &str, names: impl Iterator<Item = &'n str>, response: &mut Response) {
     let plain =
-        |letter: char| if letter.is_ascii_alphanumeric() || "-_.".contains(letter) { letter } else { '?' };
-    let names: Vec<String> = query
-        .unread()
-        .take(MAX_REPORTED_PARAMS)
-        .map(|name| name.chars().take(MAX_REPORTED_PARAMS).map(plain).collect())
+        |letter: char| if letter.is_ascii_alphanumeric() || "-_.[]".contains(letter) { letter } else { '?' };
+    let names: Vec<String> = names
+        .take(MAX_REPORTED_NAMES)
+        .map(|name| name.chars().take(MAX_NAME_LEN).map(plain).collect())
         .collect();
     if names.is_empty() {
         return;
     }
-    let text = format!("parameters without effect: {}", names.join(" "));
+    let text = format!("{what} without effect: {}", names.join(" "));
     tracing::debug!("{text}");
     if response.status().is_success()
         && let Ok(warning) = format!("299 - \"{text}\"").parse()

@@ -7,8 +7,7 @@ use crate::routing::Routes;
 use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::applications::{
-    CancelDeployment, CheckDeployment, CreateOneOffContainer, GetSecretKey, InspectApplication,
-    SubmitDeployment,
+    CancelDeployment, CreateOneOffContainer, GetSecretKey, InspectApplication,
 };
 use gantry_endpoints::internal::LockApplication;
 use gantry_engine::CreateRequest;
@@ -25,8 +24,8 @@ pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(inspect)
         .endpoint(secret_key)
-        .raw_endpoint::<CheckDeployment, _>(deploy::check)
-        .raw_endpoint::<SubmitDeployment, _>(deploy::submit)
+        .endpoint(deploy::check)
+        .endpoint(deploy::submit)
         .endpoint(cancel)
         .endpoint(refuse_old_client)
         .endpoint(create)

@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use gantry_api::query::Query;
 use gantry_endpoints::content::Buffered;
 use gantry_endpoints::{Endpoint, Output};
-use gantry_http_server::body::{JsonWithWarnings, SmallJson};
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
+use gantry_http_server::body::{SmallJson, json_with_warning_header};
+use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 use http::StatusCode;
 use http::request::Parts;
 use serde::Serialize;
@@ -29,7 +29,7 @@ impl<E: Endpoint<Body = ()>> FromRequestParts<State> for Params<E> {
 /// Extracts a request with its JSON body.
 pub struct Input<E>(pub E);
 
-impl<E: Endpoint<Body: DeserializeOwned + Default + Send>> FromRequest<State> for Input<E> {
+impl<E: Endpoint<Body: DeserializeOwned + Serialize + Default + Send>> FromRequest<State> for Input<E> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &State) -> Result<Self, ApiError> {
@@ -43,23 +43,6 @@ impl<E: Endpoint<Body: DeserializeOwned + Default + Send>> FromRequest<State> fo
     }
 }
 
-/// Like [`Input`], with a warning for each field of the body that the endpoint does not have.
-pub struct InputWithWarnings<E>(pub E, pub Vec<String>);
-
-impl<E: Endpoint<Body: DeserializeOwned + Serialize + Default + Send>> FromRequest<State>
-    for InputWithWarnings<E>
-{
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, _: &State) -> Result<Self, ApiError> {
-        let (mut parts, body) = request.into_parts();
-        let (path, query) = parameters(&mut parts).await?;
-        let JsonWithWarnings(body, warnings) =
-            JsonWithWarnings::from_request(Request::from_parts(parts, body), &()).await?;
-        Ok(Self(E::from_request(&path, &query, body)?, warnings))
-    }
-}
-
 async fn parameters(parts: &mut Parts) -> Result<(Query, Query), ApiError> {
     let path = RawPathParams::from_request_parts(parts, &()).await;
     let path = path.map_err(|error| ApiError::bad_request(error.body_text()))?;
@@ -67,12 +50,15 @@ async fn parameters(parts: &mut Parts) -> Result<(Query, Query), ApiError> {
     Ok((path.iter().collect(), context.query))
 }
 
-async fn read_body<B: DeserializeOwned + Default>(path: &str, request: Request) -> Result<B, ApiError> {
+async fn read_body<B: DeserializeOwned + Serialize + Default>(
+    path: &str,
+    request: Request,
+) -> Result<B, ApiError> {
     // Unauthenticated clients get tighter limits for size and time.
     if gantry_auth::endpoints::is_public(path) {
         return Ok(SmallJson::from_request(request, &()).await?.0);
     }
-    Ok(Json::from_request(request, &()).await?.0)
+    json_with_warning_header(request).await
 }
 
 /// An async function that takes the extractors `A` and then the request `E`, and returns the response of `E`.
@@ -86,7 +72,7 @@ macro_rules! handler {
         where
             F: FnOnce($($type,)* E) -> R + Clone + Send + Sync + 'static,
             R: Future<Output = Result<Output<E>, ApiError>> + Send,
-            E: Endpoint<Body: DeserializeOwned + Default + Send, Response: Buffered<Value: Serialize>> + Send,
+            E: Endpoint<Body: DeserializeOwned + Serialize + Default + Send, Response: Buffered<Value: Serialize>> + Send,
             $($type: FromRequestParts<State> + Send,)*
         {
             fn call(self, request: Request, state: State) -> BoxFuture<'static, Response> {
@@ -114,7 +100,7 @@ handler!(a: A, b: B);
 handler!(a: A, b: B, c: C);
 
 /// Returns the response of `E` with this value.
-pub fn respond<E: Endpoint<Response: Buffered<Value: Serialize>>>(value: &Output<E>) -> Reply {
+fn respond<E: Endpoint<Response: Buffered<Value: Serialize>>>(value: &Output<E>) -> Reply {
     let status = StatusCode::from_u16(E::OPERATION.status).expect("endpoints have standard statuses");
     if E::Response::IS_EMPTY { stream::empty(status) } else { stream::with_status(status, value) }
 }

@@ -51,7 +51,7 @@ pub struct DeployResponse {
     pub services: BTreeMap<String, ServiceChange>,
     /// Whether published ports move between services.
     pub moves_ports: bool,
-    /// Settings that have no effect, and unknown fields of the request.
+    /// Settings that have no effect.
     pub warnings: Vec<String>,
 }
 

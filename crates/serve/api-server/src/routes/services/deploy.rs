@@ -9,14 +9,13 @@ use super::{check_host, clean, conflicts, http_ingress_warnings, without_effect}
 use crate::daemon::{Daemon, Shared};
 use crate::routes::jobs::refused;
 use crate::routes::settings::state;
-use crate::routing::{InputWithWarnings, respond};
 use gantry_api::error::ObjectKind;
 use gantry_auth::admission::host::HostAdmission;
 use gantry_auth::resource::Resource;
 use gantry_auth::{Principal, admission};
 use gantry_cluster::ErrorKind;
 use gantry_endpoints::applications::{CheckDeployment, SubmitDeployment};
-use gantry_http_server::{ApiError, Reply};
+use gantry_http_server::ApiError;
 use gantry_model::digest::Digest;
 use gantry_model::id::ServiceId;
 use gantry_model::secret::DataSpec;
@@ -43,15 +42,12 @@ const MAX_WRITES: usize = 5000;
 pub async fn check(
     daemon: Shared,
     principal: Principal,
-    InputWithWarnings(CheckDeployment { name, body: mut request }, warnings): InputWithWarnings<
-        CheckDeployment,
-    >,
-) -> Reply {
+    CheckDeployment { name, body: mut request }: CheckDeployment,
+) -> Result<DeployResponse, ApiError> {
     let state = state(&daemon).await?;
     set_defaults(&state, &name, &mut request);
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, true);
-    admission.response.warnings = warnings;
     for spec in std::mem::take(&mut request.networks) {
         let about = about(ObjectKind::Network, &spec.name);
         admission.copy.network(spec).map_err(about)?;
@@ -72,22 +68,19 @@ pub async fn check(
             .map_err(about(ObjectKind::Service, &spec.name))?;
         preflight.run(after, spec).await.map_err(about(ObjectKind::Service, &spec.name))?;
     }
-    respond::<CheckDeployment>(&admission.response)
+    Ok(admission.response)
 }
 
 /// `POST /gantry/applications/{name}/deploy`: starts a deployment, and returns at once.
 pub async fn submit(
     daemon: Shared,
     principal: Principal,
-    InputWithWarnings(SubmitDeployment { name, body: mut request }, warnings): InputWithWarnings<
-        SubmitDeployment,
-    >,
-) -> Reply {
+    SubmitDeployment { name, body: mut request }: SubmitDeployment,
+) -> Result<DeployResponse, ApiError> {
     let state = daemon.cluster.state().await?;
     set_defaults(&state, &name, &mut request);
     check_request(&name, &request)?;
     let mut admission = Admission::new(&daemon, &principal, &state, &name, false);
-    admission.response.warnings = warnings;
     admission.run(&request).await?;
     let removed = [request.remove_first.as_slice(), &request.remove_last].concat();
     let submission = admission.submission(request)?;
@@ -112,9 +105,7 @@ pub async fn submit(
     let stored = state.resources().get::<Application>(&name);
     let deployment =
         stored.iter().flat_map(|it| &it.status.deployments).find(|it| it.generation == generation);
-    let response =
-        DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response };
-    respond::<SubmitDeployment>(&response)
+    Ok(DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response })
 }
 
 /// Says why the leader has refused a deployment with the generation `requested`.
