@@ -234,10 +234,17 @@ fn through_api(bench: &Fixture) {
     }
     let mut misspelt = request(2, 300);
     misspelt["Services"]["web"]["DependOn"] = json!({"db": {"Condition": "healthy"}});
-    let checked =
-        http::request(docker.socket(), "POST", "/gantry/applications/app/check", &misspelt.to_string())
-            .json();
-    assert_eq!(checked["Warnings"], json!(["Services.web.DependOn is not supported here and was ignored"]));
+    let post = |action: &str, body: &Value| {
+        http::request(
+            docker.socket(),
+            "POST",
+            &format!("/gantry/applications/app/{action}"),
+            &body.to_string(),
+        )
+    };
+    let checked = post("check", &misspelt);
+    assert!(checked.head.contains("fields without effect: Services.web.DependOn"), "{checked:?}");
+    assert_eq!(post("deploy", &request(1, 300)).json()["kind"], "deployment-conflict");
     for (refused, reason) in [
         (request(1, 300), "is at generation 2"),
         (json!({"Generation": 2, "ReleaseSource": "typo", "Service": {}}), "at least one service"),
@@ -262,12 +269,18 @@ fn external_names_are_exact(bench: &Fixture) {
         ("secret", format!("secret create shared {word}")),
         ("config", format!("config create shared {word}")),
     ] {
-        let prefix = &docker.ok(&create)[..6];
-        let file = format!(
-            "services: {{web: {{image: 'sample:1', {kind}s: [x]}}}}\n{kind}s: {{x: {{name: '{prefix}', external: true}}}}"
-        );
-        let file = bench.write("external.yaml", &file).display().to_string();
-        let answer = bench.gantry().try_run(["up", "-p", "app", "-f", &file]);
+        let id = docker.ok(&create);
+        let prefix = &id[..6];
+        let up = |name: &str| {
+            let file = format!(
+                "services: {{web: {{image: 'sample:1', {kind}s: [x]}}}}\n{kind}s: {{x: {{name: '{name}', external: true}}}}"
+            );
+            let file = bench.write("external.yaml", &file).display().to_string();
+            bench.gantry().try_run(["up", "--dry-run", "-p", "app", "-f", &file])
+        };
+        let answer = up(id.trim());
+        assert_eq!(answer.code, 0, "{answer:?}");
+        let answer = up(prefix);
         assert!(
             answer.code == 1 && answer.err.contains(&format!("there is no {kind} {prefix}")),
             "{answer:?}"

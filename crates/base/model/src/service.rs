@@ -172,6 +172,12 @@ impl ServiceSpec {
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint_spec.as_ref().map(|spec| spec.ports.as_slice()).unwrap_or_default()
     }
+
+    /// The networks that the tasks join: those of the task template, or else those in the deprecated top-level field.
+    pub fn effective_networks(&self) -> &[NetworkAttachmentConfig] {
+        let template = &self.task_template.networks;
+        if template.is_empty() { self.networks.as_deref().unwrap_or_default() } else { template }
+    }
 }
 
 /// A constraint that no node meets. It stops a global or autoscaled service, which 0 replicas cannot do.

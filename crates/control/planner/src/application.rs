@@ -56,14 +56,14 @@ pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s
     state.services_of_stack(name)
 }
 
-/// Whether a deployment leaves a service as it is. Beyond [`is_unchanged`], it compares the networks, and accepts that
-/// `wanted` lacks ownership labels.
+/// Whether a deployment leaves a service as it is. Unlike [`is_unchanged`], it accepts that `wanted` lacks ownership
+/// labels.
 pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let mut wanted = wanted.clone();
     for (key, value) in ownership::selected(state, &stored.labels) {
         wanted.labels.entry(key).or_insert(value);
     }
-    is_unchanged(stored, &wanted) && references::has_same_networks(state, stored, &wanted)
+    is_unchanged(stored, &wanted, |target| references::network_id(state, target))
 }
 
 /// Returns the secret key of an application, or an empty one.

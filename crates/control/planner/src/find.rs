@@ -1,7 +1,7 @@
 //! Finds objects in the way that clients name them: by id, by name, or by a unique prefix of an id.
 //!
-//! A reference in a spec is resolved exactly instead, so that a missing object is never replaced by one whose id
-//! happens to begin with its name.
+//! The references of a deployment, and all references to secrets and configs, are resolved exactly instead, so that a
+//! missing object is never replaced by one whose id happens to begin with its name.
 
 use crate::error::ValidationError;
 use crate::object::ClusterNetwork;
@@ -78,7 +78,7 @@ pub fn exact_network<'s>(state: &'s State, name: &str) -> Result<&'s Arc<Cluster
     found.ok_or_else(|| ValidationError::NotFound { kind: "network", name: name.to_owned() })
 }
 
-/// Finds the secret of a reference: by its id if it has one, and otherwise by its name.
+/// Finds the secret of a reference: by its id if it has one, and otherwise by its name, which may be a full id.
 pub fn referenced_secret<'s>(
     state: &'s State,
     reference: &SecretReference,
@@ -87,7 +87,7 @@ pub fn referenced_secret<'s>(
     referenced("secret", state.secrets(), id.as_str(), name, |secret| &secret.spec.name)
 }
 
-/// Finds the config of a reference: by its id if it has one, and otherwise by its name.
+/// Finds the config of a reference: by its id if it has one, and otherwise by its name, which may be a full id.
 pub fn referenced_config<'s>(
     state: &'s State,
     reference: &ConfigReference,
@@ -104,7 +104,7 @@ fn referenced<'s, T: Keyed>(
     name_of: fn(&T) -> &String,
 ) -> Result<&'s Arc<T>, ValidationError> {
     let (found, asked) = if id.is_empty() {
-        (table.iter().find(|object| name_of(object) == name), name)
+        (table.iter().find(|object| name_of(object) == name).or_else(|| table.get(name)), name)
     } else {
         (table.get(id), id)
     };

@@ -11,7 +11,6 @@ use crate::state::State;
 use gantry_model::service::{NetworkAttachmentConfig, ServiceSpec};
 use gantry_model::time::Time;
 use gantry_rbac::Labels;
-use std::collections::BTreeSet;
 
 /// Replaces names with the ids of the objects that they mean now. Validation reports those that mean nothing.
 pub fn pin(state: &State, spec: &mut ServiceSpec) {
@@ -47,14 +46,6 @@ pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), Vali
         Some(id) => Err(ValidationError::Spec(format!("network not found: {id}"))),
         None => Ok(()),
     }
-}
-
-/// Whether two specs join the same networks, by name or by id.
-pub(super) fn has_same_networks(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let ids = |spec: &ServiceSpec| {
-        attachments(spec).map(|it| network_id(state, &it.target)).collect::<BTreeSet<_>>()
-    };
-    ids(one) == ids(other)
 }
 
 /// Checks that the specs of a release refer only to what its author could use, whoever rolls back to it.
@@ -137,7 +128,7 @@ fn attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachmentCon
 }
 
 /// A network of the node, or one that does not exist, keeps its name.
-fn network_id(state: &State, target: &str) -> String {
+pub(super) fn network_id(state: &State, target: &str) -> String {
     let found = find::exact_network(state, target).ok().filter(|_| !is_of_node(target));
     found.map_or_else(|| target.to_owned(), |found| found.network.id.to_string())
 }

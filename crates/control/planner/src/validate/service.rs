@@ -93,7 +93,8 @@ fn forget_other_image(wanted: &mut ServiceSpec, existing: Option<&Service>) {
 /// A container with the node's network, or with none, can't join the routing mesh. Its tasks would be
 /// rejected for ever.
 fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
-    let alone = networks_of(wanted).iter().find(|config| matches!(config.target.as_str(), "host" | "none"));
+    let alone =
+        wanted.effective_networks().iter().find(|config| matches!(config.target.as_str(), "host" | "none"));
     let meshed = wanted.ports().iter().find(|port| port.publish_mode == PublishMode::Ingress);
     let (Some(network), Some(port)) = (alone, meshed) else { return Ok(()) };
     let (network, port) = (&network.target, port.target_port);
@@ -101,12 +102,6 @@ fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     spec(format!(
         "EndpointSpec: port {port} can't be published in the routing mesh from network {network}{hint}"
     ))
-}
-
-/// The networks that the tasks join.
-fn networks_of(wanted: &ServiceSpec) -> &[NetworkAttachmentConfig] {
-    let template = &wanted.task_template.networks;
-    if template.is_empty() { wanted.networks.as_deref().unwrap_or_default() } else { template }
 }
 
 /// Checks that a service can return to its previous specification. Another service may have published one of
@@ -267,7 +262,8 @@ fn unanswered_ports(state: &State, wanted: &ServiceSpec) -> Option<String> {
     if wanted.ports().is_empty() {
         return None;
     }
-    let mut networks = networks_of(wanted).iter().filter_map(|config| network_of(state, &config.target));
+    let mut networks =
+        wanted.effective_networks().iter().filter_map(|config| network_of(state, &config.target));
     let name = &networks.find(|network| network.is_of_nodes())?.network.spec.name;
     Some(format!(
         "published ports may not answer: tasks in network {name} reply by the LAN, not by the node that was asked; call them at their own addresses there"

@@ -11,10 +11,10 @@ pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
 }
 
 /// Whether a service needs no write. The whole spec is compared, because `docker service update` does not change the
-/// hash label. Of the networks, it compares only their number and aliases, because a stored spec has ids where
-/// `wanted` may have names.
-pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
-    if network_aliases(stored) != network_aliases(wanted) {
+/// hash label. `network_id` resolves the name or id of a network, because a stored spec has ids where `wanted` may
+/// have names.
+pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl Fn(&str) -> String) -> bool {
+    if network_aliases(stored, &network_id) != network_aliases(wanted, &network_id) {
         return false;
     }
     let (stored, mut wanted) = (normalized(without_added_labels(stored, wanted)), normalized(wanted.clone()));
@@ -28,15 +28,15 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     stored == wanted
 }
 
-/// Returns the aliases in each network. Validation merges duplicates, and Docker's client sorts networks and aliases.
-fn network_aliases(spec: &ServiceSpec) -> Vec<BTreeSet<&String>> {
-    let mut by_target = BTreeMap::<_, BTreeSet<_>>::new();
-    let own = Some(&spec.task_template.networks).filter(|networks| !networks.is_empty());
-    for network in own.or(spec.networks.as_ref()).into_iter().flatten() {
-        by_target.entry(&network.target).or_default().extend(&network.aliases);
+/// Returns the aliases by network id. Validation merges duplicates, and Docker's client sorts networks and aliases.
+fn network_aliases(
+    spec: &ServiceSpec,
+    network_id: impl Fn(&str) -> String,
+) -> BTreeMap<String, BTreeSet<&String>> {
+    let mut aliases = BTreeMap::<_, BTreeSet<_>>::new();
+    for network in spec.effective_networks() {
+        aliases.entry(network_id(&network.target)).or_default().extend(&network.aliases);
     }
-    let mut aliases: Vec<_> = by_target.into_values().collect();
-    aliases.sort();
     aliases
 }
 
@@ -108,6 +108,11 @@ mod tests {
         serde_json::from_value(value).unwrap()
     }
 
+    fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+        let ids = BTreeMap::from([("name", "id"), ("front", "id1"), ("back", "id2")]);
+        super::is_unchanged(stored, wanted, |target| (*ids.get(target).unwrap_or(&target)).to_owned())
+    }
+
     #[test]
     fn what_managers_and_clients_fill_in_is_no_change() {
         let wanted = spec(json!({
@@ -146,5 +151,7 @@ mod tests {
         assert!(!is_unchanged(&with(&[("id1", &["web"]), ("id2", &["web"])]), &wanted));
         assert!(!is_unchanged(&with(&[("id2", &["api", "web"])]), &wanted));
         assert!(!is_unchanged(&with(&[]), &wanted));
+        assert!(!is_unchanged(&with(&[("id2", &["web"]), ("id1", &["api", "web"])]), &wanted));
+        assert!(is_unchanged(&with(&[("id", &[])]), &with(&[("name", &[]), ("id", &[])])));
     }
 }

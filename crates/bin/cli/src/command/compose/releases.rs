@@ -5,7 +5,6 @@ use super::labels::stored_dependencies;
 use super::{Files, images, ports, preview, project};
 use crate::client::{Call, Query, image_path};
 use crate::command::resource;
-use crate::command::service::update;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -17,7 +16,7 @@ use gantry_endpoints::resources::RemoveResource;
 use gantry_model::reference::Reference;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
-use gantry_resources::application::{Component, DeploymentState, LABEL_STACK, is_unchanged};
+use gantry_resources::application::{Component, DeploymentState, LABEL_STACK};
 use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseStatus};
 use gantry_resources::{Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
@@ -229,33 +228,38 @@ pub struct RollbackArgs {
     number: Option<u64>,
 }
 
-/// Whether the services are those of a release, and nothing else was tried since.
-fn is_intact(release: &StoredRelease, services: &[Value]) -> bool {
-    let is_same = |service: &Value| {
+/// Whether the services are those of a release that has succeeded, and nothing else was tried since.
+async fn is_intact(
+    release: &StoredRelease,
+    services: &[Value],
+    deployments: &Deployments<'_>,
+) -> Result<bool> {
+    let was_rolled_back = |service: &Value| {
         let ended = service.text("UpdateStatus.CompletedAt").parse::<Timestamp>().ok();
-        let was_rolled_back = service.text("UpdateStatus.State").starts_with("rollback")
-            && ended > release.metadata.created_at.map(|time| time.timestamp());
-        let (wanted, stored) = (release.spec.services.get(project::key(service)), update::read_spec(service));
-        !was_rolled_back
-            && wanted.is_some_and(|wanted| stored.is_ok_and(|stored| is_unchanged(&stored, wanted)))
+        service.text("UpdateStatus.State").starts_with("rollback")
+            && ended > release.metadata.created_at.map(|time| time.timestamp())
     };
-    services.len() == release.spec.services.len() && services.iter().all(is_same)
+    if !release.has_succeeded()
+        || services.len() != release.spec.services.len()
+        || services.iter().any(was_rolled_back)
+    {
+        return Ok(false);
+    }
+    // Only a manager can resolve the networks of both specs: the user may not be allowed to list them.
+    let plan = deployments.check(&request(&release.spec, services)).await?;
+    Ok(plan.services.values().all(|change| matches!(change, ServiceChange::Keep | ServiceChange::Restart)))
 }
 
-/// Returns the release to roll back to.
+/// Returns the release to roll back to. `is_current` says that the services are those of the last release.
 fn choose<'r>(
     name: &str,
     number: Option<u64>,
     releases: &'r [StoredRelease],
-    services: &[Value],
+    is_current: bool,
 ) -> Result<&'r Release> {
     let chosen = match number {
         Some(number) => releases.iter().find(|release| release.spec.number == number),
-        None => {
-            let is_current =
-                releases.last().is_some_and(|last| last.has_succeeded() && is_intact(last, services));
-            releases.iter().rev().filter(|release| release.has_succeeded()).nth(usize::from(is_current))
-        }
+        None => releases.iter().rev().filter(|release| release.has_succeeded()).nth(usize::from(is_current)),
     };
     chosen.map(|release| &release.spec).ok_or_else(|| {
         let numbers: Vec<String> = releases.iter().map(|release| release.spec.number.to_string()).collect();
@@ -314,7 +318,11 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
         // A rollback that is refused must not cancel anything.
         let (seen, releases) = (deployments.generation().await?, all(&name, context).await?);
         let services = project::services(&name, context).await?;
-        let chosen = choose(&name, arguments.number, &releases, &services)?;
+        let is_current = match (arguments.number, releases.last()) {
+            (None, Some(last)) => is_intact(last, &services, &deployments).await?,
+            _ => false,
+        };
+        let chosen = choose(&name, arguments.number, &releases, is_current)?;
         let mut request = request(chosen, &services);
         let plan = deployments.check(&request).await?;
         let removed = [request.remove_first.as_slice(), &request.remove_last].concat();
@@ -346,7 +354,6 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn release(number: u64, state: DeploymentState, key: &str) -> StoredRelease {
         let container = ContainerSpec {
@@ -380,11 +387,10 @@ mod tests {
             .zip([Succeeded, Failed, Succeeded, Failed])
             .map(|(number, state)| release(number, state, "web"))
             .collect();
-        let services = [json!({"Spec": all[2].spec.services["web"]})];
-        let chosen = |count: usize, services: &[Value]| {
-            choose("shop", None, &all[..count], services).map(|it| it.number).ok()
+        let chosen = |count: usize, is_current: bool| {
+            choose("shop", None, &all[..count], is_current).map(|it| it.number).ok()
         };
-        assert_eq!((chosen(4, &services), chosen(3, &services), chosen(3, &[])), (Some(3), Some(1), Some(3)));
-        assert_eq!(chosen(1, &services), None);
+        assert_eq!((chosen(4, false), chosen(3, true), chosen(3, false)), (Some(3), Some(1), Some(3)));
+        assert_eq!(chosen(1, true), None);
     }
 }
