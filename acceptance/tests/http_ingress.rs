@@ -150,6 +150,14 @@ fn warnings(nodes: &Nodes) {
         told.out,
         told.err
     );
+    wait::until("the invalid route raises an alert", Duration::from_secs(90), || {
+        let alerts = nodes.docker(1).get("gantry/alerts")?.to_string();
+        if alerts.contains("InvalidRoute") && alerts.contains("gantry.http.hots") {
+            Ok(())
+        } else {
+            Err(alerts)
+        }
+    });
 }
 
 /// Requests to each of these nodes.

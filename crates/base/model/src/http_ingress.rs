@@ -66,6 +66,11 @@ pub struct HttpIngressService {
 const DEFAULT_PORT: u16 = 80;
 
 impl HttpIngressService {
+    /// Returns a service with only the name and the route labels of `spec`, which is enough to parse its routes.
+    pub fn from_labels(spec: &ServiceSpec) -> Self {
+        Self { name: spec.name.clone(), labels: labels(spec), ..Self::default() }
+    }
+
     /// The port of its containers, if the labels ask for this one.
     pub fn port(&self, asked: Option<u16>) -> u16 {
         asked.or_else(|| self.ports.first().copied()).unwrap_or(DEFAULT_PORT)
@@ -107,9 +112,10 @@ pub fn all_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)
 
 /// Whether a service wants requests from the routers.
 pub fn uses_http_ingress(spec: &ServiceSpec) -> bool {
-    let labels = labels(spec);
-    let is_off = labels.get("traefik.enable").is_some_and(|value| value.eq_ignore_ascii_case("false"));
-    labels.keys().any(|key| !is_off || !key.starts_with("traefik."))
+    let enable = all_labels(spec).filter(|(key, _)| *key == "traefik.enable").last();
+    let is_off = enable.is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
+    all_labels(spec)
+        .any(|(key, _)| key.starts_with("gantry.http.") || (!is_off && key.starts_with("traefik.")))
 }
 
 /// Whether the number of a service's tasks follows its requests.

@@ -157,21 +157,14 @@ fn without_effect(spec: &ServiceSpec) -> Vec<String> {
 
 /// What the routers can't do of a service's labels.
 fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
-    let wanted = HttpIngressService {
-        name: spec.name.clone(),
-        labels: http_ingress::labels(spec),
-        ..HttpIngressService::default()
-    };
+    let wanted = HttpIngressService::from_labels(spec);
     let state = daemon.cluster.known_state();
     let known = state
         .iter()
         .flat_map(|state| state.persistent_services())
         .filter(|other| other.spec.name != spec.name);
     let others: Vec<HttpIngressService> = known
-        .map(|other| HttpIngressService {
-            labels: http_ingress::labels(&other.spec),
-            ..HttpIngressService::default()
-        })
+        .map(|other| HttpIngressService::from_labels(&other.spec))
         .filter(|other| !other.labels.is_empty())
         .collect();
     let is_unknown = |key: &&String| {

@@ -5,7 +5,7 @@ use super::host::HostAdmission;
 use crate::Principal;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
-use gantry_model::http_ingress::{self, HttpIngressService};
+use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_planner::State;
 use gantry_planner::application::ownership;
@@ -13,16 +13,8 @@ use gantry_rbac::{Kind, Operation, Verb};
 use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
 use std::collections::BTreeSet;
 
-fn ingress_service(spec: &ServiceSpec) -> HttpIngressService {
-    HttpIngressService {
-        name: spec.name.clone(),
-        labels: http_ingress::labels(spec),
-        ..HttpIngressService::default()
-    }
-}
-
 fn ingress_options(spec: &ServiceSpec) -> ServiceRoutes {
-    let service = ingress_service(spec);
+    let service = HttpIngressService::from_labels(spec);
     if service.labels.is_empty() {
         return ServiceRoutes::default();
     }
@@ -94,8 +86,8 @@ fn admit_links(
     on_overlap: impl Fn(&Service, &str) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     let (now, before) = (
-        Links::from_service(&ingress_service(spec)),
-        old.map(|old| Links::from_service(&ingress_service(old))).unwrap_or_default(),
+        Links::from_service(&HttpIngressService::from_labels(spec)),
+        old.map(|old| Links::from_service(&HttpIngressService::from_labels(old))).unwrap_or_default(),
     );
     if !now.called.is_subset(&before.called) {
         host.part(Kind::HostNetwork, "download")?;
@@ -105,7 +97,7 @@ fn admit_links(
         return Ok(());
     }
     for (other, labelled) in others(state, spec) {
-        let theirs = Links::from_service(&ingress_service(labelled));
+        let theirs = Links::from_service(&HttpIngressService::from_labels(labelled));
         let reason =
             match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
                 Some(name) => format!("has the middleware {name}"),

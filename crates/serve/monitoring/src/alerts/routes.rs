@@ -19,13 +19,8 @@ pub struct InvalidRoutes {
 impl InvalidRoutes {
     pub fn evaluate(&mut self, state: &State) -> Vec<Alert> {
         let specs = state.persistent_services().map(|service| &service.spec);
-        let services =
-            specs.filter(|spec| http_ingress::uses_http_ingress(spec)).map(|spec| HttpIngressService {
-                name: spec.name.clone(),
-                labels: http_ingress::labels(spec),
-                ..HttpIngressService::default()
-            });
-        let services: Vec<_> = services.collect();
+        let routed = specs.filter(|spec| http_ingress::uses_http_ingress(spec));
+        let services: Vec<_> = routed.map(HttpIngressService::from_labels).collect();
         if services != self.services {
             let named = NamedMiddlewares::from_services(services.iter());
             self.alerts = services.iter().filter_map(|service| alert(service, &named)).collect();
