@@ -244,7 +244,12 @@ fn through_api(bench: &Fixture) {
     };
     let checked = post("check", &misspelt);
     assert!(checked.head.contains("fields without effect: Services.web.DependOn"), "{checked:?}");
-    assert_eq!(post("deploy", &request(1, 300)).json()["kind"], "deployment-conflict");
+    misspelt["Generation"] = 1.into();
+    let refused = post("deploy", &misspelt);
+    assert!(
+        refused.json()["kind"] == "deployment-conflict" && refused.head.contains("DependOn"),
+        "{refused:?}"
+    );
     for (refused, reason) in [
         (request(1, 300), "is at generation 2"),
         (json!({"Generation": 2, "ReleaseSource": "typo", "Service": {}}), "at least one service"),
@@ -279,7 +284,7 @@ fn external_names_are_exact(bench: &Fixture) {
             bench.gantry().try_run(["up", "--dry-run", "-p", "app", "-f", &file])
         };
         let answer = up(id.trim());
-        assert_eq!(answer.code, 0, "{answer:?}");
+        assert_eq!(answer.code, i32::from(kind != "network"), "{answer:?}");
         let answer = up(prefix);
         assert!(
             answer.code == 1 && answer.err.contains(&format!("there is no {kind} {prefix}")),

@@ -62,7 +62,7 @@ fn releases(bench: &Fixture) {
     assert_eq!(page(), "two");
     assert_eq!(other.ok("releases -q -p site"), "4\n3\n2\n1");
     let refusal = gantry.fails("rollback -p site 9").err;
-    assert!(refusal.contains("no release 9: there are 1, 2, 3, 4"), "{refusal}");
+    assert!(refusal.contains("no release 9 (releases: 1, 2, 3, 4)"), "{refusal}");
     gantry.ok("down -q -p site");
     let images = bench.nodes.docker(1).ok("images site-web --format {{.Tag}}");
     assert_eq!(images, "latest", "the names of releases are gone");

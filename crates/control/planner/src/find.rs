@@ -78,7 +78,7 @@ pub fn exact_network<'s>(state: &'s State, name: &str) -> Result<&'s Arc<Cluster
     found.ok_or_else(|| ValidationError::NotFound { kind: "network", name: name.to_owned() })
 }
 
-/// Finds the secret of a reference: by its id if it has one, and otherwise by its name, which may be a full id.
+/// Finds the secret of a reference: by its id if it has one, and otherwise by its name.
 pub fn referenced_secret<'s>(
     state: &'s State,
     reference: &SecretReference,
@@ -87,7 +87,7 @@ pub fn referenced_secret<'s>(
     referenced("secret", state.secrets(), id.as_str(), name, |secret| &secret.spec.name)
 }
 
-/// Finds the config of a reference: by its id if it has one, and otherwise by its name, which may be a full id.
+/// Finds the config of a reference: by its id if it has one, and otherwise by its name.
 pub fn referenced_config<'s>(
     state: &'s State,
     reference: &ConfigReference,
@@ -104,7 +104,7 @@ fn referenced<'s, T: Keyed>(
     name_of: fn(&T) -> &String,
 ) -> Result<&'s Arc<T>, ValidationError> {
     let (found, asked) = if id.is_empty() {
-        (table.iter().find(|object| name_of(object) == name).or_else(|| table.get(name)), name)
+        (table.iter().find(|object| name_of(object) == name), name)
     } else {
         (table.get(id), id)
     };

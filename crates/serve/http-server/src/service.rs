@@ -53,8 +53,12 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         }
         Err(error) => ApiError::bad_request(error.to_string()).into_response(),
     };
-    warn_of_unused("parameters", query.unread(), &mut response);
-    warn_of_unused("fields", ignored.0.get().into_iter().flatten().map(String::as_str), &mut response);
+    // A handler that fails may not have read all parameters. But a misspelled field may be the cause of its error.
+    let parameters = unused_warning("parameters", query.unread()).filter(|_| response.status().is_success());
+    let fields = unused_warning("fields", ignored.0.get().into_iter().flatten().map(String::as_str));
+    for warning in parameters.into_iter().chain(fields) {
+        response.headers_mut().append(header::WARNING, warning);
+    }
     let headers = response.headers_mut();
     let api = HeaderValue::from_str(&MAX.to_string()).unwrap_or(HeaderValue::from_static("1.51"));
     headers.insert("api-version", api);
@@ -68,7 +72,7 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
 }
 
 /// Most answers have no place for warnings, so this one is a header, as in Kubernetes (RFC 7234, 5.5).
-fn warn_of_unused<'n>(what: &str, names: impl Iterator<Item = &'n str>, response: &mut Response) {
+fn unused_warning<'n>(what: &str, names: impl Iterator<Item = &'n str>) -> Option<HeaderValue> {
     let plain =
         |letter: char| if letter.is_ascii_alphanumeric() || "-_.[]".contains(letter) { letter } else { '?' };
     let names: Vec<String> = names
@@ -76,15 +80,11 @@ fn warn_of_unused<'n>(what: &str, names: impl Iterator<Item = &'n str>, response
         .map(|name| name.chars().take(MAX_NAME_LEN).map(plain).collect())
         .collect();
     if names.is_empty() {
-        return;
+        return None;
     }
     let text = format!("{what} without effect: {}", names.join(" "));
     tracing::debug!("{text}");
-    if response.status().is_success()
-        && let Ok(warning) = format!("299 - \"{text}\"").parse()
-    {
-        response.headers_mut().append(header::WARNING, warning);
-    }
+    format!("299 - \"{text}\"").parse().ok()
 }
 
 /// The same address with another path. As in Docker's router, double slashes become one.

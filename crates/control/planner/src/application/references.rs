@@ -83,7 +83,7 @@ pub fn check_rollback<'s>(
                 Some(_) => "was removed, and one of another owner has its name now",
             };
             return Err(ValidationError::Precondition(format!(
-                "roll back {application} to release {number}: its {kind} {name} {problem}. Run `gantry up` with the Compose files of that release instead"
+                "roll back {application} to release {number}: its {kind} {name} {problem}. Run `gantry up` with the Compose files of that release instead, or create the {kind} again if it is external"
             )));
         }
     }

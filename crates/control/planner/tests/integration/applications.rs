@@ -291,7 +291,7 @@ fn a_rollback_says_which_network_is_gone_and_what_to_do() {
     services.get_mut("web").unwrap().spec.task_template.networks.push(network);
     assert_eq!(
         cluster.rollback_refusal(&services).unwrap(),
-        "roll back shop to release 1: its network back was removed, for example by `docker stack rm`. Run `gantry up` with the Compose files of that release instead"
+        "roll back shop to release 1: its network back was removed, for example by `docker stack rm`. Run `gantry up` with the Compose files of that release instead, or create the network again if it is external"
     );
     cluster.world.create_network("back", NetworkSpec::default());
     assert_eq!(cluster.rollback_refusal(&services), None);

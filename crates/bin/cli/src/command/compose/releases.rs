@@ -266,7 +266,7 @@ fn choose<'r>(
         let known = if numbers.is_empty() { "none".to_owned() } else { numbers.join(", ") };
         let wanted = number
             .map_or("earlier release that has succeeded".to_owned(), |number| format!("release {number}"));
-        Error::Stream(format!("the application {name} has no {wanted}: there are {known}"))
+        Error::Stream(format!("the application {name} has no {wanted} (releases: {known})"))
     })
 }
 

@@ -42,8 +42,9 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
             continue;
         }
         let exists = match context.client.get::<Value>(path).await {
-            // Inspection also finds an object whose id only begins with the name.
-            Ok(found) => ["Name", "Spec.Name", "Id", "ID"].iter().any(|key| found.text(key) == name),
+            // Inspection also finds an object by a prefix of its id. As in `docker stack deploy`, only a network may
+            // be named by its full id, which is in `Id`.
+            Ok(found) => ["Name", "Spec.Name", "Id"].iter().any(|key| found.text(key) == name),
             Err(error) if error.is_not_found() => false,
             Err(error) => return Err(error),
         };
