@@ -17,7 +17,7 @@ use crate::container::Container;
 use crate::container::state::Step;
 use crate::context::blocking;
 use crate::devices;
-use crate::dirs::{names, remove_small};
+use crate::dirs::{make_private, names, remove_small};
 use crate::error::Result;
 use crate::monitor;
 use crate::record::Record;
@@ -45,6 +45,14 @@ impl Containers {
             self.context.claims.resume(&id, &self.context.run_dir(&id));
         }
         for record in records {
+            // One damaged container must not keep the engine from opening.
+            if let Err(error) = self.restore_dirs(&record) {
+                tracing::warn!(
+                    container = record.id.short(),
+                    error = error.full_message(),
+                    "recreate lost directories"
+                );
+            }
             self.volumes.hold(&record.id, &record.mounts);
             self.index.insert(Arc::new(Container::new(record)));
         }
@@ -64,6 +72,24 @@ impl Containers {
         self.sandboxes.retain(alive).await?;
         for container in to_start {
             self.start_again(&container);
+        }
+        Ok(())
+    }
+
+    /// Recreates the directories of a new container that a power failure has lost. Creation syncs only the
+    /// record, which can therefore reach the disk before them. The image store does the same for `upper` and `work`.
+    fn restore_dirs(&self, record: &Record) -> Result<()> {
+        let dir = self.context.container_dir(&record.id);
+        if !dir.exists() {
+            tracing::warn!(container = record.id.short(), "recreating the container's lost directory");
+            make_private(&dir)?;
+        }
+        let init_layers = self.context.config.data_dir.join("places");
+        if let Some((top, image)) = record.rootfs.lower.split_first()
+            && top.starts_with(&init_layers)
+            && !top.exists()
+        {
+            init_layer::layer(&init_layers, image, init_layer::LayerKind::Container)?;
         }
         Ok(())
     }

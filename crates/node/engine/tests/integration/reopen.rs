@@ -139,6 +139,22 @@ fn a_machine_that_went_down_is_noticed() {
 }
 
 #[test]
+fn a_container_starts_after_a_power_failure_lost_its_directories() {
+    on_node(|node| async move {
+        let id = node.create("new", sh("test -e /.dockerenv && echo started"), no_network()).await;
+        let dir = node.close().await;
+        for lost in ["data/containers", "data/places"] {
+            std::fs::remove_dir_all(dir.path().join(lost)).unwrap();
+        }
+        let node = Node::open(dir).await;
+        node.engine.containers.start(&id).await.unwrap();
+        assert_eq!(node.ended(&id).await.code, 0);
+        assert_eq!(node.log(&id).await, "started\n");
+        node
+    });
+}
+
+#[test]
 fn halves_of_containers_are_swept() {
     on_node(|node| async move {
         let id = node.create("whole", sh("true"), no_network()).await;
