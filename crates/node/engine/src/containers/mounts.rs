@@ -47,9 +47,9 @@ pub(crate) fn plan(spec: &Spec, from: Vec<(bool, Vec<ContainerMount>)>) -> Resul
     for (writable, mounts) in from {
         for mut mount in mounts {
             mount.rw &= writable;
-            if let MountSource::Volume { anonymous, no_copy, .. } = &mut mount.source {
-                // The volume and its content belong to the other container.
-                *anonymous = false;
+            if let MountSource::Volume { no_copy, .. } = &mut mount.source {
+                // The other container has provided the content. An anonymous mount stays anonymous, so that
+                // `rm -v` of its last user removes the volume.
                 *no_copy = true;
             }
             inherited.insert(mount.destination.clone(), mount);
@@ -155,7 +155,7 @@ mod tests {
         let theirs = vec![ContainerMount::anonymous_volume("/x".to_owned(), String::new())];
         let mounts = plan(&spec(&[]), vec![(false, theirs)]).unwrap();
         assert!(!mounts[0].rw);
-        assert!(matches!(mounts[0].source, MountSource::Volume { anonymous: false, .. }));
+        assert!(matches!(mounts[0].source, MountSource::Volume { anonymous: true, no_copy: true, .. }));
     }
 
     #[test]

@@ -261,7 +261,8 @@ impl Containers {
     }
 }
 
-/// The volumes that were created only for this container.
+/// The volumes that were mounted without a name, by this container or by one whose volumes it inherited. The
+/// mount decides and not the volume's label, which named volumes can have too.
 fn anonymous_volumes(container: &Container) -> Vec<String> {
     let name = |mount: &gantry_model::container::ContainerMount| match &mount.source {
         Source::Volume { name, anonymous: true, .. } => Some(name.clone()),

@@ -64,6 +64,28 @@ fn anonymous_volumes_go_with_their_container_if_asked() {
 }
 
 #[test]
+fn an_inherited_anonymous_volume_is_removed_with_its_last_user() {
+    on_node(|node| async move {
+        // Like the per-slot volume of a service.
+        let labels = BTreeMap::from([("com.docker.volume.anonymous".to_owned(), String::new())]);
+        let slot = VolumeRequest { name: Some("slot".into()), labels, ..VolumeRequest::default() };
+        node.engine.volumes.create(slot).await.unwrap();
+        let mut config = sh("true");
+        config.volumes = BTreeMap::from([("/vol".to_owned(), Default::default())]);
+        node.create("first", config, with(|h| h.binds = vec!["slot:/slot".into()])).await;
+        node.create("second", sh("true"), with(|h| h.volumes_from = vec!["first".into()])).await;
+        node.create("third", sh("true"), with(|h| h.volumes_from = vec!["second".into()])).await;
+        for (name, remaining) in [("first", 2), ("second", 2), ("third", 1)] {
+            let options = RemoveOptions { volumes: true, ..RemoveOptions::default() };
+            node.engine.containers.remove(name, options).await.unwrap();
+            assert_eq!(node.engine.volumes.list(&Filters::new()).unwrap().len(), remaining, "after {name}");
+        }
+        node.engine.volumes.remove("slot", false).await.unwrap();
+        node
+    });
+}
+
+#[test]
 fn a_volume_with_a_device_is_mounted_while_it_is_used() {
     on_node(|node| async move {
         let dir = node.path().join("shared");
