@@ -16,6 +16,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("services that are no longer in the files are told and removed", orphans),
     full("a bad version fails each time, and the last release comes back", failed_again),
     full("a container that no node can run is told soon", homeless),
+    full("a privileged service starts without a device that is not plugged in", unplugged_device),
     full("what is external must be there", external),
     full("an update that was interrupted is taken back when asked", taken_back),
     full("a port goes from one service to another, and back", passed_on),
@@ -454,6 +455,10 @@ fn failed_again(bench: &Fixture) {
         "named",
         "the survivor has its name back"
     );
+}
+
+fn unplugged_device(bench: &Fixture) {
+    bench.up("services: {a: {image: sample:1, privileged: true, devices: [/dev/unplugged]}}");
 }
 
 fn homeless(bench: &Fixture) {

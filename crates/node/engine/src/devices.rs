@@ -15,8 +15,22 @@ pub(crate) fn for_spec(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     if spec.security.privileged {
         list.extend(all_devices()?);
     }
+    list.extend(mapped(spec)?);
+    Ok(list)
+}
+
+/// The devices that a container requests with `--device`.
+///
+/// A privileged container gets the host's devices under their own paths anyway. As with Docker, it therefore
+/// starts without a device that it maps to the same path and that is not plugged in.
+pub(crate) fn mapped(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
+    let mut list = Vec::new();
     for mapping in &spec.resources.devices {
-        list.extend(one(mapping)?);
+        let (source, target) = (&mapping.path_on_host, &mapping.path_in_container);
+        let is_optional = spec.security.privileged && (target.is_empty() || target == source);
+        if !is_optional || Path::new(source).exists() {
+            list.extend(one(mapping)?);
+        }
     }
     Ok(list)
 }
@@ -189,4 +203,28 @@ pub(crate) fn apply(path: &str, resources: &oci::Resources) -> Result<()> {
         ..Limits::default()
     };
     cgroup(path)?.apply(&limits).map(drop).map_err(|error| cgroup_error(path, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_device_is_skipped_only_if_privileged_and_mapped_to_the_same_path() {
+        let count = |privileged: bool, source: &str, target: &str| {
+            let mut spec = Spec::default();
+            spec.security.privileged = privileged;
+            spec.resources.devices.push(DeviceMapping {
+                path_on_host: source.to_owned(),
+                path_in_container: target.to_owned(),
+                ..DeviceMapping::default()
+            });
+            mapped(&spec).ok().map(|devices| devices.len())
+        };
+        assert_eq!(count(true, "/dev/unplugged", "/dev/unplugged"), Some(0));
+        assert_eq!(count(true, "/dev/unplugged", ""), Some(0));
+        assert_eq!(count(true, "/dev/null", "/dev/null"), Some(1));
+        assert_eq!(count(true, "/dev/unplugged", "/dev/other"), None);
+        assert_eq!(count(false, "/dev/unplugged", "/dev/unplugged"), None);
+    }
 }

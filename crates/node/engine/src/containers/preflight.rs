@@ -39,7 +39,7 @@ impl Containers {
             quota::check(create::DISK_LIMIT, &config.data_dir)?;
         }
         apparmor::profile(&spec.security)?;
-        spec.resources.devices.iter().try_for_each(|mapping| devices::one(mapping).map(drop))?;
+        devices::mapped(&spec)?;
         spec::limits::to_oci(&spec.resources).map(drop)
     }
 }
