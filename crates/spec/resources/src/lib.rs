@@ -7,6 +7,7 @@
 
 pub mod application;
 pub mod certificate;
+pub mod constraint;
 mod raw;
 pub mod release;
 mod resource;

@@ -158,7 +158,7 @@ pub fn architecture(name: &str) -> &str {
 }
 
 /// Whether this names a label over whose values tasks can be spread.
-pub(crate) fn is_spread(descriptor: &str) -> bool {
+pub fn is_spread(descriptor: &str) -> bool {
     descriptor.starts_with("node.labels.") || descriptor.starts_with("engine.labels.")
 }
 
