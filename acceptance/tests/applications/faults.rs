@@ -17,6 +17,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a bad version fails each time, and the last release comes back", failed_again),
     full("a container that no node can run is told soon", homeless),
     full("a privileged service starts without a device that is not plugged in", unplugged_device),
+    full("a single machine ignores the constraints that it does not meet", unmet_constraints),
     full("what is external must be there", external),
     full("an update that was interrupted is taken back when asked", taken_back),
     full("a port goes from one service to another, and back", passed_on),
@@ -123,6 +124,10 @@ fn refusals(bench: &Fixture) {
             ("logging: {driver: nope}", "services.b.logging: "),
             ("volumes: ['data:/v']", "services.b.volumes: "),
         ] {
+            // A single machine ignores a constraint that it does not meet.
+            if key.contains("constraints") && !bench.is_cluster() {
+                continue;
+            }
             let text = format!(
                 "services:
   a: {{image: sample:1, secrets: [s], environment: [NEW=1]}}
@@ -459,6 +464,21 @@ fn failed_again(bench: &Fixture) {
 
 fn unplugged_device(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, privileged: true, devices: [/dev/unplugged]}}");
+}
+
+fn unmet_constraints(bench: &Fixture) {
+    let pin = format!("node.hostname == {}", bench.nodes.hostname(1));
+    let text = format!(
+        "services: {{a: {{image: sample:1, deploy: {{placement: {{constraints: [node.role == worker, {pin}]}}}}}}}}"
+    );
+    // The first `up` runs before the node exists, and the second one reads it.
+    for _ in 0..2 {
+        let warnings = bench.up(&text);
+        assert!(warnings.contains("\"node.role == worker\" is ignored"), "{warnings}");
+        let service =
+            bench.nodes.docker(1).get("services/app_a").unwrap_or_else(|e| panic!("the service: {e}"));
+        assert_eq!(service["Spec"]["TaskTemplate"]["Placement"]["Constraints"], serde_json::json!([pin]));
+    }
 }
 
 fn homeless(bench: &Fixture) {

@@ -12,6 +12,7 @@ mod http_ingress;
 mod mounts;
 mod network;
 mod rollout;
+mod single_node;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use crate::model::{Condition, Network, NetworkMode, Project, Restart, Service};
 use gantry_model::digest::Digest;
 use gantry_model::fault::FaultSpec;
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
+use gantry_model::node::Node;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
 use gantry_model::subnet::Subnet;
@@ -140,6 +142,8 @@ pub struct Facts {
     pub has_other_nodes: bool,
     /// The host name and the id of this node.
     pub this_node: Vec<String>,
+    /// The node of a single machine, to evaluate placement constraints. Without it, all constraints are kept.
+    pub only_node: Option<Node>,
 }
 
 impl Facts {
@@ -315,6 +319,7 @@ fn specification(
     spec.task_template.networks = network::attachments(subject, notes);
     spec.endpoint_spec = Some(network::endpoint(subject, notes));
     rollout::apply(subject, &mut spec, notes);
+    single_node::apply(subject, &mut spec, notes);
     spec
 }
 

@@ -3,6 +3,7 @@
 use super::{Application, Facts, HostFile, Image, application, service_name};
 use crate::schema::SERVICE_KEYS;
 use crate::{Host, ReadError, Request, Variables, load};
+use gantry_model::node::{Node, NodeRole};
 use gantry_model::service::{PublishMode, RestartCondition, UpdateOrder};
 use std::collections::BTreeSet;
 
@@ -264,6 +265,32 @@ fn what_other_nodes_lack_is_said_before() {
     };
     assert!(told("other") && !told("one"));
     assert!(made("volumes: ['/etc/localtime:/etc/localtime:ro']", &facts).is_ok());
+}
+
+fn warned_keys(application: &Application) -> Vec<&str> {
+    application.ignored.iter().map(|warning| warning.key.trim_start_matches("services.web.")).collect()
+}
+
+#[test]
+fn a_single_machine_ignores_the_placement_rules_that_it_cannot_meet() {
+    let mut node = Node::default();
+    node.spec.role = NodeRole::Manager;
+    node.description.hostname = "one".to_owned();
+    let single = Facts { only_node: Some(node), ..facts() };
+    let web = "deploy: {replicas: 2, placement: {max_replicas_per_node: 1, \
+               constraints: [node.role == worker, node.hostname == one, malformed]}}";
+    let relaxed = made(web, &single).expect("an application");
+    let placement = &relaxed.services["web"].task_template.placement;
+    assert_eq!(placement.constraints, ["node.hostname == one", "malformed"]);
+    assert_eq!(placement.max_replicas, 0);
+    assert_eq!(
+        warned_keys(&relaxed),
+        ["deploy.placement.constraints", "deploy.placement.max_replicas_per_node"]
+    );
+    let strict = made(web, &Facts { has_other_nodes: true, ..single }).expect("an application");
+    let placement = &strict.services["web"].task_template.placement;
+    assert_eq!((placement.constraints.len(), placement.max_replicas), (3, 1));
+    assert!(strict.ignored.is_empty(), "{:?}", strict.ignored);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::json::JsonPath;
 use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
+use gantry_model::node::{Node, NodeRole};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -123,7 +124,12 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
     };
     let (devices, resource_kinds) = offers(&info, has_other_nodes, context).await?;
     let missing = if context.client.is_local() { missing(project) } else { BTreeSet::new() };
+    let has_constraints = project.services.values().any(|service| {
+        service.deploy.as_ref().is_some_and(|deploy| !deploy.placement.constraints.is_empty())
+    });
+    let only_node = if has_constraints && !has_other_nodes { only_node(&info, context).await? } else { None };
     Ok(Facts {
+        only_node,
         resource_kinds,
         files: contents(project)?,
         missing,
@@ -133,6 +139,27 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
         ..Facts::default()
     })
+}
+
+/// The cluster's only node, or the node that [`ensure_cluster`] will create. `None` if that is not certain.
+async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
+    if info.text("Swarm.LocalNodeState") != "inactive" {
+        return match context.client.get::<Vec<Node>>("/nodes").await {
+            Ok(mut nodes) => Ok(nodes.pop().filter(|_| nodes.is_empty())),
+            // The user may not read nodes, or the daemon is a worker or locked, which a later request reports.
+            Err(Error::Daemon { .. }) => Ok(None),
+            Err(error) => Err(error),
+        };
+    }
+    let mut node = Node::default();
+    node.spec.role = NodeRole::Manager;
+    let description = &mut node.description;
+    info.text("Name").clone_into(&mut description.hostname);
+    info.text("OSType").clone_into(&mut description.platform.os);
+    info.text("Architecture").clone_into(&mut description.platform.architecture);
+    let labels = info.list("Labels").iter().filter_map(|label| label.as_str()?.split_once('='));
+    description.engine.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    Ok(Some(node))
 }
 
 /// The devices of each node, and the kinds of generic resources of all.

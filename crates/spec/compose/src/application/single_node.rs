@@ -1,0 +1,38 @@
+//! On a single machine, `docker compose` starts every container whatever its scheduling rules say. This module
+//! relaxes the rules that would leave a task pending there, each with a warning.
+
+use super::{Diagnostics, ServiceContext};
+use gantry_model::service::{ServiceMode, ServiceSpec};
+use gantry_resources::constraint::Constraints;
+
+/// Adapts a complete spec. Does nothing in a cluster of several nodes.
+pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
+    if subject.facts.has_other_nodes {
+        return;
+    }
+    relax_placement(subject, spec, notes);
+}
+
+/// Rules that the machine satisfies are kept, so that a pinned service stays with its data when nodes join.
+fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
+    let placement = &mut spec.task_template.placement;
+    if let Some(node) = &subject.facts.only_node {
+        placement.constraints.retain(|text| {
+            // The manager reports a constraint that does not parse.
+            let is_unmet =
+                Constraints::parse(std::slice::from_ref(text)).is_ok_and(|parsed| !parsed.met_by(node));
+            if is_unmet {
+                let reason = format!("{text:?} is ignored, because the only node does not meet it");
+                notes.ignore(subject.path("deploy.placement.constraints"), reason);
+            }
+            !is_unmet
+        });
+    }
+    if let ServiceMode::Replicated { replicas } = spec.mode
+        && (1..replicas).contains(&placement.max_replicas)
+    {
+        placement.max_replicas = 0;
+        let reason = format!("ignored, because the only node must run all {replicas} replicas");
+        notes.ignore(subject.path("deploy.placement.max_replicas_per_node"), reason);
+    }
+}
