@@ -15,7 +15,6 @@ pub const CASES: &[Case<Fixture>] = &[
     case("an application runs on when the daemon dies", daemon_dies),
     full("services that are no longer in the files are told and removed", orphans),
     full("a bad version fails each time, and the last release comes back", failed_again),
-    full("a container that no node can run is told soon", homeless),
     full("a privileged service starts without a device that is not plugged in", unplugged_device),
     full("a single machine ignores the constraints that it does not meet", unmet_constraints),
     full("what is external must be there", external),
@@ -34,6 +33,7 @@ pub const SHARED_CASES: &[Case<Fixture>] = &[
     full("a folder that other nodes may lack is told before anything starts", lacking),
     full("an external volume must be there, and stays", external_volume),
     full("what one node refuses may run on another one", elsewhere),
+    full("a container that no node can run is told soon", homeless),
     full("processors are reserved where nodes can be chosen", cpus),
 ];
 
@@ -483,6 +483,13 @@ fn unmet_constraints(bench: &Fixture) {
 
 fn homeless(bench: &Fixture) {
     let text = "services: {a: {image: sample:1, deploy: {resources: {reservations: {memory: 9000g}}}}}";
+    if !bench.is_cluster() {
+        let warnings = bench.up(text);
+        assert!(warnings.contains("reservations.memory: on a single machine"), "{warnings}");
+        let container = bench.nodes.docker(1).inspect("app-a-1");
+        assert_eq!(container["HostConfig"]["MemoryReservation"], 9000_i64 << 30);
+        return;
+    }
     let begun = std::time::Instant::now();
     let answer = bench.try_up(text, &[]);
     assert!(

@@ -218,7 +218,8 @@ fn rules(bench: &Fixture) {
         &task["Resources"]["Limits"],
         &json!({"NanoCPUs": second / 2, "MemoryBytes": 64 << 20, "Pids": 30}),
     );
-    assert_eq!(task["Resources"]["Reservations"]["MemoryBytes"], 16 << 20);
+    let reserved = task["Resources"]["Reservations"]["MemoryBytes"].as_i64();
+    assert_eq!(reserved, bench.is_cluster().then_some(16 << 20));
 }
 
 fn networks(bench: &Fixture) {

@@ -384,7 +384,12 @@ fn resources(context: &TaskContext, spec: &ContainerSpec, host: Resources) -> Re
     let reserved = wanted.reservations.clone().unwrap_or_default();
     Resources {
         memory: limits.memory_bytes,
-        memory_reservation: reserved.memory_bytes,
+        // The host options can set a soft limit without reserving memory.
+        memory_reservation: if reserved.memory_bytes > 0 {
+            reserved.memory_bytes
+        } else {
+            host.memory_reservation
+        },
         nano_cpus: limits.nano_cpus,
         pids_limit: Some(limits.pids).filter(|pids| *pids > 0),
         ulimits: spec.ulimits.clone(),

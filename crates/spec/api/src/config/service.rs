@@ -15,7 +15,6 @@ pub fn host_options(options: &HostOptions) -> Result<Spec, Invalid> {
         ("Memory", resources.memory != 0, "Resources.Limits.MemoryBytes"),
         ("NanoCpus", resources.nano_cpus != 0, "Resources.Limits.NanoCPUs"),
         ("PidsLimit", resources.pids_limit.is_some(), "Resources.Limits.Pids"),
-        ("MemoryReservation", resources.memory_reservation != 0, "Resources.Reservations.MemoryBytes"),
         ("Ulimits", !resources.ulimits.is_empty(), "ContainerSpec.Ulimits"),
     ] {
         if is_given {

@@ -15,7 +15,7 @@ const SENSITIVE_WORDS: [&str; 9] =
 
 /// Compose keys by the path of a field in `ContainerSpec`, `TaskSpec` or `ServiceSpec`. Other paths are converted to
 /// snake case. An empty key stands for a field that users do not set.
-const KEYS: [(&str, &str); 45] = [
+const KEYS: [(&str, &str); 46] = [
     ("Args", "command"),
     ("Command", "entrypoint"),
     ("Dir", "working_dir"),
@@ -36,6 +36,7 @@ const KEYS: [(&str, &str); 45] = [
     ("GantryHostConfig.PidMode", "pid"),
     ("GantryHostConfig.UTSMode", "uts"),
     ("GantryHostConfig.CgroupnsMode", "cgroup"),
+    ("GantryHostConfig.MemoryReservation", "mem_reservation"),
     ("GantryHostConfig.APISockets", "use_api_socket"),
     ("Resources.Limits.NanoCPUs", "deploy.resources.limits.cpus"),
     ("Resources.Limits.MemoryBytes", "deploy.resources.limits.memory"),
@@ -263,7 +264,7 @@ fn in_units(key: &str, value: String) -> String {
     let (Ok(number), Some(last)) = (value.parse::<i64>(), key.rsplit('.').next()) else { return value };
     match last {
         "cpus" => (number as f64 / 1e9).to_string(),
-        "memory" | "shm_size" if number % (1 << 20) == 0 => format!("{}m", number >> 20),
+        "memory" | "mem_reservation" | "shm_size" if number % (1 << 20) == 0 => format!("{}m", number >> 20),
         _ if DURATIONS.contains(&last) => duration::format(duration::nanos(number)),
         _ => value,
     }

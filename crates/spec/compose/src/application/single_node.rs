@@ -2,7 +2,9 @@
 //! relaxes the rules that would leave a task pending there, each with a warning.
 
 use super::{Diagnostics, ServiceContext};
-use gantry_model::service::{ServiceMode, ServiceSpec};
+use gantry_model::http_ingress::is_scaled;
+use gantry_model::job::is_job;
+use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources};
 use gantry_resources::constraint::Constraints;
 
 /// Adapts a complete spec. Does nothing in a cluster of several nodes.
@@ -11,6 +13,10 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
         return;
     }
     relax_placement(subject, spec, notes);
+    // The job queue and the autoscaler calculate with reservations, and Compose has neither.
+    if !is_job(spec) && !is_scaled(spec) {
+        relax_memory_reservation(subject, spec, notes);
+    }
 }
 
 /// Rules that the machine satisfies are kept, so that a pinned service stays with its data when nodes join.
@@ -35,4 +41,23 @@ fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: 
         let reason = format!("ignored, because the only node must run all {replicas} replicas");
         notes.ignore(subject.path("deploy.placement.max_replicas_per_node"), reason);
     }
+}
+
+/// Turns the memory reservation into a soft limit of the container, which the scheduler does not count.
+fn relax_memory_reservation(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
+    let template = &mut spec.task_template;
+    let reservations = &mut template.resources.reservations;
+    let Some(reserved) = reservations.as_mut().filter(|reserved| reserved.memory_bytes > 0) else { return };
+    let Some(container) = &mut template.container_spec else { return };
+    container.host.get_or_insert_default().resources.memory_reservation =
+        std::mem::take(&mut reserved.memory_bytes);
+    if *reserved == TaskResources::default() {
+        *reservations = None;
+    }
+    let key = if subject.service.mem_reservation.0 > 0 {
+        "mem_reservation"
+    } else {
+        "deploy.resources.reservations.memory"
+    };
+    notes.ignore(subject.path(key), "on a single machine this is only a soft limit, and reserves no memory");
 }

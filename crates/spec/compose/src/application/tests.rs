@@ -294,6 +294,30 @@ fn a_single_machine_ignores_the_placement_rules_that_it_cannot_meet() {
 }
 
 #[test]
+fn a_memory_reservation_is_only_a_soft_limit_on_a_single_machine() {
+    let amounts = |application: &Application| {
+        let template = &application.services["web"].task_template;
+        let host = template.container_spec.as_ref().and_then(|container| container.host.as_ref());
+        let reserved = template.resources.reservations.as_ref().map(|reserved| reserved.memory_bytes);
+        (reserved, host.map_or(0, |host| host.resources.memory_reservation))
+    };
+    for (web, key) in [
+        ("mem_reservation: 16g", "mem_reservation"),
+        ("deploy: {resources: {reservations: {memory: 16g}}}", "deploy.resources.reservations.memory"),
+    ] {
+        let single = made(web, &facts()).expect("an application");
+        assert_eq!(amounts(&single), (None, 16 << 30));
+        assert_eq!(warned_keys(&single), [key]);
+        let cluster = made(web, &Facts { has_other_nodes: true, ..facts() }).expect("an application");
+        assert_eq!(amounts(&cluster), (Some(16 << 30), 0));
+    }
+    for extension in ["job: {}", "host: a.example, port: 80, autoscale: {max: 9}"] {
+        let web = made(&format!("mem_reservation: 16g, x-gantry: {{{extension}}}"), &facts());
+        assert_eq!(amounts(&web.expect("an application")), (Some(16 << 30), 0), "{extension}");
+    }
+}
+
+#[test]
 fn a_new_content_is_a_new_secret() {
     let names = |content: &[u8]| {
         let facts = Facts { files: [("/secret".to_owned(), file(content))].into(), ..Facts::default() };
