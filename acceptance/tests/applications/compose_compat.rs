@@ -78,6 +78,10 @@ volumes: {{data: {{}}}}
         ));
     }
     assert_eq!(bench.exec("web", &["cat", "/data/log"]), "one\ntwo\nthree");
+    wait::until("the migration is listed as done", WAIT_TIMEOUT, || {
+        let listed = bench.compose(&["ls", "--format", "{{.Containers}}"]).out;
+        wait::that(listed.trim() == "1/1 (1 done)", listed)
+    });
 }
 
 fn mutual_checks(bench: &Fixture) {

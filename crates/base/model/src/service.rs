@@ -136,6 +136,9 @@ pub struct ServiceStatus {
     pub desired_tasks: u64,
     /// Number of completed tasks (for jobs).
     pub completed_tasks: u64,
+    /// How many of the wanted tasks have succeeded and will not run again, such as a database migration.
+    #[serde(rename = "GantryFinishedTasks", skip_serializing_if = "is_zero")]
+    pub finished_tasks: u64,
 }
 
 /// The specification of a service.

@@ -16,12 +16,12 @@ use gantry_model::job;
 use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode};
 use gantry_model::task::{Task, TaskState};
-use gantry_planner::status::is_up_to_date;
+use gantry_planner::status::finished_tasks;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::HeaderMap;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -147,14 +147,12 @@ impl SentState {
                 tell(service.id.as_str(), raw(&service_row(service)), &mut change.services);
             }
             // A task that is to go is shown until it has stopped, one that has done its work as long as it counts.
-            let has_done = |task: &Task| {
-                task.status.state == TaskState::Complete
-                    && state.service(&task.service_id).is_some_and(|service| is_up_to_date(service, task))
-            };
+            let finished = state.persistent_services().flat_map(|service| finished_tasks(&state, service));
+            let finished: HashSet<&str> = finished.map(|task| task.id.as_str()).collect();
             let is_shown = |task: &&Arc<Task>| {
                 task.desired_state <= TaskState::Complete
                     || !task.status.state.is_terminal()
-                    || has_done(task)
+                    || finished.contains(task.id.as_str())
             };
             for task in
                 state.tasks().iter().filter(is_shown).filter(|task| sees_task(principal, &state, task))

@@ -105,7 +105,8 @@ impl ClusterSnapshot {
     /// The scene of a state, with the surveys of the nodes that have answered.
     pub fn new(state: &State, surveys: &BTreeMap<NodeId, NodeInventory>) -> Self {
         let services = state.persistent_services().map(|service| {
-            let desired = service_status(state, service).desired_tasks;
+            let status = service_status(state, service);
+            let desired = status.desired_tasks - status.finished_tasks;
             (service.spec.name.clone(), ServiceSnapshot { desired, labels: service.spec.labels.clone() })
         });
         let hosts = state

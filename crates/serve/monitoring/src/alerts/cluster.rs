@@ -11,7 +11,7 @@ use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
 use gantry_planner::job::{invalid_schedules, problems};
-use gantry_planner::status::is_up_to_date;
+use gantry_planner::status::service_status;
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -211,7 +211,7 @@ fn service_alert(state: &State, service: &Service, rules: &Rules, now: Timestamp
     let found = [
         update(service, &reason, now),
         failing(service, &tasks, &reason, rules.limits.task_fails, now),
-        missing(service, &tasks, &reason, rules.limits.tasks_missing),
+        missing(state, service, &reason, rules.limits.tasks_missing),
     ];
     found.into_iter().flatten().find(|alert| rules.has(&alert.rule))
 }
@@ -254,17 +254,12 @@ fn failing(
     Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice))
 }
 
-fn missing(service: &Service, tasks: &[&Arc<Task>], reason: &str, timeout: u64) -> Option<Alert> {
+fn missing(state: &State, service: &Service, reason: &str, timeout: u64) -> Option<Alert> {
     let name = &service.spec.name;
     let replicas = service.replicas()?;
-    let is_fine = |task: &&&Arc<Task>| match task.status.state {
-        TaskState::Running => task.desired_state == TaskState::Running,
-        // It has done its work.
-        TaskState::Complete => is_up_to_date(service, task),
-        _ => false,
-    };
-    let running = tasks.iter().filter(is_fine).count();
-    if u64::try_from(running).unwrap_or(u64::MAX) >= replicas {
+    let status = service_status(state, service);
+    let (running, replicas) = (status.running_tasks, replicas - status.finished_tasks);
+    if running >= replicas {
         return None;
     }
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };

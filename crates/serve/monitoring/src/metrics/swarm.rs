@@ -6,6 +6,7 @@ use gantry_model::service::{Service, ServiceMode};
 use gantry_model::task::TaskState;
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
+use gantry_planner::status::service_status;
 use std::collections::BTreeMap;
 
 /// All of them; none on a worker.
@@ -51,7 +52,10 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
 /// Of too many services, those that lack tasks are named first: alerts are about them.
 fn services(state: &State) -> [Metric; 3] {
     let wanted = |service: &Service| match service.spec.mode {
-        ServiceMode::Replicated { replicas } => number(service.replicas().unwrap_or(replicas)),
+        ServiceMode::Replicated { .. } => {
+            let status = service_status(state, service);
+            number(status.desired_tasks - status.finished_tasks)
+        }
         _ => {
             let tasks = state.tasks_of_service(&service.id);
             number(tasks.filter(|task| task.desired_state <= TaskState::Running).count())

@@ -59,17 +59,24 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let mut list = List::new(&columns, "Name");
     applications.retain(|name, _| parts.is_empty() || parts.iter().any(|part| name.contains(part)));
     for (name, services) in applications {
-        let sum = |field: &str| services.iter().map(|service| service.int(field)).sum::<i64>();
         let files = services.iter().find_map(|service| service.at("Spec.Labels").get(LABEL_FILES)?.as_str());
         list.push([
             ("Name", name.to_owned()),
-            (
-                "Containers",
-                format!("{}/{}", sum("ServiceStatus.RunningTasks"), sum("ServiceStatus.DesiredTasks")),
-            ),
+            ("Containers", containers(&services)),
             ("Services", services.iter().map(|service| key(service)).collect::<Vec<_>>().join(", ")),
             ("ConfigFiles", files.unwrap_or_default().to_owned()),
         ]);
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+}
+
+/// Formats the running and the desired containers. Those that have finished are not expected to run.
+fn containers(services: &[&Value]) -> String {
+    let sum =
+        |field: &str| services.iter().map(|service| service.at("ServiceStatus").int(field)).sum::<i64>();
+    let (running, desired) = (sum("RunningTasks"), sum("DesiredTasks"));
+    match sum("GantryFinishedTasks") {
+        0 => format!("{running}/{desired}"),
+        finished => format!("{running}/{} ({finished} done)", desired - finished),
+    }
 }

@@ -76,8 +76,9 @@ export function Health({ service }: { service: Service }) {
   if (isTransient(service)) return <State state={running > 0 ? "running" : "between runs"} as="good" />;
   if (wanted === 0) return <State state="stopped" as="off" />;
   if (isJob(service)) return <State state={`${done} of ${wanted} done`} as={done >= wanted ? "good" : "busy"} />;
+  if (done >= wanted) return <State state="done" as="good" />;
   const isTroubled = current(service).some((task) => task.Error);
-  return <State state={`${running} of ${wanted} run`} as={running >= wanted ? "good" : isTroubled ? "bad" : "busy"} />;
+  return <State state={`${running} of ${wanted - done} run`} as={running + done >= wanted ? "good" : isTroubled ? "bad" : "busy"} />;
 }
 
 /** Changes a service's specification as it is now. */
