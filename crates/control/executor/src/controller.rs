@@ -356,7 +356,10 @@ impl Controller {
                 _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
                 // The managers did not want that, so it is no success, whatever the exit code says.
                 _ if self.engine.containers.was_stopped(id.as_str()) => Err(Failure::Stopped.into()),
-                _ => Ok(TaskExit { code: i64::from(exit.code) }),
+                _ => match self.view().as_ref().and_then(out_of_memory) {
+                    Some(failure) => Err(failure.into()),
+                    None => Ok(TaskExit { code: i64::from(exit.code) }),
+                },
             };
         }
     }
@@ -583,9 +586,15 @@ async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry
 fn ended(view: &ContainerView) -> TaskError {
     match (view.state.error.as_str(), view.state.exit_code) {
         ("", 0) => Failure::NeverReady.into(),
-        ("", code) => Failure::Exit(code).into(),
+        ("", code) => out_of_memory(view).unwrap_or(Failure::Exit(code)).into(),
         (error, _) => Failure::Recorded(error.to_owned()).into(),
     }
+}
+
+/// Returns the failure of a container that the OOM killer has ended.
+fn out_of_memory(view: &ContainerView) -> Option<Failure> {
+    let reason = view.state.oom_reason(view.spec.resources.memory)?;
+    Some(Failure::OutOfMemory { code: view.state.exit_code, reason })
 }
 
 #[async_trait]

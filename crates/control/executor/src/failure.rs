@@ -36,6 +36,8 @@ pub(crate) enum Failure {
     NeverReady,
     #[error("task: non-zero exit ({0})")]
     Exit(i32),
+    #[error("task: non-zero exit ({code}): {reason}")]
+    OutOfMemory { code: i32, reason: String },
     /// The container's record keeps only the text of its error.
     #[error("{0}")]
     Recorded(String),

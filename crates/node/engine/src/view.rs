@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+/// The exit code of a process that SIGKILL has ended.
+const SIGKILL_EXIT_CODE: i32 = 137;
+
 /// A container at one moment.
 #[derive(Debug, Clone)]
 pub struct ContainerView {
@@ -113,6 +116,19 @@ pub struct StateView {
 }
 
 impl StateView {
+    /// Describes the out-of-memory kill that ended the last run, if there was one. `limit` is the container's memory
+    /// limit in bytes, or 0.
+    pub fn oom_reason(&self, limit: i64) -> Option<String> {
+        // A container can outlive the kill of a child process, and exit much later for another reason.
+        if !self.oom_killed || self.exit_code != SIGKILL_EXIT_CODE {
+            return None;
+        }
+        Some(match limit {
+            ..=0 => "out of memory (no limit set)".to_owned(),
+            _ => format!("out of memory (limit {} MiB)", limit >> 20),
+        })
+    }
+
     /// When it last started or ended.
     pub(crate) fn last_change(&self) -> Option<Timestamp> {
         self.started_at.max(self.finished_at)
@@ -225,5 +241,21 @@ impl ContainerView {
     /// When it was created, started or ended, whichever was last.
     pub fn last_use(&self) -> Timestamp {
         self.state.last_change().map_or(self.created, |time| time.max(self.created))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oom_kill_is_the_reason_only_if_it_ended_the_container() {
+        let reason = |oom_killed, exit_code, limit| {
+            StateView { oom_killed, exit_code, ..StateView::default() }.oom_reason(limit)
+        };
+        assert_eq!(reason(true, 137, 16 << 20).as_deref(), Some("out of memory (limit 16 MiB)"));
+        assert_eq!(reason(true, 137, 0).as_deref(), Some("out of memory (no limit set)"));
+        assert_eq!(reason(true, 1, 16 << 20), None);
+        assert_eq!(reason(false, 137, 16 << 20), None);
     }
 }
