@@ -4,6 +4,7 @@
 //! and web hooks are told when one begins and ends. Users change the rules in a file.
 
 mod cluster;
+mod crash_loops;
 mod custom;
 mod node;
 mod routes;
@@ -93,6 +94,7 @@ pub struct Alerts {
     all: Mutex<BTreeMap<(Cow<'static, str>, String), Alert>>,
     has_looked: AtomicBool,
     invalid_routes: Mutex<routes::InvalidRoutes>,
+    crash_loops: Mutex<crash_loops::CrashLoops>,
 }
 
 /// What has changed between two looks.

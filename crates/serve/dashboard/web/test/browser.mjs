@@ -289,7 +289,7 @@ const CASES = {
     await waste.waitFor({ state: "detached" });
 
     await open(page, "Overview");
-    await see(page, "Container broken ends again and again");
+    await see(page, "Container broken keeps failing");
     await page.getByRole("img", { name: /broken path/ }).waitFor({ timeout: LONG });
     await see(page, /node[23].*node[23].*4789/);
     check((await page.locator(".paths line.broken").count()) === 1, "the map doesn't show one broken path");

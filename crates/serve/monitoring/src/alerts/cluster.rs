@@ -1,5 +1,6 @@
 //! What a manager sees: lost nodes and managers, broken paths, services that lack containers, jobs in trouble.
 
+use super::crash_loops::CrashLoops;
 use super::rules::Rules;
 use super::{Alert, Severity};
 use crate::Monitor;
@@ -17,8 +18,6 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Failures of tasks count for so many seconds.
-const FAILURE_WINDOW_SECS: i64 = 600;
 /// An update that was taken back is told for so many seconds.
 const ROLLBACK_WINDOW_SECS: i64 = 3600;
 /// So many jobs are named. A cluster without room may have thousands that are late.
@@ -40,8 +39,12 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(invalid_services(&state));
         alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
+        let mut loops = monitor.alerts.crash_loops.lock();
+        loops.observe(&state, now);
         alerts.extend(
-            state.persistent_services().filter_map(|service| service_alert(&state, service, rules, now)),
+            state
+                .persistent_services()
+                .filter_map(|service| service_alert(&state, service, &loops, rules, now)),
         );
     }
     alerts.retain(|alert| rules.has(&alert.rule));
@@ -81,19 +84,13 @@ fn invalid_services(state: &State) -> impl Iterator<Item = Alert> {
 }
 
 /// How many tasks of each service have failed lately; empty on nodes that are no managers.
-pub fn failures(monitor: &Monitor, now: Timestamp) -> Vec<(String, usize)> {
+pub fn failures(monitor: &Monitor) -> Vec<(String, usize)> {
     let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
-    let count = |service: &Arc<Service>| {
-        let tasks = state.tasks_of_service(&service.id);
-        (service.spec.name.clone(), tasks.filter(|task| has_failed(task, now)).count())
-    };
-    state.persistent_services().map(count).collect()
-}
-
-fn has_failed(task: &Task, now: Timestamp) -> bool {
-    let ended = task.status.timestamp.map_or(0, |time| time.timestamp().as_second());
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-        && now.as_second() - ended < FAILURE_WINDOW_SECS
+    let loops = monitor.alerts.crash_loops.lock();
+    state
+        .persistent_services()
+        .map(|service| (service.spec.name.clone(), loops.failures(&service.id)))
+        .collect()
 }
 
 fn name(node: &Node) -> &str {
@@ -203,14 +200,20 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
 }
 
 /// The worst that is wrong with a service.
-fn service_alert(state: &State, service: &Service, rules: &Rules, now: Timestamp) -> Option<Alert> {
+fn service_alert(
+    state: &State,
+    service: &Service,
+    loops: &CrashLoops,
+    rules: &Rules,
+    now: Timestamp,
+) -> Option<Alert> {
     // Nobody knows about a container whose node does not answer.
     let is_known = |task: &&Arc<Task>| task.status.state != TaskState::Running || serves(state, task);
     let tasks: Vec<&Arc<Task>> = state.tasks_of_service(&service.id).filter(is_known).collect();
     let reason = reason(&tasks);
     let found = [
         update(service, &reason, now),
-        failing(service, &tasks, &reason, rules.limits.task_fails, now),
+        loops.alert(state, service, rules.limits.task_fails),
         missing(state, service, &reason, rules.limits.tasks_missing),
     ];
     found.into_iter().flatten().find(|alert| rules.has(&alert.rule))
@@ -236,22 +239,6 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
         }
         _ => None,
     }
-}
-
-fn failing(
-    service: &Service,
-    tasks: &[&Arc<Task>],
-    reason: &str,
-    limit: usize,
-    now: Timestamp,
-) -> Option<Alert> {
-    let name = &service.spec.name;
-    if tasks.iter().filter(|task| has_failed(task, now)).count() < limit {
-        return None;
-    }
-    let summary = format!("{name} fails again and again.{reason}");
-    let advice = format!("Its log may say more: `gantry service logs --tail 50 {name}`");
-    Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice))
 }
 
 fn missing(state: &State, service: &Service, reason: &str, timeout: u64) -> Option<Alert> {

@@ -9,7 +9,6 @@ use gantry_api::progress::human_size;
 use gantry_engine::ContainerView;
 use gantry_linux::host::Disk;
 use gantry_model::container::ContainerStatus;
-use jiff::Timestamp;
 
 /// The label with the service of a container.
 const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
@@ -26,7 +25,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
             MetricScope::Node(name) if name.matches(&monitor.name) => alerts.extend(node(monitor, rule)),
             MetricScope::Node(_) => {}
             MetricScope::Service(name) if rule.figure == Metric::Restarts => {
-                let failing = cluster::failures(monitor, Timestamp::now()).into_iter();
+                let failing = cluster::failures(monitor).into_iter();
                 let found = failing.filter(|(service, _)| name.matches(service));
                 alerts.extend(found.filter_map(|(service, count)| {
                     let mut alert = check(rule, &service, number(count), 0.0)?;

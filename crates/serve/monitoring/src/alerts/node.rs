@@ -124,8 +124,13 @@ fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
     if view.state.status == ContainerStatus::Restarting
         && u64::from(view.restart_count) >= limits.container_fails
     {
-        let summary =
-            format!("Container {name} ends again and again, with exit code {}.", view.state.exit_code);
+        let oom = view.state.oom_reason(view.spec.resources.memory);
+        let summary = format!(
+            "Container {name} keeps failing (restarts: {}). Last failure: exit code {}{}.",
+            view.restart_count,
+            view.state.exit_code,
+            oom.map(|reason| format!(": {reason}")).unwrap_or_default()
+        );
         let advice = format!("Its log may say why: `gantry logs --tail 50 {name}`");
         return Some(Alert::new("ContainerFails", Severity::Critical, name).summary(summary).advice(advice));
     }
