@@ -3,6 +3,7 @@
 //! Each node looks at itself, and each manager at the cluster. The panel shows the alerts, `GET /gantry/alerts` lists them,
 //! and web hooks are told when one begins and ends. Users change the rules in a file.
 
+mod certificates;
 mod cluster;
 mod crash_loops;
 mod custom;

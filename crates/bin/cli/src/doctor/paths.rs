@@ -121,7 +121,7 @@ impl Daemon {
     }
 }
 
-/// An alert about the front door, jobs or clocks.
+/// An alert about the HTTP ingress, certificates, jobs or clocks.
 fn of_alert(alert: &Alert) -> Option<Finding> {
     let (what, remedy) = (alert.summary.clone(), alert.advice.clone());
     match alert.rule.as_str() {
@@ -132,6 +132,9 @@ fn of_alert(alert: &Alert) -> Option<Finding> {
         "JobStuck" | "JobLate" => Some(Finding::warn("job", what, "its work is not done in time", &remedy)),
         "JobTraceFails" => Some(Finding::warn("trace of jobs", what, "events are missing there", &remedy)),
         "ClockOff" => Some(Finding::warn("clock", what, "certificates may not be accepted there", &remedy)),
+        "CertificateExpires" => {
+            Some(Finding::warn("certificate", what, "clients refuse an expired certificate", &remedy))
+        }
         "CertificateRefused" => {
             let cost = "browsers warn of the host, unless an old certificate is still good";
             Some(Finding::warn("front door certificate", what, cost, &remedy))
@@ -239,6 +242,7 @@ mod tests {
             (Severity::Warn, "It is so.", "Do this")
         );
         assert_eq!(of_alert(&alert("FrontDoorClosed")).map(|found| found.verdict), Some(Severity::Fail));
+        assert!(of_alert(&alert("CertificateExpires")).is_some());
         assert!(of_alert(&alert("DiskFull")).is_none());
     }
 

@@ -2,7 +2,7 @@
 
 use super::crash_loops::CrashLoops;
 use super::rules::Rules;
-use super::{Alert, Severity};
+use super::{Alert, Severity, certificates};
 use crate::Monitor;
 use gantry_model::duration;
 use gantry_model::job::{JobProblem, JobProblemKind};
@@ -35,6 +35,8 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().flat_map(paths));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(refused_certificates(&state));
+        let stored = gantry_executor::certificates::certificates(&state);
+        alerts.extend(certificates::sites(&state, &stored, now, rules.limits.certificate_expires));
         alerts.extend(invalid_resources(&state));
         alerts.extend(invalid_services(&state));
         alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));

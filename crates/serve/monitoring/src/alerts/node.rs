@@ -1,5 +1,6 @@
 //! What a node sees of itself: its disk, its certificates, its own containers.
 
+use super::certificates::expiry;
 use super::rules::{Limits, Rules};
 use super::{Alert, Severity};
 use crate::Monitor;
@@ -75,15 +76,7 @@ fn certificates(monitor: &Monitor, limits: &Limits) -> Vec<Alert> {
 fn certificate(of: &str, path: &Path, node: &str, most: i64) -> Option<Alert> {
     let certificate = CertificateDer::from_pem_file(path).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
-    let days =
-        (certificate.validity().not_after.timestamp() - Timestamp::now().as_second()).div_euclid(86_400);
-    let when = match days {
-        days if days >= most => return None,
-        ..0 => "has expired".to_owned(),
-        0 => "expires today".to_owned(),
-        days => format!("expires in {days} days"),
-    };
-    let severity = if days < 1 { Severity::Critical } else { Severity::Warning };
+    let (severity, when) = expiry(certificate.validity().not_after.timestamp(), Timestamp::now(), most)?;
     let summary = format!("The certificate of {of} on {node} {when}: {}.", path.display());
     let advice = "Put a new one in its place. The daemon takes that of the registry and the panel by itself, for that of the API it must be restarted.";
     Some(

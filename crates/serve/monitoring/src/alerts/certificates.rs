@@ -1,0 +1,103 @@
+//! Alerts for certificates that expire soon.
+
+use super::{Alert, Severity};
+use gantry_planner::State;
+use gantry_planner::acme::StoredCertificate;
+use gantry_resources::certificate::Certificate;
+use jiff::Timestamp;
+
+/// How long an ACME renewal may take before it raises an alert.
+const RENEWAL_SECS: u64 = 60;
+
+/// Returns the severity and a phrase such as "expires in 5 days", if fewer than `limit` days are left. `until` is in
+/// seconds since the Unix epoch.
+pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, String)> {
+    Some(match (until - now.as_second()).div_euclid(86_400) {
+        days if days >= limit => return None,
+        ..0 => (Severity::Critical, "has expired".to_owned()),
+        0 => (Severity::Critical, "expires today".to_owned()),
+        1 => (Severity::Warning, "expires in 1 day".to_owned()),
+        days => (Severity::Warning, format!("expires in {days} days")),
+    })
+}
+
+/// Returns the alerts for the certificates of the HTTP ingress.
+pub fn sites(state: &State, stored: &[StoredCertificate], now: Timestamp, limit: i64) -> Vec<Alert> {
+    let alert = |certificate: &StoredCertificate| {
+        let (severity, when) = expiry(certificate.until, now, limit)?;
+        // For each name, the reverse proxy serves the certificate that expires last.
+        let is_replaced = |name: &str| {
+            let later = stored.iter().filter(|other| other.until > certificate.until);
+            later.flat_map(|other| &other.names).any(|other| other.eq_ignore_ascii_case(name))
+        };
+        let hosts: Vec<&str> =
+            certificate.names.iter().map(String::as_str).filter(|name| !is_replaced(name)).collect();
+        if hosts.is_empty() {
+            return None;
+        }
+        let secret = &certificate.secret;
+        let alert = Alert::new("CertificateExpires", severity, format!("secret {secret}"))
+            .summary(format!("The certificate for {} in secret {secret} {when}.", hosts.join(", ")));
+        let Some(renew_at) = certificate.renewed else {
+            return Some(alert.advice(
+                "Add a new certificate with its chain and key: `gantry secret create --label gantry.http.certificate= NAME FILE`",
+            ));
+        };
+        // A short-lived ACME certificate is always close to its expiry.
+        if now.as_second() < renew_at {
+            return None;
+        }
+        // The secret of a host that no route uses any more stays, but has no resource and is not renewed.
+        let resource = state.resources().all::<Certificate>().find(|it| it.status.secret == *secret)?;
+        let host = &resource.metadata.name;
+        let advice =
+            format!("Its ACME renewal is overdue. See why: `gantry resource inspect certificate {host}`");
+        Some(alert.advice(advice).after(RENEWAL_SECS))
+    };
+    stored.iter().filter_map(alert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_planner::ids::Ids;
+
+    const NOW: Timestamp = Timestamp::UNIX_EPOCH;
+
+    /// Returns a certificate that expires, and is due for renewal, after these numbers of days.
+    fn certificate(secret: &str, host: &str, until: i64, renewed: Option<i64>) -> StoredCertificate {
+        StoredCertificate {
+            secret: secret.to_owned(),
+            names: vec![host.to_owned()],
+            until: until * 86_400,
+            renewed: renewed.map(|days| days * 86_400),
+        }
+    }
+
+    #[test]
+    fn a_site_certificate_raises_an_alert_until_it_is_replaced() {
+        let alerts = |stored: &[StoredCertificate]| sites(&State::default(), stored, NOW, 14);
+        let old = |days| certificate("old", "shop.test", days, None);
+        let soon = alerts(&[old(5), certificate("other", "blog.test", 90, None)]);
+        assert_eq!((soon.len(), soon[0].severity), (1, Severity::Warning));
+        assert_eq!(soon[0].summary, "The certificate for shop.test in secret old expires in 5 days.");
+        assert_eq!(alerts(&[old(-1)])[0].severity, Severity::Critical);
+        assert_eq!(alerts(&[old(5), certificate("new", "shop.test", 90, None)]), []);
+    }
+
+    #[test]
+    fn an_acme_certificate_raises_an_alert_only_if_its_renewal_is_overdue() {
+        let stored = [
+            certificate("overdue", "a.test", 5, Some(-25)),
+            certificate("short-lived", "b.test", 5, Some(3)),
+            certificate("unused", "c.test", 5, Some(-25)),
+        ];
+        let (mut state, hosts) = (State::default(), ["a.test", "b.test"].map(str::to_owned));
+        let mut ids = Ids::new([1; 32]);
+        let (changes, _) =
+            gantry_planner::acme::decide(&state, &hosts, &stored, "https://acme.test", &mut ids, NOW);
+        state.apply(state.index() + 1, NOW, &changes).unwrap();
+        let alerts = sites(&state, &stored, NOW, 14);
+        assert_eq!(Vec::from_iter(alerts.iter().map(|alert| alert.about.as_str())), ["secret overdue"]);
+    }
+}
