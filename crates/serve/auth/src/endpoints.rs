@@ -163,7 +163,7 @@ const TABLE: &[(&str, Requirement)] = &[
         Everything,
     ),
     (
-        "GET /metrics /system/df /gantry/alerts /gantry/history /gantry/connections /gantry/gc",
+        "GET /metrics /system/df /gantry/alerts /gantry/status /gantry/history /gantry/connections /gantry/gc",
         All(Read, Kind::System),
     ),
     ("POST /gantry/gc", All(Delete, Kind::System)),

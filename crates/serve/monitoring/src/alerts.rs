@@ -20,7 +20,6 @@ use rules::{ActiveRules, Rules};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +49,16 @@ pub struct Alert {
 
 impl From<Alert> for api::Alert {
     fn from(Alert { rule, severity, about, summary, advice, since, is_of_cluster, .. }: Alert) -> Self {
-        Self { rule: rule.into_owned(), severity, about, summary, advice, since, is_of_cluster }
+        Self {
+            rule: rule.into_owned(),
+            severity,
+            about,
+            summary,
+            advice,
+            since,
+            is_of_cluster,
+            node: String::new(),
+        }
     }
 }
 
@@ -93,9 +101,18 @@ impl Alert {
 #[derive(Debug, Default)]
 pub struct Alerts {
     all: Mutex<BTreeMap<(Cow<'static, str>, String), Alert>>,
-    has_looked: AtomicBool,
+    /// `None` before the first evaluation.
+    baseline: Mutex<Option<Baseline>>,
     invalid_routes: Mutex<routes::InvalidRoutes>,
     crash_loops: Mutex<crash_loops::CrashLoops>,
+}
+
+/// The first evaluation since the daemon started, or since this node gained or lost a leader. Without a leader,
+/// most rules of the cluster are not evaluated.
+#[derive(Debug, Clone, Copy)]
+struct Baseline {
+    at: Timestamp,
+    has_leader: bool,
 }
 
 /// What has changed between two looks.
@@ -121,12 +138,30 @@ impl Alerts {
 
     /// The same; `None` before the first look.
     pub fn known(&self) -> Option<Vec<api::Alert>> {
-        self.has_looked.load(Ordering::Relaxed).then(|| self.current())
+        let is_evaluated = self.baseline.lock().is_some();
+        is_evaluated.then(|| self.current())
+    }
+
+    /// Whether the absence of an alert can be trusted. It cannot while a condition that was already present at the
+    /// baseline is pending, because that may have been firing before a restart or an election.
+    pub(crate) fn is_settled(&self, has_leader: bool, now: Timestamp) -> bool {
+        let baseline = *self.baseline.lock();
+        baseline.is_some_and(|baseline| {
+            baseline.has_leader == has_leader
+                && self.lock().values().all(|alert| alert.since > baseline.at || alert.is_due(now))
+        })
+    }
+
+    /// Records that an evaluation is complete.
+    fn mark_evaluated(&self, has_leader: bool, now: Timestamp) {
+        let mut baseline = self.baseline.lock();
+        if baseline.is_none_or(|baseline| baseline.has_leader != has_leader) {
+            *baseline = Some(Baseline { at: now, has_leader });
+        }
     }
 
     /// Takes the result of a look.
     fn update(&self, found: Vec<Alert>, now: Timestamp, before: Timestamp) -> AlertChanges {
-        self.has_looked.store(true, Ordering::Relaxed);
         let mut known = self.lock();
         let mut news = AlertChanges::default();
         let mut next = BTreeMap::new();
@@ -156,8 +191,10 @@ pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
         let now = Timestamp::now();
         let refused = current.refresh(monitor.settings.alert_rules.as_deref(), &monitor.name);
+        let had_leader = monitor.cluster.has_leader();
         let found = evaluate(&monitor, &current.rules).into_iter().chain(refused).collect();
         let news = monitor.alerts.update(found, now, before);
+        monitor.alerts.mark_evaluated(had_leader && monitor.cluster.has_leader(), now);
         before = now;
         for alert in &news.begun {
             tracing::warn!(rule = %alert.rule, about = alert.about, "{}", alert.summary);
@@ -179,6 +216,25 @@ fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn alerts_are_unsettled_after_a_start_and_after_an_election() {
+        let alerts = Alerts::default();
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        let evaluate = |services: &[&str], has_leader, second| {
+            let pending = |name: &&str| Alert::new("TasksMissing", Severity::Critical, *name).after(30);
+            alerts.update(services.iter().map(pending).collect(), at(second), at(second - 5));
+            alerts.mark_evaluated(has_leader, at(second));
+        };
+        assert!(alerts.known().is_none() && !alerts.is_settled(false, at(0)));
+        evaluate(&[], false, 5);
+        assert!(alerts.is_settled(false, at(5)));
+        assert!(!alerts.is_settled(true, at(6)), "the cluster was not evaluated");
+        evaluate(&["old"], true, 10);
+        assert!(!alerts.is_settled(true, at(10)), "it may have been firing before");
+        evaluate(&["old", "new"], true, 40);
+        assert!(alerts.is_settled(true, at(40)));
+    }
 
     #[test]
     fn an_alert_is_told_once_and_only_if_it_lasts() {

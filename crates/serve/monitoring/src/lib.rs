@@ -5,6 +5,7 @@
 //! | [`metrics`] | `/metrics` for Prometheus |
 //! | [`history`] | the resource usage of the last day, for the dashboard's charts |
 //! | [`alerts`] | rules, the active alerts, and their webhooks |
+//! | [`status`] | the alerts of all nodes, for `gantry status` |
 //! | [`job_trace`] | the events of jobs, in a file or in PostgreSQL |
 //! | [`container_logs`] | the output of containers, for OpenTelemetry |
 
@@ -13,6 +14,7 @@ pub mod container_logs;
 pub mod history;
 pub mod job_trace;
 pub mod metrics;
+pub mod status;
 
 use futures_util::{StreamExt, stream};
 use gantry_cluster::Cluster;

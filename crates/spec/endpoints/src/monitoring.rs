@@ -9,8 +9,12 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 endpoints! {
-    /// Lists the alerts of this node and, on a manager, those of the cluster.
+    /// Lists the alerts of this node and, on a manager, those of the cluster. Responds with 503 until the daemon has
+    /// evaluated its alert rules.
     ListAlerts: GET "/gantry/alerts" {} -> 200 Json<Vec<Alert>>;
+
+    /// Returns the alerts of this node and, on a manager, those of the cluster and of all other nodes.
+    GetStatus: GET "/gantry/status" {} -> 200 Json<StatusReport>;
 
     /// Returns the resource usage over time. Without a container, a service or a volume, it is that of the node.
     GetUsageHistory: GET "/gantry/history" {
@@ -26,6 +30,34 @@ endpoints! {
 
     /// Lists the TCP connections of the containers on this node, including those that ended within the last minute.
     ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
+}
+
+/// The health of a node or a cluster.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct StatusReport {
+    /// The active alerts: critical ones first, and then the oldest.
+    pub alerts: Vec<Alert>,
+    /// The reasons why alerts may be missing, such as a node that does not respond.
+    pub unknown: Vec<String>,
+    /// The state of the cluster. Only a manager with a leader reports it.
+    pub cluster: Option<ClusterSummary>,
+    /// Whether this node is a worker, and so reports only its own alerts.
+    pub is_worker: bool,
+}
+
+/// Counts of nodes and services.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClusterSummary {
+    /// The number of nodes.
+    pub nodes: usize,
+    /// How many of them are ready.
+    pub ready_nodes: usize,
+    /// The number of services, without jobs that have containers only during a run.
+    pub services: usize,
+    /// How many of them have all their tasks running or finished.
+    pub complete_services: usize,
 }
 
 /// A problem that needs attention.
@@ -48,6 +80,9 @@ pub struct Alert {
     /// Whether every manager reports it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_cluster: bool,
+    /// The name of the node that raised it. Only `/gantry/status` sets it, and only if the alert is not of the cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node: String,
 }
 
 /// How serious an alert is.

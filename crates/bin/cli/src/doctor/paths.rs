@@ -235,6 +235,7 @@ mod tests {
             advice: "Do this".into(),
             since: jiff::Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
+            node: String::new(),
         };
         let found = of_alert(&alert("CertificateRefused")).expect("a finding");
         assert_eq!(

@@ -1,15 +1,22 @@
-//! `GET /gantry/alerts`: what needs attention on this node and, on managers, in the cluster.
+//! `GET /gantry/alerts` and `GET /gantry/status`: what needs attention on this node and, on managers, in the cluster.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;
-use gantry_endpoints::monitoring::{Alert, ListAlerts};
+use gantry_endpoints::monitoring::{Alert, GetStatus, ListAlerts, StatusReport};
 use gantry_http_server::ApiError;
 
-/// The endpoint.
+/// The endpoints.
 pub(super) fn routes() -> Routes {
-    Routes::default().endpoint(alerts)
+    Routes::default().endpoint(alerts).endpoint(status)
 }
 
 async fn alerts(daemon: Shared, _: ListAlerts) -> Result<Vec<Alert>, ApiError> {
-    Ok(daemon.monitor.alerts.current())
+    let alerts = daemon.monitor.alerts.known();
+    alerts.ok_or_else(|| {
+        ApiError::unavailable("the daemon has not evaluated its alerts yet; try again shortly")
+    })
+}
+
+async fn status(daemon: Shared, _: GetStatus) -> Result<StatusReport, ApiError> {
+    Ok(gantry_monitoring::status::report(&daemon.monitor).await)
 }

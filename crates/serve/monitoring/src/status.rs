@@ -1,0 +1,107 @@
+//! The report behind `gantry status`: the alerts of all nodes, and the reasons why some may be missing.
+
+use crate::Monitor;
+use gantry_cluster::{LocalInfo, LocalNodeState};
+use gantry_endpoints::monitoring::{Alert, ClusterSummary, StatusReport};
+use gantry_executor::faults::nodes::NodeRequest;
+use gantry_model::node::NodeState;
+use gantry_planner::State;
+use gantry_planner::status::service_status;
+use http::Method;
+use jiff::Timestamp;
+use std::time::Duration;
+
+/// How long another node may take to list its alerts.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Gathers the report. A manager asks the other nodes concurrently.
+pub async fn report(monitor: &Monitor) -> StatusReport {
+    let (cluster, name) = (&monitor.cluster, &monitor.name);
+    let (info, has_leader) = (cluster.info(), cluster.has_leader());
+    let state = cluster.known_state();
+    let is_worker = info.local_node_state == LocalNodeState::Active && state.is_none();
+    let mut report = StatusReport { is_worker, ..StatusReport::default() };
+    if state.is_some() && !has_leader {
+        report.unknown.push(format!("manager {name} has no leader, so it cannot check nodes and services"));
+    } else if let Some(problem) = membership_problem(&info) {
+        report.unknown.push(format!("node {name} is not connected to its cluster: {problem}"));
+    } else if !monitor.alerts.is_settled(has_leader, Timestamp::now()) {
+        report.unknown.push(format!(
+            "node {name} is still evaluating its alerts after a start or an election; try again shortly"
+        ));
+    }
+    report.alerts = monitor.alerts.current();
+    for alert in report.alerts.iter_mut().filter(|alert| !alert.is_of_cluster) {
+        alert.node.clone_from(name);
+    }
+    if let Some(state) = state.filter(|_| has_leader) {
+        // A node that is down has the alert NodeDown.
+        let others: Vec<_> = state
+            .nodes()
+            .iter()
+            .filter(|node| node.id != info.node_id && node.status.state != NodeState::Down)
+            .map(|node| (node.id.clone(), Vec::new()))
+            .collect();
+        let request = NodeRequest { method: Method::GET, target: "/gantry/alerts", timeout: NODE_TIMEOUT };
+        let (responses, failures) = request.ask::<Vec<Alert>>(cluster, &state, others).await;
+        for (id, alerts) in responses {
+            let node = state.node(&id).map_or(id.as_str(), |node| &node.description.hostname);
+            let local = alerts.into_iter().filter(|alert| !alert.is_of_cluster);
+            report.alerts.extend(local.map(|alert| remote_alert(alert, node)));
+        }
+        report.alerts.sort_by_key(|alert| (alert.severity, alert.since));
+        report.unknown.extend(failures);
+        report.cluster = Some(summary(&state));
+    }
+    report
+}
+
+/// Returns why a member of a cluster does not take part in it.
+fn membership_problem(info: &LocalInfo) -> Option<String> {
+    match info.local_node_state {
+        _ if !info.error.is_empty() => Some(info.error.clone()),
+        LocalNodeState::Inactive | LocalNodeState::Active => None,
+        LocalNodeState::Locked => Some("it is locked; run `gantry swarm unlock`".to_owned()),
+        state => Some(format!("its state is {}", state.as_str())),
+    }
+}
+
+/// Attributes an alert to another node, and directs the commands in its advice there.
+fn remote_alert(mut alert: Alert, node: &str) -> Alert {
+    // Faults are stopped through a manager.
+    if alert.rule != "FaultInjected" {
+        alert.advice = alert.advice.replace("`gantry ", &format!("`gantry --node {node} "));
+    }
+    Alert { node: node.to_owned(), ..alert }
+}
+
+fn summary(state: &State) -> ClusterSummary {
+    let statuses = state.persistent_services().map(|service| service_status(state, service));
+    ClusterSummary {
+        nodes: state.nodes().len(),
+        ready_nodes: state.nodes().iter().filter(|node| node.status.state == NodeState::Ready).count(),
+        services: state.persistent_services().count(),
+        complete_services: statuses
+            .filter(|it| it.running_tasks + it.finished_tasks >= it.desired_tasks)
+            .count(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_locked_joining_or_cut_off_has_a_membership_problem() {
+        for (local_node_state, error, expected) in [
+            (LocalNodeState::Inactive, "", false),
+            (LocalNodeState::Active, "", false),
+            (LocalNodeState::Active, "no leader is heard", true),
+            (LocalNodeState::Pending, "", true),
+            (LocalNodeState::Locked, "", true),
+        ] {
+            let info = LocalInfo { local_node_state, error: error.to_owned(), ..LocalInfo::default() };
+            assert_eq!(membership_problem(&info).is_some(), expected, "{}", local_node_state.as_str());
+        }
+    }
+}
