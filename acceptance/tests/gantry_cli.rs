@@ -11,6 +11,7 @@ mod lists;
 mod runs;
 mod services;
 mod shells;
+mod status;
 mod swarm;
 
 use acceptance::cluster::up_with_image;
@@ -30,6 +31,7 @@ pub fn register(suite: &mut Suite) {
             lists::CASES,
             errors::CASES,
             services::CASES,
+            status::CASES,
             swarm::CASES,
             applications::CASES,
             as_docker::CASES,

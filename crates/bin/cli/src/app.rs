@@ -1,7 +1,7 @@
 //! The command line as a whole: global flags, parsing, the runtime, and the output of errors.
 
 use crate::client::Client;
-use crate::command::{Command, playground};
+use crate::command::{Command, playground, status};
 use crate::context::Context;
 use crate::endpoint::{self, EndpointOptions};
 use crate::error::{Error, Result};
@@ -164,6 +164,8 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
     match run(app) {
         Ok(()) => 0,
         Err(error) => {
+            // The usual 1 would tell monitoring that there are only warnings.
+            let error = if name == "status" { error.with_status(status::EXIT_UNKNOWN) } else { error };
             report_error(&error, &name);
             error.exit_status()
         }
@@ -243,9 +245,11 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
         _ => {
             let words = command_words(args);
             let _ = std::io::stderr().write_all(usage_error(error, &words).as_bytes());
-            let is_run =
-                matches!(words.as_slice(), ["run" | "create", ..] | ["container", "run" | "create", ..]);
-            if is_run { 125 } else { 1 }
+            match words.as_slice() {
+                ["run" | "create", ..] | ["container", "run" | "create", ..] => 125,
+                ["status", ..] => status::EXIT_UNKNOWN,
+                _ => 1,
+            }
         }
     }
 }

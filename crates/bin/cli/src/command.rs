@@ -1,5 +1,6 @@
 //! The commands, and their shared parts.
 
+pub mod alert;
 pub mod build;
 pub mod builder;
 pub mod cluster_data;
@@ -31,6 +32,7 @@ pub mod rbac;
 pub mod resource;
 pub mod service;
 pub mod settings;
+pub mod status;
 pub mod swarm;
 pub mod system;
 pub mod volume;
@@ -84,6 +86,8 @@ pub enum Command {
     Version(system::version::Arguments),
     /// Display system-wide information
     Info(system::info::Arguments),
+    /// Show what is wrong, since when, why, and what to run next
+    Status(status::Arguments),
     /// Check what this host and this cluster need, and say what is missing
     Doctor(doctor::Arguments),
     /// Take over what Docker runs on this machine, or give it back
@@ -94,6 +98,9 @@ pub enum Command {
     Dashboard(dashboard::Arguments),
     /// A cluster of real nodes on this machine, to try things out
     Playground(playground::Arguments),
+    /// List alerts
+    #[command(subcommand)]
+    Alert(alert::Alert),
     /// Manage containers
     #[command(subcommand)]
     Container(container::Container),
@@ -258,6 +265,7 @@ impl Command {
             Command::Audit(arguments) => rbac::audit::run(arguments, context).await,
             Command::Version(arguments) => system::version::run(arguments, context).await,
             Command::Info(arguments) => system::info::run(arguments, context).await,
+            Command::Status(arguments) => status::run(arguments, context).await,
             Command::Doctor(arguments) => doctor::run(arguments, context).await,
             Command::Migrate(arguments) => migrate::run(arguments, context).await,
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
@@ -268,6 +276,7 @@ impl Command {
             Command::Context(_) => {
                 unreachable!("`app::run` runs it, because it must work when no daemon can be chosen")
             }
+            Command::Alert(command) => command.run(context).await,
             Command::Container(command) => command.run(context).await,
             Command::Image(command) => command.run(context).await,
             Command::Builder(command) => command.run(context).await,

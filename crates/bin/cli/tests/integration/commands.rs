@@ -215,3 +215,16 @@ fn names_of_operands_cannot_change_the_request() {
         "{asked:?}"
     );
 }
+
+#[test]
+fn status_needs_one_request_and_exits_with_3_after_any_error() {
+    let healthy = Answer::Plain(200, r#"{"Alerts":[],"Unknown":[],"Cluster":null,"IsWorker":false}"#);
+    let daemon = ScriptedDaemon::start(&[("GET /gantry/status", healthy)]);
+    assert_eq!(daemon.run(&["status"]), ExitCode::SUCCESS);
+    assert_eq!(daemon.asked(), ["GET /gantry/status"]);
+    assert_eq!(daemon.run(&["status", "--frobnicate"]), ExitCode::from(3));
+    for answer in [Answer::Plain(403, r#"{"message":"permission denied"}"#), Answer::Plain(200, "")] {
+        let daemon = ScriptedDaemon::start(&[("GET /gantry/status", answer)]);
+        assert_eq!(daemon.run(&["status"]), ExitCode::from(3));
+    }
+}

@@ -1,0 +1,76 @@
+//! `gantry status` and `gantry alert ls`.
+
+use acceptance::cluster::image;
+use acceptance::nodes::Nodes;
+use acceptance::suite::{Case, full};
+use acceptance::wait;
+use std::time::Duration;
+
+/// The cases.
+pub const CASES: &[Case<Nodes>] = &[
+    full("status names a service that runs out of memory, and is clean afterwards", out_of_memory),
+    full("a manager lists the alerts of other nodes", other_nodes),
+    full("status never succeeds on a manager without a leader", no_leader),
+];
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits until the status of node 1 is complete and has no critical alert. The machine's disk may raise warnings.
+fn await_healthy(nodes: &Nodes, summary: &str) {
+    wait::until("the status is clean", WAIT_TIMEOUT, || {
+        let status = nodes.gantry(1, &["status"]);
+        wait::that(status.code <= 1 && status.out.contains(summary), status.out + &status.err)
+    });
+}
+
+fn out_of_memory(nodes: &Nodes) {
+    let _once = nodes.service("once").flags("--restart-condition none").runs("true").submit();
+    await_healthy(nodes, "3/3 nodes ready, 1/1 services complete");
+    let greedy = nodes
+        .service("greedy")
+        .flags("--limit-memory 16m --restart-delay 1s")
+        .runs_script("x=$(yes)")
+        .submit();
+    let expected = [
+        "CRITICAL TaskFails: greedy",
+        "restarts in the last 10 minutes: ",
+        "non-zero exit (137): out of memory (limit 16 MiB)",
+        "`gantry service logs --tail 50 greedy`",
+    ];
+    wait::until("the status names the service", WAIT_TIMEOUT, || {
+        let status = nodes.gantry(1, &["status"]);
+        wait::that(status.code == 2 && expected.iter().all(|part| status.out.contains(part)), status.out)
+    });
+    drop(greedy);
+    await_healthy(nodes, "1/1 services complete");
+}
+
+fn other_nodes(nodes: &Nodes) {
+    let flags = "--name sick --health-cmd false --health-interval 200ms --health-retries 1";
+    nodes.docker(2).ok(&format!("run -d {flags} {}", image(nodes)));
+    wait::until("node 1 lists the alert of node 2", WAIT_TIMEOUT, || {
+        let listed = nodes.gantry(1, &["alert", "ls", "--format", "{{.ID}} {{.Node}} {{.Advice}}"]).out;
+        let is_expected = |line: &str| {
+            line.starts_with("ContainerUnhealthy/sick node2 ")
+                && line.contains("`gantry --node node2 inspect")
+        };
+        wait::that(listed.lines().any(is_expected), listed)
+    });
+    assert!(nodes.cli(1).ok("alert ls -q").lines().any(|line| line == "ContainerUnhealthy/sick"));
+    nodes.docker(2).ok("rm -f sick");
+}
+
+fn no_leader(nodes: &Nodes) {
+    await_healthy(nodes, "3/3 nodes ready");
+    nodes.kill_daemon(2);
+    nodes.kill_daemon(3);
+    wait::until("the status names the missing leader", WAIT_TIMEOUT, || {
+        let status = nodes.gantry(1, &["status"]);
+        assert!(matches!(status.code, 2 | 3), "{status:?}");
+        wait::that(status.code == 2 && status.out.contains("CRITICAL NoLeader"), status.out)
+    });
+    assert_eq!(nodes.gantry(2, &["status"]).code, 3, "its daemon does not run");
+    nodes.start_daemon(2);
+    nodes.start_daemon(3);
+    await_healthy(nodes, "3/3 nodes ready");
+}

@@ -1,0 +1,60 @@
+//! `gantry alert …`
+
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::{List, ListOptions};
+use crate::units;
+use clap::Subcommand;
+use gantry_endpoints::monitoring::GetStatus;
+use jiff::Timestamp;
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum Alert {
+    /// List the active alerts; on a manager, those of all nodes
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+        #[arg(long)]
+        format: Option<String>,
+        /// Only display IDs (RULE/SUBJECT)
+        #[arg(short, long)]
+        quiet: bool,
+    },
+}
+
+impl Alert {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let Self::Ls { format, quiet } = self;
+        let report = context.client.call(GetStatus {}).await?;
+        let columns = [
+            ("SEVERITY", "Severity"),
+            ("RULE", "Rule"),
+            ("ABOUT", "About"),
+            ("NODE", "Node"),
+            ("SINCE", "_age"),
+            ("SUMMARY", "Summary"),
+        ];
+        let fields = [("ID", "ID"), ("SINCE", "Since"), ("ADVICE", "Advice")];
+        let mut list = List::new(&columns, "ID").with_fields(&fields);
+        for alert in report.alerts {
+            list.push([
+                // The same as the fingerprint that webhooks receive.
+                ("ID", format!("{}/{}", alert.rule, alert.about)),
+                ("Severity", alert.severity.as_str().to_owned()),
+                ("Rule", alert.rule),
+                ("About", alert.about),
+                ("Node", alert.node),
+                ("Since", alert.since.to_string()),
+                ("_age", units::ago(Timestamp::now(), Some(alert.since))),
+                ("Summary", alert.summary),
+                ("Advice", alert.advice),
+            ]);
+        }
+        for reason in report.unknown {
+            eprintln!("WARNING: the list may be incomplete: {reason}");
+        }
+        list.print(&ListOptions { format: format.as_deref(), quiet })
+    }
+}
