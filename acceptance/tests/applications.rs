@@ -23,13 +23,14 @@ use tempfile::TempDir;
 
 /// A node with the sample image.
 pub struct Fixture {
-    nodes: Nodes,
+    pub nodes: Nodes,
     /// The daemons' folder for descriptions of devices. In the host's own, the nodes of other tests would find them too.
     devices: TempDir,
 }
 
 impl Fixture {
-    fn new(count: usize) -> Self {
+    /// Starts this many nodes.
+    pub fn new(count: usize) -> Self {
         let devices = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder for devices: {e}"));
         let flag = format!("--cdi-spec-dir={}", devices.path().display());
         let nodes = Setup::new(count).flags(&[&flag]).up();

@@ -32,6 +32,7 @@ mod stores;
 mod teams;
 mod upgrade;
 mod vm;
+mod volumes;
 
 fn main() -> std::process::ExitCode {
     let mut suite = acceptance::suite::Suite::from_args();
@@ -42,6 +43,7 @@ fn main() -> std::process::ExitCode {
     cluster::register(&mut suite);
     cluster_faults::register(&mut suite);
     gc::register(&mut suite);
+    volumes::register(&mut suite);
     engines::register(&mut suite);
     everyday::register(&mut suite);
     http_ingress::register(&mut suite);

@@ -70,6 +70,9 @@ fn create_objects(nodes: &Nodes) {
     let project =
         json!({"name": "sample", "services": {"web": web}, "volumes": {"data": {"name": "sample"}}});
     fs::write(&file, project.to_string()).expect("write the Compose file");
+    acceptance::wait::until("the alerts are known", acceptance::cluster::WAIT_TIMEOUT, || {
+        gantry.get("gantry/alerts")
+    });
     for line in [
         &format!("compose -f {} up -d", file.display()),
         &format!("job create --no-resolve-image --name sample --schedule @daily {IMAGE}"),

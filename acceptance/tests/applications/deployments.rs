@@ -11,7 +11,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("a dry run shows old and new values, but no secret", dry_run),
     full("a service that is scaled to zero is deployed, verified and rolled back", scaled_to_zero),
     full("Docker's client does not undo a rollback", scale_after_rollback),
-    full("a release and its image tag expire when a later one succeeds", expiry),
+    full("a release and its image expire when a later one succeeds", expiry),
     full("docker stack deploy and gantry up take turns", stack_deploy),
     full("a waiting deployment does not get a config that replaced its own", replaced_config),
     full("a deployment through the API needs no labels, and can be rolled back", through_api),
@@ -178,14 +178,21 @@ fn scale_after_rollback(bench: &Fixture) {
 }
 
 fn expiry(bench: &Fixture) {
+    let docker = bench.nodes.docker(1);
+    let up =
+        |more: &str| bench.try_up(&format!("services: {{web: {{build: ., {more}}}}}"), &["--build"]).code;
+    bench.write("Dockerfile", "FROM sample:1\nLABEL first=1\n");
+    assert_eq!(up("scale: 0"), 0);
+    let is_kept = || {
+        docker.ok("image prune -f");
+        !docker.ok("images -aq --filter label=first").is_empty()
+    };
     bench.write("Dockerfile", "FROM sample:1\n");
-    let up = |more: &str| bench.try_up(&format!("services: {{web: {{build: ., {more}}}}}"), &[]).code;
-    let is_tagged = || !bench.nodes.docker(1).ok("images -q app-web:release-1").is_empty();
-    for number in 1..=10 {
+    for number in 2..=10 {
         assert_eq!(up(&format!("scale: 0, hostname: h{number}")), 0);
     }
-    assert_eq!((up("command: ['/missing']"), is_tagged()), (1, true));
-    assert_eq!((up("scale: 0"), is_tagged()), (0, false));
+    assert_eq!((up("command: ['/missing']"), is_kept()), (1, true));
+    assert_eq!((up("scale: 0"), is_kept()), (0, false));
 }
 
 fn stack_deploy(bench: &Fixture) {

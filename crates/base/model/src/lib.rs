@@ -45,6 +45,7 @@ pub mod subnet;
 pub mod swarm;
 pub mod task;
 pub mod task_template;
+pub mod task_volume;
 pub mod team;
 pub mod template;
 pub mod time;

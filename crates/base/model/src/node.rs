@@ -49,6 +49,9 @@ pub struct Node {
     /// Broken paths to other nodes, according to the node's probes.
     #[serde(rename = "GantryPaths", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<PathProblem>,
+    /// Its volumes, as it last reported them; `None` before its first report.
+    #[serde(rename = "GantryVolumes", skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<crate::shared::Shared<crate::task_volume::Inventory>>,
     /// By how many milliseconds its clock is ahead of the cluster's. A few seconds count as none.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
     pub clock_skew: i64,

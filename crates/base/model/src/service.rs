@@ -85,6 +85,9 @@ pub struct Service {
     /// What the scaler wants, beside the number in the specification, which is the user's.
     #[serde(rename = "GantryScale", skip_serializing_if = "Option::is_none")]
     pub scale: Option<Scale>,
+    /// The mount points at which its tasks have had anonymous volumes. Paths stay, because a rollback may need them.
+    #[serde(rename = "GantryAnonymousVolumes", skip_serializing_if = "Vec::is_empty")]
+    pub anonymous_volumes: Vec<String>,
 }
 
 /// The number of tasks that the scaler wants.

@@ -157,6 +157,9 @@ pub struct Task {
     /// The generic resources of its node that it has until it ends.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub assigned_generic_resources: Vec<GenericResource>,
+    /// The volumes that its node must have. The scheduler sets them together with the node.
+    #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<TaskVolume>,
     /// Earliest start of a replacement; `None` means at once.
     #[serde(rename = "GantryStartAfter", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,
@@ -213,6 +216,20 @@ impl Task {
     }
 }
 
+/// A local volume of a task. Managers send it with the task, and nodes report it with the task's container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TaskVolume {
+    /// Its name on the node.
+    pub name: String,
+    /// The random id that the node stores beside the data. Managers send an empty one until they know it.
+    #[serde(rename = "ID", skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// The mount point, if a node reports an anonymous volume. Managers cannot see an image's `VOLUME`s.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub anonymous_path: String,
+}
+
 /// The task from which another one has moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -255,6 +272,8 @@ pub struct TaskStatus {
 pub enum PendingCause {
     /// No node passes the scheduler's filters.
     NoNode,
+    /// Its data is out of reach. Stopping other tasks would not help.
+    Volume,
     /// Its owner's CPU quota is used up. In billionths of a CPU.
     CpuQuota(i64),
     /// Its owner's memory quota is used up. In bytes.
@@ -286,6 +305,9 @@ pub struct TaskContainerStatus {
     /// Its host name, with templates filled in; empty means the first twelve digits of its id.
     #[serde(rename = "GantryHostname", skip_serializing_if = "String::is_empty")]
     pub hostname: String,
+    /// Its volumes whose data exists only on this node.
+    #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<TaskVolume>,
 }
 
 impl TaskContainerStatus {
@@ -353,6 +375,7 @@ impl Keyed for Task {
             ended_at: _,
             // These are there from the beginning, and stay.
             assigned_generic_resources: _,
+            volumes: _,
             inherited_sandbox: _,
             moved_from: _,
             trace: _,

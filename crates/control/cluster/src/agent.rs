@@ -3,7 +3,7 @@
 //!
 //! | task | woken by | publishes |
 //! |---|---|---|
-//! | session ([`session`]) | the leader's messages, heartbeat timer, reports | assignments, the desired role, reports to the leader |
+//! | session ([`session`]) | the leader's messages, heartbeat timer, reports | assignments, the desired role, reports and volumes to the leader |
 //! | worker ([`worker`]) | assignments | overlay state, goals of runners, the tasks that were applied |
 //! | networks ([`networks`]) | assignments | the index of the last assignment whose networks exist here |
 //! | runner, one for each task ([`runner`]) | its goal, its container | reports |
@@ -19,6 +19,7 @@ pub mod reports;
 pub mod runner;
 pub mod session;
 pub mod tunnel;
+mod volumes;
 pub mod worker;
 
 use crate::error::{Error, ErrorKind, Result};
@@ -32,6 +33,7 @@ use crate::rpc::leader::LeaderClient;
 use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::NodeRole;
 use gantry_model::task::{Goal, Task};
+use gantry_model::task_volume::Inventory;
 use gantry_planner::Assignment;
 use reports::Reports;
 use std::collections::BTreeSet;
@@ -87,6 +89,8 @@ struct Shared {
     role: watch::Sender<Option<NodeRole>>,
     link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
+    /// The inventory that the managers have.
+    reported_volumes: tokio::sync::Mutex<Option<Inventory>>,
     disk: Arc<tokio::sync::Mutex<disk::Disk>>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -134,6 +138,7 @@ impl Agent {
             role: watch::Sender::default(),
             link: watch::Sender::default(),
             reports: Arc::new(Reports::new(saved.map(|saved| saved.statuses).unwrap_or_default())),
+            reported_volumes: tokio::sync::Mutex::default(),
             disk: Arc::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),

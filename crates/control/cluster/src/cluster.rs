@@ -12,12 +12,12 @@ pub mod write;
 use crate::backend::LogState;
 use crate::config::{LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
-use crate::gc_roots::{self, GcRoots};
 use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
 use crate::node::{ClusterConfig, Layout, Node, Settings};
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
+use gantry_planner::usage::{self, Scope, Users};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,14 +100,42 @@ impl Cluster {
         self.manager()?.current_state().await
     }
 
-    /// Which of these images and volumes a service or a job may need again. Any node may ask.
-    pub async fn gc_roots(&self, names: &BTreeSet<String>) -> Result<GcRoots> {
+    /// Returns the services, jobs and releases that need these images and volumes of this node. Any node may ask.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is in a cluster and no manager answers.
+    pub async fn users_of(&self, names: &BTreeSet<String>) -> Result<Users> {
         if names.is_empty() || matches!(self.membership(), Membership::Outside) {
-            return Ok(GcRoots::new());
+            return Ok(Users::new());
         }
+        let node = self.inside()?;
         match self.manager() {
-            Ok(manager) => Ok(gc_roots::from_state(&*manager.current_state().await?, names)),
-            Err(_) => gc_roots::ask(self.inside()?.agent().calls(), names).await,
+            Ok(manager) => Ok(usage::all(&*manager.current_state().await?, node.agent().node_id(), names)),
+            Err(_) => node.agent().users(names).await,
+        }
+    }
+
+    /// Asks for permission to remove volumes of this node, and returns the users of those that must stay. The managers
+    /// remove the records of the others, so that a new volume with the same name can start empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is in a cluster and the leader does not answer.
+    pub async fn release_volumes(&self, names: &BTreeSet<String>, scope: Scope) -> Result<Users> {
+        if names.is_empty() || matches!(self.membership(), Membership::Outside) {
+            return Ok(Users::new());
+        }
+        self.inside()?.agent().release_volumes(names, scope).await
+    }
+
+    /// Tells the managers of a new volume now, so that a service that is created next finds it. If they do not answer
+    /// within a second, the agent tells them later.
+    pub async fn report_volumes(&self) {
+        if let Ok(node) = self.inside() {
+            drop(
+                tokio::time::timeout(std::time::Duration::from_secs(1), node.agent().report_volumes()).await,
+            );
         }
     }
 

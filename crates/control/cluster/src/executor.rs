@@ -30,6 +30,7 @@ use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskContainerStatus};
+use gantry_model::task_volume::Inventory;
 use gantry_planner::Assignment;
 use serde::{Deserialize, Serialize};
 use std::pin::Pin;
@@ -111,6 +112,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Lets the tasks of singletons run until a moment. Then they must end, even if this process is dead.
     fn extend_lease(&self, _until: Instant) -> Result<(), TaskError> {
         Err(Error::unavailable("this node can't hold a lease").into())
+    }
+
+    /// The named volumes of this node.
+    async fn volumes(&self) -> Inventory {
+        Inventory::new()
     }
 
     /// The runs of which this node keeps a log, although their tasks are gone.

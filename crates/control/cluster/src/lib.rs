@@ -34,7 +34,6 @@ pub mod controller;
 pub mod error;
 pub(crate) mod etcd;
 pub mod executor;
-pub mod gc_roots;
 pub mod identity;
 pub(crate) mod json;
 mod leader;
@@ -58,6 +57,7 @@ pub use executor::{
     LogSource, LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
 };
 pub use gantry_model::store::{ManagerInfo, Recovery, RepairRequest, RestoreRequest, StoreInfo, StoreSpec};
+pub use gantry_planner::usage::Scope as UsageScope;
 pub use manager::events::ClusterEvent;
 pub use node::ClusterConfig;
 pub use request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};

@@ -189,6 +189,7 @@ pub fn request(
         networks: network_endpoints(&task.networks_attachments, &task.spec.networks),
         image_id: Some(spec.image_id.clone()).filter(|id| !id.is_empty()),
         platform: None,
+        anonymous_volumes: None,
         files: files::files(context, spec, &values)?,
     })
 }

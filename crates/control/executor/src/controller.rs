@@ -13,7 +13,7 @@ use gantry_cluster::executor::{
 };
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{
-    ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, RemoveOptions, WaitCondition,
+    ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, MountPoint, RemoveOptions, WaitCondition,
 };
 use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
@@ -23,7 +23,7 @@ use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, PullPolicy, RestartCondition};
-use gantry_model::task::TaskContainerStatus;
+use gantry_model::task::{TaskContainerStatus, TaskVolume};
 use gantry_telemetry::span::{self, SpanContext, step};
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -448,9 +448,50 @@ impl Controller {
         Ok(request)
     }
 
+    /// Refuses to go on without the data that the managers expect here. They may not know yet that it is gone.
+    async fn check_volumes(&self) -> Result<(), TaskError> {
+        for expected in self.context.task.volumes.iter().filter(|volume| !volume.id.is_empty()) {
+            if self.engine.volumes.id(&expected.name).await.as_ref() != Some(&expected.id) {
+                return Err(Failure::VolumeMissing(expected.name.clone()).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The named volumes of a replica's container.
+    fn volume_mounts<'v>(&self, view: &'v ContainerView) -> impl Iterator<Item = &'v MountPoint> + use<'v> {
+        let is_replica = self.context.task.slot != 0;
+        view.mounts.iter().filter(move |mount| is_replica && mount.r#type == "volume")
+    }
+
+    /// Gives the volumes their ids before the container can write to them.
+    async fn identify_volumes(&self, view: &ContainerView) -> Result<(), TaskError> {
+        let (task, names) = (&self.context.task, self.context.task.replica().anonymous_volumes());
+        let named: Vec<String> =
+            task.spec.mounts().iter().filter_map(|mount| task.replica().bound_volume(mount)).collect();
+        for mount in self.volume_mounts(view) {
+            if named.contains(&mount.name) || mount.name == names.name(&mount.destination) {
+                self.engine.volumes.ensure_id(&mount.name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn volumes(&self, view: &ContainerView) -> Vec<TaskVolume> {
+        let mut volumes = Vec::new();
+        for MountPoint { name, destination, .. } in self.volume_mounts(view) {
+            let Some(id) = self.engine.volumes.id(name).await else { continue };
+            let is_anonymous = *name == self.context.task.replica().anonymous_volumes().name(destination);
+            let anonymous_path = if is_anonymous { destination.clone() } else { String::new() };
+            volumes.push(TaskVolume { name: name.clone(), id, anonymous_path });
+        }
+        volumes
+    }
+
     /// Makes the container with all that it needs.
     async fn make(&self) -> Result<(), TaskError> {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
+        self.check_volumes().await?;
         self.images.ensure(spec).await?;
         self.own_networks.ensure(&self.context.task).await?;
         let mut request = self.request()?;
@@ -461,9 +502,12 @@ impl Controller {
         }
         if self.function()?.is_some() {
             request = functions::host(request);
+        } else if self.context.task.keeps_anonymous_volumes() {
+            request.anonymous_volumes = Some(self.context.task.replica().anonymous_volumes());
         }
         debug_assert!(request.spec.program.labels.contains_key(LABEL_TASK_ID));
-        step("create container", &[], self.create(spec, request)).await
+        step("create container", &[], self.create(spec, request)).await?;
+        self.identify_volumes(&self.needed()?).await
     }
 
     async fn create(&self, spec: &ContainerSpec, request: CreateRequest) -> Result<(), TaskError> {
@@ -496,6 +540,8 @@ impl Controller {
     /// Starts the container, and waits until it serves.
     async fn begin(&self) -> Result<(), TaskError> {
         let view = self.needed()?;
+        // The previous release may have created the container.
+        self.identify_volumes(&view).await?;
         let task = &self.context.task;
         let is_job = task.work.is_some() || task.job_iteration.is_some();
         if is_job && view.state.status != ContainerStatus::Created {
@@ -705,6 +751,7 @@ impl TaskController for Controller {
             pid: i64::from(view.state.pid),
             exit_code: i64::from(view.state.exit_code),
             hostname: view.spec.hostname.clone(),
+            volumes: self.volumes(&view).await,
         })
     }
 }

@@ -22,6 +22,8 @@ pub(crate) enum Failure {
     Shared { name: String, reason: &'static str },
     #[error("the container name {0} is in use outside this application")]
     NameInUse(String),
+    #[error("volume {0} is missing on this node, or was replaced by another one")]
+    VolumeMissing(String),
     #[error("the container of task {0} is gone")]
     Gone(TaskId),
     #[error("task {0} has no container on this node any more")]

@@ -46,6 +46,7 @@ use gantry_model::node::{NodeDescription, PathProblem};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::ServiceSpec;
 use gantry_model::task::Task;
+use gantry_model::task_volume::Inventory;
 use gantry_network::Networks;
 use gantry_planner::State;
 use gantry_router::HttpIngress;
@@ -265,6 +266,10 @@ impl Executor for NodeExecutor {
             return self.run_logs.read(task, options).await;
         }
         logs
+    }
+
+    async fn volumes(&self) -> Inventory {
+        self.engine.volumes.inventory().await
     }
 
     async fn logged_runs(&self) -> Vec<RunId> {

@@ -145,7 +145,7 @@ async fn keep_for_services(gc: &Collector, resources: &mut [Resource], seen: &Ob
     };
     let candidates: Vec<&mut Resource> = resources.iter_mut().filter(may_go).collect();
     let asked: BTreeSet<String> = candidates.iter().flat_map(|resource| names(resource)).collect();
-    let needs = gc.node.cluster.gc_roots(&asked).await;
+    let needs = gc.node.cluster.users_of(&asked).await;
     for resource in candidates {
         let reason = match &needs {
             Ok(needs) => {

@@ -5,6 +5,7 @@ use crate::inventory::Observations;
 use crate::plan::{Disposition, Kind, Resource, Verdict};
 use crate::{GcError, blocking};
 use gantry_builder::PruneRequest;
+use gantry_cluster::UsageScope;
 use gantry_engine::Event;
 use gantry_images::eviction::Victim;
 use gantry_model::digest::Digest;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 /// Removes all that goes. What turns out to be needed stays, and so does what can't be removed.
 pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observations) {
+    release_volumes(gc, verdicts).await;
     let going = verdicts.iter_mut().filter(|verdict| matches!(verdict.fate, Disposition::Goes(_)));
     let (mut of_store, mut of_builder) = (Vec::new(), Vec::new());
     for verdict in going {
@@ -42,6 +44,22 @@ pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observatio
             let is_gone = removed.as_ref().map(|ids| ids.iter().any(|gone| gone == id));
             conclude(gc, verdict, seen, is_gone);
         }
+    }
+}
+
+/// Removes the managers' records of the volumes that go. Otherwise a later service with such a volume would wait for it.
+async fn release_volumes(gc: &Collector, verdicts: &mut [Verdict]) {
+    let goes = |verdict: &&mut Verdict| {
+        verdict.resource.kind == Kind::Volume && matches!(verdict.fate, Disposition::Goes(_))
+    };
+    let going: Vec<&mut Verdict> = verdicts.iter_mut().filter(goes).collect();
+    let names = going.iter().map(|verdict| verdict.resource.id.clone()).collect();
+    let users = gc.node.cluster.release_volumes(&names, UsageScope::All).await;
+    for verdict in going {
+        if users.as_ref().is_ok_and(|users| !users.contains_key(&verdict.resource.id)) {
+            continue;
+        }
+        verdict.fate = Disposition::Stays("a service may need it".to_owned());
     }
 }
 

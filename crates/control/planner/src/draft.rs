@@ -17,6 +17,8 @@ use gantry_model::service::{PortConfig, PublishMode, Service, TaskSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
+use gantry_resources::volume::Volume;
+use gantry_resources::{RawResource, Resource as _};
 use jiff::Timestamp;
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -174,6 +176,11 @@ impl<'p> Draft<'p> {
         self.put(Object::Service(Box::new(service)));
     }
 
+    /// Creates or changes the record of a volume.
+    pub fn put_volume(&mut self, record: RawResource) {
+        self.put(record.into());
+    }
+
     /// Changes a network.
     pub fn put_network(&mut self, network: ClusterNetwork) {
         self.put(Object::Network(Box::new(network)));
@@ -218,6 +225,10 @@ impl<'p> Draft<'p> {
         changed(&self.base.services, &self.state.services, &mut changes, Object::Service);
         changed(&self.base.jobs, &self.state.jobs, &mut changes, Object::Job);
         changed(&self.base.runs, &self.state.runs, &mut changes, Object::Run);
+        for Changed { before, now } in self.state.resources.changes(&self.base.resources, Volume::KIND) {
+            let put = if before.is_some() { Change::replace } else { Change::create };
+            changes.extend(now.map(|record| put(record.raw.clone().into())));
+        }
         self.state.tasks.differences(&self.base.tasks, &mut |_, old, new| {
             // The handle may have been freed and given to another task.
             let kept = new.filter(|new| old.is_some_and(|old| old.id == new.id));

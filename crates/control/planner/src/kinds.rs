@@ -12,10 +12,11 @@ use crate::qos_class::{self, Class};
 use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
-use crate::{edit, validate};
+use crate::{edit, usage, validate, volume};
 use gantry_resources::application::Application;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::release::Release;
+use gantry_resources::volume::Volume;
 use gantry_resources::{FieldError, KindSchema, Metadata, RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
     Kind::new::<Release>(),
+    Kind::new::<Volume>(),
 ];
 
 type Result<T, E = ValidationError> = std::result::Result<T, E>;
@@ -75,6 +77,34 @@ impl Admission for Application {
 
 impl Admission for Release {
     const IS_MANAGED: bool = true;
+}
+
+impl Admission for Volume {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        let (name, node) = (&new.metadata.name, &new.spec.node_id);
+        if state.node(node).is_none() {
+            return error::spec(format!(
+                "invalid volume {name}: NodeID: there is no node with the id {node:?}",
+                node = node.as_str()
+            ));
+        }
+        // A copy that was made before the writer stopped would lack its last writes.
+        match old.filter(|old| old.node_id != *node).and_then(|old| volume::writer(state, name, &old.node_id))
+        {
+            Some((task, node)) => Err(ValidationError::Precondition(format!(
+                "bind volume {name}: service {} still uses it on node {}. Stop the service, and copy the volume after that",
+                task.service_name, node.description.hostname
+            ))),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn users(state: &State, name: &str) -> Vec<String> {
+        let Some(record) = state.resources().get::<Self>(name) else { return Vec::new() };
+        let names = [Self::name_of(name).to_owned()].into();
+        let users = usage::volumes(state, &record.spec.node_id, &names, usage::Scope::Current).into_values();
+        users.map(|user| user.rsplit(' ').next().unwrap_or_default().to_owned()).collect()
+    }
 }
 
 impl Admission for Window {

@@ -13,6 +13,8 @@
 //! | [`application`] | deployments of applications, and their releases |
 //! | [`assignment`] | what one node needs to know |
 //! | [`status`] | the task counts of a service in lists; whether a task serves requests |
+//! | [`volume`] | the node that has the data of a task |
+//! | [`usage`] | which images and volumes must not be removed |
 //! | [`autoscaler`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
@@ -72,7 +74,9 @@ pub mod subnet;
 pub mod table;
 pub mod team;
 mod unallocated;
+pub mod usage;
 pub mod validate;
+pub mod volume;
 pub mod write;
 
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};

@@ -7,11 +7,15 @@ use crate::index::TaskGroup;
 use crate::job;
 use crate::maintenance::WindowReconciler;
 use crate::orchestrator::{mark_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
+use crate::resource::Resources;
 use crate::scheduler::schedule;
 use crate::state::State;
 use crate::table::{Keyed, Table};
+use crate::volume;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
+use gantry_resources::Resource as _;
+use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +47,7 @@ struct IdleResult {
 struct PlanCache {
     groups: Table<TaskGroup>,
     nodes: Table<Node>,
+    resources: Resources,
     networks_touched: u64,
     /// Services that wait for something or had changes in the last plan, which may have been refused.
     unfinished: BTreeSet<ServiceId>,
@@ -135,6 +140,7 @@ impl Planner {
         }
         memory.groups = base.indexes.by_service.clone();
         memory.nodes = base.nodes.clone();
+        memory.resources = base.resources.clone();
         memory.networks_touched = base.indexes.networks_touched;
         let services_wake = memory.wakes.queue.first().map(|(at, _)| *at);
         let goes_on = (!memory.unseen.is_empty()).then(|| draft.now.timestamp());
@@ -156,6 +162,7 @@ impl PlanCache {
         Self {
             groups: base.indexes.by_service.clone(),
             nodes: base.nodes.clone(),
+            resources: base.resources.clone(),
             networks_touched: base.indexes.networks_touched,
             unfinished: BTreeSet::new(),
             wakes: Wakes::default(),
@@ -208,6 +215,12 @@ impl PlanCache {
             due.extend(everywhere(state));
             due.extend(state.open_runs().map(|run| run.job_id.clone()));
         }
+        // A user may have bound a volume to another node, or to whatever its node has now.
+        let volumes = state.resources.changes(&self.resources, Volume::KIND);
+        let volumes = volumes.into_iter().flat_map(|change| [change.before, change.now]).flatten();
+        nodes.extend(volumes.filter_map(|stored| Some(&stored.typed::<Volume>().ok()?.spec.node_id)));
+        nodes.sort_unstable();
+        nodes.dedup();
         for task in nodes.into_iter().flat_map(|node| state.tasks_of_node(node)) {
             if !task.service_id.is_empty() && !due.contains(&task.service_id) {
                 due.insert(task.service_id.clone());
@@ -232,6 +245,7 @@ fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
     if let Err(reason) = allocate_endpoint(draft, &service) {
         draft.block(id, reason);
     }
+    volume::observe(draft, id);
     if let Some(service) = draft.state.service(id).cloned() {
         orchestrate(draft, &service);
         job::reconcile(draft, &service);

@@ -3,8 +3,8 @@
 //! Tasks of the same template are placed together. A node must pass every filter ([`filter`]). Among the
 //! remaining nodes, tasks are spread over the values of the preferred labels ([`spread`]). After that the
 //! scheduler prefers nodes with the fewest tasks of the service, and then those with the fewest tasks at all. A task with a
-//! volume goes back to the node of its predecessor, because the volume is there. One that takes over from its predecessor has no
-//! other choice ([`successor`]).
+//! volume can run only where its data is ([`crate::volume`]), and one that takes over from its predecessor only beside that
+//! ([`successor`]).
 //!
 //! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
 //!
@@ -14,6 +14,7 @@
 mod fair_share;
 mod filter;
 mod generic;
+mod neighbors;
 mod node_cache;
 mod order;
 mod preempt;
@@ -31,11 +32,12 @@ use crate::lease::predecessor;
 use crate::state::State;
 use crate::table::Handle;
 use crate::unallocated::Unallocated;
+use crate::volume::{self, Location};
 use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
-use gantry_model::container::Mount;
-use gantry_model::id::{NodeId, ServiceId};
-use gantry_model::node::Node;
+use gantry_model::id::ServiceId;
+use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{NetworkAttachment, PendingCause, Task, TaskState};
+use neighbors::Neighbors;
 use node_cache::NodeCache;
 use preempt::{Claims, priority};
 use quota::QuotaCheck;
@@ -207,6 +209,11 @@ impl<'w> PendingStatus<'w> {
     fn for_node(reason: &'w str) -> Self {
         Self { cause: Some(PendingCause::NoNode), ..Self::held_back(reason) }
     }
+
+    /// Its data is out of reach.
+    fn for_volume(reason: &'w str) -> Self {
+        Self { cause: Some(PendingCause::Volume), ..Self::held_back(reason) }
+    }
 }
 
 /// Writes to a task's status what it waits for, and keeps the addresses that it got. An unchanged status is
@@ -236,7 +243,7 @@ fn wait(
     draft.put_task(task);
 }
 
-/// Gives a task its node, and its share of the node's generic resources.
+/// Gives a task its node, its volumes, and its share of the node's generic resources.
 fn assign(
     draft: &mut Draft<'_>,
     handle: Handle,
@@ -251,6 +258,7 @@ fn assign(
         let task = Task { assigned_generic_resources: share, ..Task::clone(task) };
         draft.put_task(task);
     }
+    volume::claim(draft, handle, node);
     draft.place(handle, &node.id, attachments, ASSIGNED);
 }
 
@@ -267,6 +275,16 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
         let Some(task) = draft.state.tasks.at(handle) else { continue };
         let Some(node) = draft.state.node(&task.node_id).cloned() else { continue };
+        let elsewhere = match volume::locate(&draft.state, task) {
+            Ok(data) => data.filter(|data| data.node.id != node.id).map(|data| {
+                format!("volume {} is on another node, {}", data.volume, data.node.description.hostname)
+            }),
+            Err(reason) => Some(reason.to_string()),
+        };
+        if let Some(reason) = elsewhere {
+            wait(draft, handle, PendingStatus::for_volume(&reason), attachments);
+            continue;
+        }
         let seen = NodeWithLoad::new(&draft.state, &node);
         let failed = Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, seen));
         // An attachment cannot be refused, because its container already runs.
@@ -294,7 +312,6 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
         (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
     needs.forget_owner(&field.owners);
     let placement = first.spec.placement.clone();
-    let homes = homes(draft, service, &first);
     let mut allowance = QuotaCheck::for_task(&draft.state, &first);
     drop(first);
     let mut picker = match field.is_hopeless(&needs) {
@@ -307,13 +324,29 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
             continue;
         }
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
-        let slot = draft.state.tasks.at(handle).map_or(0, |task| task.slot);
-        let home = homes.get(&slot).and_then(|node| field.index_of(node));
-        if let (Some(home), Some(picker)) = (home, &mut picker)
-            && picker.allows(draft, field, home)
+        let Some(task) = draft.state.tasks.at(handle) else { continue };
+        let data = match volume::locate(&draft.state, task) {
+            Ok(data) => data,
+            Err(reason) => {
+                wait(draft, handle, PendingStatus::for_volume(&reason.to_string()), attachments);
+                continue;
+            }
+        };
+        let places: Vec<usize> = match &data {
+            Some(data) => field.index_of(&data.node.id).into_iter().collect(),
+            None => Neighbors::for_task(&draft.state, task)
+                .map(|neighbors| beside(field, &neighbors))
+                .unwrap_or_default(),
+        };
+        if let Some(picker) = &mut picker
+            && let Some(place) = picker.first_allowed(draft, field, places)
         {
-            assign(draft, handle, &field.nodes[home], &needs, attachments);
-            picker.placed_apart(draft, field, home);
+            assign(draft, handle, &field.nodes[place], &needs, attachments);
+            picker.placed_apart(draft, field, place);
+            continue;
+        }
+        if let Some(data) = data {
+            wait_for_data(draft, handle, &data, &needs, attachments);
             continue;
         }
         let choice = match &mut picker {
@@ -336,23 +369,41 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
     }
 }
 
-/// The nodes on which the last tasks of a service ran, by slot, if its tasks have volumes.
-fn homes(draft: &Draft<'_>, service: &ServiceId, task: &Task) -> BTreeMap<u64, NodeId> {
-    let is_volume = |mount: &Mount| mount.r#type == "volume" && !mount.source.is_empty();
-    if !task.spec.container_spec.as_ref().is_some_and(|container| container.mounts.iter().any(is_volume)) {
-        return BTreeMap::new();
-    }
-    let ran = draft.state.tasks_of_service(service).filter(|task| task.running_at.is_some());
-    let mut newest: Vec<&Arc<Task>> = ran.collect();
-    newest.sort_unstable_by_key(|task| task.running_at);
-    // The tasks of a job are gone when they have ended.
-    let runs = draft.state.runs_of(service);
-    let shards = runs.iter().flat_map(|run| (1..).zip(&run.shards));
-    let earlier = shards.filter_map(|(slot, shard)| {
-        let last = shard.attempts.iter().rfind(|attempt| attempt.started_at.is_some())?;
-        Some((slot, last.node_id.clone()))
-    });
-    earlier.chain(newest.into_iter().map(|task| (task.slot, task.node_id.clone()))).collect()
+/// The places of the nodes that suit a task's neighbors, the emptiest first.
+fn beside(field: &NodeCache, neighbors: &Neighbors) -> Vec<usize> {
+    let mut places: Vec<usize> =
+        (0..field.nodes.len()).filter(|place| neighbors.accept(&field.nodes[*place])).collect();
+    places.sort_by_key(|place| (field.reserve.has(*place), field.spare[*place].active));
+    places
+}
+
+/// Says why the node that has a task's data cannot take it.
+fn wait_for_data(
+    draft: &mut Draft<'_>,
+    handle: Handle,
+    Location { node, volume }: &Location,
+    needs: &Requirements,
+    attachments: Vec<NetworkAttachment>,
+) {
+    // These end when other tasks stop or start, which the planner can bring about.
+    let is_temporary = |filter: &Filter| {
+        matches!(filter, Filter::Resources | Filter::HostPorts | Filter::MaxReplicas | Filter::Colocation)
+    };
+    let failed =
+        Filter::ALL.into_iter().filter(|filter| !filter.passes(needs, NodeWithLoad::new(&draft.state, node)));
+    let (failed, mut failures) = (failed.min_by_key(is_temporary), Failures::default());
+    failed.into_iter().for_each(|filter| failures.count(filter, needs, node));
+    let obstacle = match node.availability() {
+        _ if node.status.state != NodeState::Ready => "is down".to_owned(),
+        Availability::Drain => "is drained".to_owned(),
+        Availability::Pause => "is paused".to_owned(),
+        Availability::Active => format!("cannot take the task: {}", failures.explain()),
+    };
+    let reason = format!("volume {volume} is on node {}, which {obstacle}", node.description.hostname);
+    let is_temporary = failed.as_ref().is_none_or(is_temporary);
+    let status =
+        if is_temporary { PendingStatus::for_node(&reason) } else { PendingStatus::for_volume(&reason) };
+    wait(draft, handle, status, attachments);
 }
 
 /// Sorts tasks by slot, then by age.
@@ -372,6 +423,16 @@ pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
         Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, NodeWithLoad::new(state, node)))?;
     failures.count(failed, &needs, node);
     Some(failures.explain())
+}
+
+/// Whether a task has found no node, and could have that of `holder` but for a port that both publish there.
+pub fn waits_for_port(state: &State, task: &Task, holder: &Task) -> bool {
+    let is_waiting = task.status.pending_cause == Some(PendingCause::NoNode) && task.spec.handover.is_empty();
+    let Some(node) = state.node(&holder.node_id).filter(|_| is_waiting) else { return false };
+    let (needs, seen) = (Requirements::for_task(state, task), NodeWithLoad::new(state, node));
+    let mut failed = Filter::ALL.into_iter().filter(|filter| !filter.passes(&needs, seen));
+    task.host_ports.iter().any(|port| port.published_port != 0 && holder.host_ports.contains(port))
+        && failed.all(|filter| matches!(filter, Filter::HostPorts | Filter::MaxReplicas))
 }
 
 /// Why no node is left: how many nodes each filter rejected.

@@ -31,6 +31,8 @@ pub struct CreateRequest {
     pub image_id: Option<String>,
     /// Platform of the image, `os/arch[/variant]`; `None`: that of this host.
     pub platform: Option<String>,
+    /// Names its anonymous volumes, including the image's, so that its successor gets the same ones.
+    pub anonymous_volumes: Option<gantry_model::task_volume::AnonymousVolumes>,
     /// Files that the container gets in memory (the cluster's secrets and configs).
     pub files: Vec<InjectedFile>,
 }

@@ -9,6 +9,7 @@ mod copy;
 mod driver;
 mod fill;
 mod gc;
+mod identity;
 mod local;
 mod plugin;
 mod shared;
@@ -38,7 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Docker's label for volumes without a name from the user. `volume prune` removes these.
-const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+pub(crate) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// The default driver.
 pub(crate) const LOCAL: &str = "local";
 
@@ -276,12 +277,7 @@ impl Volumes {
         let Some(record) = record else {
             return if force { Ok(()) } else { Err(Error::NoSuchVolume(name.to_owned())) };
         };
-        if let Some(users) = self.users().remove(name) {
-            return Err(Error::VolumeInUse {
-                name: name.to_owned(),
-                users: users.into_iter().map(String::from).collect(),
-            });
-        }
+        self.check_unused(name)?;
         match self.drop_unused(record.clone()).await {
             Err(Error::Plugin(error)) if force || self.is_lost(&record, &error).await => {
                 tracing::warn!(
@@ -336,25 +332,37 @@ impl Volumes {
         self.prune_among(filters, |_, _| true).await
     }
 
-    /// The same among the volumes whose name and labels are accepted.
+    /// Returns the volumes that [`Self::prune`] would remove.
+    pub fn prunable(&self, filters: &Filters) -> Result<Vec<VolumeView>> {
+        filter::only(filters, &["label", "label!", "all"])?;
+        let all = filters.get("all").is_some_and(|v| v.iter().any(|v| v == "1" || v == "true"));
+        let (used, mut volumes) = (self.users(), self.list(&Filters::new())?);
+        volumes.retain(|volume| {
+            (all || volume.anonymous)
+                && self.built_in(&volume.driver).is_some()
+                && !used.contains_key(&volume.name)
+                && filter::prunable(&volume.labels, volume.created, filters, None)
+        });
+        Ok(volumes)
+    }
+
+    /// Fails with the ids of the containers that refer to a volume, if there are any.
+    pub fn check_unused(&self, name: &str) -> Result<()> {
+        let Some(users) = self.users().remove(name) else { return Ok(()) };
+        Err(Error::VolumeInUse {
+            name: name.to_owned(),
+            users: users.into_iter().map(String::from).collect(),
+        })
+    }
+
+    /// Like [`Self::prune`], among the volumes whose name and labels are accepted.
     pub async fn prune_among(
         &self,
         filters: &Filters,
         accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
     ) -> Result<PruneResult> {
-        filter::only(filters, &["label", "label!", "all"])?;
-        let all = filters.get("all").is_some_and(|v| v.iter().any(|v| v == "1" || v == "true"));
-        let used = self.users();
         let mut pruned = PruneResult::default();
-        for volume in self.list(&Filters::new())? {
-            let chosen = (all || volume.anonymous)
-                && self.built_in(&volume.driver).is_some()
-                && !used.contains_key(&volume.name)
-                && filter::prunable(&volume.labels, volume.created, filters, None)
-                && accepts(&volume.name, &volume.labels);
-            if !chosen {
-                continue;
-            }
+        for volume in self.prunable(filters)?.into_iter().filter(|it| accepts(&it.name, &it.labels)) {
             let size = volume_size(&volume).await?;
             match self.remove(&volume.name, false).await {
                 Ok(()) => {}

@@ -10,6 +10,7 @@ mod custom;
 mod node;
 mod routes;
 pub mod rules;
+mod volumes;
 mod webhook;
 
 use crate::Monitor;

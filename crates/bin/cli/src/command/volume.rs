@@ -1,6 +1,7 @@
 //! `gantry volume …`
 
 pub mod backup;
+pub mod bind;
 pub mod create;
 pub mod list;
 pub mod restore;
@@ -16,6 +17,8 @@ use clap::Subcommand;
 pub enum Volume {
     /// Write the files of a volume to a file, STDOUT or S3
     Backup(backup::Arguments),
+    /// Run the services of a volume on another node, without copying its data
+    Bind(bind::Arguments),
     /// Create a volume
     Create(create::Arguments),
     /// Display detailed information on one or more volumes
@@ -37,6 +40,7 @@ impl Volume {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             Volume::Backup(arguments) => backup::run(arguments, context).await,
+            Volume::Bind(arguments) => bind::run(arguments, context).await,
             Volume::Create(arguments) => create::run(arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,

@@ -7,6 +7,7 @@ use crate::executor::{Adopted, TaskController, TaskError, TaskExit};
 use gantry_model::id::TaskId;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Goal, PortStatus, Task, TaskContainerStatus, TaskState, TaskStatus};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,6 +39,31 @@ impl SettledIndex {
     }
 }
 
+/// The tasks of this node that can write to data and were told to stop, until they have. A container and its successor
+/// never write at once, because no task starts while one of these has its data. The two may belong to different services,
+/// and the managers may have forgotten the old one.
+#[derive(Debug, Clone, Default)]
+pub struct StoppingWriters(watch::Sender<BTreeMap<TaskId, Task>>);
+
+impl StoppingWriters {
+    fn insert(&self, task: &Task, reports: &Reports) {
+        // The first task of a service learns of its anonymous volumes only from its own container.
+        let task = Task { status: reports.get(&task.id).unwrap_or_default(), ..task.clone() };
+        if !task.writable_data().is_empty() {
+            self.0.send_modify(|all| drop(all.insert(task.id.clone(), task)));
+        }
+    }
+
+    fn remove(&self, task: &TaskId) {
+        self.0.send_if_modified(|all| all.remove(task).is_some());
+    }
+
+    async fn wait_stopped(self, task: Shared<Task>) {
+        // This holds the sender, so the channel stays open.
+        drop(self.0.subscribe().wait_for(|all| !all.values().any(|other| task.waits_for(other))).await);
+    }
+}
+
 /// A goal, and the index of the assignment that contained it.
 #[derive(Debug, Clone, Copy)]
 struct GoalUpdate {
@@ -47,6 +73,9 @@ struct GoalUpdate {
 
 /// A runner's handle.
 pub struct Runner {
+    task: Shared<Task>,
+    writers: StoppingWriters,
+    reports: Arc<Reports>,
     goal_update: watch::Sender<GoalUpdate>,
     handle: JoinHandle<()>,
 }
@@ -59,18 +88,32 @@ impl Runner {
         reports: Arc<Reports>,
         everywhere: SettledIndex,
         lease: Lease,
+        writers: StoppingWriters,
         goal: Goal,
     ) -> Self {
         let (sender, goal_update) = watch::channel(GoalUpdate { goal, index: 0 });
-        let handle =
-            gantry_task::spawn(Driver { task, controller, reports, everywhere, lease, goal_update }.run());
-        Self { goal_update: sender, handle }
+        if goal >= Goal::Stop {
+            writers.insert(&task, &reports);
+        }
+        let driver = Driver {
+            task: task.clone(),
+            controller,
+            reports: Arc::clone(&reports),
+            everywhere,
+            lease,
+            writers: writers.clone(),
+            goal_update,
+        };
+        Self { task, writers, reports, goal_update: sender, handle: gantry_task::spawn(driver.run()) }
     }
 
     /// Changes the goal. It only moves forward.
     pub fn want(&self, goal: Goal, index: u64) {
         self.goal_update.send_if_modified(|now| {
             let further = goal > now.goal;
+            if now.goal < Goal::Stop && goal >= Goal::Stop {
+                self.writers.insert(&self.task, &self.reports);
+            }
             if further {
                 *now = GoalUpdate { goal, index };
             }
@@ -90,6 +133,7 @@ struct Driver {
     reports: Arc<Reports>,
     everywhere: SettledIndex,
     lease: Lease,
+    writers: StoppingWriters,
     goal_update: watch::Receiver<GoalUpdate>,
 }
 
@@ -114,6 +158,7 @@ impl Driver {
         // replacement is already on its way.
         self.reached(Goal::Stop).await;
         self.retry_forever("stop", |controller| async move { controller.stop().await }).await;
+        self.writers.remove(&id);
         self.reached(Goal::Remove).await;
         self.retry_forever("remove", |controller| async move { controller.remove().await }).await;
         self.reached(Goal::Gone).await;
@@ -130,6 +175,11 @@ impl Driver {
                     TaskState::Failed,
                     Error::not_found("the container of this task is gone").into(),
                 );
+            }
+            // A restore of the store brings back tasks that have ended. Their volumes may have moved since, so the
+            // scheduler must place a new task.
+            if self.task.status.state >= TaskState::Starting && !self.task.volumes.is_empty() {
+                return RunOutcome::StopRequested;
             }
             self.report(id, TaskState::Accepted, "accepted").await;
             if self.stop_requested() {
@@ -149,6 +199,10 @@ impl Driver {
             if self.task.spec.singleton && found != Adopted::Running {
                 let lease = self.lease.clone();
                 self.unless_stopped(lease.held()).await;
+            }
+            if found != Adopted::Running {
+                let stopped = self.writers.clone().wait_stopped(self.task.clone());
+                self.unless_stopped(stopped).await;
             }
             if self.stop_requested() {
                 return RunOutcome::StopRequested;
@@ -287,13 +341,15 @@ mod tests {
     struct Stoppable {
         /// How its process ends; `None` if it runs until it is stopped.
         exit: Option<TaskExit>,
+        /// Whether its container has yet to be created.
+        is_new: bool,
         stops: Mutex<Vec<Instant>>,
     }
 
     #[async_trait]
     impl TaskController for Stoppable {
         async fn adopt(&self) -> Adopted {
-            Adopted::Running
+            if self.is_new { Adopted::Nothing } else { Adopted::Running }
         }
         async fn prepare(&self) -> Result<(), TaskError> {
             Ok(())
@@ -321,9 +377,55 @@ mod tests {
 
     /// Lets a task run, on a node without a lease.
     fn run(task: Task, controller: Arc<Stoppable>, settled: watch::Receiver<u64>) -> (Runner, Arc<Reports>) {
+        run_after(StoppingWriters::default(), task, controller, settled)
+    }
+
+    fn run_after(
+        writers: StoppingWriters,
+        task: Task,
+        controller: Arc<Stoppable>,
+        settled: watch::Receiver<u64>,
+    ) -> (Runner, Arc<Reports>) {
         let reports = Arc::new(Reports::new(Default::default()));
         let (everywhere, lease) = (SettledIndex(settled), Lease::default());
-        (Runner::start(task.into(), controller, Arc::clone(&reports), everywhere, lease, Goal::Run), reports)
+        (
+            Runner::start(
+                task.into(),
+                controller,
+                Arc::clone(&reports),
+                everywhere,
+                lease,
+                writers,
+                Goal::Run,
+            ),
+            reports,
+        )
+    }
+
+    #[tokio::test]
+    async fn a_task_starts_only_when_an_earlier_one_with_its_data_has_stopped() {
+        let writers = StoppingWriters::default();
+        let start = async |number: u8, controller: Arc<Stoppable>| {
+            let spec = serde_json::json!({"ContainerSpec": {"Mounts": [{"Source": "data"}]}});
+            let task = Task {
+                id: TaskId::from_random([number; 17]),
+                spec: serde_json::from_value(spec).unwrap(),
+                // With a network, it runs on for a while after it is told to stop.
+                networks_attachments: vec![NetworkAttachment::default()],
+                ..Task::default()
+            };
+            let id = task.id.clone();
+            let (runner, reports) = run_after(writers.clone(), task, controller, watch::channel(0).1);
+            while reports.get(&id).is_none_or(|status| status.state != TaskState::Running) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            runner
+        };
+        let old = Arc::new(Stoppable::default());
+        let runner = start(1, old.clone()).await;
+        runner.want(Goal::Stop, 1);
+        start(2, Arc::new(Stoppable { is_new: true, ..Stoppable::default() })).await;
+        assert!(!old.stops.lock().is_empty());
     }
 
     /// How long a task runs on after the request to stop, if all nodes know of it after `known`.

@@ -129,6 +129,7 @@ async fn session(agent: &Agent) -> Result<()> {
         ended = listen(agent, &channel, &mut stream, &period) => ended,
         ended = beat(agent, channel.clone(), session.clone(), opened_at, periods) => ended,
         ended = report(agent, channel.clone(), session) => ended,
+        ended = super::volumes::report_changes(agent) => ended,
         () = changed(agent, &described) => Err(Error::unavailable("the node has changed, and is described anew")),
     }
 }

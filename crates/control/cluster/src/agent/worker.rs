@@ -1,6 +1,6 @@
 //! The worker makes the node's tasks match its assignment.
 
-use super::runner::{Runner, SettledIndex};
+use super::runner::{Runner, SettledIndex, StoppingWriters};
 use super::{Agent, AgentConfig, ReceivedAssignment, disk};
 use crate::executor::{HttpIngressUpdate, ImageSource, TaskContext};
 use gantry_model::id::{ConfigId, SecretId, TaskId};
@@ -16,6 +16,7 @@ struct Worker {
     agent: Agent,
     hostname: String,
     runners: BTreeMap<TaskId, Runner>,
+    writers: StoppingWriters,
     /// The previous assignment.
     before: Option<Arc<ReceivedAssignment>>,
 }
@@ -24,7 +25,13 @@ struct Worker {
 pub async fn run(agent: Agent) {
     let mut assignment = agent.shared.assignment.subscribe();
     let hostname = agent.shared.config.executor.describe().await.hostname;
-    let mut worker = Worker { agent: agent.clone(), hostname, runners: BTreeMap::new(), before: None };
+    let mut worker = Worker {
+        agent: agent.clone(),
+        hostname,
+        runners: BTreeMap::new(),
+        writers: StoppingWriters::default(),
+        before: None,
+    };
     let first = assignment.borrow_and_update().clone();
     let known: Vec<TaskId> = first.iter().flat_map(|received| received.assignment.task_ids()).collect();
     agent.shared.config.executor.retain(&known).await;
@@ -90,7 +97,10 @@ impl Worker {
         self.before = Some(Arc::clone(received));
         let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
         self.remove(&listed);
-        for task in &assignment.tasks {
+        // A task that starts must know of all that stop.
+        let is_stopping = |task: &&Shared<Task>| Goal::from_desired_state(task.desired_state) >= Goal::Stop;
+        let (stopping, others): (Vec<_>, Vec<_>) = assignment.tasks.iter().partition(is_stopping);
+        for task in stopping.into_iter().chain(others) {
             self.task(task, received);
         }
         self.agent.shared.followed.send_replace(received.index);
@@ -145,6 +155,7 @@ impl Worker {
             reports,
             everywhere,
             self.agent.shared.lease.clone(),
+            self.writers.clone(),
             goal,
         );
         self.runners.insert(task.id.clone(), runner);

@@ -2,6 +2,7 @@
 //! only on the leader.
 
 use super::Manager;
+use super::writes::commit;
 use crate::assignment::{AssignmentChange, stops_serving};
 use crate::backend::ProposeError;
 use crate::error::Error;
@@ -18,7 +19,9 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathProblem};
 use gantry_model::task::TaskStatus;
+use gantry_model::task_volume::Inventory;
 use gantry_planner::lease::LEASE_DURATION;
+use gantry_planner::usage;
 use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -33,6 +36,9 @@ use tonic::{Request, Response, Status, Streaming};
 const BACKLOG: usize = 16;
 /// How often a change to a node is repeated if the node changed meanwhile.
 const MAX_ATTEMPTS: usize = 8;
+
+/// Enough for 20,000 volumes. The inventory is part of the node, and so of one entry of the log.
+const MAX_INVENTORY_BYTES: usize = 1 << 20;
 
 /// Answers agents.
 pub struct DispatcherService {
@@ -468,6 +474,30 @@ impl Dispatcher for DispatcherService {
         let state = self.manager.store.read();
         runs.retain(|run| state.run(run).is_none());
         Ok(Response::new(Payload { data: status::json(&runs, "the answer")? }))
+    }
+
+    async fn report_volumes(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
+        let subject = self.admit(&request)?;
+        let volumes: Inventory = status::parse(&request.get_ref().data, "the volumes of a node")?;
+        if request.get_ref().data.len() > MAX_INVENTORY_BYTES {
+            return Err(status(Error::precondition(format!(
+                "the list of a node's volumes is longer than {MAX_INVENTORY_BYTES} bytes"
+            ))));
+        }
+        let volumes = Some(volumes.into());
+        let change = |node: &mut Node| std::mem::replace(&mut node.volumes, volumes.clone()) != volumes;
+        self.manager.change_node(&subject.node_id, change).await.map_err(|e| self.manager.refused(e))?;
+        Ok(Response::new(Empty {}))
+    }
+
+    async fn release_volumes(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        let node = self.admit(&request)?.node_id;
+        let (names, scope) = status::parse(&request.get_ref().data, "the volumes to remove")?;
+        // A new leader may not have applied the newest services yet.
+        self.manager.store.confirm().await.map_err(status)?;
+        let users =
+            commit(&self.manager, |state| Ok(usage::release_volumes(state, &node, &names, scope))).await;
+        Ok(Response::new(Payload { data: status::json(&users.map_err(status)?, "the answer")? }))
     }
 
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {

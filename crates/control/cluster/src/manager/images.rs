@@ -8,6 +8,7 @@ use crate::proto::images_server::Images;
 use crate::proto::{ImageRequest, Payload};
 use crate::rpc::status::{self, status};
 use futures_util::{Stream, StreamExt};
+use gantry_planner::usage;
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -43,11 +44,11 @@ impl Images for ImagesService {
     }
 
     async fn needed(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        status::subject(&request)?;
+        let node = status::subject(&request)?.node_id;
         let failed = |error: serde_json::Error| status(Error::from_cause("tell what services need", &error));
         let names = crate::json::from_slice(&request.get_ref().data).map_err(failed)?;
         let state = self.manager.current_state().await.map_err(status)?;
-        let data = serde_json::to_vec(&crate::gc_roots::from_state(&state, &names)).map_err(failed)?;
+        let data = serde_json::to_vec(&usage::all(&state, &node, &names)).map_err(failed)?;
         Ok(Response::new(Payload { data }))
     }
 }

@@ -5,6 +5,7 @@ use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::status::is_up_to_date;
+use crate::volume;
 use gantry_model::id::NodeId;
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
@@ -57,7 +58,8 @@ fn add_slots(
 }
 
 /// Removes slots, and returns which: first those that do not run, then those on nodes of the reserve, then those with an
-/// outdated template, then those on the most crowded nodes, then the highest numbers.
+/// outdated template, then those on the most crowded nodes, then the highest numbers. With volumes only the number
+/// counts, so that the same replicas with the same data remain whatever fails, and return after a scale to zero.
 fn remove_slots<'s>(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -67,6 +69,7 @@ fn remove_slots<'s>(
     if count == 0 {
         return BTreeSet::new();
     }
+    let has_volumes = volume::has_bound_volumes(service);
     let mut on_node: HashMap<&NodeId, usize> = HashMap::new();
     let mut ranked = Vec::with_capacity(occupied.len());
     for (key, slot) in occupied {
@@ -80,7 +83,8 @@ fn remove_slots<'s>(
         });
         let node = running.and_then(|task| draft.state.node(&task.node_id));
         let in_reserve = node.is_some_and(|node| node.is_reserve());
-        ranked.push(((rank.is_none(), in_reserve, stale, rank, *key), *slot));
+        let order = (!has_volumes).then_some((rank.is_none(), in_reserve, stale, rank));
+        ranked.push(((order, *key), *slot));
     }
     ranked.sort_unstable_by(|a, b| b.0.cmp(&a.0));
     ranked.truncate(count);

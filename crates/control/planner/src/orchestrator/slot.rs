@@ -9,10 +9,11 @@ use crate::eligibility::{Fitness, fitness, is_lost};
 use crate::index::{is_live, is_placed, wanted};
 use crate::live_migration::arrives;
 use crate::status::is_up_to_date;
+use crate::volume;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Availability;
 use gantry_model::service::Service;
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{PendingCause, Task, TaskState};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -227,20 +228,28 @@ pub fn reconcile(
     if !wanted(current) {
         return;
     }
-    match fitness(draft, current, constraints) {
+    match task_fitness(draft, current, constraints) {
         Fitness::Fit => {}
         unfit => {
             // A running task leaves only when its replacement runs. A task that does not run yet can stop at
-            // once.
-            if current.status.state != TaskState::Running {
+            // once, and one whose volume is no longer the service's must.
+            if current.status.state != TaskState::Running || volume::is_displaced(&draft.state, current) {
                 draft.desire(current, TaskState::Shutdown);
             }
             // If a lost node comes back and gets the new task, too, the old container stops first: both may write to
             // one volume.
-            let waits = unfit == Fitness::Lost || has_fixed_address(current);
+            let waits = unfit == Fitness::Lost || has_fixed_address(current) || volume::is_exclusive(service);
             let start = if waits { Start::AfterOthers } else { Start::Now };
             fill(draft, service, key, Some(slot), start);
         }
+    }
+}
+
+/// A task cannot stay on a node if its volume was bound to another one.
+fn task_fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -> Fitness {
+    match fitness(draft, task, constraints) {
+        Fitness::Fit if is_placed(task) && volume::is_displaced(&draft.state, task) => Fitness::Unwanted,
+        other => other,
     }
 }
 
@@ -256,7 +265,7 @@ fn regained(
     let place = earlier.iter().rposition(|task| wanted(task) && task.status.state == TaskState::Running)?;
     let stays = replacement.status.state < TaskState::Running
         && update::is_as_wanted(draft, service, &earlier[place])
-        && fitness(draft, &earlier[place], constraints) == Fitness::Fit;
+        && task_fitness(draft, &earlier[place], constraints) == Fitness::Fit;
     stays.then_some(place)
 }
 
@@ -266,7 +275,7 @@ fn has_fixed_address(task: &Task) -> bool {
 }
 
 fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, current: &Task) -> bool {
-    if outgoing.status.state != TaskState::Running {
+    if outgoing.status.state != TaskState::Running || volume::is_displaced(&draft.state, outgoing) {
         return true;
     }
     let is_lost = is_lost(draft, &outgoing.node_id);
@@ -285,7 +294,9 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     let drained =
         draft.state.node(&outgoing.node_id).is_some_and(|node| node.availability() == Availability::Drain);
     let stuck = current.status.state == TaskState::Pending && !current.status.err.is_empty();
-    drained && stuck && draft.passed(current.created_at, DRAIN_TIMEOUT)
+    // No other node will ever take a task whose data is here.
+    let is_bound = current.status.pending_cause == Some(PendingCause::Volume);
+    drained && stuck && (is_bound || draft.passed(current.created_at, DRAIN_TIMEOUT))
 }
 
 fn after_end(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: &Slot, current: &Arc<Task>) {

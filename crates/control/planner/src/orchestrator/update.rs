@@ -13,11 +13,11 @@ use super::slot::{Slot, SlotKey, Start, fill};
 use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, host_ports, template_of};
 use crate::index::wanted;
-use crate::scheduler::waits_for_quota;
+use crate::scheduler::{waits_for_port, waits_for_quota};
 use crate::status::is_up_to_date;
-use crate::validate;
+use crate::{validate, volume};
 use gantry_model::service::{FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{PendingCause, Task, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,10 +82,11 @@ pub fn is_in_the_way(service: &Service, old: &Task) -> bool {
 }
 
 /// Whether it is time for an old task to end, because the new one waits for nothing else. Perhaps the new one can't even
-/// get a node or an address as long as the old one has it. One that waits for its quota would gain nothing.
+/// get a node or an address as long as the old one has it. One that waits for its quota or its data would gain nothing.
 pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Task) -> bool {
-    is_in_the_way(service, old)
+    (is_in_the_way(service, old) || !is_up_to_date(service, old) && waits_for_port(&draft.state, new, old))
         && !waits_for_quota(new)
+        && new.status.pending_cause != Some(PendingCause::Volume)
         && match new.status.state {
             TaskState::New | TaskState::Pending => draft.passed(new.created_at, PLACEMENT_TIMEOUT),
             state => state >= TaskState::Ready && !state.is_terminal(),
@@ -99,6 +100,8 @@ fn config_of(service: &Service) -> UpdateConfig {
     let mut config = config.clone().unwrap_or_else(UpdateConfig::standard);
     if hands_over_state(service) {
         config.order = Some(UpdateOrder::StartFirst);
+    } else if volume::is_exclusive(service) {
+        config.order = Some(UpdateOrder::StopFirst);
     }
     config
 }

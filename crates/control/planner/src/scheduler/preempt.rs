@@ -7,6 +7,7 @@ use crate::draft::Draft;
 use crate::index::{holds_resources, is_live};
 use crate::state::State;
 use crate::table::Handle;
+use crate::volume::required_node;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::{PendingCause, Task, TaskState};
@@ -83,8 +84,8 @@ impl Claims {
             };
             let Some(task) = draft.state.tasks.at(*handle).filter(waits).cloned() else { continue };
             let (state, needs) = (&draft.state, Requirements::for_task(&draft.state, &task));
-            let nodes =
-                state.nodes().iter().filter(|node| task.node_id.is_empty() || node.id == task.node_id);
+            let required = required_node(state, &task);
+            let nodes = state.nodes().iter().filter(|node| required.as_ref().is_none_or(|id| node.id == *id));
             let is_lesser = |other: &Task| {
                 priority(other) < priority(&task)
                     && other.spec.owner == task.spec.owner
@@ -100,7 +101,7 @@ impl Claims {
                     first.or_insert_with(|| (priority(&task), task.service_name.clone()));
                 }
                 // The others have the same needs.
-                None if task.node_id.is_empty() => return,
+                None if required.is_none() => return,
                 None => {}
             }
         }

@@ -12,6 +12,7 @@ use crate::index::yields;
 use crate::state::State;
 use crate::table::Handle;
 use crate::team::Ledger;
+use crate::volume::required_node;
 use gantry_model::node::Node;
 use gantry_model::task::{Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
@@ -64,7 +65,7 @@ pub fn reclaim(draft: &mut Draft<'_>, field: &mut NodeCache, claims: &mut Claims
         if let Some((handle, task)) = next {
             let found = search.find_candidate(&draft.state, field, claims, &task, &mut group.passed);
             // Without a node of their own, the others of the group would find nothing either.
-            if found.is_some() || !task.node_id.is_empty() {
+            if found.is_some() || required_node(&draft.state, &task).is_some() {
                 queue.push_front(group);
             }
             if let Some((node, victims)) = found {
@@ -137,8 +138,8 @@ impl Search {
         let needs = Requirements::for_task(state, task);
         let level = ledger.share(state, &task.spec.owner, Amounts::reserved(&task.spec));
         let claim = Claim { state, ledger, claims, task, needs: &needs, level };
-        if !task.node_id.is_empty() {
-            return claim.on(state.node(&task.node_id)?);
+        if let Some(node) = required_node(state, task) {
+            return claim.on(state.node(&node)?);
         }
         if self.in_vain.contains(&needs) {
             return None;

@@ -115,10 +115,20 @@ impl<'r> Picker<'r> {
     }
 
     /// Whether the next task can go to this node, in whatever order.
-    pub fn allows(&mut self, draft: &Draft<'_>, field: &NodeCache, place: usize) -> bool {
+    fn allows(&mut self, draft: &Draft<'_>, field: &NodeCache, place: usize) -> bool {
         has_capacity(self.needs, &self.history, draft, field, place)
             && self.suited.has(self.needs, draft, &field.nodes[place], place)
-            && !self.history.troubled.contains(&place)
+    }
+
+    /// Returns the first of these places that can take the next task. Those where it has failed lately come last.
+    pub fn first_allowed(
+        &mut self,
+        draft: &Draft<'_>,
+        field: &NodeCache,
+        mut places: Vec<usize>,
+    ) -> Option<usize> {
+        places.sort_by_key(|place| self.history.troubled.contains(place));
+        places.into_iter().find(|place| self.allows(draft, field, *place))
     }
 
     /// Records that a task was placed on a node that [`Picker::next`] did not choose.
@@ -206,11 +216,8 @@ fn has_capacity(
 }
 
 /// Whether a failed task lacked something of its node, such as a container or a port, so that the next one would fail there, too.
-/// A task with a volume is not driven from its data so soon.
 fn was_refused(task: &Task) -> bool {
-    let mut mounts = task.spec.container_spec.iter().flat_map(|container| &container.mounts);
-    (task.status.state == TaskState::Rejected || task.running_at.is_none() && !task.host_ports.is_empty())
-        && !mounts.any(|mount| matches!(mount.r#type.as_str(), "" | "volume"))
+    task.status.state == TaskState::Rejected || task.running_at.is_none() && !task.host_ports.is_empty()
 }
 
 impl History {

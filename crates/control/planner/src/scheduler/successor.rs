@@ -11,6 +11,7 @@ use crate::index::is_live;
 use crate::state::State;
 use crate::table::Handle;
 use crate::unallocated::Unallocated;
+use crate::volume;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{Task, TaskState};
@@ -73,6 +74,7 @@ impl Successor {
         let node = state.node(&old.node_id)?;
         let suits = node.status.state == NodeState::Ready
             && node.availability() != Availability::Drain
+            && volume::locate(state, task).is_ok_and(|data| data.is_none_or(|data| data.node.id == node.id))
             && Filter::STATIC.into_iter().all(|filter| filter.passes(needs, NodeWithLoad::new(state, node)));
         let host = fits_shared_sandbox(state, old, task).then(|| Arc::clone(old));
         let gets_state = task.spec.handover.state.is_some() && old.spec.handover.state.is_some();

@@ -4,9 +4,11 @@ use super::{ValidationError, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
 use crate::state::State;
+use crate::volume;
 use crate::{find, team};
 use gantry_model::function::Function;
 use gantry_model::reference::Reference;
+use gantry_model::service::UpdateOrder;
 use gantry_model::service::{
     ContainerSpec, EndpointMode, EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode, Service,
     ServiceMode, ServiceSpec, TaskResources, TaskRuntime, TaskSpec, UpdateConfig,
@@ -58,8 +60,37 @@ pub fn service_spec(
         check_ports_are_free(state, &endpoint.ports, existing)?;
     }
     check_mesh_reaches(&wanted)?;
+    existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;
     Ok(wanted)
+}
+
+/// Refuses to spread replicas that share a volume, and the reverse. All but one would leave their data.
+fn check_keeps_volume(
+    state: &State,
+    wanted: &ServiceSpec,
+    existing: &Service,
+) -> Result<(), ValidationError> {
+    let had_own =
+        |shared: &&str| volume::is_spread(&existing.spec) && volume::has_own_copy(state, existing, shared);
+    if let Some(shared) = volume::shared_by_replicas(wanted).filter(had_own) {
+        return spec(format!(
+            "each replica has its own volume {shared}. Without the limit of one replica for each node, or the fixed host port, all would write to that of the first. If you want that, scale the service to 1 first"
+        ));
+    }
+    let is_spread =
+        matches!(wanted.mode, ServiceMode::Replicated { replicas: 2.. }) && volume::is_spread(wanted);
+    let is_lost = |shared: &&str| {
+        is_spread
+            && wanted.task_template.mounts().iter().any(|mount| mount.source == *shared)
+            && !volume::has_own_copy(state, existing, shared)
+    };
+    match volume::shared_by_replicas(&existing.spec).filter(is_lost) {
+        Some(shared) => spec(format!(
+            "the replicas share the volume {shared}, so they cannot be limited to one for each node, or publish a fixed host port. To give each an empty volume of its own, scale the service to 1 first"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// A fixed address or name is that of one container. The others would wait for it for ever, or take it away.
@@ -253,7 +284,22 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
         format!("placement preference {descriptor:?} has no effect: tasks are spread over node.labels.* and engine.labels.* only")
     });
     let others = unanswered_ports(state, wanted).into_iter().chain(team::warnings(state, wanted));
-    preferences.chain(others).chain(job::warnings(state, wanted)).collect()
+    preferences.chain(others).chain(data_warning(wanted)).chain(job::warnings(state, wanted)).collect()
+}
+
+/// Warns of two containers that would write to the same data.
+fn data_warning(wanted: &ServiceSpec) -> Option<String> {
+    let starts_first =
+        wanted.update_config.as_ref().is_some_and(|config| config.order() == UpdateOrder::StartFirst);
+    if let Some(source) = volume::exclusive_source(wanted).filter(|_| starts_first) {
+        return Some(format!(
+            "update order start-first has no effect: the old and the new container would both write to {source}. Mount it read-only if the service does not write to it"
+        ));
+    }
+    let shared = volume::shared_by_replicas(wanted)?;
+    Some(format!(
+        "all replicas write to the volume {shared} and run on its node. To give each its own volume, name it {shared}-{{{{.Task.Slot}}}}"
+    ))
 }
 
 /// Containers with an address of the LAN reply directly, with that address, and not through the node that got

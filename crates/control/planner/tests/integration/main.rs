@@ -27,4 +27,5 @@ mod teams;
 mod throughput;
 mod updates;
 mod validation;
+mod volumes;
 mod world;

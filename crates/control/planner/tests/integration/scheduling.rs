@@ -1,7 +1,6 @@
 //! Where tasks go, and why some cannot be placed.
 
 use crate::world::{World, global, node, replicated};
-use gantry_model::container::Mount;
 use gantry_model::id::ServiceId;
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::{Availability, EnginePlugin, NodePlatform, NodeState};
@@ -204,36 +203,6 @@ fn a_port_of_a_node_is_one_tasks_alone() {
         all.contains(&"no suitable node (host-mode port already in use on 1 node)".to_owned()),
         "{all:?}"
     );
-}
-
-#[test]
-fn a_task_goes_back_to_its_volume() {
-    let mut world = World::new(3);
-    let data =
-        Mount { r#type: "volume".into(), source: "data".into(), target: "/d".into(), ..Mount::default() };
-    let stores = world.create(with("stores", 2, |spec| {
-        spec.task_template.container_spec.as_mut().expect("a container").mounts = vec![data];
-    }));
-    let side = world.create(replicated("side", 3));
-    world.steps(8);
-    let homes = |world: &World| {
-        let mut running: Vec<_> =
-            world.running(&stores).iter().map(|task| (task.slot, task.node_id.clone())).collect();
-        running.sort();
-        running
-    };
-    let first = homes(&world);
-    assert_eq!(first.len(), 2);
-    for _ in 0..4 {
-        // Meanwhile the other nodes get emptier and fuller.
-        world.update(&side, |spec| spec.task_template.force_update += 1);
-        world.update(&stores, |spec| spec.task_template.force_update += 1);
-        world.steps(40);
-        assert_eq!(homes(&world), first);
-    }
-    let lost = (1..=3).find(|number| node(*number) == first[0].1).expect("a node");
-    world.lose(lost);
-    world.until("the task runs elsewhere", |world| homes(world).iter().all(|(_, at)| *at != node(lost)));
 }
 
 fn reserving(name: &str, replicas: u64, options: &[&str]) -> ServiceSpec {

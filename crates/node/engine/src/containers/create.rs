@@ -68,6 +68,9 @@ impl Containers {
         self.resolve_links(&mut spec, &mut warnings)?;
         warnings.extend(endpoints::warnings(&networks, self.sandboxes.networks()));
         let mut mounts = mounts::plan(&spec, self.inherited_mounts(&spec)?)?;
+        if let Some(names) = &request.anonymous_volumes {
+            mounts::name_anonymous(&mut mounts, names);
+        }
         mounts::let_go_of(&mut mounts, &self.context.config.data_dir)?;
         let id = new_id()?;
         let name = self.choose_name(request.name.as_deref(), &id)?;

@@ -3,6 +3,7 @@
 use crate::error::{Result, parameter};
 use crate::view::MountPoint;
 use gantry_model::container::{ContainerMount, MountSource, Propagation, ReadOnlyDepth, Spec, clean_path};
+use gantry_model::task_volume::{AnonymousVolumes, is_node_bound};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -76,6 +77,20 @@ pub(crate) fn plan(spec: &Spec, from: Vec<(bool, Vec<ContainerMount>)>) -> Resul
     let mut all: Vec<_> = inherited.into_values().collect();
     all.sort_by_key(|mount| Path::new(&mount.destination).components().count());
     Ok(all)
+}
+
+/// Turns anonymous volumes into named ones, which stay when the container is removed. With the label, `volume prune`
+/// removes them once nothing refers to them.
+pub(crate) fn name_anonymous(mounts: &mut [ContainerMount], names: &AnonymousVolumes) {
+    for mount in mounts {
+        if let MountSource::Volume { name, driver, options, labels, anonymous, .. } = &mut mount.source
+            && name.is_empty()
+            && is_node_bound(driver, options, labels)
+        {
+            (*name, *anonymous) = (names.name(&mount.destination), false);
+            labels.insert(crate::volumes::ANONYMOUS_LABEL.to_owned(), String::new());
+        }
+    }
 }
 
 /// If a bind includes a part of the engine's own folder, unmounts there must propagate to the container.

@@ -2,7 +2,7 @@
 
 use super::services::deploy;
 use super::settings::{missing, state};
-use crate::daemon::Shared;
+use crate::daemon::{Daemon, Shared};
 use crate::routing::Routes;
 use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_auth::{Principal, admission};
@@ -13,10 +13,13 @@ use gantry_endpoints::internal::LockApplication;
 use gantry_engine::CreateRequest;
 use gantry_http_server::ApiError;
 use gantry_model::container::ReadOnlyDepth;
+use gantry_model::service::ServiceSpec;
+use gantry_planner::State;
 use gantry_planner::application;
 use gantry_rbac::{Kind, Verb};
 use gantry_resources::Resource;
 use gantry_resources::application::{Application, ApplicationStatus, SecretKey};
+use gantry_resources::volume::Volume;
 use std::collections::BTreeMap;
 
 /// The endpoints.
@@ -44,6 +47,7 @@ async fn create(
     let asked = CreateRequest {
         name,
         image_id: None,
+        anonymous_volumes: None,
         platform: None,
         spec: gantry_api::config::spec(config, host_config, ReadOnlyDepth::All)?,
         networks: BTreeMap::new(),
@@ -63,11 +67,27 @@ async fn create(
             container.labels.retain(|key, _| !key.starts_with(gantry_engine::LABEL_SAME));
         }
     }
+    check_volumes_are_here(&daemon, &state, &body.service)?;
     let request = gantry_executor::single(&daemon.engine, body.service, asked, &state, &daemon.name);
     let request = request.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
     let answer = CreateResponse { id: created.id.to_string(), warnings: created.warnings };
     Ok(answer)
+}
+
+/// Refuses to create an empty volume here if the service has its data on another node.
+fn check_volumes_are_here(daemon: &Daemon, state: &State, service: &ServiceSpec) -> Result<(), ApiError> {
+    for mount in service.task_template.mounts().iter().filter(|mount| mount.is_node_bound()) {
+        let record = state.resources().get::<Volume>(&mount.source);
+        let node = record.and_then(|record| state.node(&record.spec.node_id));
+        if let Some(node) = node.map(|node| &node.description.hostname).filter(|node| **node != daemon.name) {
+            return Err(ApiError::conflict(format!(
+                "create a container of service {}: its volume {} is on node {node}. Use `gantry compose exec`, or `gantry --node {node} compose run` if that is a manager",
+                service.name, mount.source
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the status of the recent deployments.

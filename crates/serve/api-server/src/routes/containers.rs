@@ -155,6 +155,7 @@ async fn create(
     let request = CreateRequest {
         name: call.query.text("name").map(str::to_owned),
         image_id: None,
+        anonymous_volumes: None,
         platform: call.query.text("platform").map(str::to_owned),
         spec: gantry_api::config::spec(body.config, body.host_config, read_only)?,
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,

@@ -11,6 +11,7 @@ mod search;
 pub(super) mod transfer;
 mod verify;
 
+use super::volumes::{shown_user, unknown_users};
 use crate::daemon::{Daemon, Shared};
 use crate::routes::containers::STORAGE_DRIVER;
 use crate::routing::{Routes, any, get, post};
@@ -69,7 +70,7 @@ async fn by_name(
         (&Method::GET, "get") => transfer::save(&daemon, &principal, vec![name.to_owned()], &call).await,
         (&Method::POST, "push") => transfer::push(&daemon, &principal, name, &call).await,
         (&Method::POST, "tag") => tag(&daemon, &principal, name, &call).await,
-        (&Method::DELETE, _) => remove(&daemon, &admitted(Verb::Delete, &rest)?, &call).await,
+        (&Method::DELETE, _) => remove(&daemon, &principal, &admitted(Verb::Delete, &rest)?, &call).await,
         _ => Err(ApiError::not_found("page not found")),
     }
 }
@@ -269,8 +270,11 @@ fn target(repo: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
     Ok(reference.with_default_tag())
 }
 
-async fn remove(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
+async fn remove(daemon: &Daemon, principal: &Principal, name: &str, call: &RequestContext) -> Reply {
     let (name, force) = (name.to_owned(), call.query.flag("force"));
+    if !force {
+        check_unneeded(daemon, principal, &name).await?;
+    }
     let engine = daemon.engine.clone();
     let known = ImageSnapshot::now(daemon);
     let platforms =
@@ -286,6 +290,33 @@ async fn remove(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
     let removed = blocking(daemon, remove).await?;
     known.publish(daemon, &removed);
     stream::json(&removed.into_iter().map(deleted).collect::<Vec<_>>())
+}
+
+/// The id, tags and digests of an image.
+fn names(image: &Image) -> impl Iterator<Item = String> {
+    image.repo_tags.iter().chain(&image.repo_digests).cloned().chain([image.id.to_string()])
+}
+
+/// Refuses to remove a tag that a service refers to, or the last name of an image that one needs.
+async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> Result<(), ApiError> {
+    let Ok(image) = daemon.images.get(name) else { return Ok(()) };
+    let tag = Reference::parse(name).ok().map(|name| name.with_default_tag().familiar());
+    let lost: BTreeSet<String> =
+        match tag.filter(|tag| image.repo_tags.len() > 1 && image.repo_tags.contains(tag)) {
+            Some(tag) => [tag].into(),
+            // The store refuses this, with Docker's message.
+            None if !daemon.engine.containers.users_of_image(&image.id).is_empty() => return Ok(()),
+            None => names(&image).collect(),
+        };
+    let users = daemon.cluster.users_of(&lost).await;
+    let users =
+        users.map_err(|error| unknown_users(&format!("remove image {name} without force"), &error))?;
+    match users.into_values().next().map(|user| shown_user(principal, user)) {
+        Some(user) => Err(ApiError::conflict(format!(
+            "conflict: unable to delete {name} (must be forced) - image is needed by {user}"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Containers that use an image.
@@ -311,14 +342,22 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
     let engine = daemon.engine.clone();
     let known = ImageSnapshot::now(&daemon);
-    let state = daemon.cluster.known_state().unwrap_or_default();
+    let listed = blocking(&daemon, |images| Ok(images.list())).await?;
+    let asked: BTreeSet<String> = listed
+        .iter()
+        .flat_map(|image| {
+            image.repo_tags.iter().chain(&image.repo_digests).cloned().chain([image.id.to_string()])
+        })
+        .collect();
+    let needed =
+        daemon.cluster.users_of(&asked).await.map_err(|error| unknown_users("prune images", &error))?;
     let pruned = blocking(&daemon, move |images| {
-        let of_jobs = images_of_jobs(images, &state);
+        // An image or a tag that has appeared since the question may be that of a deployment in progress.
+        let is_unneeded =
+            |image: &Image| names(image).all(|name| asked.contains(&name) && !needed.contains_key(&name));
         let fits = |image: &Image| {
             let labels = gantry_auth::lookup::image_labels(&image.config);
-            filters.labels(&labels)
-                && !of_jobs.contains(&image.id)
-                && admission::may_remove(&principal, image, &labels)
+            filters.labels(&labels) && is_unneeded(image) && admission::may_remove(&principal, image, &labels)
         };
         let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));
         let wanted = |image: &Image| !dangling_only && fits(image) && old(image);
@@ -335,20 +374,6 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
         images_deleted: (!gone.is_empty()).then_some(gone),
         space_reclaimed: pruned.reclaimed,
     })
-}
-
-/// The images of jobs. Between two runs no container holds them, and they may exist nowhere else.
-fn images_of_jobs(images: &Store, state: &gantry_planner::State) -> BTreeSet<ImageId> {
-    let jobs = state
-        .jobs()
-        .iter()
-        .filter_map(|job| state.service(&job.id)?.spec.task_template.container_spec.as_ref());
-    let names: BTreeSet<&str> = jobs
-        .flat_map(|job| {
-            job.mounted_images().chain([if job.image_id.is_empty() { &*job.image } else { &job.image_id }])
-        })
-        .collect();
-    names.into_iter().filter_map(|name| images.resolve(name).ok()).collect()
 }
 
 /// Removes names of images that containers use, unless a container was created by that name.

@@ -58,6 +58,8 @@ fn matches(filters: &Filters, node: &Node) -> bool {
 
 /// Docker's client does not show unknown fields. So the status message also mentions maintenance and broken paths.
 fn shown(mut node: Node) -> Node {
+    // Whoever knows the id of a volume can claim to have it.
+    node.volumes = None;
     if node.status.message.is_empty() {
         let paths = node.paths.iter().map(|path| path.detail.clone());
         let details: Vec<String> = node.maintenance.iter().map(ToString::to_string).chain(paths).collect();

@@ -13,6 +13,7 @@ use gantry_auth::{Principal, admission};
 use gantry_endpoints::node::{BackUpVolume, RestoreVolume};
 use gantry_engine::{OverwritePolicy, VolumeRequest, VolumeView};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
+use gantry_planner::usage::Scope;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 
@@ -48,6 +49,7 @@ async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCre
     };
     admission::volume::create(&daemon.authorizer, &principal, &mut request)?;
     let made = daemon.engine.volumes.create(request).await?;
+    daemon.cluster.report_volumes().await;
     stream::with_status(StatusCode::CREATED, &info(&made))
 }
 
@@ -60,8 +62,42 @@ async fn update() -> ApiError {
     ApiError::not_implemented("cluster volumes are not supported")
 }
 
-async fn remove(daemon: Shared, Path(name): Path<String>, call: RequestContext) -> Reply {
-    daemon.engine.volumes.remove(&name, call.query.flag("force")).await?;
+async fn remove(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    call: RequestContext,
+) -> Reply {
+    let (volumes, force) = (&daemon.engine.volumes, call.query.flag("force"));
+    volumes.check_unused(&name)?;
+    // Like Docker's, `force` does not remove a volume that is in use. It overrides what only might need it.
+    let scope = if force { Scope::Current } else { Scope::All };
+    if volumes.inspect(&name).await.is_ok() {
+        match daemon
+            .cluster
+            .release_volumes(&[name.clone()].into(), scope)
+            .await
+            .map(|mut users| users.remove(&name))
+        {
+            Ok(None) => {}
+            Ok(Some(user)) => {
+                let user = shown_user(&principal, user);
+                let remedy = if force {
+                    "Remove that first"
+                } else {
+                    "Remove that first. If this is a spare copy, or only a rollback needs it, use --force"
+                };
+                return Err(ApiError::conflict(format!(
+                    "remove {name}: volume is in use by {user}. {remedy}"
+                )));
+            }
+            // No task has ever used a volume without an id.
+            Err(_) if force && volumes.id(&name).await.is_none() => {}
+            Err(error) => return Err(unknown_users(&format!("remove volume {name}"), &error)),
+        }
+    }
+    volumes.remove(&name, force).await?;
+    daemon.cluster.report_volumes().await;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
@@ -71,13 +107,15 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     if !call.since(42) && !filters.has("all") {
         filters.add("all", "true");
     }
-    let pruned = daemon
-        .engine
-        .volumes
-        .prune_among(&filters.to_lists(), |name, labels| {
-            principal.may(&Operation::new(Verb::Delete, Kind::Volume, name, labels))
-        })
-        .await?;
+    let (volumes, filters) = (&daemon.engine.volumes, filters.to_lists());
+    let mut unused = volumes.prunable(&filters)?;
+    unused.retain(|it| principal.may(&Operation::new(Verb::Delete, Kind::Volume, &it.name, &it.labels)));
+    let names = unused.into_iter().map(|volume| volume.name).collect();
+    let users = daemon.cluster.release_volumes(&names, Scope::All).await;
+    let users = users.map_err(|error| unknown_users("prune volumes", &error))?;
+    let pruned =
+        volumes.prune_among(&filters, |name, _| names.contains(name) && !users.contains_key(name)).await?;
+    daemon.cluster.report_volumes().await;
     // Of all prune requests, only this one answers with an empty list instead of null.
     stream::json(&VolumesPruned {
         volumes_deleted: Some(pruned.removed),
@@ -105,7 +143,27 @@ async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup:
         volumes.check_restore(name, occupied)?;
         return stream::empty(StatusCode::NO_CONTENT);
     }
-    stream::json(&info(&volumes.restore(name, body::blocking(body::reader(backup)), occupied).await?))
+    let restored = volumes.restore(name, body::blocking(body::reader(backup)), occupied).await?;
+    daemon.cluster.report_volumes().await;
+    stream::json(&info(&restored))
+}
+
+/// Hides the name of a service that may be another team's.
+pub(super) fn shown_user(principal: &Principal, user: String) -> String {
+    if principal.may(&Operation::on_all(Verb::Read, Kind::Service)) {
+        user
+    } else {
+        "a service or release".to_owned()
+    }
+}
+
+/// The error of a removal for which the managers could not be asked.
+pub(super) fn unknown_users(operation: &str, error: &gantry_cluster::Error) -> ApiError {
+    let message = format!(
+        "{operation}: cannot find out what services need: {}. Try again when this node reaches the cluster's leader",
+        error.message
+    );
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
 /// A volume in Docker's form.

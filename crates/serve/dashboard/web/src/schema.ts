@@ -50,6 +50,8 @@ export const PATHS = {
   InspectQuotaResource: "/gantry/resources/quota/{name}",
   ListReleaseResources: "/gantry/resources/release",
   InspectReleaseResource: "/gantry/resources/release/{name}",
+  ListVolumeResources: "/gantry/resources/volume",
+  InspectVolumeResource: "/gantry/resources/volume/{name}",
   ListRoles: "/gantry/roles",
   InspectRole: "/gantry/roles/{name}",
   PreviewSchedule: "/gantry/schedule",
@@ -58,6 +60,7 @@ export const PATHS = {
   VerifyImage: "/gantry/signatures",
   ListSockets: "/gantry/sockets",
   InspectSocket: "/gantry/sockets/{name}",
+  GetStatus: "/gantry/status",
   InspectStore: "/gantry/store",
   ListTokens: "/gantry/tokens",
   ListUsers: "/gantry/users",
@@ -114,6 +117,8 @@ export interface Operations {
   InspectQuotaResource: { parameters: { name: string; }; response: QuotaResource };
   ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
   InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
+  ListVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeResource> };
+  InspectVolumeResource: { parameters: { name: string; }; response: VolumeResource };
   ListRoles: { parameters: {  }; response: Array<RoleView> };
   InspectRole: { parameters: { name: string; }; response: RoleView };
   PreviewSchedule: { parameters: { schedule: string; zone?: string; count?: number; from?: string; }; response: Array<UpcomingTime> };
@@ -122,6 +127,7 @@ export interface Operations {
   VerifyImage: { parameters: { name: string; platform?: string; }; response: VerifiedImage };
   ListSockets: { parameters: {  }; response: Array<SocketView> };
   InspectSocket: { parameters: { name: string; }; response: SocketView };
+  GetStatus: { parameters: {  }; response: StatusReport };
   InspectStore: { parameters: {  }; response: StoreInfo };
   ListTokens: { parameters: { user?: string; }; response: Array<TokenView> };
   ListUsers: { parameters: {  }; response: Array<UserView> };
@@ -131,7 +137,7 @@ export interface Operations {
 
 export type AccessReview = { Allowed: boolean; Reason: string; };
 export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<string>; };
-export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Rule: string; Severity: Severity; Since: string; Summary: string; };
+export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Rule: string; Severity: Severity; Since: string; Summary: string; };
 export type AppArmor = { Mode?: string; };
 export type AppArmorInput = { Mode?: string; };
 export type ApplicationInput = { Deadline?: string | null; PortMoves?: PortMovesInput; RemovableConfigs?: Array<string>; RemovableSecrets?: Array<string>; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
@@ -154,6 +160,7 @@ export type CertificateInput = { Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
 export type CertificateStatus = { Error: string; Failures: number; NotAfter: string | null; RetryAt: string | null; Secret: string; };
 export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
+export type ClusterSummary = { CompleteServices: number; Nodes: number; ReadyNodes: number; Services: number; };
 export type ComponentInput = { DependsOn?: Record<string, DependencyInput>; Recreate?: RecreateInput; Spec?: ServiceSpecInput; Write?: WriteInput; };
 export type Condition = "success" | "failure" | "always";
 export type ConditionInput = "started" | "healthy" | "completed";
@@ -324,6 +331,7 @@ export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | nu
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
 export type Stage = "release_ports" | "acquire_ports" | "services";
+export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsWorker: boolean; Unknown: Array<string>; };
 export type StoreInfo = { Generation: number; Managers: Array<ManagerInfo>; Prefix: string; URL: string; };
 export type Subnet = string;
 export type TaskResources = { GenericResources?: Array<GenericResource>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
@@ -355,8 +363,10 @@ export type UserView = { CreatedAt?: string | null; Disabled: boolean; Grants: A
 export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Signature>; };
 export type Version = { Index: number; };
 export type Victim = { Container: string | null; Name: string; };
+export type VolumeInput = { ID?: string; NodeID: string; Provisional?: boolean; };
 export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
+export type VolumeResource = { Kind: "volume"; Metadata: Metadata; Spec: VolumeInput; Status: null; };
 export type WeightDevice = { Path: string; Weight: number; };
 export type WeightDeviceInput = { Path?: string; Weight?: number; };
 export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };

@@ -38,6 +38,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         let stored = gantry_executor::certificates::certificates(&state);
         alerts.extend(certificates::sites(&state, &stored, now, rules.limits.certificate_expires));
         alerts.extend(invalid_resources(&state));
+        alerts.extend(super::volumes::evaluate(&state));
         alerts.extend(invalid_services(&state));
         alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
@@ -154,8 +155,7 @@ fn lost(node: &Node) -> Option<Alert> {
     let reason =
         if node.status.message.is_empty() { String::new() } else { format!(" ({})", node.status.message) };
     let summary = format!("Node {} does not answer{reason}.", name(node));
-    let advice =
-        "Its tasks are started elsewhere. Look at the machine and at its daemon: `systemctl status gantry`";
+    let advice = "Its tasks are started elsewhere, except those with volumes. Look at the machine and at its daemon: `systemctl status gantry`";
     Some(Alert::new("NodeDown", Severity::Critical, name(node)).summary(summary).advice(advice))
 }
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 25] = [
+const BUILT_IN: [&str; 27] = [
     "NoLeader",
     "ManagerLost",
     "NodeDown",
@@ -39,6 +39,8 @@ const BUILT_IN: [&str; 25] = [
     "ControllerFails",
     "InvalidResource",
     "InvalidRoute",
+    "VolumeUnavailable",
+    "VolumeDuplicated",
     INVALID_RULES_ALERT,
 ];
 /// The rule about the file itself.

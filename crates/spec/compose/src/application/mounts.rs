@@ -6,6 +6,7 @@ use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
 };
 use gantry_model::digest::Digest;
+use gantry_model::task_volume::is_system_path;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The label with the key of a volume in its file.
@@ -56,7 +57,7 @@ fn one(subject: &ServiceContext<'_>, index: usize, mount: &Mount, notes: &mut Di
             let kept = nameless(subject, &mount.target);
             return Wanted { read_only: mount.read_only, ..kept };
         }
-        MountKind::Volume => volume(subject, mount, &path, &mut wanted, notes),
+        MountKind::Volume => volume(subject, mount, &mut wanted),
         MountKind::Bind => bind(subject, mount, &path, &mut wanted, notes),
         MountKind::Tmpfs => {
             let memory = mount.tmpfs.clone().unwrap_or_default();
@@ -78,26 +79,9 @@ fn one(subject: &ServiceContext<'_>, index: usize, mount: &Mount, notes: &mut Di
     wanted
 }
 
-fn volume(
-    subject: &ServiceContext<'_>,
-    mount: &Mount,
-    path: &str,
-    wanted: &mut Wanted,
-    notes: &mut Diagnostics,
-) {
+fn volume(subject: &ServiceContext<'_>, mount: &Mount, wanted: &mut Wanted) {
     let options = mount.volume.clone().unwrap_or_default();
     let volume = subject.project.volumes.get(&mount.source).cloned().unwrap_or_default();
-    // A driver may know the same volume on all nodes.
-    let is_of_node = matches!(volume.driver.as_str(), "" | "local") && volume.driver_opts.is_empty();
-    if subject.facts.has_other_nodes && is_of_node && !mount.read_only && !is_pinned(subject) {
-        notes.ignore(
-            path,
-            format!(
-                "each node has a volume {} of its own. If the service moves, it begins with an empty one: add deploy.placement.constraints: [node.hostname == NAME]",
-                mount.source
-            ),
-        );
-    }
     if !volume.name.is_empty() {
         wanted.source = literal(&volume.name);
     }
@@ -173,31 +157,6 @@ fn bind(
     });
 }
 
-/// Folders of the system. Who mounts one of them, or something below it, means that of the container's node.
-const SYSTEM_DIRS: [&str; 12] = [
-    "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/log",
-    "/var/run",
-];
-/// Other things that each node has. What is below them may be anybody's.
-const STANDARD_PATHS: [&str; 16] = [
-    "",
-    "/etc",
-    "/etc/group",
-    "/etc/hostname",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/os-release",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs",
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/timezone",
-    "/tmp",
-    "/var",
-    "/var/lib",
-];
-
 fn is_below(path: &str, dir: &str) -> bool {
     path.strip_prefix(dir.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -213,9 +172,7 @@ fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, no
         }
         return;
     }
-    let is_usual = STANDARD_PATHS.contains(&source.trim_end_matches('/'))
-        || SYSTEM_DIRS.iter().any(|dir| is_below(source, dir));
-    if is_usual && !is_own {
+    if is_system_path(source) && !is_own {
         return;
     }
     let deploy = subject.service.deploy.as_ref();

@@ -235,7 +235,10 @@ pub async fn remove_volumes_of(
     let volumes: Value = node.client.json(Call::get("/volumes").query(query)).await?;
     for name in volumes.list("Volumes").iter().map(|volume| volume.text("Name")).filter(|name| is_meant(name))
     {
-        node.client.execute(Call::delete(format!("/volumes/{}", segment(name)))).await?;
+        // A release may still name the volume of a service that is gone.
+        let call =
+            Call::delete(format!("/volumes/{}", segment(name))).query(Query::new().flag("force", true));
+        node.client.execute(call).await?;
         report.say(&format!("volume {name}"), "removed", true);
     }
     Ok(())

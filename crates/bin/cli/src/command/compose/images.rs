@@ -252,19 +252,6 @@ async fn others(context: &Context) -> Vec<Context> {
     managers.map(|id| context.on_node(id)).collect()
 }
 
-/// The manager's node that has an image: this one, or another.
-pub async fn node_with_image(image: &str, context: &Context) -> Option<Context> {
-    if is_here(image, context).await {
-        return Some(context.clone());
-    }
-    for there in others(context).await {
-        if is_here(image, &there).await {
-            return Some(there);
-        }
-    }
-    None
-}
-
 /// Gets the image that the node of another manager has under a name, so that all managers mean the same one.
 async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<Option<Value>> {
     for there in others(context).await {

@@ -2,8 +2,7 @@
 
 use super::deployment::{Deployments, IfRunning, summary};
 use super::labels::stored_dependencies;
-use super::{Files, images, ports, preview, project};
-use crate::client::{Call, Query, image_path};
+use super::{Files, ports, preview, project};
 use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -11,10 +10,8 @@ use crate::json::JsonPath;
 use crate::table::{List, ListOptions};
 use crate::units;
 use clap::Args;
-use gantry_endpoints::auth::ReviewAccess;
 use gantry_endpoints::resources::RemoveResource;
-use gantry_model::reference::Reference;
-use gantry_model::service::{ContainerSpec, ServiceSpec};
+use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{Component, DeploymentState, LABEL_STACK};
 use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseStatus};
@@ -57,51 +54,6 @@ impl StoredRelease {
         let gone = old.into_iter().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key));
         changed.map(|(key, _)| key.clone()).chain(gone.map(|key| format!("-{key}"))).collect()
     }
-
-    /// Returns the tags that keep its local images from being pruned, each with the id of its image.
-    fn images(&self) -> BTreeMap<String, &str> {
-        let containers = self.spec.containers();
-        let kept = containers.clone().filter(|container| !container.image_id.is_empty());
-        let images = kept.filter_map(|container| {
-            // Some files name images by their ids.
-            let name = match container.image.strip_prefix("sha256:") {
-                Some(id) => id.chars().take(12).collect(),
-                None => Reference::parse(&container.image).ok()?.familiar_name(),
-            };
-            let name = format!("{name}:release-{}", self.spec.number);
-            Some((name, container.image_id.as_str()))
-        });
-        let mounted = containers.flat_map(ContainerSpec::mounted_images).filter_map(|image| {
-            Some((
-                format!("{}:release-{}", image.strip_prefix("sha256:")?.get(..12)?, self.spec.number),
-                image,
-            ))
-        });
-        images.chain(mounted).collect()
-    }
-
-    async fn tag_images(&self, context: &Context) -> Result<()> {
-        for (tag, image) in self.images() {
-            let (repository, tag) = tag.rsplit_once(':').unwrap_or((&tag, "latest"));
-            let query = Query::new().set("repo", repository).set("tag", tag);
-            match images::node_with_image(image, context).await {
-                Some(there) if is_shared_image(image, &there).await => {}
-                Some(there) => there.client.post(format!("/images/{}/tag", image_path(image)), query).await?,
-                None => return Err(Error::Stream(format!("no manager has the image {repository} any more"))),
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the tags that keep its local images.
-    pub async fn untag_images(&self, context: &Context) {
-        for tag in self.images().into_keys() {
-            if let Some(there) = images::node_with_image(&tag, context).await {
-                // Somebody may have removed it.
-                let _gone = there.client.execute(Call::delete(format!("/images/{}", image_path(&tag)))).await;
-            }
-        }
-    }
 }
 
 /// Returns the releases of an application, oldest first. The managers raise an alert for one that does not parse.
@@ -117,52 +69,6 @@ pub async fn all(name: &str, context: &Context) -> Result<Vec<StoredRelease>> {
     let mut releases: Vec<StoredRelease> = found.into_iter().filter_map(parse).collect();
     releases.sort_by_key(|release| release.spec.number);
     Ok(releases)
-}
-
-/// Follows a deployment as [`Deployments::follow`] does. It first tags the local images of a new release, and
-/// afterwards untags those of the releases that have expired. `before` are the releases before the submission.
-pub async fn follow(
-    name: &str,
-    before: &[StoredRelease],
-    submitted: &DeployResponse,
-    deployments: &Deployments<'_>,
-    context: &Context,
-) -> Result<BTreeSet<String>> {
-    let Some(number) = submitted.release.filter(|number| before.iter().all(|old| old.spec.number != *number))
-    else {
-        return deployments.follow(submitted).await;
-    };
-    let tagged = async {
-        let releases = all(name, context).await?;
-        match releases.iter().find(|release| release.spec.number == number) {
-            Some(new) => new.tag_images(context).await,
-            None => Ok(()),
-        }
-    };
-    if let Err(error) = tagged.await {
-        eprintln!("WARNING: a rollback to release {number} may lack its images: {}", error.sentence());
-        // After a rollback, the tag of an expired release may be the only one of an image that the new release needs.
-        return deployments.follow(submitted).await;
-    }
-    let ended = deployments.follow(submitted).await;
-    // A tag that stays only costs disk space, so this does not change the result.
-    if let Ok(after) = all(name, context).await {
-        for old in before.iter().filter(|old| after.iter().all(|kept| kept.spec.number != old.spec.number)) {
-            old.untag_images(context).await;
-        }
-    }
-    ended
-}
-
-/// Whether an image is one that all teams of its node share. A limited client may run it, but give it no name.
-async fn is_shared_image(image: &str, context: &Context) -> bool {
-    let review = ReviewAccess {
-        verb: "update".into(),
-        kind: "image".into(),
-        name: Some(image.to_owned()),
-        ..ReviewAccess::default()
-    };
-    context.client.call(review).await.is_ok_and(|verdict| !verdict.allowed)
 }
 
 /// Arguments of `gantry releases`.
@@ -338,7 +244,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
             if !arguments.quiet {
                 eprintln!("{name} goes back to release {}", chosen.number);
             }
-            let changed = follow(&name, &releases, &submitted, &deployments, context).await?;
+            let changed = deployments.follow(&submitted).await?;
             break (submitted, changed, chosen.number, services, removed);
         }
     };
@@ -354,6 +260,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gantry_model::service::ContainerSpec;
 
     fn release(number: u64, state: DeploymentState, key: &str) -> StoredRelease {
         let container = ContainerSpec {
@@ -372,10 +279,9 @@ mod tests {
     }
 
     #[test]
-    fn a_release_names_its_image_tags_and_changes() {
+    fn a_release_names_its_changes() {
         let (before, release) =
             (release(2, DeploymentState::Succeeded, "db"), release(3, DeploymentState::Succeeded, "web"));
-        assert_eq!(release.images(), BTreeMap::from([("shop-web:release-3".to_owned(), "sha256:1")]));
         assert_eq!(release.changes(Some(&before)), ["web", "-db"]);
         assert_eq!(before.changes(None), ["db"]);
     }

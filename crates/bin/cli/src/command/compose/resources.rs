@@ -205,7 +205,6 @@ pub async fn remove_services(names: &[String], context: &Context) -> Result<()> 
 pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
     let mut removals: Vec<Call> = Vec::new();
     for release in releases::all(name, context).await? {
-        release.untag_images(context).await;
         removals.push(release.removal().into());
     }
     for kind in ["secrets", "configs"] {

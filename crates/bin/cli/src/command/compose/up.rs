@@ -10,7 +10,7 @@ use super::images::{self, ImageOptions};
 use super::labels::{dependencies, mark, mark_network};
 use super::output::Output;
 use super::project::{self, key};
-use super::releases::{self, Origin, StoredRelease};
+use super::releases::Origin;
 use super::stop::give_containers;
 use super::{
     Files, grace_period, models, ports, preview, provider, resources, rm, unsupported::refuse, watch,
@@ -193,12 +193,12 @@ async fn run_project(
     let facts = gather_facts(&mut project, &arguments.image_options()?, context).await?;
     let mut up =
         Up { arguments: &arguments, project, facts, origin: &origin, deployments: &deployments, context };
-    let Submitted { response, application, existing, removed, releases } = loop {
+    let Submitted { response, application, existing, removed } = loop {
         if let Some(submitted) = up.submit().await? {
             break submitted;
         }
     };
-    let changed = releases::follow(&name, &releases, &response, &deployments, context).await?;
+    let changed = deployments.follow(&response).await?;
     if response.release.is_some() {
         fault::follow_file(&name, &application.faults, arguments.quiet, context).await?;
     }
@@ -229,8 +229,6 @@ struct Submitted {
     existing: Vec<Value>,
     /// The names of those that are removed.
     removed: Vec<String>,
-    /// The releases that the application had before, if the deployment records one.
-    releases: Vec<StoredRelease>,
 }
 
 impl Up<'_> {
@@ -270,18 +268,14 @@ impl Up<'_> {
         if arguments.renew_anon_volumes {
             rm::remove_nameless(&self.project, arguments.timeout, context).await?;
         }
-        let releases = match &mut request.release_source {
-            Some(source) => {
-                source.clone_from(&self.origin.text);
-                releases::all(&self.project.name, context).await?
-            }
-            None => Vec::new(),
-        };
+        if let Some(source) = &mut request.release_source {
+            source.clone_from(&self.origin.text);
+        }
         let Some(response) = deployments.submit(DeployRequest { generation, secret_key, ..request }).await?
         else {
             return Ok(None);
         };
-        Ok(Some(Submitted { response, application, existing, removed, releases }))
+        Ok(Some(Submitted { response, application, existing, removed }))
     }
 }
 

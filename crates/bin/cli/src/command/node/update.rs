@@ -8,6 +8,8 @@ use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
 use gantry_model::node::{Availability, NodeRole, NodeSpec};
+use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -30,9 +32,38 @@ pub struct Arguments {
 
 /// Changes a node.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let is_drain = arguments.availability.as_deref() == Some("drain");
+    // This is only for a warning, and the user may not be allowed to read tasks.
+    let bound = if is_drain {
+        bound_services(&arguments.node, context).await.unwrap_or_default()
+    } else {
+        BTreeSet::new()
+    };
     change(&arguments.node, context, |spec| apply(&arguments, spec)).await?;
     table::line(&arguments.node);
+    if !bound.is_empty() {
+        eprintln!(
+            "WARNING: these services have volumes on {}. They stop, and wait until it is active again:",
+            arguments.node
+        );
+        bound.iter().for_each(|service| eprintln!("  {service}"));
+    }
     Ok(())
+}
+
+/// Returns the services that run on a node and cannot leave it, each with its volumes.
+async fn bound_services(node: &str, context: &Context) -> Result<BTreeSet<String>> {
+    let query = Query::new().filters(&[format!("node={node}"), "desired-state=running".to_owned()])?;
+    let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
+    let mut bound = BTreeSet::new();
+    for task in tasks.list("") {
+        let volumes = task.list("Status.ContainerStatus.GantryVolumes");
+        let names: Vec<&str> = volumes.iter().map(|volume| volume.text("Name")).collect();
+        if !names.is_empty() {
+            bound.insert(format!("{} ({})", task.text("GantryServiceName"), names.join(", ")));
+        }
+    }
+    Ok(bound)
 }
 
 fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {

@@ -79,7 +79,7 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
             view.finish();
             return Err(Error::Stream(message));
         }
-        if progress.converged() && !update.running() {
+        if progress.converged() && !update.running() && !is_stopping_writer(&service, context).await? {
             let monitor = monitor(&service, &update, &progress);
             let since = *stable_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= monitor {
@@ -93,6 +93,24 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether a task that was scaled away still runs with a volume. Users scale to zero before they copy one.
+async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> {
+    let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
+    let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
+    for task in tasks.list("").iter().filter(|task| task.text("DesiredState") == "remove") {
+        if STATES.contains(&task.text("Status.State"))
+            && !task.list("Status.ContainerStatus.GantryVolumes").is_empty()
+        {
+            // A node that is down would never report the end.
+            let node = context.client.get::<Value>(format!("/nodes/{}", segment(task.text("NodeID")))).await;
+            if node.is_ok_and(|node| node.text("Status.State") == "ready") {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// An update has already watched its tasks itself, and a complete job stays complete.

@@ -1,15 +1,24 @@
 //! `gantry volume ls`
 
 use crate::client::{Call, Query};
+use crate::command::resource;
 use crate::context::Context;
 use crate::error::Result;
+use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::Args;
 use gantry_api::volume::{VolumeInfo, VolumeList};
+use gantry_resources::Resource;
+use gantry_resources::volume::Volume;
+use serde_json::Value;
+use std::collections::HashMap;
 
 /// Arguments.
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// List the volumes of services in the whole cluster, with their nodes
+    #[arg(long)]
+    cluster: bool,
     /// Provide filter values (e.g. "dangling=true")
     #[arg(short, long)]
     filter: Vec<String>,
@@ -23,8 +32,36 @@ pub struct Arguments {
 
 /// Lists volumes.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    if arguments.cluster {
+        let options = ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet };
+        return bound_volumes(&arguments.filter, context).await?.print(&options);
+    }
     let volumes = read(&arguments.filter, context).await?;
     print(volumes, arguments.format.as_deref(), arguments.quiet, context)
+}
+
+async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
+    let records = resource::list(Volume::KIND, filters, context).await?;
+    let nodes: Value = context.client.get("/nodes").await?;
+    let nodes: HashMap<&str, &Value> = nodes.list("").iter().map(|node| (node.text("ID"), node)).collect();
+    let mut list =
+        List::new(&[("VOLUME NAME", "Name"), ("NODE", "Node"), ("NODE STATUS", "NodeStatus")], "Name");
+    for record in records {
+        let id = record.spec.text("NodeID");
+        let (node, status) = nodes.get(id).map_or((id, "removed"), |node| {
+            let (state, availability) = (node.text("Status.State"), node.text("Spec.Availability"));
+            (
+                node.text("Description.Hostname"),
+                if state == "ready" && availability != "active" { availability } else { state },
+            )
+        });
+        list.push([
+            ("Name", record.metadata.name.clone()),
+            ("Node", node.to_owned()),
+            ("NodeStatus", status.to_owned()),
+        ]);
+    }
+    Ok(list)
 }
 
 /// The volumes of a node.

@@ -19,6 +19,8 @@ use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
 use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
 use gantry_rbac::Policy;
+use gantry_resources::Resource as _;
+use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 
 /// So many names are told in one sentence.
@@ -209,7 +211,7 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("adapt the backup", &e))
 }
 
-/// Gives an old state the present nodes and secrets of the cluster. A node that was removed must not be let in again.
+/// Gives an old state the present nodes, volume records and secrets of the cluster. A node that was removed must not be let in again.
 fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let Some(record) = present.cluster() else { return Ok(()) };
     let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());
@@ -221,6 +223,14 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let mut record = ClusterRecord::clone(record);
     record.cluster.feature_version = record.cluster.feature_version.max(old.feature_version());
     changes.push(Change::force(Object::Cluster(Box::new(record))));
+    apply(old, &changes)?;
+    // A restore moves no data, so an old record would lead a service to a stale copy.
+    let records = present.resources().of_kind(Volume::KIND).iter().map(|stored| &stored.raw);
+    let changed = records.filter(|record| old.resources().raw(&record.key()) != Some(*record));
+    let changes = changed.flat_map(|record| {
+        [Change::delete(ObjectRef::Resource(record.key())), Change::force(record.clone().into())]
+    });
+    let changes = gantry_planner::upgrade::encode(old, changes.collect());
     apply(old, &changes)
 }
 
@@ -234,7 +244,7 @@ fn differences(old: &State, present: &State) -> Vec<String> {
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, same)));
     sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, same)));
     sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, same)));
-    for kind in KINDS {
+    for kind in KINDS.iter().filter(|kind| kind.name != Volume::KIND) {
         let [old, present] = [old, present].map(|state| state.resources().of_kind(kind.name));
         let title = format!("Resources of kind {}", kind.name);
         sentences

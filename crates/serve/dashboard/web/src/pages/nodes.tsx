@@ -51,7 +51,7 @@ function actions(node: Node) {
     <>
       {node.Availability === "drain"
         ? availability("active", "Activate", "The node takes tasks again. Those that run elsewhere stay there.")
-        : availability("drain", "Drain", "Its tasks move to other nodes. You can watch them go below. Volumes stay here: services that are not bound to this node begin with empty ones elsewhere.")}
+        : availability("drain", "Drain", "Its tasks move to other nodes. You can watch them go below. Services with volumes on this node stop, and wait until it is active again.")}
       <button type="button" onClick={() => ask({
         title: isManager ? `Demote ${name}` : `Promote ${name}`, verb: isManager ? "Demote" : "Promote",
         text: isManager ? "The node goes on as a worker." : "The node becomes a manager. An odd number of managers is best.",

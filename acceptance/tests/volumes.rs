@@ -1,0 +1,361 @@
+//! Services keep their data: they stay with their volumes, only one container writes at a time, and nothing that they
+//! need is pruned. The planner's simulation (`volumes::model`) tries far more sequences without real nodes.
+
+use crate::applications::Fixture;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::nodes::Nodes;
+use acceptance::suite::{Case, Suite, case, full};
+use acceptance::wait;
+use std::path::PathBuf;
+
+const CLUSTER_CASES: &[Case<Nodes>] = &[
+    case("a service waits for the node with its volume, and says so", waits),
+    full("a service does not start on a volume that was lost", lost),
+    full("a restored volume draws its service to its node", restored),
+    full("an image's volume outlives its task", image_volume),
+    full("a moved volume keeps its last writes, also through a restore of the store", moved),
+    full("the first task's anonymous volume has one writer", anonymous_writer),
+    full("PostgreSQL keeps every committed row through everyday commands", postgres),
+];
+
+const APPLICATION_CASES: &[Case<Fixture>] = &[
+    case("prune and rm spare the volumes and images of a stopped application", prune),
+    full("a container and its successor never write at once", one_writer),
+];
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add("volumes", three_nodes, &[CLUSTER_CASES]);
+    suite.add("volumes", || Fixture::new(1), &[APPLICATION_CASES]);
+}
+
+fn three_nodes() -> Nodes {
+    let nodes = Nodes::up(3);
+    (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
+    nodes
+}
+
+/// Creates the service `db`.
+fn create(nodes: &Nodes, flags: &str, image_and_command: &[&str]) {
+    let common = "service create -d --no-resolve-image --name db --restart-delay 200ms";
+    let words = common.split(' ').chain(flags.split_whitespace()).chain(image_and_command.iter().copied());
+    nodes.docker(1).ok_args(&words.collect::<Vec<_>>());
+}
+
+/// Waits for a container of `db` other than `old`, and returns its node and id.
+fn next_container(nodes: &Nodes, old: &str) -> (usize, String) {
+    wait::until("a new container runs", WAIT_TIMEOUT, || {
+        let (node, id) = nodes.try_container_of("db")?;
+        wait::that(id != old, "it is the old one").map(|()| (node, id))
+    })
+}
+
+fn await_reason(nodes: &Nodes, reason: &str) {
+    wait::until(&format!("the task says: {reason}"), WAIT_TIMEOUT, || {
+        let tasks = nodes.docker(1).ok("service ps --no-trunc --format {{.CurrentState}}:{{.Error}} db");
+        wait::that(tasks.lines().any(|task| task.starts_with("Pending") && task.contains(reason)), tasks)
+    });
+}
+
+fn scale_to_zero(nodes: &Nodes) {
+    nodes.docker(1).ok("service scale -d db=0");
+    wait::until("the containers are gone", WAIT_TIMEOUT, || {
+        let left: String = nodes.all().iter().map(|docker| docker.ok("ps -aq --filter name=db.")).collect();
+        wait::that(left.is_empty(), left)
+    });
+}
+
+fn other(node: usize) -> usize {
+    node % 3 + 1
+}
+
+fn waits(nodes: &Nodes) {
+    create(nodes, "--mount src=data,dst=/data", &["sample:1"]);
+    let (home, first) = next_container(nodes, "");
+    let host = nodes.hostname(home);
+    nodes.docker(home).ok(&format!("exec {first} touch /data/row"));
+    wait::until("the task reports its volume", WAIT_TIMEOUT, || {
+        let record = nodes.cli(1).ok("resource inspect volume data");
+        wait::that(!record.contains("Provisional"), record)
+    });
+    let drained = nodes.cli(1).try_run(["node", "update", "--availability", "drain", &host]);
+    assert!(drained.err.contains("db (data)"), "{drained:?}");
+    scale_to_zero(nodes);
+    nodes.docker(home).ok("volume prune -af");
+    assert!(nodes.docker(home).fails("volume rm -f data").err.contains("in use by service db"));
+    nodes.docker(1).ok("service scale -d db=1");
+    await_reason(nodes, &format!("volume data is on node {host}, which is drained"));
+    assert_eq!(
+        nodes.cli(1).ok("volume ls --cluster --format {{.Name}}:{{.Node}}:{{.NodeStatus}}"),
+        format!("data:{host}:drain")
+    );
+    wait::until("status names the service", WAIT_TIMEOUT, || {
+        let status = nodes.cli(1).try_run(["status"]);
+        wait::that(status.code == 2 && status.out.contains("Service db waits for its data"), status.out)
+    });
+    nodes.docker(1).ok(&format!("node update --availability active {host}"));
+    let (node, second) = next_container(nodes, &first);
+    assert_eq!((node, nodes.docker(node).ok(&format!("exec {second} ls /data"))), (home, "row".to_owned()));
+
+    // Without the service, the volume can go, and a new service starts empty wherever it must.
+    scale_to_zero(nodes);
+    nodes.docker(1).ok("service rm db");
+    nodes.docker(home).ok("volume rm data");
+    create(
+        nodes,
+        &format!("--mount src=data,dst=/data --constraint node.hostname=={}", nodes.hostname(other(home))),
+        &["sample:1"],
+    );
+    assert_eq!(next_container(nodes, &second).0, other(home));
+}
+
+fn lost(nodes: &Nodes) {
+    create(nodes, "--mount src=data,dst=/data", &["sample:1"]);
+    let (home, first) = next_container(nodes, "");
+    nodes.docker(1).ok("service update --force db");
+    let (_, second) = next_container(nodes, &first);
+    nodes.docker(home).ok(&format!("exec {second} touch /data/row"));
+    scale_to_zero(nodes);
+    let content = PathBuf::from(nodes.docker(home).ok("volume inspect --format {{.Mountpoint}} data"));
+    let directory = content.parent().expect("the volume's directory");
+    let aside = directory.with_file_name(".aside");
+    let missing = format!("volume data is missing on node {}", nodes.hostname(home));
+
+    // The disk is mounted late.
+    std::fs::rename(directory, &aside).expect("move the volume away");
+    nodes.docker(1).ok("service scale -d db=1");
+    await_reason(nodes, &missing);
+    std::fs::rename(&aside, directory).expect("move the volume back");
+    let (node, third) = next_container(nodes, &second);
+    assert_eq!(nodes.docker(node).ok(&format!("exec {third} ls /data")), "row");
+
+    // The disk is gone for good.
+    scale_to_zero(nodes);
+    std::fs::remove_dir_all(directory).expect("remove the volume");
+    nodes.docker(1).ok("service scale -d db=1");
+    await_reason(nodes, &missing);
+    let bind = format!("volume bind data {}", nodes.hostname(other(home)));
+    let refused = nodes.cli(1).with_input(&bind, b"n\n");
+    assert!(refused.code == 1 && refused.out.contains("EMPTY"), "{refused:?}");
+    assert_eq!(nodes.cli(1).with_input(&bind, b"y\n").code, 0);
+    assert_eq!(next_container(nodes, &third).0, other(home));
+}
+
+fn restored(nodes: &Nodes) {
+    let backup = nodes.path("backup").display().to_string();
+    nodes.docker(1).ok("run --rm -v seed:/data sample:1 touch /data/row");
+    nodes.cli(1).ok(&format!("volume backup seed {backup}"));
+    for node in [2, 3] {
+        nodes.cli(node).ok(&format!("volume restore data {backup}"));
+    }
+    create(nodes, "--mount src=data,dst=/data", &["sample:1"]);
+    await_reason(nodes, "several nodes have a volume data");
+    nodes.cli(1).ok(&format!("volume bind -f data {}", nodes.hostname(3)));
+    let (node, first) = next_container(nodes, "");
+    assert_eq!((node, nodes.docker(node).ok(&format!("exec {first} ls /data"))), (3, "row".to_owned()));
+    let await_alert = |is_raised: bool| {
+        wait::until("the alert follows the copy", WAIT_TIMEOUT, || {
+            let alerts = nodes.docker(1).get("gantry/alerts")?.to_string();
+            wait::that(alerts.contains("VolumeDuplicated") == is_raised, alerts)
+        });
+    };
+    await_alert(true);
+    nodes.docker(2).ok("volume prune -af");
+    assert!(nodes.docker(2).fails("volume rm data").err.contains("in use by service db"));
+    nodes.docker(2).ok("volume rm -f data");
+    await_alert(false);
+
+    // A single copy needs no command.
+    nodes.cli(2).ok(&format!("volume restore only {backup}"));
+    nodes.docker(1).ok("service update --mount-rm /data --mount-add src=only,dst=/only db");
+    assert_eq!(next_container(nodes, &first).0, 2);
+}
+
+fn moved(nodes: &Nodes) {
+    let script =
+        "trap 'sleep 2; touch /data/last; exit' TERM; touch /data/first; while :; do sleep 0.1; done";
+    create(nodes, "--mount src=data,dst=/data --stop-signal TERM", &["sample:1", "sh", "-c", script]);
+    let (home, first) = next_container(nodes, "");
+    wait::until("the task runs", WAIT_TIMEOUT, || {
+        let state = nodes.docker(1).ok("service ps --format {{.CurrentState}} db");
+        wait::that(state.starts_with("Running"), state)
+    });
+    let [store, backup] = ["store", "backup"].map(|name| nodes.path(name).display().to_string());
+    nodes.cli(1).ok(&format!("swarm backup {store}"));
+    let (target, bind) = (other(home), format!("volume bind -f data {}", nodes.hostname(other(home))));
+    assert!(nodes.cli(1).fails(&bind).err.contains("service db still uses it"));
+    nodes.cli(1).ok("service scale db=0");
+    nodes.cli(home).ok(&format!("volume backup data {backup}"));
+    nodes.cli(target).ok(&format!("volume restore data {backup}"));
+    nodes.cli(1).ok(&bind);
+    nodes.cli(1).ok(&format!("swarm restore --force {store}"));
+    let (node, second) = next_container(nodes, &first);
+    assert_eq!(node, target);
+    nodes.docker(node).ok(&format!("exec {second} ls /data/first /data/last"));
+}
+
+fn anonymous_writer(nodes: &Nodes) {
+    let script = "mkdir /data/lock || touch /data/overlap; trap 'sleep 3; rmdir /data/lock; exit' TERM; touch /ready; while :; do sleep 0.1; done";
+    create(nodes, "--mount dst=/data --stop-signal TERM", &["sample:1", "sh", "-c", script]);
+    let ready = |old: &str| {
+        let (node, id) = next_container(nodes, old);
+        wait::until("it has its lock", WAIT_TIMEOUT, || {
+            wait::that(nodes.docker(node).try_run(["exec", &id, "ls", "/ready"]).code == 0, "it has not")
+        });
+        (node, id)
+    };
+    let (_, first) = ready("");
+    wait::until("the volume is recorded", WAIT_TIMEOUT, || {
+        wait::that(!nodes.cli(1).ok("volume ls --cluster -q").is_empty(), "it is not")
+    });
+    nodes.docker(1).ok("service scale -d db=0");
+    wait::until("the task is told to stop", WAIT_TIMEOUT, || {
+        let running = nodes.docker(1).ok("service ps -q --filter desired-state=running db");
+        wait::that(running.is_empty(), running)
+    });
+    nodes.docker(1).ok("service scale -d db=1");
+    let (node, second) = ready(&first);
+    assert_eq!(nodes.docker(node).ok(&format!("exec {second} ls /data")), "lock");
+}
+
+fn image_volume(nodes: &Nodes) {
+    for docker in nodes.all() {
+        docker.ok("create --name seed sample:1");
+        docker.ok_args(&["commit", "--change", "VOLUME /data", "seed", "store:1"]);
+    }
+    create(nodes, "--update-order start-first --mount dst=/anonymous", &["store:1"]);
+    let (home, first) = next_container(nodes, "");
+    nodes.docker(home).ok(&format!("exec {first} touch /data/row /anonymous/row"));
+    wait::until("both volumes are recorded", WAIT_TIMEOUT, || {
+        let volumes = nodes.cli(1).ok("volume ls --cluster -q");
+        wait::that(volumes.lines().count() == 2, volumes)
+    });
+    nodes.docker(1).ok(&format!("node update --availability pause {}", nodes.hostname(home)));
+    scale_to_zero(nodes);
+    nodes.docker(home).ok("system prune -af --volumes");
+    nodes.docker(1).ok("service scale -d db=1");
+    await_reason(nodes, "which is paused");
+    nodes.docker(1).ok(&format!("node update --availability active {}", nodes.hostname(home)));
+    let (node, second) = next_container(nodes, &first);
+    nodes.docker(node).ok(&format!("exec {second} ls /data/row /anonymous/row"));
+    scale_to_zero(nodes);
+    nodes.docker(1).ok("service rm db");
+    nodes.docker(home).ok("volume prune -f");
+    assert_eq!(nodes.docker(home).ok("volume ls -q") + &nodes.cli(1).ok("volume ls --cluster -q"), "");
+}
+
+/// Runs the host's PostgreSQL. Its lock file does not protect it from a second server in another container.
+fn postgres(nodes: &Nodes) {
+    const BIN: &str = "/usr/lib/postgresql/15/bin";
+    let host = [("/usr", "/usr"), ("/usr/lib", "/lib"), ("/usr/lib64", "/lib64")];
+    let host = host
+        .map(|(source, target)| format!("--mount type=bind,src={source},dst={target},readonly"))
+        .join(" ");
+    let flags = format!(
+        "{host} --mount src=pg,dst=/tmp --user postgres --stop-signal SIGINT --update-order start-first"
+    );
+    let script = format!(
+        "test -e /tmp/pg || {BIN}/initdb -N --no-locale -D /tmp/pg; exec {BIN}/postgres -D /tmp/pg -k /tmp -c jit=off"
+    );
+    let start = || create(nodes, &flags, &["sample:1", "/bin/sh", "-c", &script]);
+    start();
+    let (mut container, mut rows) = (String::new(), 0);
+    let mut check_and_write = |after: &str| {
+        let (node, id) = next_container(nodes, &container);
+        let psql = |sql: &str| {
+            let done =
+                nodes.docker(node).try_run(["exec", &id, &format!("{BIN}/psql"), "-h", "/tmp", "-qAtc", sql]);
+            wait::that(done.code == 0, done.err).map(|()| done.out.trim().to_owned())
+        };
+        let count = "create table if not exists t (n int); select count(*) from t";
+        assert_eq!(
+            wait::until("PostgreSQL answers", WAIT_TIMEOUT, || psql(count)),
+            rows.to_string(),
+            "after {after}"
+        );
+        psql("insert into t select generate_series(1, 1000)").expect("insert rows");
+        (container, rows) = (id.clone(), rows + 1000);
+        (node, id)
+    };
+    let (home, _) = check_and_write("the first start");
+    let manager = nodes.docker(other(home));
+
+    manager.ok("service update -d --force db");
+    let (_, id) = check_and_write("a start-first update");
+    nodes.docker(home).ok(&format!("stop {id}"));
+    assert!(nodes.docker(home).fails(&format!("start {id}")).err.contains("service db manages it"));
+    check_and_write("docker stop and start");
+    manager.ok("service rm db");
+    start();
+    check_and_write("removing and creating the service");
+    scale_to_zero(nodes);
+    for docker in nodes.all() {
+        docker.ok("system prune -af --volumes");
+        docker.ok("volume prune -af");
+    }
+    manager.ok("service scale -d db=1");
+    let (_, id) = check_and_write("a scale to zero with prunes");
+
+    nodes.kill_daemon(home);
+    wait::until("the replacement waits for the node", WAIT_TIMEOUT, || {
+        let tasks = manager.try_run(["service", "ps", "--no-trunc", "db"]).out;
+        wait::that(tasks.contains("which is down"), tasks)
+    });
+    nodes.start_daemon(home);
+    nodes.docker(home).ok(&format!("kill {id}"));
+    assert_eq!(check_and_write("the loss of its node").0, home);
+}
+
+fn prune(fixture: &Fixture) {
+    let docker = fixture.nodes.docker(1);
+    let file = "services: {db: {build: ., volumes: ['data:/data', /anonymous]}}\nvolumes: {data: {}}";
+    for version in ["one", "two"] {
+        fixture.write("version", version);
+        fixture.write("Dockerfile", "FROM sample:1\nCOPY version /\n");
+        assert_eq!(fixture.try_up(file, &["--build"]).code, 0);
+    }
+    fixture.exec("db", &["touch", "/data/row", "/anonymous/row"]);
+    fixture.done(&["stop"]);
+    wait::until("the containers are gone", WAIT_TIMEOUT, || {
+        wait::that(docker.ok("ps -aq").is_empty(), "they are not")
+    });
+    assert!(docker.fails("rmi app-db").err.contains("needed by service app_db"));
+    assert!(docker.fails("volume rm app_data").err.contains("in use by service app_db"));
+    docker.ok("system prune -af --volumes");
+    docker.ok("volume prune -af");
+    fixture.done(&["start"]);
+    assert_eq!(fixture.exec("db", &["cat", "/version"]), "two");
+    fixture.done(&["rollback", "1"]);
+    assert_eq!(fixture.exec("db", &["cat", "/version", "/data/row", "/anonymous/row"]), "one");
+    fixture.done(&["down", "-v"]);
+    assert_eq!(fixture.gantry().ok("volume ls --cluster -q"), "");
+    docker.ok("image prune -af");
+    assert_eq!(docker.ok("images -aq"), "");
+}
+
+fn one_writer(fixture: &Fixture) {
+    // The program takes a second to stop, and notes it if another one holds the lock.
+    let script = "mkdir /data/lock || touch /data/overlap; trap 'sleep 1; rmdir /data/lock; exit' TERM; touch /ready; while :; do sleep 0.1; done";
+    let file = |name: &str, version: u32| {
+        format!(
+            "services:
+  {name}:
+    image: sample:1
+    command: [sh, -c, \"{script}\"]
+    stop_signal: SIGTERM
+    healthcheck: {{test: test -e /ready, interval: 100ms, retries: 100}}
+    environment: [VERSION={version}]
+    volumes: ['data:/data']
+    deploy: {{update_config: {{order: start-first}}}}
+volumes: {{data: {{}}}}"
+        )
+    };
+    let warnings = fixture.up(&file("db", 1));
+    assert!(warnings.contains("start-first has no effect"), "{warnings}");
+    fixture.up(&file("db", 2));
+    assert_eq!(fixture.exec("db", &["ls", "/data"]), "lock", "after an update");
+    assert_eq!(fixture.try_up(&file("pg", 2), &["--remove-orphans"]).code, 0);
+    assert_eq!(fixture.exec("pg", &["ls", "/data"]), "lock", "after a rename");
+    fixture.done(&["rollback"]);
+    assert_eq!(fixture.exec("db", &["ls", "/data"]), "lock", "after the rollback of a rename");
+}

@@ -1,0 +1,44 @@
+//! `gantry volume bind`
+
+use crate::client::segment;
+use crate::command::inspect::{Kind, object};
+use crate::command::prompt;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use crate::table;
+use clap::Args;
+use gantry_endpoints::resources::PutResource;
+use gantry_resources::volume::Volume;
+use gantry_resources::{RawResource, Resource};
+use serde_json::{Value, json};
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// The volume, as `gantry volume ls --cluster` names it
+    volume: String,
+    /// The node
+    node: String,
+}
+
+/// Binds a volume to a node. No data is copied or removed.
+pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context) -> Result<()> {
+    let found = object(Kind::Node, &node, false, context).await?;
+    let (id, name) = (found.text("ID"), Volume::name_of(&volume));
+    let content = match context.on_node(id).client.get::<Value>(format!("/volumes/{}", segment(name))).await {
+        Ok(_) => format!("use the volume {name} that node {node} has now"),
+        Err(error) if error.is_not_found() => format!("start with an EMPTY volume {name} on node {node}"),
+        Err(error) => return Err(error),
+    };
+    if !force && !prompt::confirmed(&format!("Services will {content}. No data is copied. Continue?"))? {
+        return Err(Error::invalid(format!("volume {volume} was not bound: confirm, or use --force")));
+    }
+    let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": id}));
+    context.client.call(PutResource { kind: Volume::KIND.into(), name: volume.clone(), body }).await?;
+    table::line(&volume);
+    Ok(())
+}

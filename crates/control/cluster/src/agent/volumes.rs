@@ -1,0 +1,99 @@
+//! Tells the managers which volumes this node has, and asks them before it removes a volume or an image.
+
+use super::Agent;
+use crate::error::{Error, Result};
+use crate::proto::Payload;
+use crate::proto::dispatcher_client::DispatcherClient;
+use crate::proto::images_client::ImagesClient;
+use crate::rpc::dial::MAX_MESSAGE_BYTES;
+use gantry_planner::usage::{Scope, Users};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long the managers may take to answer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the node checks whether its volumes have changed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the managers' copy of the inventory current during one session.
+pub(super) async fn report_changes(agent: &Agent) -> Result<()> {
+    // The managers may have lost the last report, for example in a restore.
+    *agent.shared.reported_volumes.lock().await = None;
+    loop {
+        // A leader of the previous release has no such call, and the session must go on without it.
+        if let Err(error) = agent.report_volumes().await {
+            tracing::debug!(%error, "report the volumes of this node");
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
+
+fn payload(value: &impl Serialize) -> Result<Payload> {
+    let data = serde_json::to_vec(value).map_err(|error| Error::from_cause("encode a request", &error))?;
+    Ok(Payload { data })
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(REQUEST_TIMEOUT, call).await.map_err(|_| Error::unavailable("no manager answers"))?
+}
+
+fn users(reply: &Payload) -> Result<Users> {
+    crate::json::from_slice(&reply.data)
+        .map_err(|error| Error::from_cause("read the manager's answer", &error))
+}
+
+impl Agent {
+    /// Sends the inventory if it has changed.
+    pub(crate) async fn report_volumes(&self) -> Result<()> {
+        // The lock keeps an older inventory from overtaking a newer one.
+        let mut reported = self.shared.reported_volumes.lock().await;
+        let volumes = self.shared.config.executor.volumes().await;
+        if reported.as_ref() == Some(&volumes) {
+            return Ok(());
+        }
+        // If the call fails, the managers may have either inventory.
+        *reported = None;
+        let request = payload(&volumes)?;
+        in_time(self.calls().call(|channel| {
+            let request = request.clone();
+            async move { DispatcherClient::new(channel).report_volumes(request).await }
+        }))
+        .await?;
+        *reported = Some(volumes);
+        Ok(())
+    }
+
+    pub(crate) async fn release_volumes(&self, names: &BTreeSet<String>, scope: Scope) -> Result<Users> {
+        let (request, only_names) = (payload(&(names, scope))?, payload(names)?);
+        let reply = self.calls().call(|channel| {
+            let (request, only_names) = (request.clone(), only_names.clone());
+            let mut client =
+                DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            async move {
+                match client.release_volumes(request).await {
+                    // The leader runs the previous release.
+                    Err(status) if status.code() == tonic::Code::Unimplemented => {
+                        ImagesClient::new(channel).needed(only_names).await
+                    }
+                    other => other,
+                }
+            }
+        });
+        users(in_time(reply).await?.get_ref())
+    }
+
+    pub(crate) async fn users(&self, names: &BTreeSet<String>) -> Result<Users> {
+        let request = payload(names)?;
+        let reply = self.calls().call(|channel| {
+            let request = request.clone();
+            let mut client = ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            async move { client.needed(request).await }
+        });
+        users(in_time(reply).await?.get_ref())
+    }
+
+    pub(crate) fn node_id(&self) -> &gantry_model::id::NodeId {
+        &self.shared.config.node_id
+    }
+}

@@ -1,0 +1,82 @@
+//! Chooses the node for a task whose own volumes do not exist yet.
+//!
+//! The choice is final, and affects other services. If a backup service mounts the volumes of two databases, it can
+//! run only if both databases were placed on one node that meets its constraints.
+
+use crate::application;
+use crate::constraint::Constraints;
+use crate::state::State;
+use crate::volume::{bound_node, locate};
+use gantry_model::id::NodeId;
+use gantry_model::node::Node;
+use gantry_model::service::{HostOptions, ServiceSpec};
+use gantry_model::task::Task;
+use gantry_resources::application::{Application, LABEL_STACK};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The services of a task's application that must run on its node, because they share a volume or a namespace with
+/// it, directly or through others.
+#[derive(Debug)]
+pub struct Neighbors {
+    /// The node of one of their volumes.
+    node: Option<NodeId>,
+    constraints: Option<Constraints>,
+}
+
+/// The volumes of a service, and the services in whose namespaces it runs.
+fn links(spec: &ServiceSpec) -> impl Iterator<Item = (bool, &str)> {
+    let template = &spec.task_template;
+    let mounts = template.mounts().iter().filter(|mount| mount.is_node_bound() && !mount.source.is_empty());
+    let options = template.container_spec.iter().filter_map(|container| container.host.as_deref());
+    let services = options.flat_map(HostOptions::companions).chain([spec.name.as_str()]);
+    mounts.map(|mount| (true, mount.source.as_str())).chain(services.map(|name| (false, name)))
+}
+
+impl Neighbors {
+    /// Returns `None` if nothing restricts the task's node.
+    pub fn for_task(state: &State, task: &Task) -> Option<Self> {
+        let stack = task.service_labels.get(LABEL_STACK).filter(|_| task.slot == 1 && task.work.is_none())?;
+        // A deployment creates services in the order of their dependencies, so some exist only in the application.
+        let planned =
+            state.resources().get::<Application>(stack).into_iter().flat_map(|it| it.spec.services.values());
+        let all = application::services(state, stack)
+            .map(|service| &service.spec)
+            .chain(planned.map(|it| &it.spec));
+        let mut rest: BTreeMap<&str, &ServiceSpec> =
+            all.filter(|spec| !spec.mode.is_by_node()).map(|spec| (spec.name.as_str(), spec)).collect();
+        let own = rest.remove(task.service_name.as_str())?;
+        let (mut shared, mut neighbors): (BTreeSet<_>, Vec<&ServiceSpec>) =
+            (links(own).collect(), Vec::new());
+        while let Some(next) =
+            rest.values().copied().find(|spec| links(spec).any(|link| shared.contains(&link)))
+        {
+            rest.remove(next.name.as_str());
+            shared.extend(links(next));
+            neighbors.push(next);
+        }
+        if neighbors.is_empty() {
+            return None;
+        }
+        let of_service = |spec: &&ServiceSpec| {
+            let probe =
+                state.tasks_of_service(&state.service_named(&spec.name)?.id).find(|other| other.slot == 1)?;
+            Some(locate(state, probe).ok()??.node.id.clone())
+        };
+        let mut volumes = shared.iter().filter(|(is_volume, _)| *is_volume);
+        let node = volumes.find_map(|(_, name)| bound_node(state, name).cloned());
+        let constraints =
+            neighbors.iter().flat_map(|spec| spec.task_template.placement.constraints.iter().cloned());
+        Some(Self {
+            node: node.or_else(|| neighbors.iter().find_map(of_service)),
+            constraints: Constraints::parse(&constraints.collect::<Vec<_>>()).ok(),
+        })
+    }
+
+    /// Whether they could run on a node.
+    pub fn accept(&self, node: &Node) -> bool {
+        match &self.node {
+            Some(bound) => *bound == node.id,
+            None => self.constraints.as_ref().is_some_and(|constraints| constraints.met_by(node)),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The id of a local volume, in `<data>/volumes/<name>/id`. With it, a cluster tells its data from another volume that
+//! has the same name. The file is beside the data, so that it is lost, copied and restored together with it.
+
+use super::{Volumes, local};
+use crate::context::{blocking, random_id};
+use crate::error::{Result, io};
+use crate::record::{Table, VolumeRecord};
+use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key, is_node_bound};
+use std::io::Write;
+use std::path::Path;
+
+const ID_FILE: &str = "id";
+/// In hexadecimal digits.
+const ID_LEN: usize = 16;
+
+fn is_bound(record: &VolumeRecord) -> bool {
+    is_node_bound(&record.driver, &record.options, &record.labels)
+}
+
+/// Returns the id of the volume whose content is in `data`.
+fn read_id(data: &Path) -> Option<String> {
+    let id = std::fs::read_to_string(data.with_file_name(ID_FILE)).ok()?;
+    Some(id.trim().to_owned()).filter(|id| id.len() == ID_LEN && data.is_dir())
+}
+
+fn write_id(data: &Path) -> Result<String> {
+    let (path, mut id) = (data.with_file_name(ID_FILE), random_id()?);
+    id.truncate(ID_LEN);
+    // An incomplete file has the wrong length, and is written again.
+    let mut file = std::fs::File::create(&path).map_err(io("create", &path))?;
+    file.write_all(id.as_bytes()).and_then(|()| file.sync_all()).map_err(io("write", &path))?;
+    data.ancestors().skip(1).take(2).try_for_each(local::sync_dir)?;
+    Ok(id)
+}
+
+impl Volumes {
+    /// Returns the id of a volume, or `None` if it has none or its directory is missing.
+    pub async fn id(&self, name: &str) -> Option<String> {
+        let data = self.known(name).filter(is_bound).map(|_| self.path(name))?;
+        blocking("reading a volume's id", move || Ok(read_id(&data))).await.ok()?
+    }
+
+    /// Gives a volume an id, unless it has one or its data does not depend on this node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the id cannot be written to the disk.
+    pub async fn ensure_id(&self, name: &str) -> Result<()> {
+        let _alone = self.inner.locks.acquire(name).await;
+        let Some(record) = self.known(name).filter(is_bound) else { return Ok(()) };
+        if record.owner.is_some() || record.released.is_some() {
+            // A service mounts a container's anonymous volume by its name, so it belongs in the inventory.
+            let record = VolumeRecord { owner: None, released: None, ..record };
+            self.inner.context.records.put(Table::Volumes, name, &record).await?;
+            self.know(record);
+        }
+        let data = self.path(name);
+        blocking("writing a volume's id", move || {
+            read_id(&data).map_or_else(|| write_id(&data), Ok).map(drop)
+        })
+        .await
+    }
+
+    /// Returns what this node has under each name. Volumes with a random name, and those whose directory is missing,
+    /// are left out.
+    pub async fn inventory(&self) -> Inventory {
+        let is_named = |record: &&VolumeRecord| record.owner.is_none() && record.released.is_none();
+        let named: Vec<(String, bool)> = {
+            let known = self.inner.known.lock();
+            known.values().filter(is_named).map(|record| (record.name.clone(), is_bound(record))).collect()
+        };
+        if named.is_empty() {
+            return Inventory::new();
+        }
+        let this = self.clone();
+        let describe = move |(name, is_bound): (String, bool)| {
+            let data = is_bound.then(|| this.path(&name));
+            let found = match data.as_deref().map(|data| (data, read_id(data))) {
+                None => LocalVolume::Portable,
+                Some((_, Some(id))) => LocalVolume::Data(id),
+                Some((data, None)) if std::fs::read_dir(data).ok()?.next().is_none() => LocalVolume::Empty,
+                Some(_) => LocalVolume::Data(String::new()),
+            };
+            Some((inventory_key(&name), found))
+        };
+        let listed =
+            blocking("listing volumes", move || Ok(named.into_iter().filter_map(describe).collect()));
+        listed.await.unwrap_or_default()
+    }
+}

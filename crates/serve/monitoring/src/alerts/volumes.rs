@@ -1,0 +1,54 @@
+//! Alerts for services that wait for their data, and for volumes that exist on several nodes.
+
+use super::{Alert, Severity};
+use gantry_model::node::Node;
+use gantry_model::task::{PendingCause, Task};
+use gantry_model::task_volume::inventory_key;
+use gantry_planner::State;
+use gantry_planner::volume::is_copy;
+use gantry_resources::volume::Volume;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// A node reports a new volume about a second after its task does.
+const PENDING_SECS: u64 = 5;
+
+pub fn evaluate(state: &State) -> Vec<Alert> {
+    let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
+    let waiting: BTreeMap<&String, &String> =
+        waiting.map(|task| (&task.service_name, &task.status.err)).collect();
+    let unavailable = waiting.into_iter().map(|(service, reason)| {
+        Alert::new("VolumeUnavailable", Severity::Critical, service)
+            .summary(format!("Service {service} waits for its data: {reason}."))
+            .advice("It starts as soon as it can reach its data. To see the nodes of all volumes: `gantry volume ls --cluster`")
+            .after(PENDING_SECS)
+    });
+    unavailable.chain(duplicates(state)).collect()
+}
+
+/// Finds data that has the name of a bound volume, but that no service uses.
+fn duplicates(state: &State) -> Vec<Alert> {
+    let names = state.resources().all::<Volume>().map(|record| record.metadata.name.as_str());
+    let names: HashMap<String, &str> = names.map(|name| (inventory_key(name), name)).collect();
+    let mut copies = BTreeMap::<&str, Vec<&str>>::new();
+    for node in state.nodes().sorted() {
+        for name in node.volumes.iter().flat_map(|all| all.keys()).filter_map(|key| names.get(key).copied()) {
+            if is_copy(state, node, name) && !is_used_by_global_task(state, node, name) {
+                copies.entry(name).or_default().push(&node.description.hostname);
+            }
+        }
+    }
+    let alert = |(name, hostnames): (&str, Vec<&str>)| {
+        Alert::new("VolumeDuplicated", Severity::Warning, name)
+            .summary(format!("Volume {name} also exists on {}, where no service uses it.", hostnames.join(", ")))
+            .advice(format!("Check that it has no data that you need. Then remove it: `gantry --node {} volume rm --force {name}`", hostnames[0]))
+            .after(PENDING_SECS)
+    };
+    copies.into_iter().map(alert).collect()
+}
+
+fn is_used_by_global_task(state: &State, node: &Node, name: &str) -> bool {
+    let mounts =
+        |task: &Arc<Task>| task.slot == 0 && task.spec.mounts().iter().any(|mount| mount.source == name);
+    state.tasks_of_node(&node.id).any(mounts)
+}
