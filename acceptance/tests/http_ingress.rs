@@ -150,6 +150,7 @@ fn warnings(nodes: &Nodes) {
         told.out,
         told.err
     );
+    let _misspelled = nodes.service("misspelled").flags("--label gantry.http.hots=a.example").submit();
     wait::until("the invalid route raises an alert", Duration::from_secs(90), || {
         let alerts = nodes.docker(1).get("gantry/alerts")?.to_string();
         if alerts.contains("InvalidRoute") && alerts.contains("gantry.http.hots") {
