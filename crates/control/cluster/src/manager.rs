@@ -151,7 +151,9 @@ impl Manager {
     }
 
     async fn serve(self, listener: Listener, credentials: Credentials, executor: Arc<dyn Executor>) {
-        let incoming = listen::accept(listener, credentials, self.stop.clone());
+        let (incoming, accepting) = listen::accept(listener, credentials, self.stop.clone());
+        // `shutdown` must wait for the listener to close, because the next manager binds the same address at once.
+        self.spawn(accepting);
         let identity =
             proto::identity_server::IdentityServer::new(identity::IdentityService::new(self.clone()));
         let raft = proto::raft_server::RaftServer::new(raft::RaftService::new(self.clone()))

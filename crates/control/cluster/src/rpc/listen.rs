@@ -46,14 +46,15 @@ impl Connected for Connection {
     }
 }
 
-/// Accepts until `stop`.
+/// Returns the connections, and the future that accepts them until `stop`. The address is in use until that future
+/// has ended.
 pub fn accept(
     listener: Listener,
     credentials: Credentials,
     stop: CancellationToken,
-) -> ReceiverStream<io::Result<Connection>> {
+) -> (ReceiverStream<io::Result<Connection>>, impl Future<Output = ()> + Send) {
     let (ready, connections) = mpsc::channel(BACKLOG);
-    gantry_task::spawn(async move {
+    let accepting = async move {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -76,8 +77,8 @@ pub fn accept(
                 }
             }
         }
-    });
-    ReceiverStream::new(connections)
+    };
+    (ReceiverStream::new(connections), accepting)
 }
 
 async fn accept_tls(
